@@ -34,7 +34,7 @@ fn main() {
             black_box(Kv::get(&state, &context(keys), &key(number, keys)));
         });
         let list = each(reads / 100, |number| {
-            let range = Range { after: Some(key(number, keys)), limit: LISTED, ..Range::of(KeyRange::default()) };
+            let range = Range { after: Some(key(number, keys)), limit: LISTED, ..Range::new(KeyRange::default()) };
             black_box(state.range(&context(keys), range));
         });
         let (put, get, list) = (put.as_nanos(), get.as_nanos(), list.as_micros());

@@ -161,12 +161,12 @@ impl Log for Node {
 /// ApplyStream what is committed, and saves a snapshot each time the log has grown by `snapshot_every` entries.
 async fn apply_all(
     raft: Arc<RaftHandle>,
-    mut applies: ApplyStream,
+    mut apply_stream: ApplyStream,
     records: Arc<Mutex<Records>>,
     snapshot_every: u64,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let mut snapshot_index = raft.status().snapshot_index;
-    while let Some(committed) = applies.next().await {
+    while let Some(committed) = apply_stream.next().await {
         match committed {
             Committed::Entries { first, entries } => {
                 let mut records = locked(&records);
@@ -245,13 +245,13 @@ async fn run(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
     let identity = Identity { cluster: CLUSTER.to_owned(), node: id };
     let disk = Arc::new(RealDisk::new(&arguments.data)?);
     let opened = Wal::open(disk, identity, WalConfig::default())?;
-    let config =
-        RaftConfig::new(id, Membership::of(nodes), fastrand::u64(..)).trailing_entries(arguments.trailing_entries);
+    let config = RaftConfig::new(id, Membership::from_voters(nodes), fastrand::u64(..))
+        .trailing_entries(arguments.trailing_entries);
     let transport = Arc::new(RpcTransport::new(CLUSTER, id, &peers));
-    let (raft, applies) = RaftHandle::start(CLUSTER, config, opened, transport)?;
+    let (raft, apply_stream) = RaftHandle::start(CLUSTER, config, opened, transport)?;
 
     let records = Arc::new(Mutex::new(Records::default()));
-    let applying = apply_all(raft.clone(), applies, records.clone(), arguments.snapshot_every);
+    let applying = apply_all(raft.clone(), apply_stream, records.clone(), arguments.snapshot_every);
     let listener = tokio::net::TcpListener::bind(&arguments.listen).await?;
     let url = format!("http://{}", listener.local_addr()?);
     let services = Services::new().mount(raft.server()).mount(LogServer::new(Node { id, raft: raft.clone(), records }));

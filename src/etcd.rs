@@ -70,7 +70,7 @@ impl EtcdTransport {
 
     async fn answer(&self, call: &Call) -> RpcResult<Bytes> {
         let arguments = &call.arguments;
-        let is_stale = Consistency::of(&call.headers)? == Consistency::Stale;
+        let is_stale = Consistency::from_headers(&call.headers)? == Consistency::Stale;
         // A lease that is granted twice ends by itself.
         let is_repeatable = !matches!(&*call.method, "put" | "delete" | "txn");
         let etcd = Etcd { gateway: &self.gateway, terms: Terms { is_repeatable, deadline: call.deadline } };
@@ -165,7 +165,7 @@ impl Etcd<'_> {
     async fn range(&self, range: Range, serializable: bool) -> RpcResult<RangeReply> {
         check_range(&range)?;
         let Range { prefix, start, end, after, limit, keys_only } = range;
-        let mut span = Span::of(&KeyRange { prefix, start, end });
+        let mut span = Span::from_range(&KeyRange { prefix, start, end });
         if let Some(after) = after {
             span.key = span.key.max(format!("{after}\0").as_str().into());
         }

@@ -174,7 +174,7 @@ impl KvState {
             value: (!keys_only).then(|| found.value.to_owned()),
             version: found.version,
             revision: found.revision,
-            lease: self.leases.of(key),
+            lease: self.leases.lease_of(key),
         }
     }
 }

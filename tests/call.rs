@@ -14,9 +14,9 @@ use tokio::process::Command;
 use traitwire_kv::index::SERVICES;
 
 /// Exit code, standard output, standard error.
-type Ended = (i32, String, String);
+type Finished = (i32, String, String);
 
-fn ended(Output { status, stdout, stderr }: Output) -> Ended {
+fn ended(Output { status, stdout, stderr }: Output) -> Finished {
     (status.code().unwrap(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
 }
 
@@ -26,7 +26,7 @@ fn command(url: &str, arguments: &[&str]) -> Command {
     command
 }
 
-async fn traitwire(url: &str, arguments: &[&str]) -> Ended {
+async fn traitwire(url: &str, arguments: &[&str]) -> Finished {
     ended(soon(command(url, arguments).output()).await.unwrap())
 }
 

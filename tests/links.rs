@@ -18,7 +18,7 @@ const LEADER_TIME: Duration = Duration::from_secs(10);
 /// How long a small put may take.
 const PUT_TIME: Duration = Duration::from_secs(5);
 /// How often a test asks for a status.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Three nodes. Clients reach them directly.
 struct Cluster {
@@ -95,7 +95,7 @@ impl Cluster {
                 return (leader, term);
             }
             assert!(Instant::now() < end, "no leader in {LEADER_TIME:?}: {seen:?}");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::common::wait::soon;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long descriptors of ended connections may stay open.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// By how much the memory of the node may grow.
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 /// A key that only a smuggled request would write.
@@ -55,7 +55,7 @@ impl Target {
         let end = Instant::now() + CLOSE_TIMEOUT;
         while self.process.descriptors() > descriptors {
             assert!(Instant::now() < end, "{} descriptors are left open", self.process.descriptors() - descriptors);
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let grown = self.process.resident_bytes().unwrap().saturating_sub(resident_bytes);
         assert!(grown <= GROWTH_BYTES_MAX, "the node has grown by {grown} bytes");

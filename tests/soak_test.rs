@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 /// How the soak test reports a round that ends like this.
 async fn reported(round: impl Future<Output = ()> + Send + 'static) -> (Failure, String) {
-    Failure::of(tokio::spawn(round).await.unwrap_err())
+    Failure::from_panic(tokio::spawn(round).await.unwrap_err())
 }
 
 #[tokio::test]

@@ -57,7 +57,7 @@ async fn a_watcher_misses_nothing_when_its_node_dies() {
     }
     soon(writing).await.unwrap();
     let mut expected = BTreeMap::new();
-    let mut range = Range::of(KeyRange::with_prefix("a/"));
+    let mut range = Range::new(KeyRange::with_prefix("a/"));
     let last = loop {
         let page = soon(kv.stub().range(range.clone())).await.unwrap();
         range.after = page.entries.last().map(|entry| entry.key.clone());
@@ -143,7 +143,7 @@ async fn those_who_wait_get_a_lock_in_the_order_in_which_they_came() {
         }));
         // The next one comes once this one stands in line.
         until(PATIENCE, "the waiter to stand in line", || async {
-            let line = kv.stub().range(Range::of(KeyRange::with_prefix("lock/waiting/"))).await.unwrap();
+            let line = kv.stub().range(Range::new(KeyRange::with_prefix("lock/waiting/"))).await.unwrap();
             (line.entries.len() == waiter + 1).then_some(())
         })
         .await;
@@ -160,7 +160,7 @@ async fn those_who_wait_get_a_lock_in_the_order_in_which_they_came() {
     for waiter in waiting {
         let _dead = soon(waiter).await;
     }
-    let left = soon(kv.stub().range(Range::of(KeyRange::with_prefix("lock")))).await.unwrap();
+    let left = soon(kv.stub().range(Range::new(KeyRange::with_prefix("lock")))).await.unwrap();
     assert_eq!(left.entries, []);
     let refused = soon(LeasedLock::new(kv, "lock", Duration::ZERO).acquire()).await.unwrap_err();
     assert!(matches!(refused, AcquireError::Refused(_)), "{refused}");

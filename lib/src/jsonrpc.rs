@@ -282,7 +282,7 @@ pub(crate) enum RequestId {
 
 impl RequestId {
     /// That of a request; `None` for a notification.
-    pub(crate) fn of(request: &Request<'_>) -> Option<Self> {
+    pub(crate) fn from_request(request: &Request<'_>) -> Option<Self> {
         let id = request.id?;
         let measured = request.length.then(|| id.parse().ok()).flatten();
         Some(measured.map_or_else(|| Self::Text(id.into()), Self::Measured))

@@ -505,8 +505,8 @@ async fn slow_bodies_make_room() {
         slow.push(stream);
     }
     let letters = json!({ "letters": "x".repeat(60_000) }).to_string();
-    let told = post(&server.address, "peer.tell", &letters).await;
-    assert_eq!(told, (200, json!(60_000)), "clients take no room from peers");
+    let returned = post(&server.address, "peer.tell", &letters).await;
+    assert_eq!(returned, (200, json!(60_000)), "clients take no room from peers");
     let deadline = Instant::now() + Duration::from_secs(20);
     while post(&server.address, "store", &letters).await.0 != 200 {
         assert!(Instant::now() < deadline, "the slow bodies lock others out");

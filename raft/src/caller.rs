@@ -50,7 +50,7 @@ impl Caller {
     }
 
     /// The caller whom a layer has recognized, or else the owner of the certificate.
-    fn of(extensions: &Extensions, cluster: &str) -> Option<Self> {
+    fn from_extensions(extensions: &Extensions, cluster: &str) -> Option<Self> {
         if let Some(caller) = extensions.get::<Self>() {
             return Some(caller.clone());
         }
@@ -61,7 +61,7 @@ impl Caller {
 
     /// The caller of the call that this task serves.
     pub(crate) fn current(cluster: &str) -> Option<Self> {
-        Self::of(&CallContext::current()?.extensions, cluster)
+        Self::from_extensions(&CallContext::current()?.extensions, cluster)
     }
 
     fn may_call(&self, method: &str) -> bool {
@@ -102,7 +102,7 @@ impl RequireCaller {
     }
 
     fn check(&self, call: &Call) -> RpcResult<()> {
-        let Some(caller) = Caller::of(&call.extensions, &self.cluster) else {
+        let Some(caller) = Caller::from_extensions(&call.extensions, &self.cluster) else {
             let message = format!(
                 "a certificate of the cluster `{}` is needed, or a token if this node accepts them: see `traitwire \
                  cert` and `traitwire token`",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::RaftHandle;
-use super::core::{Change, ChangeRefusal, ChangeResult, Core};
+use super::core::{ChangeRefusal, ChangeResult, Core, MembershipChange};
 use super::driver::Inbound;
 use crate::services::raft::{ClusterId, Index, Member, Membership, NodeId};
 
@@ -66,7 +66,7 @@ impl RaftHandle {
     ///
     /// # Errors
     /// See [`ChangeError`].
-    pub async fn change(&self, change: Change) -> Result<Index, ChangeError> {
+    pub async fn change(&self, change: MembershipChange) -> Result<Index, ChangeError> {
         match self.inbox.request(|answer| Inbound::Change { change, answer }).await {
             Some(ChangeResult::Done(index)) => Ok(index),
             Some(ChangeResult::Refused(refusal)) => Err(ChangeError::Refused(refusal)),

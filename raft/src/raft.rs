@@ -98,7 +98,7 @@ impl RaftHandle {
         let id = core.id();
         let contacts = Arc::new(Contacts::default());
         let (inbox, driver_end) = Inbox::new();
-        let (applies, applied) = mpsc::channel(APPLY_BATCHES_MAX);
+        let (apply_stream, applied) = mpsc::channel(APPLY_BATCHES_MAX);
         let digests = Arc::new(Digests::default());
         let problems = Arc::new(Problems::default());
         let metrics = Arc::new(RaftMetrics::default());
@@ -110,7 +110,7 @@ impl RaftHandle {
             snapshots: snapshots.clone(),
             transport,
             inbox: driver_end,
-            applies,
+            apply_stream,
             origin,
             contacts: contacts.clone(),
             metrics: metrics.clone(),

@@ -98,12 +98,17 @@ impl<M> fmt::Debug for RsmHandle<M> {
 }
 
 impl<M: RawStateMachine> RsmHandle<M> {
-    /// Runs `machine`, which is in its first state, on the entries of `applies`.
-    pub fn start(raft: Arc<RaftHandle>, applies: ApplyStream, machine: M, config: RsmConfig) -> Arc<Self> {
-        Self::start_with(raft, applies, Replica::new(machine, BTreeSet::new()), config)
+    /// Runs `machine`, which is in its first state, on the entries of `apply_stream`.
+    pub fn start(raft: Arc<RaftHandle>, apply_stream: ApplyStream, machine: M, config: RsmConfig) -> Arc<Self> {
+        Self::start_with(raft, apply_stream, Replica::new(machine, BTreeSet::new()), config)
     }
 
-    fn start_with(raft: Arc<RaftHandle>, applies: ApplyStream, replica: Replica<M>, config: RsmConfig) -> Arc<Self> {
+    fn start_with(
+        raft: Arc<RaftHandle>,
+        apply_stream: ApplyStream,
+        replica: Replica<M>,
+        config: RsmConfig,
+    ) -> Arc<Self> {
         let sessions = replica.session_names();
         let (clock, commands) = (replica.clock.clone(), replica.commands.clone());
         let panicked = replica.panicked.clone();
@@ -114,7 +119,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let (ended_in, ended) = watch::channel(None);
         raft.check_snapshots(Replica::<M>::check);
         let applier = Applier::new(raft.clone(), replica.clone(), waiters.clone(), applied.clone(), check_in, config);
-        let applying = tokio::spawn(applier.run(applies));
+        let applying = tokio::spawn(applier.run(apply_stream));
         let (waiting, node) = (waiters.clone(), raft.clone());
         tokio::spawn(async move {
             let result = match applying.await {

@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use conflict::wire_name_conflicts;
-pub use conflict::{CatalogueError, Conflict};
+pub use conflict::{CatalogueError, NameConflict};
 use derive::{Root, derive};
 use identity::{Types, retargeted};
 use merge::Schemas;

@@ -60,7 +60,7 @@ pub mod testing;
 
 pub use arguments::argument_fields;
 #[cfg(feature = "documents")]
-pub use catalogue::{Catalogue, CatalogueError, Conflict, Message, Messages};
+pub use catalogue::{Catalogue, CatalogueError, Message, Messages, NameConflict};
 pub use check::{SchemaTooComplex, SchemaViolation, ViolationKind, check};
 pub use code::Code;
 #[cfg(feature = "documents")]

@@ -240,7 +240,7 @@ impl Type {
     }
 
     /// The narrowest type of `value`.
-    pub(crate) fn of(value: &Value) -> Self {
+    pub(crate) fn from_value(value: &Value) -> Self {
         match value {
             Value::Null => Self::Null,
             Value::Bool(_) => Self::Boolean,
@@ -254,7 +254,7 @@ impl Type {
     }
 
     pub(crate) fn allows(self, value: &Value) -> bool {
-        self == Self::of(value) || (self == Self::Number && value.is_number())
+        self == Self::from_value(value) || (self == Self::Number && value.is_number())
     }
 }
 

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use traitwire_schema::{
-    Catalogue, Conflict, ErrorDescriptor, MethodDescriptor, SchemaOf, ServiceDescriptor, schema_of,
+    Catalogue, ErrorDescriptor, MethodDescriptor, NameConflict, SchemaOf, ServiceDescriptor, schema_of,
 };
 
 /// A key and how often it was written.
@@ -261,7 +261,7 @@ fn one_wire_name_is_for_one_method() {
         .conflicts()
         .iter()
         .map(|conflict| match conflict {
-            Conflict::WireName { name, .. } => name.as_str(),
+            NameConflict::WireName { name, .. } => name.as_str(),
             other => panic!("{other}"),
         })
         .collect();

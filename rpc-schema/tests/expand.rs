@@ -25,7 +25,7 @@ fn expand_file(name: &str) -> String {
 }
 
 /// The messages of all mistakes in `item`.
-fn mistakes(attribute: &str, item: &str) -> String {
+fn diagnostics(attribute: &str, item: &str) -> String {
     match codegen::parse(attribute.parse().unwrap(), item.parse().unwrap()) {
         Ok(_) => "none".to_owned(),
         Err(errors) => errors.into_iter().map(|error| format!("{error}\n")).collect(),
@@ -62,7 +62,7 @@ fn a_stream() {
 /// Commands run on every node, one at a time, and the log outlives the values that they borrow.
 #[test]
 fn mistakes_in_a_replicated_service() {
-    let found = mistakes(
+    let found = diagnostics(
         "replicated",
         "trait Ledger {
             async fn waits(&mut self);
@@ -95,7 +95,7 @@ fn a_method_that_is_wrong_takes_nothing_else_with_it() {
 
 #[test]
 fn every_mistake_is_reported_in_one_run() {
-    let found = mistakes(
+    let found = diagnostics(
         r#"compat = "forward", prefx = "kv""#,
         "trait Kv {
             fn get(self, key: &str) -> Option<String>;

@@ -144,13 +144,13 @@ impl Child {
 impl Drop for Child {
     /// Waits until the process is gone, so that its data folder can be removed.
     fn drop(&mut self) {
-        const LOOK_EVERY: Duration = Duration::from_millis(1);
+        const POLL_INTERVAL: Duration = Duration::from_millis(1);
         const LOOKS_MAX: u32 = 1_000;
         // Fails if the process has already ended.
         let _ended = self.process.start_kill();
         for _ in 0..LOOKS_MAX {
             match self.process.try_wait() {
-                Ok(None) => std::thread::sleep(LOOK_EVERY),
+                Ok(None) => std::thread::sleep(POLL_INTERVAL),
                 Ok(Some(_)) | Err(_) => return,
             }
         }
@@ -198,7 +198,7 @@ fn shown_log(path: &Path) -> String {
 }
 
 /// A node that has ended.
-pub(super) struct Ended {
+pub(super) struct ExitedNode {
     pub(super) id: u64,
     /// How it has ended, and the last lines of its log.
     pub(super) message: String,
@@ -309,7 +309,7 @@ impl Nodes {
     }
 
     /// Waits until a node has ended by itself, and removes it from the running ones.
-    pub(super) async fn next_ended(&mut self) -> Ended {
+    pub(super) async fn next_exited(&mut self) -> ExitedNode {
         let running = &mut self.running;
         let (id, status) = poll_fn(|context| {
             for (id, child) in running.iter_mut() {
@@ -322,7 +322,7 @@ impl Nodes {
         .await;
         let pid = self.running.remove(&id).map_or(0, |child| child.pid);
         let message = format!("node {id} (pid {pid}) {}{}", describe(status), shown_log(&self.log(id)));
-        Ended { id, message }
+        ExitedNode { id, message }
     }
 
     /// Stops all nodes. Kills those that do not stop in time.

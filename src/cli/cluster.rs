@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use traitwire_kv::kv_raft::raft::Caller;
 
 use super::cert;
-use super::child::{Child, Ended, Nodes};
+use super::child::{Child, ExitedNode, Nodes};
 use super::failure::Failure;
 use super::output::{note, print_line};
 use super::serve::{DEFAULT_CLUSTER, NodeOptions};
@@ -129,7 +129,7 @@ impl Cluster {
                 return Failure::new("all nodes have ended");
             }
             tokio::select! {
-                Ended { id, message } = nodes.next_ended() => {
+                ExitedNode { id, message } = nodes.next_exited() => {
                     note(message);
                     if self.no_restart {
                         note(format_args!("node {id} is not restarted (--no-restart)"));

@@ -119,7 +119,7 @@ fn print_verdict(out: &mut dyn Write, inspection: &Inspection) -> io::Result<()>
         )?,
         Verdict::Refused(error) => writeln!(out, "damaged: the node would not start: {error}")?,
     }
-    if inspection.unproven {
+    if inspection.needs_sentinel {
         writeln!(out, "the last frame may not be synced yet: damage to it would look like an incomplete write")?;
     }
     Ok(())
@@ -137,6 +137,6 @@ fn verdict_json(inspection: &Inspection) -> serde_json::Value {
         verdict["file"] = path.display().to_string().into();
         verdict["offset"] = (*offset).into();
     }
-    verdict["unproven"] = inspection.unproven.into();
+    verdict["unproven"] = inspection.needs_sentinel.into();
     verdict
 }

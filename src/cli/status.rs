@@ -58,7 +58,7 @@ impl Status {
         if clusters.len() > 1 {
             note("warning: these nodes belong to different clusters, and a client of all of them would mix their data");
         }
-        let is_there = answers.iter().all(|(_, answer)| answer.is_ok());
+        let all_answered = answers.iter().all(|(_, answer)| answer.is_ok());
         let knows_leader = |answer: &Answer| match answer {
             Answer::Node(status) => status.leader.is_some(),
             Answer::Memory => true,
@@ -66,7 +66,7 @@ impl Status {
         if !answers.iter().any(|(_, answer)| answer.as_ref().is_ok_and(knows_leader)) {
             return Err(Failure::new("no node knows a leader").with("code", "no_leader"));
         }
-        Ok(u8::from(!is_there))
+        Ok(u8::from(!all_answered))
     }
 
     /// Asks all servers at the same time.

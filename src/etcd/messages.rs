@@ -112,7 +112,7 @@ impl Span {
         Self { key: key.into(), range_end: Bytes::default() }
     }
 
-    pub(super) fn of(KeyRange { prefix, start, end }: &KeyRange) -> Self {
+    pub(super) fn from_range(KeyRange { prefix, start, end }: &KeyRange) -> Self {
         let first = prefix.as_ref().or(start.as_ref()).map(|it| it.as_bytes().to_vec());
         let end = match (prefix, end) {
             // No byte of a text is 255, so the last one has a successor.
@@ -125,13 +125,13 @@ impl Span {
 
     /// One span around all of these.
     pub(super) fn around(ranges: &[KeyRange]) -> Self {
-        let spans = ranges.iter().map(Self::of);
+        let spans = ranges.iter().map(Self::from_range);
         let both = |one: Self, other: Self| Self {
             key: one.key.min(other.key),
             // The open end comes after all others, although its byte comes first.
             range_end: if one.range_end.0 == OPEN { one.range_end } else { later(one.range_end, other.range_end) },
         };
-        spans.reduce(both).unwrap_or_else(|| Self::of(&KeyRange::default()))
+        spans.reduce(both).unwrap_or_else(|| Self::from_range(&KeyRange::default()))
     }
 }
 
@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     fn span(range: KeyRange) -> (String, String) {
-        let Span { key, range_end } = Span::of(&range);
+        let Span { key, range_end } = Span::from_range(&range);
         let text = |Bytes(bytes)| String::from_utf8(bytes).unwrap_or_default();
         (text(key), text(range_end))
     }

@@ -24,7 +24,7 @@ mod tests {
 
     /// Reads a backup that contains these bytes, with correct checksums.
     fn read(state: &[u8]) -> Result<Contents<u64>, ContentsError> {
-        let membership = Membership::of([1]);
+        let membership = Membership::from_voters([1]);
         let header = BackupHeader { cluster: "c".into(), revision: 7, term: 2, membership, node: 1, time_ms: 5 };
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut writer = Writer::new(&file, &header).unwrap();

@@ -166,7 +166,7 @@ impl LeasedLock {
     /// `target` is the acquisition to end, by the revision of the key. The one after it keeps the lock.
     async fn try_break(&self, target: &mut Option<u64>) -> Result<Broken, BreakError> {
         let kv = self.kv.stub();
-        let mut found = kv.range(Range::of(KeyRange::only(&self.name))).await?;
+        let mut found = kv.range(Range::new(KeyRange::only(&self.name))).await?;
         let found = found.entries.pop();
         if target.is_some_and(|target| found.as_ref().is_none_or(|found| found.revision != target)) {
             // The answer to an earlier attempt was lost.
@@ -269,7 +269,7 @@ impl Waiter<'_> {
     /// The last of those who came before this waiter and still wait, and a revision at which that was so.
     async fn last_before(&self, line: &str, place: &str) -> Result<Option<(String, u64)>, AcquireError> {
         let all = KeyRange::with_prefix(line);
-        let mut range = Range { keys_only: true, limit: RANGE_KEYS_MAX, ..Range::of(all) };
+        let mut range = Range { keys_only: true, limit: RANGE_KEYS_MAX, ..Range::new(all) };
         let (mut waiting, mut revision) = (Vec::new(), u64::MAX);
         loop {
             let page = self.held.kv.range(range.clone()).await.map_err(given_up)?;
@@ -321,7 +321,7 @@ impl Waiter<'_> {
 impl Held {
     /// The key as it is.
     async fn look(&self) -> RpcResult<Seen> {
-        let mut page = self.kv.range(Range::of(KeyRange::only(&self.name))).await?;
+        let mut page = self.kv.range(Range::new(KeyRange::only(&self.name))).await?;
         let at = page.revision;
         Ok(match page.entries.pop() {
             Some(KeyEntry { revision, value, version, .. }) => {

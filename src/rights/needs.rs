@@ -40,7 +40,7 @@ pub(super) struct Needs {
 }
 
 impl Needs {
-    fn of(keys: Vec<(Access, KeyRange)>, arguments: Bytes) -> Self {
+    fn new(keys: Vec<(Access, KeyRange)>, arguments: Bytes) -> Self {
         Self { keys, arguments, is_known: true }
     }
 }
@@ -53,12 +53,12 @@ pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {
     let method = call.descriptor.map_or(&*call.method, |method| method.name);
     let arguments = call.arguments.clone();
     if WITHOUT_KEYS.contains(&method) {
-        return Ok(Needs::of(Vec::new(), arguments));
+        return Ok(Needs::new(Vec::new(), arguments));
     }
     if let Some(descriptor) = Calls::method(method) {
         let text = std::str::from_utf8(&arguments).map_err(|_| RpcError::invalid_argument("this is not UTF-8"))?;
         Calls::check(method, text)?;
-        let (mut notes, cx) = (Notes::of(owner), context());
+        let (mut notes, cx) = (Notes::new(owner), context());
         // What the notes return means nothing.
         let _meaningless = if descriptor.is_read_only() {
             Calls::answer(&notes, &cx, method, text)?.map(drop)
@@ -66,17 +66,17 @@ pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {
             Calls::run(&mut notes, &cx, method, text)?.map(drop)
         };
         let keys = std::mem::take(&mut *notes.keys.lock());
-        return Ok(Needs::of(keys, notes.arguments.map_or(arguments, Bytes::from)));
+        return Ok(Needs::new(keys, notes.arguments.map_or(arguments, Bytes::from)));
     }
-    let front = Arc::new(Front { owner: owner.to_owned(), noted: Mutex::default() });
-    let (rsm, watch) = (RsmServer::from_arc(front.clone()), KvWatchServer::from_arc(front.clone()));
+    let recorder = Arc::new(Recorder { owner: owner.to_owned(), noted: Mutex::default() });
+    let (rsm, watch) = (RsmServer::from_arc(recorder.clone()), KvWatchServer::from_arc(recorder.clone()));
     let servers: [&dyn Server; 2] = [&rsm, &watch];
     let Some(server) = servers.into_iter().find(|server| server.method(method).is_some()) else {
         return Ok(Needs { keys: Vec::new(), arguments, is_known: false });
     };
     let result = CallContext::from(call).scope(server.try_dispatch(method, arguments.clone())).await;
-    match front.noted.lock().take() {
-        Some((keys, changed)) => Ok(Needs::of(keys, changed.map_or(arguments, Bytes::from))),
+    match recorder.noted.lock().take() {
+        Some((keys, changed)) => Ok(Needs::new(keys, changed.map_or(arguments, Bytes::from))),
         None => Err(result.err().unwrap_or_else(|| RpcError::internal("nothing was noted"))),
     }
 }
@@ -98,7 +98,7 @@ struct Notes {
 }
 
 impl Notes {
-    fn of(owner: &str) -> Self {
+    fn new(owner: &str) -> Self {
         Self { owner: owner.to_owned(), ..Self::default() }
     }
 
@@ -196,26 +196,26 @@ impl Kv for Notes {
 type Noted = (Vec<(Access, KeyRange)>, Option<String>);
 
 /// Takes the calls of the services in front of the state, and notes what they need.
-struct Front {
+struct Recorder {
     owner: String,
     noted: Mutex<Option<Noted>>,
 }
 
-impl Front {
+impl Recorder {
     fn needs_nothing(&self) {
         *self.noted.lock() = Some((Vec::new(), None));
     }
 }
 
 #[traitwire::async_trait]
-impl Rsm for Front {
+impl Rsm for Recorder {
     async fn open_session(&self) -> Result<SessionReply, ReplyErr> {
         self.needs_nothing();
         Ok(SessionReply { session: 0 })
     }
 
     async fn submit(&self, args: SubmitArgs) -> Result<SubmitReply, ReplyErr> {
-        let mut machine = Machine::<Calls>::new(Notes::of(&self.owner));
+        let mut machine = Machine::<Calls>::new(Notes::new(&self.owner));
         machine.apply_raw(&context(), args.command.get())?;
         let Notes { keys, arguments, .. } = machine.state();
         let name = match arguments {
@@ -233,7 +233,7 @@ impl Rsm for Front {
     }
 
     async fn query(&self, args: QueryArgs) -> Result<QueryReply, ReplyErr> {
-        let machine = Machine::<Calls>::new(Notes::of(&self.owner));
+        let machine = Machine::<Calls>::new(Notes::new(&self.owner));
         let _meaningless = machine.query_raw(&context(), args.question.get())?;
         *self.noted.lock() = Some((std::mem::take(&mut *machine.state().keys.lock()), None));
         Ok(QueryReply { answer: RawValue::NULL.to_owned() })
@@ -251,7 +251,7 @@ impl Rsm for Front {
 }
 
 #[traitwire::async_trait]
-impl KvWatch for Front {
+impl KvWatch for Recorder {
     async fn watch(&self, ranges: Vec<KeyRange>, _: Option<u64>, _: bool, _: bool) -> RpcResult<RpcStream<Changes>> {
         let ranges = if ranges.is_empty() { vec![KeyRange::default()] } else { ranges };
         *self.noted.lock() = Some((ranges.into_iter().map(|range| (Access::Read, range)).collect(), None));

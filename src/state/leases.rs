@@ -109,14 +109,14 @@ impl Leases {
     }
 
     /// The lease of a key.
-    pub(super) fn of(&self, key: &str) -> Option<u64> {
+    pub(super) fn lease_of(&self, key: &str) -> Option<u64> {
         self.by_key.get(key).copied()
     }
 
     /// Whether the lease of a key is over.
     pub(super) fn is_over(&self, key: &str, now_ms: u64) -> bool {
         !self.by_key.is_empty()
-            && self.of(key).and_then(|id| self.by_id.get(&id)).is_some_and(|lease| lease.due_ms <= now_ms)
+            && self.lease_of(key).and_then(|id| self.by_id.get(&id)).is_some_and(|lease| lease.due_ms <= now_ms)
     }
 
     /// Gives a key this lease, or none, in place of the one that it has.

@@ -43,7 +43,7 @@ impl Log {
     }
 
     fn names(&mut self, keys: KeyRange) -> Vec<String> {
-        self.range(Range::of(keys)).entries.into_iter().map(|entry| entry.key).collect()
+        self.range(Range::new(keys)).entries.into_iter().map(|entry| entry.key).collect()
     }
 }
 
@@ -58,7 +58,7 @@ fn ranges_are_in_order_and_come_in_pages() {
     let between = KeyRange { start: Some("b/10".into()), end: Some("c".into()), prefix: None };
     assert_eq!(log.names(between), ["b/10", "b/2"]);
 
-    let mut page = Range { limit: 2, keys_only: true, ..Range::of(KeyRange::with_prefix("b")) };
+    let mut page = Range { limit: 2, keys_only: true, ..Range::new(KeyRange::with_prefix("b")) };
     let first = log.range(page.clone());
     assert_eq!((first.entries.len(), first.more, first.entries[0].value.clone()), (2, true, None));
     page.after = Some(first.entries[1].key.clone());
@@ -67,7 +67,7 @@ fn ranges_are_in_order_and_come_in_pages() {
     // Large values end a page early.
     let cx = log.cx();
     log.state.put(&cx, "large", &"x".repeat(super::PAGE_BYTES), 0, None, None).unwrap();
-    assert!(log.range(Range::of(KeyRange { start: Some("c".into()), ..KeyRange::default() })).entries.len() == 2);
+    assert!(log.range(Range::new(KeyRange { start: Some("c".into()), ..KeyRange::default() })).entries.len() == 2);
 }
 
 #[test]
@@ -171,17 +171,17 @@ fn a_snapshot_has_everything_and_those_of_earlier_versions_can_be_read() {
     }
     let mut snapshot = log.state.snapshot();
     assert_eq!(KvState::count_keys(&mut log.state.snapshot()).unwrap(), 100);
-    let before = log.range(Range::of(KeyRange::default()));
+    let before = log.range(Range::new(KeyRange::default()));
     log.put("later", 0, None, None).unwrap();
     let mut copy = KvState::default();
     copy.restore(&mut snapshot).unwrap();
     let cx = ApplyContext::new(before.revision, Duration::ZERO, 0);
-    assert_eq!(copy.range(&cx, Range::of(KeyRange::default())), before);
+    assert_eq!(copy.range(&cx, Range::new(KeyRange::default())), before);
     assert_eq!(copy.list_leases(&cx)[0].keys, 34);
     assert!(copy.has_due_lease(5_000) && !copy.has_due_lease(4_999));
 
     copy.restore(&mut &b"[\"a\",\"x\",3]\n[\"b\",\"\",1]\n"[..]).unwrap();
-    let entries = copy.range(&cx, Range::of(KeyRange::default())).entries;
+    let entries = copy.range(&cx, Range::new(KeyRange::default())).entries;
     let entries: BTreeMap<_, _> = entries.into_iter().map(|entry| (entry.key, entry.version)).collect();
     assert_eq!(entries, BTreeMap::from([("a".to_owned(), 3), ("b".to_owned(), 1)]));
 }

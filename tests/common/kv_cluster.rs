@@ -88,7 +88,7 @@ impl Cluster {
             all.extend(arguments.iter().map(Into::into));
             starting.spawn(ServerProcess::start(all));
         }
-        let cluster = Self::of(starting, links, fronts, folder, permit).await;
+        let cluster = Self::from_processes(starting, links, fronts, folder, permit).await;
         cluster.nodes.keys().for_each(|id| cluster.connect(*id));
         cluster
     }
@@ -117,10 +117,10 @@ impl Cluster {
             starting.spawn(ServerProcess::start_limited(descriptors_max, arguments));
         }
         let connect = credentials.map(|(files, token)| files.connect_with_token(token));
-        Self { connect, ..Self::of(starting, BTreeMap::new(), BTreeMap::new(), folder, permit).await }
+        Self { connect, ..Self::from_processes(starting, BTreeMap::new(), BTreeMap::new(), folder, permit).await }
     }
 
-    async fn of(
+    async fn from_processes(
         starting: JoinSet<ServerProcess>,
         links: BTreeMap<(u64, u64), Proxy>,
         fronts: BTreeMap<u64, Proxy>,

@@ -23,7 +23,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a test asks for a status.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Machines 1 to n, and the writes that were acknowledged.
 pub(crate) struct Machines {
@@ -205,7 +205,7 @@ impl Machines {
                 return status;
             }
             promised!(tokio::time::Instant::now() < end, "node {id} is not {what}: {status:?}");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -88,7 +88,7 @@ async fn lists(kv: &ClusterKvClient) {
         let page = soon(kv.stub().range(range)).await.unwrap();
         (page.entries.into_iter().map(|entry| entry.key).collect::<Vec<_>>(), page.more)
     };
-    let below = Range::of(KeyRange::with_prefix("l/"));
+    let below = Range::new(KeyRange::with_prefix("l/"));
     assert_eq!(list(below.clone()).await.0, ["l/a", "l/b", "l/c/1", "l/ä"]);
     assert_eq!(list(Range { limit: 2, ..below.clone() }).await, (vec!["l/a".into(), "l/b".into()], true));
     let next = Range { limit: 2, after: Some("l/b".into()), ..below.clone() };
@@ -96,15 +96,15 @@ async fn lists(kv: &ClusterKvClient) {
     assert_eq!(list(Range { after: Some("z".into()), ..below.clone() }).await, (vec![], false));
     assert_eq!(list(Range { after: Some("a".into()), ..below.clone() }).await.0.len(), 4);
     let between = KeyRange { start: Some("l/b".into()), end: Some("l0".into()), prefix: None };
-    assert_eq!(list(Range::of(between)).await.0, ["l/b", "l/c/1", "l/ä"]);
-    assert_eq!(list(Range::of(KeyRange::only("l"))).await.0, ["l"]);
-    let all = soon(kv.stub().range(Range { keys_only: true, ..Range::of(KeyRange::default()) })).await.unwrap();
+    assert_eq!(list(Range::new(between)).await.0, ["l/b", "l/c/1", "l/ä"]);
+    assert_eq!(list(Range::new(KeyRange::only("l"))).await.0, ["l"]);
+    let all = soon(kv.stub().range(Range { keys_only: true, ..Range::new(KeyRange::default()) })).await.unwrap();
     assert!(all.entries.is_sorted_by_key(|entry| entry.key.clone()) && all.entries.len() >= 6);
     assert!(all.entries.iter().all(|entry| entry.value.is_none() && entry.revision <= all.revision));
 
     let reversed = KeyRange { start: Some("b".into()), end: Some("a".into()), prefix: None };
     let before_all = KeyRange { end: Some(String::new()), ..KeyRange::default() };
-    for nothing in [Range::of(reversed), Range::of(before_all), Range { limit: 0, ..below }] {
+    for nothing in [Range::new(reversed), Range::new(before_all), Range { limit: 0, ..below }] {
         let error = soon(kv.stub().range(nothing)).await.unwrap_err();
         assert_eq!(error.code(), Code::InvalidArgument, "{error}");
     }
@@ -176,7 +176,7 @@ async fn leases(kv: &ClusterKvClient) {
     assert_eq!(soon(kv.with_lease(lease).put("s/2", "", 0)).await, Ok(()));
     // A put without a lease takes the key from it.
     assert_eq!(soon(kv.put("s/2", "", 1)).await, Ok(()));
-    let found = soon(kv.stub().range(Range::of(KeyRange::with_prefix("s/")))).await.unwrap().entries;
+    let found = soon(kv.stub().range(Range::new(KeyRange::with_prefix("s/")))).await.unwrap().entries;
     assert_eq!(found.iter().map(|entry| entry.lease).collect::<Vec<_>>(), [Some(lease), None]);
     assert_eq!(soon(kv.stub().renew_lease(lease, None)).await.unwrap().lease, lease);
     let all = soon(kv.stub().list_leases()).await.unwrap();
@@ -272,6 +272,6 @@ async fn locks(kv: &ClusterKvClient) {
     assert_eq!(soon(late.put("guarded", "late", 1)).await, Err(KVError::Version));
     assert_eq!(soon(guard.kv().put("guarded", "second", 1)).await, Ok(()));
     assert_eq!(soon(guard.release()).await, Released::Freed);
-    let left = soon(kv.stub().range(Range::of(KeyRange::with_prefix("lock")))).await.unwrap();
+    let left = soon(kv.stub().range(Range::new(KeyRange::with_prefix("lock")))).await.unwrap();
     assert_eq!(left.entries, []);
 }

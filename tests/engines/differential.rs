@@ -102,7 +102,7 @@ impl Engine {
             Step::Put { key, value, version } => {
                 let put = reply(soon(stub.put(key, value, *version, None, None)).await);
                 // The reply has no revision, but the key has one.
-                let found = soon(stub.range(Range::of(KeyRange::only(key)))).await.unwrap();
+                let found = soon(stub.range(Range::new(KeyRange::only(key)))).await.unwrap();
                 if let (Some(entry), Some(Value::Null)) = (found.entries.first(), put.get("err")) {
                     self.steps.insert(entry.revision, number);
                 }

@@ -83,7 +83,7 @@ async fn a_member_of_etcd_that_hangs_stops_nobody() {
                 // A busy machine may elect a leader at any time, so that the answer is lost. The list has the key then.
                 let put = soon(kv.put(&format!("k/{round}/{place}"), "v", 0)).await;
                 assert!(matches!(put, Ok(()) | Err(KVError::Maybe)), "{put:?}");
-                let all = Range::of(KeyRange::with_prefix("k/"));
+                let all = Range::new(KeyRange::with_prefix("k/"));
                 let time = CallOptions::new().timeout(PATIENCE);
                 let listed = soon(kv.stub().with(time).range(all)).await.unwrap();
                 assert_eq!(listed.entries.len(), 2 * round + place + 1);

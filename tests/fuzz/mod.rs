@@ -58,7 +58,7 @@ impl PeerTransport for Nobody {
 
 /// Node 1 of a cluster of this size.
 fn start_raft(nodes: u64, seed: u64) -> (Arc<RaftHandle>, ApplyStream) {
-    let options = RaftConfig::new(1, Membership::of(1..=nodes), seed);
+    let options = RaftConfig::new(1, Membership::from_voters(1..=nodes), seed);
     RaftHandle::start(CLUSTER, options, Memory::default().open(), Arc::new(Nobody)).unwrap()
 }
 
@@ -75,11 +75,11 @@ struct Target {
 impl Target {
     /// The only node of the replicated store; it leads.
     async fn leader(seed: u64) -> Self {
-        let (raft, applies) = start_raft(1, seed);
-        let rsm = RsmHandle::start(raft.clone(), applies, KvMachine::default(), RsmConfig::default());
+        let (raft, apply_stream) = start_raft(1, seed);
+        let rsm = RsmHandle::start(raft.clone(), apply_stream, KvMachine::default(), RsmConfig::default());
         let node = with_watch(KvNode::with_clients(rsm, []));
         let services = || node.services();
-        let target = Self::of(raft, services(), services());
+        let target = Self::new(raft, services(), services());
         let mut status = target.raft.watch();
         let led = status.wait_for(|status| status.role == RaftRole::Leader);
         tokio::time::timeout(PATIENCE, led).await.expect("it leads in time").unwrap();
@@ -89,13 +89,13 @@ impl Target {
     /// Node 1 of three, whose state machine takes whatever comes: what entries and snapshots hold is their sender's
     /// word, and consensus does not look at it.
     fn member(seed: u64) -> Self {
-        let (raft, mut applies) = start_raft(3, seed);
-        tokio::spawn(async move { while applies.next().await.is_some() {} });
+        let (raft, mut apply_stream) = start_raft(3, seed);
+        tokio::spawn(async move { while apply_stream.next().await.is_some() {} });
         let services = || Services::new().mount(raft.server());
-        Self::of(raft.clone(), services(), services())
+        Self::new(raft.clone(), services(), services())
     }
 
-    fn of(raft: Arc<RaftHandle>, here: Services, there: Services) -> Self {
+    fn new(raft: Arc<RaftHandle>, here: Services, there: Services) -> Self {
         let client = RpcClient::in_process(here);
         let http = TowerToHyperService::new(HttpServer::new(there).into_router());
         Self { raft, node: None, client, http, catalogue: Catalogue::new(SERVICES).unwrap() }
@@ -158,16 +158,16 @@ impl Target {
     }
 
     /// Calls a method in one of the ways and checks what comes of it.
-    async fn call(&self, method: &'static MethodDescriptor, arguments: &Value, way: Way) {
+    async fn call(&self, method: &'static MethodDescriptor, arguments: &Value, route: Route) {
         let text = arguments.to_string();
         let calling = async {
-            match way {
-                Way::InProcess => {
+            match route {
+                Route::InProcess => {
                     let raw = RawValue::from_string(text.clone()).unwrap();
                     self.client.try_call(method.name, &raw).await
                 }
-                Way::Http => self.by_http(method.name, &text).await,
-                Way::JsonRpc => self.by_json_rpc(method.name, &text).await,
+                Route::Http => self.by_http(method.name, &text).await,
+                Route::JsonRpc => self.by_json_rpc(method.name, &text).await,
             }
         };
         let outcome = tokio::time::timeout(PATIENCE, calling).await.expect("an answer in time");
@@ -234,7 +234,7 @@ enum Part {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum Route {
     InProcess,
     Http,
     JsonRpc,
@@ -266,12 +266,12 @@ impl Drop for Said {
     }
 }
 
-fn say(seed: u64, way: Way, method: &MethodDescriptor, arguments: &Value) -> Said {
+fn say(seed: u64, route: Route, method: &MethodDescriptor, arguments: &Value) -> Said {
     let mut text = arguments.to_string();
     if let Some((at, _)) = text.char_indices().nth(2_000) {
         text.truncate(at);
     }
-    Said(format!("TRAITWIRE_TEST_SEED={seed}: {method} {text} ({way:?})", method = method.name))
+    Said(format!("TRAITWIRE_TEST_SEED={seed}: {method} {text} ({route:?})", method = method.name))
 }
 
 /// Commands and questions that the store understands, so that more than refusals come of them.
@@ -301,7 +301,7 @@ async fn a_leader_answers_what_the_schemas_say() {
         let document = target.document(method, Part::Arguments).unwrap();
         let mut random = Rng::with_seed(seed);
         for index in 0..CALLS {
-            let way = [Way::InProcess, Way::Http, Way::JsonRpc][index % 3];
+            let route = [Route::InProcess, Route::Http, Route::JsonRpc][index % 3];
             let mut arguments = Arguments::new(&document, &known, &mut random);
             let good = arguments.good();
             let changed = arguments.changed(&good);
@@ -309,11 +309,11 @@ async fn a_leader_answers_what_the_schemas_say() {
                 // By JSON-RPC a list is arguments by position, and `null` none; in the process they are taken as they
                 // are. Neither way has streams here.
                 let only_by_http = method.is_stream() || !arguments.is_object();
-                if only_by_http && !matches!(way, Way::Http) {
+                if only_by_http && !matches!(route, Route::Http) {
                     continue;
                 }
-                let _said = say(seed, way, method, &arguments);
-                target.call(method, &arguments, way).await;
+                let _said = say(seed, route, method, &arguments);
+                target.call(method, &arguments, route).await;
             }
         }
         target.lives().await;
@@ -342,8 +342,8 @@ async fn no_message_of_a_peer_ends_a_node() {
                 let from = random.u64(2..=3);
                 message["sender"] = json!({ "cluster": CLUSTER, "protocol": PROTOCOL, "from": from, "to": 1 });
             }
-            let _said = say(seed, Way::Http, method, &message);
-            target.call(method, &message, Way::Http).await;
+            let _said = say(seed, Route::Http, method, &message);
+            target.call(method, &message, Route::Http).await;
             target.lives().await;
         }
         target.raft.stop().await;

@@ -13,7 +13,7 @@ use crate::common::wait::soon;
 /// How long clients work through the faults.
 const LOAD_TIME: Duration = Duration::from_secs(3);
 /// How often a test checks whether what it waits for has happened.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How many puts are under way in one node when something happens to it.
 const PUTS_UNDER_WAY: u64 = 100;
@@ -54,7 +54,7 @@ async fn effects(cluster: &Cluster) -> usize {
 async fn has_grown(cluster: &Cluster, node: u64, before: u64) {
     let grown = async {
         while cluster.status(node).await.is_none_or(|status| status.last_log_index < before + PUTS_UNDER_WAY) {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     soon(grown).await;

@@ -20,7 +20,7 @@ use crate::common::wait::soon;
 /// How long a node may take to end after a SIGTERM.
 const END_TIME_MAX: Duration = Duration::from_secs(5);
 /// How often a test checks whether what it waits for has happened.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a call with a deadline of 300 ms may take.
 const SHORT_CALL_TIME_MAX: Duration = Duration::from_millis(800);
 
@@ -189,7 +189,7 @@ async fn bad_commands_are_refused() {
         match soon(submit(Some(nobody), command)).await {
             Err(ReplyErr::NoSession) => break,
             Err(ReplyErr::WrongLeader { submitted: false, .. }) if Instant::now() < end => {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             other => panic!("{other:?}"),
         }
@@ -310,7 +310,7 @@ async fn callers_that_leave_are_forgotten() {
     let end = Instant::now() + FORGET_TIMEOUT;
     while cluster.nodes[&leader].descriptors() > before + LINKS_MAX {
         assert!(Instant::now() < end, "{before} descriptors became {}", cluster.nodes[&leader].descriptors());
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let in_log = cluster.status(leader).await.unwrap().last_log_index - log_before;
     assert!(in_log >= CALLERS as u64 / 10, "only {in_log} have left while their puts were under way");

@@ -22,7 +22,7 @@ const LONG_TTL: Duration = Duration::from_secs(10);
 /// How much later than promised a busy machine may notice the end of a lease.
 const LATE_MAX: Duration = Duration::from_secs(5);
 /// How often the state is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time without a leader: that in which a client waits for its puts.
 #[derive(Default)]
@@ -55,7 +55,7 @@ impl Outages {
             };
             let total = self.total();
             *self.waited.lock().unwrap() = Waited { before: total, since: None };
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -110,7 +110,7 @@ async fn let_end(kv: ClusterKvClient, id: usize, outages: Arc<Outages>) -> u64 {
         while kv.get(&key).await != Err(KVError::NoKey) {
             let late = granted.elapsed().saturating_sub(TTL + outages.total() - outages_before);
             assert!(late < LATE_MAX, "a lease lasts {late:?} too long");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         assert!(before.elapsed() >= TTL, "a lease has ended after {:?}", before.elapsed());
         ended += 1;

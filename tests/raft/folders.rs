@@ -54,16 +54,16 @@ async fn a_folder_of_another_node_is_refused() {
 async fn a_damaged_log_is_refused() {
     const RECORD: &str = "a record to be damaged";
     const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-    const LOOK_EVERY: Duration = Duration::from_millis(10);
+    const POLL_INTERVAL: Duration = Duration::from_millis(10);
     let folder = tempfile::tempdir().unwrap();
     let mut node = start(1, folder.path()).await;
     let client = LogNode::new(node.url());
     let committed = async {
         while client.append(&RECORD.into()).await.unwrap().is_none() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         while client.get(1).await.unwrap().is_none() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(COMMIT_TIMEOUT, committed).await.expect("it elects itself and commits");

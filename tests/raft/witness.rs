@@ -19,7 +19,7 @@ use traitwire_kv::services::raft::{Index, NodeId, Term};
 use crate::raft::log_node::{LogNode, Page, State};
 
 /// The pause between two observations of a node.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How many records it reads from a node at once.
 const PAGE_RECORDS: u64 = 2_000;
 
@@ -190,7 +190,7 @@ impl Witness {
             looking.spawn(async move {
                 loop {
                     witness.look(id).await;
-                    tokio::time::sleep(LOOK_EVERY).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             });
         }

@@ -24,7 +24,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    async fn of(name: &str) -> Self {
+    async fn from_example(name: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let port = free_ports(3);
         let urls: Vec<String> = (0..3).map(|node| format!("http://127.0.0.1:{}", port + node)).collect();
@@ -77,7 +77,7 @@ trait Counter {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_command_takes_effect_once_although_leaders_die() {
     let kills = std::env::var("TRAITWIRE_LEADER_KILLS").map_or(4, |kills| kills.parse().unwrap());
-    let mut cluster = Cluster::of("counter").await;
+    let mut cluster = Cluster::from_example("counter").await;
     let (acknowledged, uncertain) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let is_stopped = Arc::new(AtomicBool::new(false));
     let mut workers = JoinSet::new();
@@ -169,7 +169,7 @@ async fn work(jobs: JobsStub, finished: Arc<AtomicU64>) -> Done {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_job_is_finished_once_although_the_leader_dies() {
     const JOBS: usize = 1_000;
-    let mut cluster = Cluster::of("jobs").await;
+    let mut cluster = Cluster::from_example("jobs").await;
     let jobs = JobsStub::cluster(cluster.urls.clone()).with(patient());
     let adding: JoinSet<_> = (0..JOBS)
         .map(|task| {

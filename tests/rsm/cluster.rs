@@ -138,10 +138,10 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn start(options: RsmConfig) -> Self {
-        Self::of(NODES, options)
+        Self::with_nodes(NODES, options)
     }
 
-    pub(crate) fn of(nodes: u64, options: RsmConfig) -> Self {
+    pub(crate) fn with_nodes(nodes: u64, options: RsmConfig) -> Self {
         let disks = (1..=nodes).map(|id| (id, Memory::default())).collect();
         let mut cluster = Self { board: Board::default(), disks, nodes: BTreeMap::new(), options };
         (1..=nodes).for_each(|id| cluster.start_node(id, Count::default()));
@@ -149,12 +149,12 @@ impl Cluster {
     }
 
     pub(crate) fn start_node(&mut self, id: NodeId, machine: Count) {
-        let mut options = RaftConfig::new(id, Membership::of(self.disks.keys().copied()), fastrand::u64(..));
+        let mut options = RaftConfig::new(id, Membership::from_voters(self.disks.keys().copied()), fastrand::u64(..));
         options.trailing_entries = 10;
         let line = Arc::new(Line { from: id, board: self.board.clone() });
-        let (raft, applies) = RaftHandle::start(CLUSTER, options, self.disks[&id].open(), line).unwrap();
+        let (raft, apply_stream) = RaftHandle::start(CLUSTER, options, self.disks[&id].open(), line).unwrap();
         self.board.0.lock().unwrap().services.insert(id, raft.service());
-        self.nodes.insert(id, RsmHandle::start(raft, applies, machine, self.options));
+        self.nodes.insert(id, RsmHandle::start(raft, apply_stream, machine, self.options));
     }
 
     pub(crate) async fn stop_node(&mut self, id: NodeId) {

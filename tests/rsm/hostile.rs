@@ -18,73 +18,73 @@ use traitwire_kv::services::rsm::{ReplyErr, Ticket};
 use super::cluster::{CLUSTER, Cluster, NODES, PATIENCE, number};
 
 /// A number of the kind that breaks things: small, near what the node has, near a power of two, or anything.
-fn odd_number(lot: &mut fastrand::Rng, near: u64) -> u64 {
-    match lot.u8(..6) {
-        0 => lot.u64(..4),
-        1 => near.saturating_add(lot.u64(..3)).saturating_sub(1),
-        2 => (1_u64 << lot.u32(..64)).wrapping_sub(lot.u64(..3)),
-        3 => u64::MAX - lot.u64(..3),
-        4 => lot.u64(..),
-        _ => (u64::MAX >> 1) - lot.u64(..3),
+fn odd_number(rng: &mut fastrand::Rng, near: u64) -> u64 {
+    match rng.u8(..6) {
+        0 => rng.u64(..4),
+        1 => near.saturating_add(rng.u64(..3)).saturating_sub(1),
+        2 => (1_u64 << rng.u32(..64)).wrapping_sub(rng.u64(..3)),
+        3 => u64::MAX - rng.u64(..3),
+        4 => rng.u64(..),
+        _ => (u64::MAX >> 1) - rng.u64(..3),
     }
 }
 
-fn membership(lot: &mut fastrand::Rng) -> Membership {
-    let mut list = |most: usize| -> Vec<NodeId> { (0..lot.usize(..=most)).map(|_| lot.u64(..7)).collect() };
+fn membership(rng: &mut fastrand::Rng) -> Membership {
+    let mut list = |most: usize| -> Vec<NodeId> { (0..rng.usize(..=most)).map(|_| rng.u64(..7)).collect() };
     Membership { voters: list(4), outgoing: list(2), learners: list(2), ..Membership::default() }
 }
 
-fn payload(lot: &mut fastrand::Rng) -> Payload {
-    match lot.u8(..4) {
+fn payload(rng: &mut fastrand::Rng) -> Payload {
+    match rng.u8(..4) {
         0 => Payload::Blank,
-        1 => Payload::Membership(Box::new(membership(lot))),
+        1 => Payload::Membership(Box::new(membership(rng))),
         2 => Payload::Command(Command::from_json("7".to_owned()).unwrap()),
         _ => Payload::Command(Command::new("not a command \u{1b}[31m\n").unwrap()),
     }
 }
 
 /// Sends one hostile message as `from`. It may get any answer.
-async fn send_hostile(service: &Arc<RaftService>, from: NodeId, to: NodeId, lot: &mut fastrand::Rng, near: (u64, u64)) {
+async fn send_hostile(service: &Arc<RaftService>, from: NodeId, to: NodeId, rng: &mut fastrand::Rng, near: (u64, u64)) {
     let sender = Sender { cluster: CLUSTER.to_owned(), protocol: PROTOCOL, from, to, ..Sender::default() };
-    let (term, index) = (odd_number(lot, near.0), odd_number(lot, near.1));
+    let (term, index) = (odd_number(rng, near.0), odd_number(rng, near.1));
     let vote =
-        VoteArgs { term, last_index: index, last_term: odd_number(lot, term.saturating_sub(1)), transfer: lot.bool() };
-    match lot.u8(..5) {
+        VoteArgs { term, last_index: index, last_term: odd_number(rng, term.saturating_sub(1)), transfer: rng.bool() };
+    match rng.u8(..5) {
         0 => drop(service.pre_vote(sender, vote).await),
         1 => drop(service.request_vote(sender, vote).await),
         2 => {
-            let entries = (0..lot.usize(..3)).map(|_| {
-                let term = if lot.bool() { term } else { odd_number(lot, term) };
-                Entry { term, payload: payload(lot) }
+            let entries = (0..rng.usize(..3)).map(|_| {
+                let term = if rng.bool() { term } else { odd_number(rng, term) };
+                Entry { term, payload: payload(rng) }
             });
             let entries = entries.collect();
             let args = AppendEntriesArgs {
                 term,
-                round: lot.u64(..),
-                prev_index: if lot.bool() { 0 } else { index },
-                prev_term: if lot.bool() { 0 } else { odd_number(lot, near.0) },
+                round: rng.u64(..),
+                prev_index: if rng.bool() { 0 } else { index },
+                prev_term: if rng.bool() { 0 } else { odd_number(rng, near.0) },
                 entries,
-                commit: odd_number(lot, index),
-                delay: lot
+                commit: odd_number(rng, index),
+                delay: rng
                     .bool()
-                    .then(|| LinkDelay { round_trip_ms: odd_number(lot, 200), busy_ms: odd_number(lot, 200) }),
+                    .then(|| LinkDelay { round_trip_ms: odd_number(rng, 200), busy_ms: odd_number(rng, 200) }),
             };
             drop(service.append_entries(sender, args).await);
         }
         3 => drop(service.timeout_now(sender, TimeoutNowArgs { term }).await),
         _ => {
-            let bytes: Vec<u8> = (0..lot.usize(..64)).map(|_| lot.u8(..)).collect();
+            let bytes: Vec<u8> = (0..rng.usize(..64)).map(|_| rng.u8(..)).collect();
             let args = InstallSnapshotArgs {
                 term,
-                round: lot.u64(..),
+                round: rng.u64(..),
                 snapshot: SnapshotMeta {
                     last_index: index,
-                    last_term: odd_number(lot, near.0).min(term),
-                    membership: Box::new(if lot.bool() { Membership::of(1..=NODES) } else { membership(lot) }),
+                    last_term: odd_number(rng, near.0).min(term),
+                    membership: Box::new(if rng.bool() { Membership::from_voters(1..=NODES) } else { membership(rng) }),
                 },
-                offset: if lot.bool() { 0 } else { odd_number(lot, 64) },
+                offset: if rng.bool() { 0 } else { odd_number(rng, 64) },
                 data: SnapshotBytes(Bytes::from(bytes)),
-                last: lot.bool(),
+                last: rng.bool(),
             };
             drop(service.install_snapshot(sender, args).await);
         }
@@ -102,18 +102,18 @@ async fn add(cluster: &Cluster, acknowledged: &mut u64, unknown: &mut u64) {
 #[tokio::test]
 async fn a_cluster_survives_hostile_messages() {
     for seed in 0..6 {
-        let mut lot = fastrand::Rng::with_seed(seed);
+        let mut rng = fastrand::Rng::with_seed(seed);
         let mut cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 2_000 });
         // How many additions were acknowledged, and how many others may have taken effect.
         let (mut acknowledged, mut unknown) = (0, 0);
         for round in 0..3 {
             for _ in 0..60 {
                 add(&cluster, &mut acknowledged, &mut unknown).await;
-                let to = lot.u64(1..=NODES);
-                let from = (1..=NODES).filter(|id| *id != to).nth(lot.usize(..2)).unwrap();
+                let to = rng.u64(1..=NODES);
+                let from = (1..=NODES).filter(|id| *id != to).nth(rng.usize(..2)).unwrap();
                 let status = cluster.nodes[&to].raft().status();
                 let service = cluster.board.0.lock().unwrap().services[&to].clone();
-                send_hostile(&service, from, to, &mut lot, (status.term, status.last_index)).await;
+                send_hostile(&service, from, to, &mut rng, (status.term, status.last_index)).await;
             }
             if round == 1 {
                 cluster.restart().await;
@@ -154,7 +154,8 @@ async fn terms_far_ahead_are_not_believed() {
         let vote = VoteArgs { term, last_index: 0, last_term: 0, transfer: true };
         let append =
             AppendEntriesArgs { term, round: 1, prev_index: 0, prev_term: 0, entries: vec![], commit: 0, delay: None };
-        let snapshot = SnapshotMeta { last_index: 9, last_term: 1, membership: Box::new(Membership::of(1..=NODES)) };
+        let snapshot =
+            SnapshotMeta { last_index: 9, last_term: 1, membership: Box::new(Membership::from_voters(1..=NODES)) };
         let install =
             InstallSnapshotArgs { term, round: 1, snapshot, offset: 0, data: SnapshotBytes::default(), last: true };
         let errors = [
@@ -205,7 +206,7 @@ async fn a_snapshot_that_is_garbage_is_discarded() {
         let snapshot = SnapshotMeta {
             last_index: status.last_index + 10,
             last_term: status.term,
-            membership: Box::new(Membership::of(1..=NODES)),
+            membership: Box::new(Membership::from_voters(1..=NODES)),
         };
         let term = status.term + 1;
         let mut outcome = None;

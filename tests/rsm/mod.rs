@@ -25,8 +25,8 @@ async fn equal_commands_at_once_are_all_different() {
         let leader = leader.clone();
         adding.spawn(async move { leader.submit_raw(&number(1), None).await.unwrap().get().parse().unwrap() });
     }
-    let told: BTreeSet<u64> = adding.join_all().await.into_iter().collect();
-    assert_eq!(told, (56..=1_055).collect());
+    let returned: BTreeSet<u64> = adding.join_all().await.into_iter().collect();
+    assert_eq!(returned, (56..=1_055).collect());
     assert_eq!(leader.read(|count| count.count).await, Ok(1_055));
     cluster.all_count(1_055).await;
 }
@@ -133,8 +133,8 @@ async fn a_node_that_stops_answers_its_callers() {
     }
     tokio::task::yield_now().await;
     leader.stop().await;
-    let told = tokio::time::timeout(Duration::from_secs(1), waiting.join_all()).await.unwrap();
-    assert!(told.iter().all(Result::is_err));
+    let returned = tokio::time::timeout(Duration::from_secs(1), waiting.join_all()).await.unwrap();
+    assert!(returned.iter().all(Result::is_err));
     assert!(leader.submit_raw(&number(1), None).await.is_err());
 }
 

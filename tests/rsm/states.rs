@@ -30,7 +30,7 @@ fn make_wrong(cluster: &Cluster, id: NodeId, by: u64) {
 #[tokio::test]
 async fn a_node_that_is_wrong_ends_and_the_majority_goes_on() {
     for (nodes, is_leader, others_wrong) in [(3, true, 0), (3, false, 0), (5, true, 1), (5, false, 1)] {
-        let mut cluster = Cluster::of(nodes, RsmConfig::default());
+        let mut cluster = Cluster::with_nodes(nodes, RsmConfig::default());
         cluster.add(1).await;
         let leader = cluster.leader().await.raft().id();
         let mut wrong: Vec<_> = ids(&cluster).into_iter().filter(|id| *id != leader).collect();

@@ -136,7 +136,7 @@ async fn soak(arguments: &Arguments) -> u8 {
                 }
             }
             Err(failed) => {
-                let (failure, why) = Failure::of(failed);
+                let (failure, why) = Failure::from_panic(failed);
                 report.failure(seed, scenario, (failure, &why), &repeat);
                 break;
             }

@@ -29,7 +29,7 @@ pub(crate) enum Failure {
 
 impl Failure {
     /// The kind of failure that a task has panicked with, and its message.
-    pub(crate) fn of(failed: JoinError) -> (Self, String) {
+    pub(crate) fn from_panic(failed: JoinError) -> (Self, String) {
         let said = words(failed);
         match said.strip_prefix(BROKEN_PROMISE) {
             Some(promise) => (Self::Violation, promise.to_owned()),

@@ -51,7 +51,7 @@ const LOCK: &str = "lock";
 const READERS: usize = 16;
 /// How long files that are not needed may stay on the disk.
 const TIDY_TIMEOUT: Duration = Duration::from_secs(5);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most bytes that a node keeps on its disk: three segments of the log (the active one, the prepared one, and one
 /// that is about to be removed), and two snapshots of this state.
 const DATA_BYTES_MAX: u64 = 3 * (8 << 20) + 2 * (1 << 20);
@@ -172,7 +172,7 @@ impl Soak {
                 history.operations().len()
             )));
         }
-        let measured = Measured::of(&history, &before, &after)?;
+        let measured = Measured::new(&history, &before, &after)?;
         Ok(Measured { lock_cycles: lock_cycles.iter().sum(), nodes, ..measured })
     }
 
@@ -189,7 +189,7 @@ impl Soak {
             if Instant::now() >= end {
                 return false;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -233,7 +233,7 @@ impl Soak {
                     break bytes;
                 }
                 promised!(Instant::now() < end, "node {id} keeps {bytes} bytes on its disk");
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             };
             nodes.push(NodeMeasured {
                 id: *id,
@@ -247,7 +247,7 @@ impl Soak {
 }
 
 impl Measured {
-    fn of(history: &History, before: &[StatusReply], after: &[StatusReply]) -> Result<Self, Unmet> {
+    fn new(history: &History, before: &[StatusReply], after: &[StatusReply]) -> Result<Self, Unmet> {
         let completions = || history.operations().iter().filter_map(|it| it.completion.as_ref().map(|end| (it, end)));
         let mut times: Vec<_> = completions().map(|(it, (at, _))| at - it.invoked).collect();
         times.sort_unstable();

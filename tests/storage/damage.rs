@@ -126,12 +126,12 @@ fn a_torn_tail_is_cut() {
     let name = logs(&disk).into_iter().rfind(|name| disk.files()[name].iter().any(|byte| *byte != 0)).unwrap();
     let bytes = disk.files()[&name].clone();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
-    let mut lot = fastrand::Rng::with_seed(1);
+    let mut rng = fastrand::Rng::with_seed(1);
     for cut in end - 52..=end {
         let mut zeros = bytes.clone();
         zeros[cut..].fill(0);
         let mut noise = bytes.clone();
-        lot.fill(&mut noise[cut..]);
+        rng.fill(&mut noise[cut..]);
         for torn in [bytes[..cut].to_vec(), zeros, noise] {
             let disk = disk.copy();
             disk.put(&name, torn);
@@ -141,7 +141,7 @@ fn a_torn_tail_is_cut() {
             let mut run = Run::start(&Place::Wal(disk.clone()));
             run.append(&[Op::Vote { term: 21, voted_for: None }]).unwrap();
             run.sync().unwrap();
-            disk.lose_power(&mut lot);
+            disk.lose_power(&mut rng);
             let known = run.kill();
             known.check(&opened(&Place::Wal(disk.clone())));
             let verdict = inspect(&disk, &mut |_| ()).unwrap().verdict;

@@ -15,11 +15,11 @@ use traitwire_testkit::disk::{FaultyDisk, Plan};
 fn a_loss_of_power_leaves_what_was_synced() {
     for seed in 0..150 {
         let disk = FaultyDisk::default();
-        work_and_restart(&Place::Wal(disk.clone()), seed, 80, &|lot| {
-            disk.lose_power(lot);
+        work_and_restart(&Place::Wal(disk.clone()), seed, 80, &|rng| {
+            disk.lose_power(rng);
             let found = opened(&Place::Wal(disk.clone())).restored;
             // What a restart has found must stay, even if it was only in the cache of the system.
-            disk.lose_power(lot);
+            disk.lose_power(rng);
             assert_eq!(opened(&Place::Wal(disk.clone())).restored, found, "seed {seed}");
         });
     }
@@ -45,16 +45,16 @@ fn any_operation_can_fail() {
 /// Works until an operation fails, and says whether one has.
 fn fail_once(disk: &FaultyDisk, seed: u64) -> bool {
     let place = Place::Wal(disk.clone());
-    let mut lot = fastrand::Rng::with_seed(seed);
+    let mut rng = fastrand::Rng::with_seed(seed);
     let Ok(found) = place.open() else {
         // It failed on an empty disk, and so it is still as good as that.
-        disk.lose_power(&mut lot);
+        disk.lose_power(&mut rng);
         assert_eq!(opened(&place).restored, Memory::default().open().restored);
         return true;
     };
-    let mut run = Run::of(found);
+    let mut run = Run::new(found);
     for _ in 0..40 {
-        let next = work(run.model(), run.newest().as_ref(), &mut lot);
+        let next = work(run.model(), run.newest().as_ref(), &mut rng);
         let saves = matches!(next, Work::Save(_));
         let Err(error) = run.perform(&next) else { continue };
         assert!(matches!(error, StorageError::Io { .. }), "{error}");
@@ -65,7 +65,7 @@ fn fail_once(disk: &FaultyDisk, seed: u64) -> bool {
         let known = run.kill();
         let found = opened(&place);
         known.check(&found);
-        go_on_and_lose_power(disk, found, &mut lot);
+        go_on_and_lose_power(disk, found, &mut rng);
         return true;
     }
     false
@@ -73,14 +73,14 @@ fn fail_once(disk: &FaultyDisk, seed: u64) -> bool {
 
 /// After a failure, the cache of the system may contain data that the disk does not have. A process that restarts must
 /// not rely on it, neither at once nor after more work.
-fn go_on_and_lose_power(disk: &FaultyDisk, found: Opened, lot: &mut fastrand::Rng) {
-    let mut run = Run::of(found);
-    for _ in 0..lot.usize(..20) {
-        let next = work(run.model(), run.newest().as_ref(), lot);
+fn go_on_and_lose_power(disk: &FaultyDisk, found: Opened, rng: &mut fastrand::Rng) {
+    let mut run = Run::new(found);
+    for _ in 0..rng.usize(..20) {
+        let next = work(run.model(), run.newest().as_ref(), rng);
         run.perform(&next).unwrap();
     }
     let known = run.kill();
-    disk.lose_power(lot);
+    disk.lose_power(rng);
     known.check(&opened(&Place::Wal(disk.clone())));
 }
 
@@ -88,7 +88,7 @@ fn go_on_and_lose_power(disk: &FaultyDisk, found: Opened, lot: &mut fastrand::Rn
 #[test]
 fn the_name_of_a_found_file_is_synced() {
     const SECOND: &str = "wal-0000000000000002.log";
-    let mut lot = fastrand::Rng::with_seed(1);
+    let mut rng = fastrand::Rng::with_seed(1);
     for _ in 0..8 {
         let disk = (1..)
             .map(|fails_at| {
@@ -119,7 +119,7 @@ fn the_name_of_a_found_file_is_synced() {
             vote(&mut run);
         }
         let known = run.kill();
-        disk.lose_power(&mut lot);
+        disk.lose_power(&mut rng);
         known.check(&opened(&place));
     }
 }
@@ -151,11 +151,11 @@ enum Filled {
 /// Appends entries until the disk is full, then only votes until there is space again.
 fn fill(disk: &FaultyDisk) -> Filled {
     let place = Place::Wal(disk.clone());
-    let mut lot = fastrand::Rng::with_seed(7);
+    let mut rng = fastrand::Rng::with_seed(7);
     let Ok(found) = place.open() else { return Filled::NotOpened };
-    let mut run = Run::of(found);
+    let mut run = Run::new(found);
     for _ in 0..60 {
-        let entries: Vec<_> = (0..3).map(|_| small(run.model().term, &mut lot)).collect();
+        let entries: Vec<_> = (0..3).map(|_| small(run.model().term, &mut rng)).collect();
         run.append(&[Op::Append { first: run.model().last_index() + 1, entries }]).unwrap();
         run.sync().unwrap();
         if run.storage.space() == DiskSpace::Free {
@@ -163,7 +163,7 @@ fn fill(disk: &FaultyDisk) -> Filled {
         }
         for _ in 0..12 {
             // Elections, and an entry that was accepted before the node noticed.
-            let entries = vec![small(run.model().term, &mut lot)];
+            let entries = vec![small(run.model().term, &mut rng)];
             let first = run.model().last_index() + 1;
             run.append(&[Op::Append { first, entries }]).unwrap();
             run.append(&[Op::Vote { term: run.model().term + 1, voted_for: Some(1) }]).unwrap();
@@ -174,13 +174,13 @@ fn fill(disk: &FaultyDisk) -> Filled {
         let known = run.kill();
         let found = opened(&place);
         known.check(&found);
-        run = Run::of(found);
+        run = Run::new(found);
         disk.plan(Plan::default());
         // The restart has not looked for space, or has found none; and now there is some.
         run.storage.space();
         assert_eq!(run.storage.space(), DiskSpace::Free);
         let first = run.model().last_index() + 1;
-        let entries = (0..100).map(|_| small(run.model().term, &mut lot)).collect();
+        let entries = (0..100).map(|_| small(run.model().term, &mut rng)).collect();
         run.append(&[Op::Append { first, entries }]).unwrap();
         run.sync().unwrap();
         let known = run.kill();
@@ -238,9 +238,9 @@ fn a_full_disk_always_has_space_for_votes_if_no_entries_are_kept() {
     known.check(&opened(&place));
 }
 
-fn small(term: u64, lot: &mut fastrand::Rng) -> Entry {
+fn small(term: u64, rng: &mut fastrand::Rng) -> Entry {
     loop {
-        let entry = entry(term, lot);
+        let entry = entry(term, rng);
         if format!("{entry:?}").len() < 200 {
             return entry;
         }
@@ -277,7 +277,7 @@ fn a_snapshot_that_finds_no_space_does_not_stop_the_log() {
     assert!(disk.files().keys().all(|name| !name.ends_with(".tmp")), "{:?}", disk.files().keys());
     // Without the snapshot there is nothing to install.
     let missing = Op::Install { snapshot: meta(11, 1), keep_suffix: false };
-    let mut run = Run::of(found);
+    let mut run = Run::new(found);
     assert!(matches!(run.storage.append(&[missing]), Err(StorageError::Io { .. })));
 }
 

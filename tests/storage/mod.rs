@@ -77,11 +77,11 @@ struct Known {
 
 impl Run {
     fn start(place: &Place) -> Self {
-        Self::of(opened(place))
+        Self::new(opened(place))
     }
 
-    fn of(opened: Opened) -> Self {
-        let history = vec![Model::of(&opened.restored)];
+    fn new(opened: Opened) -> Self {
+        let history = vec![Model::from_restored(&opened.restored)];
         Self { storage: opened.storage, known: Known { history, synced: 0, received: Vec::new() } }
     }
 
@@ -165,7 +165,7 @@ impl Known {
         assert!(
             possible.iter().any(|model| model.restored(snapshot) == *found),
             "found {}, with snapshot {snapshot:?}, which is none of {:#?}",
-            Model::of(found),
+            Model::from_restored(found),
             possible.iter().map(ToString::to_string).collect::<Vec<_>>()
         );
     }
@@ -189,18 +189,18 @@ fn opened(place: &Place) -> Opened {
 
 /// Random work without failures. `crash` is called before each restart.
 fn work_and_restart(place: &Place, seed: u64, steps: usize, crash: &dyn Fn(&mut fastrand::Rng)) {
-    let mut lot = fastrand::Rng::with_seed(seed);
+    let mut rng = fastrand::Rng::with_seed(seed);
     let mut run = Run::start(place);
     for _ in 0..steps {
         let newest = run.newest();
-        match work(run.model(), newest.as_ref(), &mut lot) {
+        match work(run.model(), newest.as_ref(), &mut rng) {
             Work::Restart => {
                 let known = run.kill();
-                crash(&mut lot);
+                crash(&mut rng);
                 let found = opened(place);
                 assert_eq!(found.restored.snapshot, newest, "seed {seed}");
                 known.check(&found);
-                run = Run::of(found);
+                run = Run::new(found);
             }
             work => run.perform(&work).unwrap(),
         }

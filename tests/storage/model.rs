@@ -70,7 +70,7 @@ impl Model {
     }
 
     /// The model of a restored state.
-    pub(crate) fn of(restored: &Restored) -> Self {
+    pub(crate) fn from_restored(restored: &Restored) -> Self {
         Self {
             term: restored.term,
             voted_for: restored.voted_for,
@@ -101,11 +101,11 @@ pub(crate) enum Work {
 }
 
 /// Random work that may follow, `newest` being the newest snapshot.
-pub(crate) fn work(model: &Model, newest: Option<&SnapshotMeta>, lot: &mut fastrand::Rng) -> Work {
-    match lot.u32(..20) {
-        0..=11 => Work::Append(ops(model, newest, lot)),
+pub(crate) fn work(model: &Model, newest: Option<&SnapshotMeta>, rng: &mut fastrand::Rng) -> Work {
+    match rng.u32(..20) {
+        0..=11 => Work::Append(ops(model, newest, rng)),
         12 if model.last_index() > model.base.0 => {
-            let index = lot.u64(model.base.0 + 1..=model.last_index());
+            let index = rng.u64(model.base.0 + 1..=model.last_index());
             Work::Save(meta(index, model.term_at(index).unwrap()))
         }
         12..=17 => Work::Sync,
@@ -114,11 +114,11 @@ pub(crate) fn work(model: &Model, newest: Option<&SnapshotMeta>, lot: &mut fastr
     }
 }
 
-fn ops(model: &Model, newest: Option<&SnapshotMeta>, lot: &mut fastrand::Rng) -> Vec<Op> {
+fn ops(model: &Model, newest: Option<&SnapshotMeta>, rng: &mut fastrand::Rng) -> Vec<Op> {
     let mut model = model.clone();
     let mut ops = Vec::new();
-    for _ in 0..lot.u32(1..4) {
-        for op in step(&model, newest, lot) {
+    for _ in 0..rng.u32(1..4) {
+        for op in step(&model, newest, rng) {
             model.apply(&op);
             let installed = matches!(op, Op::Install { .. });
             ops.push(op);
@@ -131,36 +131,36 @@ fn ops(model: &Model, newest: Option<&SnapshotMeta>, lot: &mut fastrand::Rng) ->
     ops
 }
 
-fn step(model: &Model, newest: Option<&SnapshotMeta>, lot: &mut fastrand::Rng) -> Vec<Op> {
+fn step(model: &Model, newest: Option<&SnapshotMeta>, rng: &mut fastrand::Rng) -> Vec<Op> {
     let last = model.last_index();
-    match lot.u32(..16) {
+    match rng.u32(..16) {
         0..=1 => {
-            let voted_for = lot.bool().then(|| lot.u64(1..4));
-            vec![Op::Vote { term: model.term + lot.u64(1..3), voted_for }]
+            let voted_for = rng.bool().then(|| rng.u64(1..4));
+            vec![Op::Vote { term: model.term + rng.u64(1..3), voted_for }]
         }
-        2 if last > model.base.0 => vec![Op::Truncate(lot.u64(model.base.0 + 1..=last))],
+        2 if last > model.base.0 => vec![Op::Truncate(rng.u64(model.base.0 + 1..=last))],
         3 => match newest.filter(|newest| model.base.0 < newest.last_index && newest.last_index <= last) {
             Some(newest) => {
-                let index = lot.u64(model.base.0 + 1..=newest.last_index);
+                let index = rng.u64(model.base.0 + 1..=newest.last_index);
                 vec![Op::Compact { index, term: model.term_at(index).unwrap() }]
             }
             None => Vec::new(),
         },
-        4 => received(model, newest, lot),
+        4 => received(model, newest, rng),
         _ => {
-            let count = if lot.u32(..10) == 0 { lot.u32(10..40) } else { lot.u32(1..4) };
-            let entries = (0..count).map(|_| entry(model.term, lot)).collect();
+            let count = if rng.u32(..10) == 0 { rng.u32(10..40) } else { rng.u32(1..4) };
+            let entries = (0..count).map(|_| entry(model.term, rng)).collect();
             vec![Op::Append { first: last + 1, entries }]
         }
     }
 }
 
 /// A whole snapshot in pieces: one that is ahead of the log, one that contradicts it, or one that it goes beyond.
-fn received(model: &Model, newest: Option<&SnapshotMeta>, lot: &mut fastrand::Rng) -> Vec<Op> {
+fn received(model: &Model, newest: Option<&SnapshotMeta>, rng: &mut fastrand::Rng) -> Vec<Op> {
     let after = newest.map_or(0, |newest| newest.last_index).max(model.base.0);
-    let index = after + lot.u64(1..30);
+    let index = after + rng.u64(1..30);
     let (term, keep_suffix) = match model.term_at(index) {
-        Some(term) if lot.bool() => (term, true),
+        Some(term) if rng.bool() => (term, true),
         _ => (model.term + 1, false),
     };
     let snapshot = meta(index, term);
@@ -168,7 +168,7 @@ fn received(model: &Model, newest: Option<&SnapshotMeta>, lot: &mut fastrand::Rn
     let mut ops = if keep_suffix { Vec::new() } else { vec![Op::Vote { term, voted_for: None }] };
     let mut offset = 0;
     while offset < state.len() || offset == 0 {
-        let bytes = lot.usize(1..70_000).min(state.len() - offset);
+        let bytes = rng.usize(1..70_000).min(state.len() - offset);
         let data = SnapshotBytes(state[offset..offset + bytes].to_vec().into());
         let last = offset + bytes == state.len();
         ops.push(Op::SnapshotPiece { snapshot: snapshot.clone(), offset: offset as u64, data, last });
@@ -188,25 +188,25 @@ pub(crate) fn meta(last_index: Index, last_term: Term) -> SnapshotMeta {
 
 /// The bytes that a snapshot holds in these tests: any bytes, of any length.
 pub(crate) fn state_of(meta: &SnapshotMeta) -> Vec<u8> {
-    let mut lot = fastrand::Rng::with_seed(meta.last_index << 32 | meta.last_term);
-    let bytes = match lot.u32(..8) {
+    let mut rng = fastrand::Rng::with_seed(meta.last_index << 32 | meta.last_term);
+    let bytes = match rng.u32(..8) {
         0 => 0,
-        1 => lot.usize(60_000..200_000),
+        1 => rng.usize(60_000..200_000),
         2 => 65_536,
-        _ => lot.usize(1..2_000),
+        _ => rng.usize(1..2_000),
     };
     let mut state = vec![0; bytes];
-    lot.fill(&mut state);
+    rng.fill(&mut state);
     state
 }
 
-pub(crate) fn entry(term: Term, lot: &mut fastrand::Rng) -> Entry {
-    let payload = match lot.u32(..12) {
+pub(crate) fn entry(term: Term, rng: &mut fastrand::Rng) -> Entry {
+    let payload = match rng.u32(..12) {
         0 => Payload::Blank,
-        1 => Payload::Membership(meta(lot.u64(1..9), 0).membership),
-        2 => Payload::Command(Command::from_json(format!("[ {}, \"ü\\u0000\" ]", lot.u64(..))).unwrap()),
-        3 => Payload::Command(Command::new(&"x".repeat(lot.usize(..6_000))).unwrap()),
-        _ => Payload::Command(Command::new(&lot.u64(..)).unwrap()),
+        1 => Payload::Membership(meta(rng.u64(1..9), 0).membership),
+        2 => Payload::Command(Command::from_json(format!("[ {}, \"ü\\u0000\" ]", rng.u64(..))).unwrap()),
+        3 => Payload::Command(Command::new(&"x".repeat(rng.usize(..6_000))).unwrap()),
+        _ => Payload::Command(Command::new(&rng.u64(..)).unwrap()),
     };
     Entry { term, payload }
 }

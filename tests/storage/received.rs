@@ -171,7 +171,8 @@ async fn a_panic_of_the_thread_that_writes_ends_the_node() {
     let Opened { storage, restored } = Memory::default().open();
     let opened = Opened { storage: Box::new(Panicking(storage)), restored };
     let (raft, _applies) =
-        RaftHandle::start("test", RaftConfig::new(1, Membership::of([1]), 7), opened, Arc::new(Nobody)).unwrap();
+        RaftHandle::start("test", RaftConfig::new(1, Membership::from_voters([1]), 7), opened, Arc::new(Nobody))
+            .unwrap();
     let ended = tokio::time::timeout(BOUND, raft.join()).await.expect("the node hangs");
     let Err(FatalError::Disk(error)) = ended else { panic!("{ended:?}") };
     assert!(matches!(*error, StorageError::Panicked), "{error}");

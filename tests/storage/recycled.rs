@@ -90,7 +90,7 @@ fn a_flipped_bit_is_refused_or_harmless() {
 /// whole entry or none of it, and goes on.
 #[test]
 fn a_torn_write_over_old_bytes_is_cut() {
-    let mut lot = fastrand::Rng::with_seed(1);
+    let mut rng = fastrand::Rng::with_seed(1);
     let mut begins = 0;
     for kept in 6..20 {
         let written = Written::new(kept, 350);
@@ -103,7 +103,7 @@ fn a_torn_write_over_old_bytes_is_cut() {
         for _ in 0..40 {
             let mut torn = before.clone();
             for (sector, new) in after.chunks(512).enumerate() {
-                if lot.bool() {
+                if rng.bool() {
                     torn[sector * 512..][..new.len()].copy_from_slice(new);
                 }
             }
@@ -115,7 +115,7 @@ fn a_torn_write_over_old_bytes_is_cut() {
             let mut run = Run::start(&Place::Wal(disk.clone()));
             let next = run.model().last_index() + 1;
             (next..next + 20).for_each(|index| put(&mut run, index, 120));
-            disk.lose_power(&mut lot);
+            disk.lose_power(&mut rng);
             let known = run.kill();
             known.check(&opened(&Place::Wal(disk.clone())));
         }
@@ -173,7 +173,7 @@ fn compact(run: &mut Run, index: u64) {
 /// Eight spare segments are kept and the others removed, the oldest first, even if an operation or the power fails.
 #[test]
 fn more_than_eight_spare_segments_are_removed() {
-    let mut lot = fastrand::Rng::with_seed(1);
+    let mut rng = fastrand::Rng::with_seed(1);
     let mut failed = 0;
     loop {
         failed += 1;
@@ -188,7 +188,7 @@ fn more_than_eight_spare_segments_are_removed() {
         }
         disk.plan(Plan::default());
         let known = run.kill();
-        disk.lose_power(&mut lot);
+        disk.lose_power(&mut rng);
         known.check(&opened(&Place::Wal(disk.clone())));
         if done {
             break;

@@ -194,7 +194,7 @@ pub(super) fn start(
         BatchItem::Unparsed(text) => parse(text)?,
     };
     validate(&request, state.limits().id_bytes)?;
-    let id = RequestId::of(&request);
+    let id = RequestId::from_request(&request);
     let method = state.method(&request.method);
     let answered =
         |id, result| Ok(RunningCall { id, method, call: Box::pin(std::future::ready(result)), stream: None });

@@ -188,7 +188,7 @@ async fn call(
         stream: None,
     };
     let mut response = match descriptor.and_then(|method| method.stream) {
-        Some(stream) => streams::answer(state, Encoding::of(&call.headers), stream, call, connect).await,
+        Some(stream) => streams::answer(state, Encoding::from_headers(&call.headers), stream, call, connect).await,
         None => single_reply(state, call, connect).await,
     };
     add_headers(&mut response, &reply_headers);

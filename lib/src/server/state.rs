@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use traitwire_schema::{MethodDescriptor, Parameters};
 
 pub(super) use self::callers::StreamPermit;
-use self::callers::{Callers, Share, too_much};
+use self::callers::{Callers, Quota, quota_exceeded};
 pub(super) use self::replies::reply_too_large;
 use super::access::Access;
 use super::bodies::Bodies;
@@ -47,7 +47,7 @@ pub(super) struct ServerState {
     /// Whether this answers health checks and `/metrics` only.
     only_monitoring: bool,
     /// What the caller of this connection may take. `None` if it may take everything.
-    share: Option<Arc<Share>>,
+    quota: Option<Arc<Quota>>,
 }
 
 /// What a server is busy with, for its metrics.
@@ -131,7 +131,7 @@ impl ServerState {
         let handler = Handler::new(server, layers);
         Self {
             only_monitoring: false,
-            share: None,
+            quota: None,
             shared: Arc::new(Shared {
                 documents: Documents::new(&handler.services(), parts.document_info),
                 metrics: parts.metrics.map(|registry| Metrics::new(registry, &handler.services())),
@@ -329,9 +329,9 @@ impl ServerState {
             (&self.shared.calls, concurrent_calls, concurrent_calls / CALLS_PER_URGENT)
         };
         // Peers have their own limits.
-        let share = self.share.as_ref().filter(|_| !Arc::ptr_eq(calls, &self.shared.peer_calls));
-        let own = match share.map(|share| Arc::clone(&share.calls).try_acquire_owned()) {
-            Some(Err(_)) if !self.is_shutting_down() => return refuse(too_much("calls").not_executed()),
+        let quota = self.quota.as_ref().filter(|_| !Arc::ptr_eq(calls, &self.shared.peer_calls));
+        let own = match quota.map(|quota| Arc::clone(&quota.calls).try_acquire_owned()) {
+            Some(Err(_)) if !self.is_shutting_down() => return refuse(quota_exceeded("calls").not_executed()),
             own => own.and_then(Result::ok),
         };
         let has_room = calls.available_permits() > reserved;

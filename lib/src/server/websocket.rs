@@ -61,7 +61,7 @@ const BATCHES_MAX: usize = 16;
 
 /// How often the server looks whether the caller has sent anything. If not, it asks for a sign of life, and closes the
 /// connection if there is none until the next time.
-const LOOK_EVERY: Duration = Duration::from_secs(20);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// How long a stub may take to close its connection after it was asked to, once its calls have ended.
 const CLOSING_MAX: Duration = Duration::from_millis(500);
@@ -83,34 +83,34 @@ struct Session {
     ready: Option<ReplyWriter>,
     /// Whether a stub was asked to close the connection.
     is_closing: bool,
-    look: Interval,
-    /// Whether a message has arrived since the last look.
+    keep_alive: Interval,
+    /// Whether a message has arrived since the last tick of `keep_alive`.
     has_heard: bool,
-    has_asked: bool,
+    has_pinged: bool,
 }
 
 /// What happens next on a connection.
 enum Event {
-    Message(Result<Option<Message>, Ended>),
+    Message(Result<Option<Message>, Disconnect>),
     /// Everything has left.
-    Sent(Result<(), Ended>),
+    Sent(Result<(), Disconnect>),
     Replied(Reply),
     /// All calls of a batch have ended.
     Gathered(Result<ReplyWriter, oneshot::error::RecvError>),
     News(News),
-    Look,
+    KeepAlive,
     Shutdown,
 }
 
 /// Why a connection ends.
-enum Ended {
+enum Disconnect {
     /// The caller has closed it, or it has broken.
     Gone,
     /// The caller is to learn why.
     Closed(CloseCode, &'static str),
 }
 
-impl From<tokio_websockets::Error> for Ended {
+impl From<tokio_websockets::Error> for Disconnect {
     fn from(error: tokio_websockets::Error) -> Self {
         tracing::debug!(%error, "a WebSocket ended");
         Self::Gone
@@ -126,8 +126,8 @@ async fn serve(
     is_stub: bool,
 ) {
     let socket = Socket::new(socket, state.clone(), is_stub);
-    let mut look = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut keep_alive = interval_at(Instant::now() + KEEP_ALIVE_INTERVAL, KEEP_ALIVE_INTERVAL);
+    keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut session = Session {
         subscriptions: Subscriptions::new(state.clone()),
         ready: is_stub.then(|| ReplyWriter::for_batch(&state)),
@@ -139,18 +139,18 @@ async fn serve(
         socket,
         calls: FuturesUnordered::new(),
         batches: FuturesUnordered::new(),
-        look,
+        keep_alive,
         has_heard: false,
-        has_asked: false,
+        has_pinged: false,
     };
     match session.run().await {
-        Ended::Closed(code, reason) => session.socket.close(code, reason).await,
-        Ended::Gone => session.socket.finish().await,
+        Disconnect::Closed(code, reason) => session.socket.close(code, reason).await,
+        Disconnect::Gone => session.socket.finish().await,
     }
 }
 
 impl Session {
-    async fn run(&mut self) -> Ended {
+    async fn run(&mut self) -> Disconnect {
         loop {
             // A caller that always has something to do must not delay this.
             if !self.is_closing
@@ -179,13 +179,13 @@ impl Session {
     }
 
     /// Sends what is ready.
-    fn before_pause(&mut self) -> Result<(), Ended> {
+    fn before_pause(&mut self) -> Result<(), Disconnect> {
         self.send_replies_to_stub()?;
         if self.is_closing && self.ready.is_none() && self.is_idle() {
             for ended in self.subscriptions.end_all() {
                 self.socket.send(ended.into_notification())?;
             }
-            return Err(Ended::Closed(CloseCode::GOING_AWAY, "the server is shutting down"));
+            return Err(Disconnect::Closed(CloseCode::GOING_AWAY, "the server is shutting down"));
         }
         self.set_quiet(self.is_idle() && self.subscriptions.is_empty());
         Ok(())
@@ -224,14 +224,14 @@ impl Session {
             () = state.shutdown_begun(), if !self.is_closing => Event::Shutdown,
             () = sleep(CLOSING_MAX), if is_late => Event::Message(Ok(None)),
             // Signs of life are only seen by a server that reads.
-            _ = self.look.tick(), if is_reading && !is_sending => Event::Look,
+            _ = self.keep_alive.tick(), if is_reading && !is_sending => Event::KeepAlive,
         }
     }
 
-    async fn handle(&mut self, event: Event) -> Result<(), Ended> {
+    async fn handle(&mut self, event: Event) -> Result<(), Disconnect> {
         match event {
             Event::Message(message) => {
-                let message = message?.ok_or(Ended::Gone)?;
+                let message = message?.ok_or(Disconnect::Gone)?;
                 self.has_heard = true;
                 if message.is_text() {
                     return self.receive(&message).await;
@@ -241,7 +241,7 @@ impl Session {
                     return self.refuse(ErrorObject { code: jsonrpc::INVALID_REQUEST, ..error.into() });
                 }
                 // Pings are answered by the socket itself.
-                if message.is_close() { Err(Ended::Gone) } else { Ok(()) }
+                if message.is_close() { Err(Disconnect::Gone) } else { Ok(()) }
             }
             Event::Sent(sent) => {
                 // A caller that reads is alive.
@@ -251,18 +251,18 @@ impl Session {
             Event::Replied(reply) => self.reply(reply),
             Event::Gathered(replies) => {
                 // Without replies, a client would wait for them forever.
-                let replies = replies.map_err(|_| Ended::Gone)?;
+                let replies = replies.map_err(|_| Disconnect::Gone)?;
                 // A batch of notifications has none.
                 if replies.has_any() { self.send(replies) } else { Ok(()) }
             }
             Event::News(news) => self.socket.send(news.into_notification()),
-            Event::Look if std::mem::take(&mut self.has_heard) => {
-                self.has_asked = false;
+            Event::KeepAlive if std::mem::take(&mut self.has_heard) => {
+                self.has_pinged = false;
                 Ok(())
             }
-            Event::Look if self.has_asked => Err(Ended::Gone),
-            Event::Look => {
-                self.has_asked = true;
+            Event::KeepAlive if self.has_pinged => Err(Disconnect::Gone),
+            Event::KeepAlive => {
+                self.has_pinged = true;
                 self.socket.ping()
             }
             Event::Shutdown => {
@@ -273,7 +273,7 @@ impl Session {
         }
     }
 
-    async fn receive(&mut self, message: &Message) -> Result<(), Ended> {
+    async fn receive(&mut self, message: &Message) -> Result<(), Disconnect> {
         // The library has checked that it is UTF-8.
         let text = message.as_text().unwrap_or_default();
         self.state.on_request();
@@ -317,7 +317,7 @@ impl Session {
     }
 
     /// Waits until the caller has read what was sent. Calls that are under way go on meanwhile.
-    async fn until_sent(&mut self) -> Result<(), Ended> {
+    async fn until_sent(&mut self) -> Result<(), Disconnect> {
         loop {
             let Self { socket, calls, .. } = self;
             let reply = tokio::select! {
@@ -341,7 +341,7 @@ impl Session {
     }
 
     /// Starts a call. Most calls end at once.
-    fn start(&mut self, body: &Bytes, item: BatchItem<'_>, full: Option<&RpcError>) -> Result<(), Ended> {
+    fn start(&mut self, body: &Bytes, item: BatchItem<'_>, full: Option<&RpcError>) -> Result<(), Disconnect> {
         if let BatchItem::Parsed(request) = &item
             && request.method == CANCEL
         {
@@ -351,7 +351,7 @@ impl Session {
                 None => false,
             };
             let result = Ok(json!(is_open).to_string().into());
-            return self.reply(Reply { id: RequestId::of(request), method: None, result, stream: None });
+            return self.reply(Reply { id: RequestId::from_request(request), method: None, result, stream: None });
         }
         match start(&self.state, body, item, &self.envelope, true, full) {
             Err(error) => self.refuse(error),
@@ -365,7 +365,7 @@ impl Session {
         }
     }
 
-    fn reply(&mut self, mut reply: Reply) -> Result<(), Ended> {
+    fn reply(&mut self, mut reply: Reply) -> Result<(), Disconnect> {
         self.reply_bytes += reply.result.as_ref().map_or(0, Bytes::len);
         if let (Some(slot), Ok(_)) = (&reply.stream, &reply.result)
             && let Some(items) = slot.take()

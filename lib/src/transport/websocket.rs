@@ -41,13 +41,13 @@ pub(crate) struct WebSocketTransport {
     http: HttpTransport,
     /// A call with the headers of the client. Only calls with the same headers can share a connection with it.
     usual: Call,
-    links: Box<[Arc<Mutex<Link>>]>,
+    links: Box<[Arc<Mutex<SocketState>>]>,
     /// The number of calls so far, which take turns on the connections.
     turn: AtomicUsize,
 }
 
 /// A connection, or the place of one.
-enum Link {
+enum SocketState {
     /// There is none, and no new one is tried before this time.
     Down(Option<Instant>),
     Opening,
@@ -57,7 +57,7 @@ enum Link {
 impl WebSocketTransport {
     /// A transport with `connections` to the server of `http`, for calls with these headers.
     pub(crate) fn new(http: HttpTransport, headers: Arc<HeaderMap>, connections: usize) -> Self {
-        let links = (0..connections).map(|_| Arc::new(Mutex::new(Link::Down(None)))).collect();
+        let links = (0..connections).map(|_| Arc::new(Mutex::new(SocketState::Down(None)))).collect();
         Self { http, usual: Call { headers, ..Call::new("", "") }, links, turn: AtomicUsize::new(0) }
     }
 
@@ -85,12 +85,12 @@ impl WebSocketTransport {
         let shared = self.links.get(turn)?;
         let mut link = shared.lock();
         match &*link {
-            Link::Up(calls) if !calls.is_closed() => return Some(Arc::clone(calls)),
-            Link::Opening => return None,
-            Link::Down(Some(until)) if Instant::now() < *until => return None,
-            Link::Up(_) | Link::Down(_) => {}
+            SocketState::Up(calls) if !calls.is_closed() => return Some(Arc::clone(calls)),
+            SocketState::Opening => return None,
+            SocketState::Down(Some(until)) if Instant::now() < *until => return None,
+            SocketState::Up(_) | SocketState::Down(_) => {}
         }
-        *link = Link::Opening;
+        *link = SocketState::Opening;
         drop(link);
         let opening = Opening { link: Arc::downgrade(shared), retry_after: None };
         tokio::spawn(opening.run(self.http.clone(), HeaderMap::clone(&self.usual.headers)));
@@ -100,7 +100,7 @@ impl WebSocketTransport {
 
 /// The attempt to open a connection. If it ends without one, there may be another attempt later.
 struct Opening {
-    link: Weak<Mutex<Link>>,
+    link: Weak<Mutex<SocketState>>,
     retry_after: Option<Duration>,
 }
 
@@ -122,7 +122,7 @@ impl Opening {
             let Some(link) = self.link.upgrade() else { return };
             let max_reply_bytes = limits.max_reply_bytes;
             let calls = Calls::new(limits);
-            *link.lock() = Link::Up(Arc::clone(&calls));
+            *link.lock() = SocketState::Up(Arc::clone(&calls));
             Connection::new(socket, calls, max_reply_bytes)
         };
         drop(self);
@@ -134,8 +134,8 @@ impl Drop for Opening {
     fn drop(&mut self) {
         let Some(link) = self.link.upgrade() else { return };
         let mut link = link.lock();
-        if matches!(*link, Link::Opening) {
-            *link = Link::Down(self.retry_after.map(|time| Instant::now() + time));
+        if matches!(*link, SocketState::Opening) {
+            *link = SocketState::Down(self.retry_after.map(|time| Instant::now() + time));
         }
     }
 }
@@ -172,7 +172,7 @@ impl Transport for WebSocketTransport {
 impl Drop for WebSocketTransport {
     fn drop(&mut self) {
         for link in &self.links {
-            if let Link::Up(calls) = &*link.lock() {
+            if let SocketState::Up(calls) = &*link.lock() {
                 calls.close();
             }
         }

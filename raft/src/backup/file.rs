@@ -227,7 +227,7 @@ mod tests {
     use crate::services::raft::Membership;
 
     fn header() -> BackupHeader {
-        let membership = Membership::of([1, 2, 3]);
+        let membership = Membership::from_voters([1, 2, 3]);
         BackupHeader { cluster: "c".into(), revision: 7, term: 2, membership, node: 3, time_ms: 5 }
     }
 

@@ -180,7 +180,7 @@ pub(super) fn membership(founder: &NodeIdentity) -> Membership {
         url: String::new(),
         goal: Goal::Vote,
     };
-    Membership { cluster_id: founder.cluster_id, members: vec![member], ..Membership::of([founder.node]) }
+    Membership { cluster_id: founder.cluster_id, members: vec![member], ..Membership::from_voters([founder.node]) }
 }
 
 /// Removes everything, the mark last.

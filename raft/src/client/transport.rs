@@ -282,11 +282,11 @@ impl Transport for ClusterTransport {
     async fn send(&self, mut call: Call) -> RpcResult<Bytes> {
         // A call that is passed on may come from a client of another cluster.
         call.remove_header(&CLUSTER_ID);
-        let is_stale = call.is_read_only() && Consistency::of(&call.headers)? == Consistency::Stale;
+        let is_stale = call.is_read_only() && Consistency::from_headers(&call.headers)? == Consistency::Stale;
         if is_stale || call.wants_stream() {
             return self.ask_any_node(&call).await;
         }
-        let options = CallOptions::of(&call);
+        let options = CallOptions::from_call(&call);
         let logged = LoggedCall::write(&call.method, &call.arguments)?;
         let bytes = logged.get().len();
         if bytes > COMMAND_BYTES_MAX {

@@ -11,7 +11,7 @@
 //! two changes, with an even number of voters between them, which tolerates no more failures than before. A
 //! joint configuration replaces a node in one change.
 
-use super::io::{Change, ChangeRefusal};
+use super::io::{ChangeRefusal, MembershipChange};
 use super::membership::{MEMBERS_MAX, URL_BYTES_MAX};
 use super::rules::Rules;
 use crate::services::raft::{Goal, Member, Membership, NodeId};
@@ -33,15 +33,15 @@ impl Step {
 
 impl Membership {
     /// The first step of a change that the leader `own` is asked for. This membership must not be joint.
-    pub(super) fn changed(&self, change: &Change, own: NodeId, rules: Rules) -> Result<Step, ChangeRefusal> {
+    pub(super) fn changed(&self, change: &MembershipChange, own: NodeId, rules: Rules) -> Result<Step, ChangeRefusal> {
         debug_assert!(!self.is_joint() || !rules.one_change_at_a_time(), "a change begins during another one");
         let step = match change {
-            Change::Add(member) => self.with_added(member)?,
-            Change::Promote(node) => self.with_goal_vote(*node)?,
-            Change::Remove(node) => self.without(*node)?,
-            Change::Rejoin(member) if rules.rejoin_as_learner() => self.with_rejoined(member, own)?,
-            Change::Rejoin(member) => Step::next(self.with_record(member.clone())),
-            Change::Describe { cluster_id, members } => {
+            MembershipChange::Add(member) => self.with_added(member)?,
+            MembershipChange::Promote(node) => self.with_goal_vote(*node)?,
+            MembershipChange::Remove(node) => self.without(*node)?,
+            MembershipChange::Rejoin(member) if rules.rejoin_as_learner() => self.with_rejoined(member, own)?,
+            MembershipChange::Rejoin(member) => Step::next(self.with_record(member.clone())),
+            MembershipChange::Describe { cluster_id, members } => {
                 let mut next = self.clone();
                 next.cluster_id = self.cluster_id.or(*cluster_id);
                 for member in members {
@@ -287,14 +287,14 @@ mod tests {
 
     fn cluster(voters: &[NodeId]) -> Membership {
         let members = voters.iter().map(|id| member(*id, (*id).into(), Goal::Vote)).collect();
-        Membership { cluster_id: Some(ClusterId(7)), members, ..Membership::of(voters.iter().copied()) }
+        Membership { cluster_id: Some(ClusterId(7)), members, ..Membership::from_voters(voters.iter().copied()) }
     }
 
-    fn change(membership: &Membership, change: &Change) -> Result<Step, ChangeRefusal> {
+    fn change(membership: &Membership, change: &MembershipChange) -> Result<Step, ChangeRefusal> {
         membership.changed(change, 1, Rules::default())
     }
 
-    fn next(membership: &Membership, it: &Change) -> Membership {
+    fn next(membership: &Membership, it: &MembershipChange) -> Membership {
         match change(membership, it) {
             Ok(Step::Next(next)) => {
                 assert_eq!(next.problem(), None);
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn a_new_node_learns_and_then_votes_in_a_joint_configuration() {
-        let learning = next(&cluster(&[1, 2]), &Change::Add(member(3, 3, Goal::Vote)));
+        let learning = next(&cluster(&[1, 2]), &MembershipChange::Add(member(3, 3, Goal::Vote)));
         assert_eq!((learning.voters.as_slice(), learning.learners.as_slice()), (&[1, 2][..], &[3][..]));
         assert_eq!(learning.candidates().collect::<Vec<_>>(), [3]);
         let joint = learning.with_promoted(3);
@@ -316,7 +316,7 @@ mod tests {
 
     #[test]
     fn a_replaced_node_leaves_with_the_joint_configuration() {
-        let learning = next(&cluster(&[1, 2, 3]), &Change::Add(member(4, 4, Goal::Replace(2))));
+        let learning = next(&cluster(&[1, 2, 3]), &MembershipChange::Add(member(4, 4, Goal::Replace(2))));
         let joint = learning.with_promoted(4);
         assert_eq!((joint.voters.as_slice(), joint.outgoing.as_slice()), (&[1, 3, 4][..], &[1, 2, 3][..]));
         assert!(joint.member(2).is_some(), "it is still sent what it needs");
@@ -327,50 +327,53 @@ mod tests {
     #[test]
     fn a_new_node_can_have_the_url_of_the_one_that_it_replaces() {
         let at_old = |goal| Member { url: "http://n2".to_owned(), ..member(4, 4, goal) };
-        let learning = next(&cluster(&[1, 2, 3]), &Change::Add(at_old(Goal::Replace(2))));
+        let learning = next(&cluster(&[1, 2, 3]), &MembershipChange::Add(at_old(Goal::Replace(2))));
         assert_eq!(learning.member(2).map(|it| it.url.as_str()), Some(""));
         let left = learning.with_promoted(4).left();
         assert_eq!((left.voters.as_slice(), left.member(4)), (&[1, 3, 4][..], Some(&at_old(Goal::Vote))));
         for goal in [Goal::Vote, Goal::Replace(3)] {
-            assert_eq!(change(&cluster(&[1, 2, 3]), &Change::Add(at_old(goal))), Err(ChangeRefusal::Exists(2)));
+            assert_eq!(
+                change(&cluster(&[1, 2, 3]), &MembershipChange::Add(at_old(goal))),
+                Err(ChangeRefusal::Exists(2))
+            );
         }
     }
 
     /// It comes back without its data while the new node catches up.
     #[test]
     fn a_node_that_was_wiped_while_it_is_replaced_leaves_all_the_same() {
-        let learning = next(&cluster(&[1, 2, 3]), &Change::Add(member(4, 4, Goal::Replace(2))));
-        let wiped = next(&learning, &Change::Rejoin(member(2, 22, Goal::Learn))).left();
+        let learning = next(&cluster(&[1, 2, 3]), &MembershipChange::Add(member(4, 4, Goal::Replace(2))));
+        let wiped = next(&learning, &MembershipChange::Rejoin(member(2, 22, Goal::Learn))).left();
         assert_eq!((wiped.voters.as_slice(), wiped.learners.as_slice()), (&[1, 3][..], &[2, 4][..]));
         assert_eq!(wiped.goal(4), Goal::Replace(2));
         assert_eq!(wiped.with_promoted(4).left(), cluster(&[1, 3, 4]));
         // If it is removed meanwhile, its id is free for another node.
-        assert_eq!(next(&wiped, &Change::Remove(2)).goal(4), Goal::Vote);
+        assert_eq!(next(&wiped, &MembershipChange::Remove(2)).goal(4), Goal::Vote);
         // It may also be the first to catch up.
         assert_eq!(wiped.with_promoted(2).left().with_promoted(4).left(), cluster(&[1, 3, 4]));
     }
 
     #[test]
     fn a_removed_voter_counts_until_the_joint_configuration_is_left() {
-        let joint = next(&cluster(&[1, 2, 3]), &Change::Remove(3));
+        let joint = next(&cluster(&[1, 2, 3]), &MembershipChange::Remove(3));
         assert_eq!((joint.voters.as_slice(), joint.outgoing.as_slice()), (&[1, 2][..], &[1, 2, 3][..]));
         assert_eq!(joint.left(), cluster(&[1, 2]));
-        let learning = next(&cluster(&[1, 2]), &Change::Add(member(3, 3, Goal::Learn)));
-        assert_eq!(next(&learning, &Change::Remove(3)), cluster(&[1, 2]));
+        let learning = next(&cluster(&[1, 2]), &MembershipChange::Add(member(3, 3, Goal::Learn)));
+        assert_eq!(next(&learning, &MembershipChange::Remove(3)), cluster(&[1, 2]));
     }
 
     /// The old incarnation counts until the joint configuration is left, and the new one does not count before it has
     /// caught up.
     #[test]
     fn a_wiped_voter_comes_back_as_a_learner() {
-        let joint = next(&cluster(&[1, 2, 3]), &Change::Rejoin(member(3, 33, Goal::Learn)));
+        let joint = next(&cluster(&[1, 2, 3]), &MembershipChange::Rejoin(member(3, 33, Goal::Learn)));
         assert_eq!((joint.voters.as_slice(), joint.outgoing.as_slice()), (&[1, 2][..], &[1, 2, 3][..]));
         assert_eq!(joint.member(3).and_then(|it| it.incarnation), Some(Incarnation(3)));
         let left = joint.left();
         assert_eq!((left.voters.as_slice(), left.learners.as_slice()), (&[1, 2][..], &[3][..]));
         assert_eq!(left.member(3), Some(&member(3, 33, Goal::Vote)));
         // Wiped once more, it is a learner already.
-        let again = next(&left, &Change::Rejoin(member(3, 34, Goal::Learn)));
+        let again = next(&left, &MembershipChange::Rejoin(member(3, 34, Goal::Learn)));
         assert_eq!((again.is_joint(), again.member(3)), (false, Some(&member(3, 34, Goal::Vote))));
     }
 
@@ -378,52 +381,57 @@ mod tests {
     fn a_description_changes_urls_and_nothing_else() {
         let before = cluster(&[1, 2]);
         let moved = Member { url: "http://moved".to_owned(), ..member(2, 2, Goal::Learn) };
-        let describe =
-            |member: &Member| Change::Describe { cluster_id: Some(ClusterId(8)), members: vec![member.clone()] };
+        let describe = |member: &Member| MembershipChange::Describe {
+            cluster_id: Some(ClusterId(8)),
+            members: vec![member.clone()],
+        };
         let after = next(&before, &describe(&moved));
         assert_eq!(after.member(2).map(|it| (it.url.as_str(), it.goal)), Some(("http://moved", Goal::Vote)));
         assert_eq!(after.cluster_id, Some(ClusterId(7)));
-        assert_eq!(next(&before, &Change::Rejoin(moved.clone())), after);
+        assert_eq!(next(&before, &MembershipChange::Rejoin(moved.clone())), after);
         assert_eq!(change(&after, &describe(&moved)), Ok(Step::Nothing));
-        assert_eq!(change(&after, &Change::Rejoin(moved)), Ok(Step::Nothing));
+        assert_eq!(change(&after, &MembershipChange::Rejoin(moved)), Ok(Step::Nothing));
     }
 
     #[test]
     fn a_cluster_of_an_earlier_version_gets_an_id_and_members() {
         let members = [1, 2].map(|id| member(id, id.into(), Goal::Vote)).to_vec();
-        let named = next(&Membership::of([1, 2]), &Change::Describe { cluster_id: Some(ClusterId(7)), members });
+        let named = next(
+            &Membership::from_voters([1, 2]),
+            &MembershipChange::Describe { cluster_id: Some(ClusterId(7)), members },
+        );
         assert_eq!((named.cluster_id, named.members.len(), named.voters.len()), (Some(ClusterId(7)), 2, 2));
     }
 
     #[test]
     fn what_makes_no_sense_is_refused_with_the_reason() {
         use ChangeRefusal::{Exists, LastVoter, NoMember, TooLarge};
-        let three = next(&cluster(&[1, 2]), &Change::Add(member(3, 3, Goal::Learn)));
-        let check = |it: Change, refusal| assert_eq!(change(&three, &it), Err(refusal), "{it:?}");
-        check(Change::Add(member(2, 9, Goal::Vote)), Exists(2));
-        check(Change::Add(member(4, 3, Goal::Vote)), Exists(3));
-        check(Change::Add(Member { url: "http://n2".to_owned(), ..member(4, 4, Goal::Vote) }), Exists(2));
-        check(Change::Add(member(4, 4, Goal::Replace(3))), NoMember(3));
-        check(Change::Add(Member { url: "x".repeat(2_049), ..member(4, 4, Goal::Vote) }), TooLarge);
-        check(Change::Promote(2), NoMember(2));
-        check(Change::Promote(4), NoMember(4));
-        check(Change::Remove(4), NoMember(4));
-        check(Change::Rejoin(member(4, 4, Goal::Vote)), NoMember(4));
-        check(Change::Rejoin(member(1, 9, Goal::Vote)), Exists(1));
+        let three = next(&cluster(&[1, 2]), &MembershipChange::Add(member(3, 3, Goal::Learn)));
+        let check = |it: MembershipChange, refusal| assert_eq!(change(&three, &it), Err(refusal), "{it:?}");
+        check(MembershipChange::Add(member(2, 9, Goal::Vote)), Exists(2));
+        check(MembershipChange::Add(member(4, 3, Goal::Vote)), Exists(3));
+        check(MembershipChange::Add(Member { url: "http://n2".to_owned(), ..member(4, 4, Goal::Vote) }), Exists(2));
+        check(MembershipChange::Add(member(4, 4, Goal::Replace(3))), NoMember(3));
+        check(MembershipChange::Add(Member { url: "x".repeat(2_049), ..member(4, 4, Goal::Vote) }), TooLarge);
+        check(MembershipChange::Promote(2), NoMember(2));
+        check(MembershipChange::Promote(4), NoMember(4));
+        check(MembershipChange::Remove(4), NoMember(4));
+        check(MembershipChange::Rejoin(member(4, 4, Goal::Vote)), NoMember(4));
+        check(MembershipChange::Rejoin(member(1, 9, Goal::Vote)), Exists(1));
         let members = vec![member(2, 9, Goal::Vote)];
-        check(Change::Describe { cluster_id: None, members }, Exists(2));
-        assert_eq!(change(&cluster(&[1]), &Change::Remove(1)), Err(LastVoter));
+        check(MembershipChange::Describe { cluster_id: None, members }, Exists(2));
+        assert_eq!(change(&cluster(&[1]), &MembershipChange::Remove(1)), Err(LastVoter));
         let full = cluster(&(1..=64).collect::<Vec<_>>());
-        assert_eq!(change(&full, &Change::Add(member(65, 65, Goal::Learn))), Err(TooLarge));
+        assert_eq!(change(&full, &MembershipChange::Add(member(65, 65, Goal::Learn))), Err(TooLarge));
     }
 
     /// It is not known yet which node has that id, so it receives nothing.
     #[test]
     fn a_learner_that_was_never_reached_is_not_promoted() {
         let absent = Member { incarnation: None, ..member(3, 3, Goal::Vote) };
-        let waiting = next(&cluster(&[1, 2]), &Change::Add(absent));
+        let waiting = next(&cluster(&[1, 2]), &MembershipChange::Add(absent));
         assert_eq!((waiting.candidates().count(), waiting.is_bound(3)), (0, false));
-        let bound = next(&waiting, &Change::Rejoin(member(3, 3, Goal::Learn)));
+        let bound = next(&waiting, &MembershipChange::Rejoin(member(3, 3, Goal::Learn)));
         assert_eq!((bound.candidates().collect::<Vec<_>>(), bound.is_bound(3)), (vec![3], true));
     }
 }

@@ -17,7 +17,7 @@ use crate::services::raft::{Incarnation, Membership, NodeId};
 /// use traitwire_raft::services::raft::Membership;
 ///
 /// // Node 1 of three, on machines that are often paused.
-/// let mut config = RaftConfig::new(1, Membership::of(1..=3), 42)
+/// let mut config = RaftConfig::new(1, Membership::from_voters(1..=3), 42)
 ///     .election_timeout(Duration::from_secs(1))
 ///     .heartbeat(Duration::from_millis(250));
 /// config.append_entries_max = 512;

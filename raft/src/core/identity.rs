@@ -274,7 +274,7 @@ mod tests {
     /// Nodes 1, 2 and 3 with the incarnations 1, 2 and 3.
     fn membership() -> Membership {
         let members = (1..=3).map(|id| member(id, id.into())).collect();
-        Membership { cluster_id: Some(CLUSTER), members, ..Membership::of(1..=3) }
+        Membership { cluster_id: Some(CLUSTER), members, ..Membership::from_voters(1..=3) }
     }
 
     /// Node 1, whose newest membership is from entry 5.
@@ -388,7 +388,7 @@ mod tests {
     #[test]
     fn a_leader_that_the_newest_membership_removes_is_accepted() {
         let before = membership();
-        let after = Membership { members: vec![member(1, 1), member(3, 3)], ..Membership::of([1, 3]) };
+        let after = Membership { members: vec![member(1, 1), member(3, 3)], ..Membership::from_voters([1, 3]) };
         let after = Membership { cluster_id: Some(CLUSTER), ..after };
         let node = |committed| Receiver { committed, ..node(&after) };
         let from_2 = |index| Sender { membership_index: Some(index), ..sender() };
@@ -414,7 +414,7 @@ mod tests {
     /// one.
     #[test]
     fn nodes_of_an_earlier_version_understand_each_other_until_their_cluster_has_an_id() {
-        let legacy = Membership::of(1..=3);
+        let legacy = Membership::from_voters(1..=3);
         let node = Receiver { membership_index: 0, ..node(&legacy) };
         assert_eq!(kind(&node, &earlier_sender()), "accepted");
         assert_eq!(kind(&node, &Sender { from: 4, ..earlier_sender() }), "not_member");

@@ -11,7 +11,7 @@ use crate::services::raft::{
     Membership, NodeId, Round, SnapshotBytes, SnapshotMeta, Term, TimeoutNowArgs, TimeoutNowReply, VoteArgs, VoteReply,
 };
 
-pub use change::{Change, ChangeRefusal, ChangeResult};
+pub use change::{ChangeRefusal, ChangeResult, MembershipChange};
 
 /// A time, in microseconds since an origin that the host chooses and keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -161,7 +161,7 @@ pub enum Input {
         /// Identifies the change in [`Effects::changes`].
         token: Token,
         /// The change.
-        change: Change,
+        change: MembershipChange,
     },
     /// Creates a cluster with this membership, which must name this node as a voter. A node that has a log, a term or a
     /// membership ignores it.

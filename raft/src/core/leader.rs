@@ -205,8 +205,8 @@ impl Leadership {
     pub(super) fn begin_transfer(&mut self, node: &mut Node, to: Option<NodeId>) {
         let timeout_us = node.election_timeout_us();
         let can_lead = |id: &NodeId| {
-            let is_there = |progress: &Progress| progress.has_answered_within(timeout_us, node.now);
-            node.membership().voters.contains(id) && self.progress.get(id).is_some_and(is_there)
+            let is_reachable = |progress: &Progress| progress.has_answered_within(timeout_us, node.now);
+            node.membership().voters.contains(id) && self.progress.get(id).is_some_and(is_reachable)
         };
         // The longest matching log needs the fewest entries before the transfer, during which clients wait.
         let chosen = match to {

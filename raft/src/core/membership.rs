@@ -15,7 +15,7 @@ pub const URL_BYTES_MAX: usize = 2_048;
 
 impl Membership {
     /// A membership in which all of these nodes vote.
-    pub fn of(voters: impl IntoIterator<Item = NodeId>) -> Self {
+    pub fn from_voters(voters: impl IntoIterator<Item = NodeId>) -> Self {
         let mut voters: Vec<_> = voters.into_iter().collect();
         voters.sort_unstable();
         voters.dedup();
@@ -112,11 +112,11 @@ mod tests {
 
     #[test]
     fn the_quorum_value_is_what_a_majority_has_reached() {
-        check(&Membership::of([1]), &[4], 4);
-        check(&Membership::of([1, 2]), &[4, 3], 3);
-        check(&Membership::of([1, 2, 3]), &[4, 2, 3], 3);
-        check(&Membership::of(1..=4), &[4, 1, 2, 3], 2);
-        check(&Membership::of(1..=5), &[9, 9, 2, 3, 1], 3);
+        check(&Membership::from_voters([1]), &[4], 4);
+        check(&Membership::from_voters([1, 2]), &[4, 3], 3);
+        check(&Membership::from_voters([1, 2, 3]), &[4, 2, 3], 3);
+        check(&Membership::from_voters(1..=4), &[4, 1, 2, 3], 2);
+        check(&Membership::from_voters(1..=5), &[9, 9, 2, 3, 1], 3);
     }
 
     #[test]
@@ -126,14 +126,14 @@ mod tests {
             let problem = membership.problem().unwrap_or_default();
             assert!(problem.contains(expected) && problem.is_empty() == expected.is_empty(), "{problem}");
         };
-        let of = |voters: &[NodeId]| Membership::of(voters.iter().copied());
+        let of = |voters: &[NodeId]| Membership::from_voters(voters.iter().copied());
         check(of(&[1, 2, 3]), "");
         check(Membership { outgoing: vec![1, 2], learners: vec![4], ..of(&[2, 3]) }, "");
         check(Membership { learners: vec![1], ..Membership::default() }, "no voters");
         check(Membership { voters: vec![1, 2, 1], ..of(&[]) }, "node 1 twice");
         check(Membership { learners: vec![3, 3], ..of(&[1]) }, "node 3 twice");
         check(Membership { learners: vec![2], outgoing: vec![2], ..of(&[1]) }, "node 2 as a voter");
-        check(Membership::of(1..=65), "more than 64");
+        check(Membership::from_voters(1..=65), "more than 64");
         let members = |ids: [NodeId; 2]| ids.map(|id| member(id, String::new())).to_vec();
         check(Membership { members: members([1, 2]), ..of(&[1, 2]) }, "");
         check(Membership { members: members([2, 1]), ..of(&[1, 2]) }, "out of order");
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn while_voters_change_both_majorities_are_needed() {
-        let membership = Membership { outgoing: vec![1, 2, 3], ..Membership::of([3, 4, 5]) };
+        let membership = Membership { outgoing: vec![1, 2, 3], ..Membership::from_voters([3, 4, 5]) };
         check(&membership, &[9, 9, 1, 7, 5], 5);
         check(&membership, &[1, 1, 9, 9, 9], 1);
     }

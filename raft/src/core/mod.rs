@@ -63,8 +63,8 @@ pub use bugs::Bug;
 pub use config::RaftConfig;
 pub use identity::{Admission, Receiver, SenderRefusal};
 pub use io::{
-    Change, ChangeRefusal, ChangeResult, ClientRefusal, DiskSpace, Effects, Event, Input, Op, Persist, Position,
-    ProposalResult, RaftRole, ReadResult, Reply, Request, Restored, Sent, Time, Token,
+    ChangeRefusal, ChangeResult, ClientRefusal, DiskSpace, Effects, Event, Input, MembershipChange, Op, Persist,
+    Position, ProposalResult, RaftRole, ReadResult, Reply, Request, Restored, Sent, Time, Token,
 };
 pub use membership::{MEMBERS_MAX, URL_BYTES_MAX};
 
@@ -85,7 +85,7 @@ pub const TERM_JUMP_MAX: Term = 1 << 32;
 /// use traitwire_raft::services::raft::Membership;
 ///
 /// // A cluster of one elects itself once its vote is on its disk.
-/// let config = RaftConfig::new(1, Membership::of([1]), 42);
+/// let config = RaftConfig::new(1, Membership::from_voters([1]), 42);
 /// let mut core = Core::new(config, Restored::default(), Time(0));
 /// let effects = core.step(core.next_deadline(), Input::Timeout);
 /// assert_eq!(core.role(), RaftRole::Candidate);

@@ -170,7 +170,7 @@ impl Node {
 
 /// The defaults, except that no append is delayed.
 fn config(id: NodeId, size: u64) -> RaftConfig {
-    let config = RaftConfig::new(id, Membership::of(1..=size), id);
+    let config = RaftConfig::new(id, Membership::from_voters(1..=size), id);
     seeded(RaftConfig { eager_append_entries: 0, ..config })
 }
 

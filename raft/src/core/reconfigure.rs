@@ -8,7 +8,7 @@
 //! effect, so the operator can simply try again.
 
 use super::change::Step;
-use super::io::{Change, ChangeRefusal, ChangeResult, DiskSpace, Token};
+use super::io::{ChangeRefusal, ChangeResult, DiskSpace, MembershipChange, Token};
 use super::leader::Leadership;
 use super::log::entry_bytes;
 use super::node::Node;
@@ -17,7 +17,7 @@ use crate::services::raft::{Entry, Membership, NodeId, Payload};
 
 impl Core {
     /// An operator, or a node that wants to rejoin, requests a change. Only a leader can make it.
-    pub(super) fn on_change(&mut self, token: Token, change: &Change) {
+    pub(super) fn on_change(&mut self, token: Token, change: &MembershipChange) {
         let outcome = match &mut self.state {
             State::Leader(leadership) => leadership.change(&mut self.node, token, change),
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
@@ -52,7 +52,7 @@ impl Core {
 
 impl Leadership {
     /// Begins a change. Its result follows when it is committed.
-    fn change(&mut self, node: &mut Node, token: Token, change: &Change) -> Result<(), ChangeRefusal> {
+    fn change(&mut self, node: &mut Node, token: Token, change: &MembershipChange) -> Result<(), ChangeRefusal> {
         if self.transfer.is_some() {
             return Err(ChangeRefusal::Transferring);
         }
@@ -71,8 +71,11 @@ impl Leadership {
         };
         let dead = match change {
             // The old incarnation counts until the joint configuration is left, and never answers.
-            Change::Rejoin(member) => Some(member.id),
-            Change::Add(_) | Change::Promote(_) | Change::Remove(_) | Change::Describe { .. } => None,
+            MembershipChange::Rejoin(member) => Some(member.id),
+            MembershipChange::Add(_)
+            | MembershipChange::Promote(_)
+            | MembershipChange::Remove(_)
+            | MembershipChange::Describe { .. } => None,
         };
         // A joint configuration cannot be undone: once it is in the log, the cluster needs both majorities to
         // make any progress. So the leader makes sure that they exist.
@@ -104,12 +107,12 @@ impl Leadership {
         joint: &Membership,
         dead: Option<NodeId>,
     ) -> Result<(), ChangeRefusal> {
-        let is_there = |id| id == node.id() || Some(id) != dead && self.is_active(node, id);
-        if joint.has_quorum(is_there) {
+        let is_reachable = |id| id == node.id() || Some(id) != dead && self.is_active(node, id);
+        if joint.has_quorum(is_reachable) {
             return Ok(());
         }
         let mut missing = joint.nodes();
-        missing.retain(|id| joint.is_voter(*id) && !is_there(*id));
+        missing.retain(|id| joint.is_voter(*id) && !is_reachable(*id));
         Err(ChangeRefusal::NoMajority { missing })
     }
 
@@ -132,7 +135,7 @@ impl Leadership {
 
 /// Refuses a change while another one is in progress: a majority after the second one need not overlap with one before
 /// the first.
-fn check_no_other_change(node: &Node, change: &Change) -> Result<(), ChangeRefusal> {
+fn check_no_other_change(node: &Node, change: &MembershipChange) -> Result<(), ChangeRefusal> {
     if !node.rules().one_change_at_a_time() {
         return Ok(());
     }
@@ -141,11 +144,11 @@ fn check_no_other_change(node: &Node, change: &Change) -> Result<(), ChangeRefus
         return Err(ChangeRefusal::InProgress { node: changing_node(node) });
     }
     let about = match change {
-        Change::Add(member) => member.id,
-        Change::Promote(node) | Change::Remove(node) => *node,
+        MembershipChange::Add(member) => member.id,
+        MembershipChange::Promote(node) | MembershipChange::Remove(node) => *node,
         // These do not wait for a learner to catch up, which may take long: a wiped member must stop voting, and a
         // member that has moved must be found.
-        Change::Rejoin(_) | Change::Describe { .. } => return Ok(()),
+        MembershipChange::Rejoin(_) | MembershipChange::Describe { .. } => return Ok(()),
     };
     match membership.candidates().next() {
         Some(candidate) if candidate != about => Err(ChangeRefusal::InProgress { node: Some(candidate) }),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 
 use super::Driver;
-use crate::core::{Change, ChangeResult, Input, Token};
+use crate::core::{ChangeResult, Input, MembershipChange, Token};
 use crate::services::raft::{Index, Membership, NodeId};
 use crate::{KnownMembership, ProblemKind};
 
@@ -13,7 +13,7 @@ use crate::{KnownMembership, ProblemKind};
 pub(super) type MembershipWatch = watch::Receiver<Arc<KnownMembership>>;
 
 impl Driver {
-    pub(super) fn change(&mut self, change: Change, answer: oneshot::Sender<ChangeResult>) {
+    pub(super) fn change(&mut self, change: MembershipChange, answer: oneshot::Sender<ChangeResult>) {
         let token = self.token();
         self.changes.insert(token, answer);
         self.step(Input::Change { token, change });

@@ -67,18 +67,18 @@ impl DiskWatch {
 
 /// The side of the driver.
 pub(super) struct Disk {
-    way: Way,
+    mode: WriterMode,
     sent: u64,
     reports: watch::Receiver<Report>,
     watch: DiskWatch,
 }
 
 /// The place in which batches are written.
-enum Way {
+enum WriterMode {
     /// A separate thread.
     Thread { jobs: Sender<Persist>, thread: JoinHandle<()> },
     /// The task of the driver.
-    Here(Writer),
+    Inline(Writer),
 }
 
 impl Disk {
@@ -88,15 +88,15 @@ impl Disk {
         let (reports_in, reports) = watch::channel(first);
         let is_immediate = storage.is_immediate();
         let watch = DiskWatch::new();
-        let writer = Writer { storage, reports: reports_in, unproven: false, watch: watch.clone(), metrics };
-        let way = if is_immediate {
-            Way::Here(writer)
+        let writer = Writer { storage, reports: reports_in, needs_sentinel: false, watch: watch.clone(), metrics };
+        let mode = if is_immediate {
+            WriterMode::Inline(writer)
         } else {
             let (jobs, queue) = channel();
             let thread = std::thread::Builder::new().name("raft-disk".into()).spawn(move || writer.run(&queue))?;
-            Way::Thread { jobs, thread }
+            WriterMode::Thread { jobs, thread }
         };
-        Ok(Self { way, sent: 0, reports, watch })
+        Ok(Self { mode, sent: 0, reports, watch })
     }
 
     /// Returns the watch that notices if a write hangs.
@@ -107,12 +107,12 @@ impl Disk {
     /// Accepts a batch. A report confirms it once it is on the disk.
     pub(super) fn write(&mut self, batch: Persist) {
         self.sent += 1;
-        match &mut self.way {
-            Way::Thread { jobs, .. } => {
+        match &mut self.mode {
+            WriterMode::Thread { jobs, .. } => {
                 // A thread that has ended has reported the reason.
                 let _ended = jobs.send(batch);
             }
-            Way::Here(writer) => {
+            WriterMode::Inline(writer) => {
                 let written = writer.write(batch, std::iter::empty());
                 writer.report_failure(written);
             }
@@ -145,13 +145,13 @@ impl Disk {
     /// # Errors
     /// If writing them fails.
     pub(super) async fn close(self) -> Result<(), Arc<StorageError>> {
-        let panicked = match self.way {
-            Way::Thread { jobs, thread } => {
+        let panicked = match self.mode {
+            WriterMode::Thread { jobs, thread } => {
                 drop(jobs);
                 let joined = tokio::task::spawn_blocking(move || thread.join()).await;
                 matches!(joined, Ok(Err(_)))
             }
-            Way::Here(mut writer) => {
+            WriterMode::Inline(mut writer) => {
                 let rested = writer.rest();
                 writer.report_failure(rested);
                 false
@@ -170,7 +170,7 @@ struct Writer {
     storage: Box<dyn Storage>,
     reports: watch::Sender<Report>,
     /// Whether something was written since the disk was last idle.
-    unproven: bool,
+    needs_sentinel: bool,
     /// Written by the thread alone.
     watch: DiskWatch,
     metrics: Arc<RaftMetrics>,
@@ -206,7 +206,7 @@ impl Writer {
     /// The time until the disk counts as idle.
     fn patience(&self) -> Duration {
         let is_full = self.reports.borrow().space == DiskSpace::Full;
-        if self.unproven || is_full { IDLE_AFTER } else { Duration::MAX }
+        if self.needs_sentinel || is_full { IDLE_AFTER } else { Duration::MAX }
     }
 
     /// Writes a batch together with all that wait after it.
@@ -221,7 +221,7 @@ impl Writer {
         let began = Instant::now();
         self.storage.sync()?;
         self.metrics.synced(began.elapsed());
-        self.unproven = true;
+        self.needs_sentinel = true;
         let space = self.storage.space();
         self.reports.send_modify(|report| {
             report.durable = durable;
@@ -234,7 +234,7 @@ impl Writer {
     fn rest(&mut self) -> Result<(), StorageError> {
         // A full disk is still written to: a node that waits for space must notice if its disk fails.
         let is_full = self.reports.borrow().space == DiskSpace::Full;
-        if std::mem::take(&mut self.unproven) || is_full {
+        if std::mem::take(&mut self.needs_sentinel) || is_full {
             self.storage.idle()?;
         }
         let space = self.storage.space();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use traitwire::{RpcError, RpcResult};
 
-use crate::core::{Change, ChangeResult, Core, ProposalResult, ReadResult, Reply, Request, Sent};
+use crate::core::{ChangeResult, Core, MembershipChange, ProposalResult, ReadResult, Reply, Request, Sent};
 use crate::services::raft::{Command, Membership, NodeId, SnapshotMeta};
 
 /// The greatest number of messages that wait for the driver.
@@ -38,7 +38,7 @@ pub(crate) enum Inbound {
     /// A caller wants to hand over the leadership. It is notified once this node does not lead.
     Transfer { to: Option<NodeId>, handed_over: oneshot::Sender<()> },
     /// A caller changes the membership.
-    Change { change: Change, answer: oneshot::Sender<ChangeResult> },
+    Change { change: MembershipChange, answer: oneshot::Sender<ChangeResult> },
     /// Founds a cluster. The answer says whether the log was empty, as it must be.
     Found { membership: Membership, answer: oneshot::Sender<bool> },
     /// Runs a function on the core.

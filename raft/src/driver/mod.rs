@@ -70,7 +70,7 @@ pub(super) struct Driver {
     digests: Arc<Digests>,
     problems: Arc<Problems>,
     status: watch::Sender<Status>,
-    applies: mpsc::Sender<Committed>,
+    apply_stream: mpsc::Sender<Committed>,
     /// The last index that was handed to the state machine.
     handed_out: Index,
     /// Names the next request or read.
@@ -99,7 +99,7 @@ pub(super) struct Parts {
     pub(super) snapshots: SnapshotAccess,
     pub(super) transport: Arc<dyn PeerTransport>,
     pub(super) inbox: (mpsc::WeakSender<Inbound>, mpsc::Receiver<Inbound>),
-    pub(super) applies: mpsc::Sender<Committed>,
+    pub(super) apply_stream: mpsc::Sender<Committed>,
     pub(super) origin: Instant,
     pub(super) contacts: Arc<Contacts>,
     pub(super) metrics: Arc<RaftMetrics>,
@@ -116,7 +116,7 @@ impl Driver {
             snapshots,
             transport,
             inbox: (sender, inbox),
-            applies,
+            apply_stream,
             origin,
             contacts,
             metrics,
@@ -142,7 +142,7 @@ impl Driver {
             digests,
             problems,
             status,
-            applies,
+            apply_stream,
             handed_out: 0,
             next_token: 0,
             answers: BTreeMap::new(),
@@ -177,11 +177,11 @@ impl Driver {
             }
             self.step_backlog();
             self.carry_out();
-            let applies = self.applies.clone();
+            let apply_stream = self.apply_stream.clone();
             let has_room = self.disk.has_room();
             // If there is room although entries are left, a snapshot must reach the disk first, and waiting for room
             // would not end.
-            let is_held_up = self.has_more_to_hand_out() && applies.capacity() == 0;
+            let is_held_up = self.has_more_to_hand_out() && apply_stream.capacity() == 0;
             let latest = self.clock.begin_wait(self.core.next_deadline());
             let mut received = None;
             tokio::select! {
@@ -198,7 +198,7 @@ impl Driver {
                     }
                 }
                 count = self.inbox.recv_many(&mut round, MESSAGES_PER_ROUND), if has_room => received = Some(count),
-                _ = applies.reserve(), if is_held_up => {}
+                _ = apply_stream.reserve(), if is_held_up => {}
                 () = alarm.by(latest) => {}
             }
             self.clock.end_wait();
@@ -358,7 +358,7 @@ impl Driver {
             self.disk.write(batch);
         }
         while self.has_more_to_hand_out()
-            && let Ok(permit) = self.applies.try_reserve()
+            && let Ok(permit) = self.apply_stream.try_reserve()
         {
             let Some(committed) = self.core.committed(self.handed_out, APPLY_BYTES) else { break };
             match &committed {
@@ -384,7 +384,7 @@ impl Driver {
     }
 
     fn has_more_to_hand_out(&self) -> bool {
-        self.handed_out < self.core.commit_index() && !self.applies.is_closed()
+        self.handed_out < self.core.commit_index() && !self.apply_stream.is_closed()
     }
 }
 

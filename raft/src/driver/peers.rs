@@ -51,13 +51,13 @@ pub(super) struct Bounds {
 }
 
 /// Why a request has no reply.
-enum Unanswered {
+enum RequestError {
     Failed(RpcError),
     /// A newer snapshot has replaced the one that should have been sent.
     SnapshotGone,
 }
 
-impl From<RpcError> for Unanswered {
+impl From<RpcError> for RequestError {
     fn from(error: RpcError) -> Self {
         Self::Failed(error)
     }
@@ -114,9 +114,9 @@ impl Peers {
             drop(permit);
             match &outcome {
                 Ok(reply) => contacts.note(to, Ok(reply)),
-                Err(Unanswered::Failed(error)) => contacts.note::<Reply>(to, Err(error)),
+                Err(RequestError::Failed(error)) => contacts.note::<Reply>(to, Err(error)),
                 // Nothing was sent.
-                Err(Unanswered::SnapshotGone) => {}
+                Err(RequestError::SnapshotGone) => {}
             }
             log_snapshot_sent(to, &outcome);
             // The driver may have stopped.
@@ -149,7 +149,7 @@ impl Peers {
 }
 
 /// Logs that another node has received a complete snapshot.
-fn log_snapshot_sent(to: NodeId, outcome: &Result<Reply, Unanswered>) {
+fn log_snapshot_sent(to: NodeId, outcome: &Result<Reply, RequestError>) {
     static SENT: LogThrottle = LogThrottle::new(Duration::from_secs(1));
     if let Ok(Reply::Snapshot(reply)) = outcome
         && reply.progress == SnapshotProgress::Installed
@@ -159,11 +159,11 @@ fn log_snapshot_sent(to: NodeId, outcome: &Result<Reply, Unanswered>) {
     }
 }
 
-fn inbound(from: NodeId, sent: Sent, outcome: Result<Reply, Unanswered>, since: Option<Instant>) -> Inbound {
+fn inbound(from: NodeId, sent: Sent, outcome: Result<Reply, RequestError>, since: Option<Instant>) -> Inbound {
     match outcome {
         Ok(reply) => Inbound::Reply { from, reply, round_trip: since.map(|since| since.elapsed()) },
-        Err(Unanswered::SnapshotGone) => Inbound::SnapshotGone { to: from, sent },
-        Err(Unanswered::Failed(error)) => {
+        Err(RequestError::SnapshotGone) => Inbound::SnapshotGone { to: from, sent },
+        Err(RequestError::Failed(error)) => {
             tracing::debug!(to = from, ?sent, "no answer: {error}");
             Inbound::Failed { to: from, sent }
         }
@@ -171,12 +171,12 @@ fn inbound(from: NodeId, sent: Sent, outcome: Result<Reply, Unanswered>, since: 
 }
 
 /// Adds the bytes to a request for a piece of a snapshot.
-async fn complete(request: Request, snapshots: SnapshotAccess, piece_bytes: usize) -> Result<Request, Unanswered> {
+async fn complete(request: Request, snapshots: SnapshotAccess, piece_bytes: usize) -> Result<Request, RequestError> {
     let Request::Snapshot(args) = request else { return Ok(request) };
     let (snapshot, offset) = (args.snapshot.clone(), args.offset);
     let read = snapshots.run(move |it| it.read(&snapshot, offset, piece_bytes)).await;
     let piece = read.map_err(|_| RpcError::internal("reading the snapshot was interrupted"))?;
     let piece = piece.map_err(|error| RpcError::internal(format!("cannot read the snapshot: {error}")))?;
-    let (data, last) = piece.ok_or(Unanswered::SnapshotGone)?;
+    let (data, last) = piece.ok_or(RequestError::SnapshotGone)?;
     Ok(Request::Snapshot(InstallSnapshotArgs { data, last, ..args }))
 }

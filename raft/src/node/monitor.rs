@@ -22,7 +22,7 @@ use crate::services::rsm::Rsm as _;
 use crate::{Contacted, KnownMembership, ProblemKind, RaftHandle, SenderRejection};
 
 /// How often the monitor looks at the node.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long a peer may take to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ impl<M: RawStateMachine> Monitor<M> {
 
     /// Watches the node until the task is aborted.
     pub(super) async fn run(mut self) {
-        let mut ticks = interval(LOOK_EVERY);
+        let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut membership = self.rsm.raft().membership();
         let known = membership.borrow_and_update().clone();
@@ -90,7 +90,7 @@ impl<M: RawStateMachine> Monitor<M> {
             let now = Instant::now();
             let status = self.rsm.raft().status();
             self.lag.note(now, status.leader_commit_index, self.rsm.applied_index());
-            self.look_at_peers(now);
+            self.observe_peers(now);
             if status.leader.is_some() {
                 self.rsm.raft().problems().resolve(ProblemKind::Refused);
             }
@@ -146,7 +146,7 @@ impl<M: RawStateMachine> Monitor<M> {
     }
 
     /// Logs which peers have become reachable or unreachable, and probes those to which nothing was sent for a while.
-    fn look_at_peers(&mut self, now: Instant) {
+    fn observe_peers(&mut self, now: Instant) {
         let id = self.id;
         for (peer, state) in &mut self.peers {
             let contacted = self.rsm.raft().contacts().take(*peer);

@@ -116,16 +116,16 @@ mod tests {
     fn other_nodes_follow_the_membership_and_urls_of_the_command_line_take_precedence() {
         let urls = [(1, "http://a:1"), (2, "http://b:1")].map(|(id, url)| (id, url.to_owned()));
         let others = Others::with_urls(1, &BTreeMap::from(urls), None);
-        others.follow(&Membership::of([1, 2, 3]));
+        others.follow(&Membership::from_voters([1, 2, 3]));
         assert_eq!(others.urls().len(), 2, "a membership without URLs changes nothing");
 
         let members = vec![member(2, "http://moved:1"), member(3, "http://c:1")];
-        others.follow(&Membership { members, ..Membership::of([1, 2, 3]) });
+        others.follow(&Membership { members, ..Membership::from_voters([1, 2, 3]) });
         let urls = [(1, "http://a:1"), (2, "http://b:1"), (3, "http://c:1")];
         assert_eq!(others.urls(), urls.map(|(id, url)| (id, url.to_owned())).into());
 
         let members = vec![member(3, "http://moved:3"), member(4, "http://d:1")];
-        others.follow(&Membership { members, ..Membership::of([1, 3, 4]) });
+        others.follow(&Membership { members, ..Membership::from_voters([1, 3, 4]) });
         let urls = [(1, "http://a:1"), (3, "http://moved:3"), (4, "http://d:1")];
         assert_eq!(others.urls(), urls.map(|(id, url)| (id, url.to_owned())).into());
         assert!(others.rsm(2).is_none() && others.members(4).is_some());

@@ -40,7 +40,7 @@ impl Consistency {
     ///
     /// # Errors
     /// If the header has another value.
-    pub fn of(headers: &HeaderMap) -> RpcResult<Self> {
+    pub fn from_headers(headers: &HeaderMap) -> RpcResult<Self> {
         match headers.get(&CONSISTENCY).map(HeaderValue::as_bytes) {
             None | Some(b"linearizable") => Ok(Self::Linearizable),
             Some(b"stale") => Ok(Self::Stale),

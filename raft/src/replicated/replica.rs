@@ -84,8 +84,9 @@ impl<R: Replicated> Replica<R> {
 
     /// The services themselves, which any node answers, and those through which the nodes reach each other.
     pub fn services(&self) -> Services {
-        let front: Front<R> = Front { rsm: self.node.rsm().clone(), leader: self.node.leader() };
-        let services = self.beside.iter().cloned().fold(Services::new().mount(front), Services::mount);
+        let replica_service: ReplicaService<R> =
+            ReplicaService { rsm: self.node.rsm().clone(), leader: self.node.leader() };
+        let services = self.beside.iter().cloned().fold(Services::new().mount(replica_service), Services::mount);
         self.node.mount_on(services)
     }
 
@@ -102,12 +103,12 @@ impl<R: Replicated> Replica<R> {
 
 /// Serves the calls of any client by passing them to the leader. Its commands have no tickets, because such a client
 /// has no session that could detect a second copy.
-struct Front<R: Replicated> {
+struct ReplicaService<R: Replicated> {
     rsm: Arc<RsmHandle<Machine<R>>>,
     leader: LeaderClient<Machine<R>>,
 }
 
-impl<R: Replicated> Front<R> {
+impl<R: Replicated> ReplicaService<R> {
     async fn query(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
         let ask = |leader: Leader<Machine<R>>| async move {
             let (rsm, query) = (&self.rsm, (name, args));
@@ -130,7 +131,7 @@ impl<R: Replicated> Front<R> {
     }
 
     /// Answers a query from the state of this node, which may be behind.
-    async fn query_here(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
+    async fn query_locally(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
         let problem = self.rsm.raft().problems().own();
         let is_empty = || (self.rsm.applied_index() == 0).then(|| "the node has no state yet".to_owned());
         if let Some(reason) = problem.or_else(is_empty) {
@@ -156,7 +157,7 @@ impl<R: Replicated> Front<R> {
 }
 
 #[traitwire::async_trait]
-impl<R: Replicated> Server for Front<R> {
+impl<R: Replicated> Server for ReplicaService<R> {
     async fn dispatch(&self, name: &str, args: String) -> String {
         let result = self.try_dispatch(name, args.into()).await;
         to_wire(result.map(|reply| String::from_utf8_lossy(&reply).into_owned()))
@@ -167,10 +168,10 @@ impl<R: Replicated> Server for Front<R> {
         // An invalid call gets its answer even if there is no leader.
         R::check(method.name, text(&args)?)?;
         if method.is_read_only() {
-            let consistency = CallContext::current().map(|context| Consistency::of(&context.headers));
+            let consistency = CallContext::current().map(|context| Consistency::from_headers(&context.headers));
             return match consistency.transpose()?.unwrap_or_default() {
                 Consistency::Linearizable => self.query(method.name, &args).await,
-                Consistency::Stale => self.query_here(method.name, &args).await,
+                Consistency::Stale => self.query_locally(method.name, &args).await,
             };
         }
         self.submit(method.name, &LoggedCall::write(method.name, &args)?).await

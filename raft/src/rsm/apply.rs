@@ -107,7 +107,7 @@ pub(super) struct Applier<M> {
     snapshot_bytes: Arc<AtomicUsize>,
     /// How early the next snapshot is, from 0 to 1. It is random, so that the nodes do not save their snapshots at the
     /// same time.
-    lot: f64,
+    jitter: f64,
     /// The snapshot that is being saved.
     saving: Option<JoinHandle<()>>,
     /// The term in which this node leads, as far as waiting callers know.
@@ -132,15 +132,15 @@ impl<M: RawStateMachine> Applier<M> {
             config,
             log_bytes: 0,
             snapshot_bytes: Arc::default(),
-            lot: fastrand::f64(),
+            jitter: fastrand::f64(),
             saving: None,
             leads_in: None,
         }
     }
 
     /// Applies entries until the node ends.
-    pub(super) async fn run(mut self, applies: ApplyStream) -> Result<(), RsmError> {
-        let result = self.apply_all(applies).await;
+    pub(super) async fn run(mut self, apply_stream: ApplyStream) -> Result<(), RsmError> {
+        let result = self.apply_all(apply_stream).await;
         self.waiters.close(&stopping());
         if let Some(saving) = &self.saving {
             saving.abort();
@@ -152,14 +152,14 @@ impl<M: RawStateMachine> Applier<M> {
         self.raft.join().await.map_err(RsmError::Raft)
     }
 
-    async fn apply_all(&mut self, mut applies: ApplyStream) -> Result<(), RsmError> {
+    async fn apply_all(&mut self, mut apply_stream: ApplyStream) -> Result<(), RsmError> {
         let mut status = self.raft.watch();
         let digests = self.raft.digests().clone();
         loop {
             // Committed entries come first, so that callers receive their replies and not the news of a new leader.
             tokio::select! {
                 biased;
-                committed = applies.next() => match committed {
+                committed = apply_stream.next() => match committed {
                     None => return Ok(()),
                     Some(Committed::Entries { first, entries }) => self.apply(first, &entries)?,
                     Some(Committed::Snapshot(meta)) => self.restore(meta).await?,
@@ -227,12 +227,12 @@ impl<M: RawStateMachine> Applier<M> {
     fn snapshot_if_due(&mut self) {
         let is_saving = self.saving.as_ref().is_some_and(|saving| !saving.is_finished());
         let last = self.snapshot_bytes.load(Ordering::Relaxed);
-        let due = due_after(self.config.snapshot_log_bytes, last, self.lot);
+        let due = due_after(self.config.snapshot_log_bytes, last, self.jitter);
         let is_due = self.config.snapshot_log_bytes > 0 && !is_saving && self.log_bytes >= due;
         if !is_due || self.comparison.is_disputed() {
             return;
         }
-        (self.log_bytes, self.lot) = (0, fastrand::f64());
+        (self.log_bytes, self.jitter) = (0, fastrand::f64());
         // The state is frozen here, and read while commands continue.
         let (applied, state, digest) = {
             let replica = locked(&self.replica);
@@ -305,10 +305,10 @@ impl<M> Drop for Applier<M> {
 
 /// The size of the log at which the next snapshot is due. It is the size of the last snapshot, so that saving a large
 /// state costs no more than writing its log, but between `least` and four times that. Up to a quarter is subtracted, as
-/// `lot` says, which is from 0 to 1.
-fn due_after(least: usize, last: usize, lot: f64) -> usize {
+/// `jitter` says, which is from 0 to 1.
+fn due_after(least: usize, last: usize, jitter: f64) -> usize {
     let bytes = last.clamp(least, least.saturating_mul(SNAPSHOT_LOG_FACTOR_MAX));
-    bytes - (bytes as f64 * EARLIEST * lot) as usize
+    bytes - (bytes as f64 * EARLIEST * jitter) as usize
 }
 
 /// Small snapshots can come many times a second. One line of each kind is enough in this time.

@@ -185,7 +185,7 @@ pub(super) fn ids<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> String {
 /// Decides what an empty node does, given the answers of the other nodes in its list.
 pub(super) fn decide(own: &Own, answers: &BTreeMap<NodeId, Answer>) -> Decision {
     let view = View { own, answers };
-    if let Some(wait) = view.mistakes() {
+    if let Some(wait) = view.misconfigurations() {
         return Decision::Wait(wait);
     }
     let with_data: Vec<_> = view.identified().filter(|(_, reply)| has_data(reply)).collect();
@@ -243,19 +243,20 @@ impl View<'_> {
     }
 
     /// The mistake that an operator must correct first, if there is one.
-    fn mistakes(&self) -> Option<Wait> {
-        let mut mistakes: Vec<_> = self.identified().filter_map(|(asked, reply)| self.mistake(asked, reply)).collect();
-        if mistakes.is_empty() {
+    fn misconfigurations(&self) -> Option<Wait> {
+        let mut misconfigurations: Vec<_> =
+            self.identified().filter_map(|(asked, reply)| self.misconfiguration(asked, reply)).collect();
+        if misconfigurations.is_empty() {
             return None;
         }
         let earlier: Vec<_> = self.earlier().map(|id| self.name(id)).collect();
-        mistakes.extend((!earlier.is_empty()).then_some(Wait::Earlier(earlier)));
+        misconfigurations.extend((!earlier.is_empty()).then_some(Wait::Earlier(earlier)));
         let unreachable = self.unreachable();
-        mistakes.extend((!unreachable.is_empty()).then_some(Wait::Unreachable(unreachable)));
-        Some(Wait::Several(mistakes))
+        misconfigurations.extend((!unreachable.is_empty()).then_some(Wait::Unreachable(unreachable)));
+        Some(Wait::Several(misconfigurations))
     }
 
-    fn mistake(&self, asked: NodeId, reply: &IdentifyReply) -> Option<Wait> {
+    fn misconfiguration(&self, asked: NodeId, reply: &IdentifyReply) -> Option<Wait> {
         let own = self.own;
         if reply.incarnation == Some(own.incarnation) {
             return Some(Wait::SameFolder(self.name(asked)));
@@ -348,7 +349,7 @@ impl View<'_> {
             // Several nodes announce the same URL. The URLs in the list of this node differ.
             members.iter_mut().zip(own.peers.values()).for_each(|(member, url)| member.url.clone_from(url));
         }
-        Membership { learners, members, ..Membership::of(reachable.iter().copied()) }
+        Membership { learners, members, ..Membership::from_voters(reachable.iter().copied()) }
     }
 }
 

@@ -15,7 +15,7 @@ use traitwire::log::Excerpt;
 use super::asker::{Asker, CopyWatch};
 use super::config::NodeConfig;
 use super::founding::Answer;
-use crate::core::{Change, RaftRole};
+use crate::core::{MembershipChange, RaftRole};
 use crate::services::member::{MemberErr, Members as _};
 use crate::services::raft::{ClusterId, Goal, Member, NodeId};
 use crate::storage::{IdentityFile, NodeIdentity};
@@ -153,7 +153,7 @@ impl Keeper {
     /// Checks a node that has a membership. Returns whether there is nothing to do until that changes.
     async fn tend(&mut self, known: &KnownMembership) -> bool {
         if !known.is_member {
-            return self.tend_stranger(known).await;
+            return self.tend_non_member(known).await;
         }
         self.was_member = true;
         self.report_rival(known);
@@ -217,7 +217,7 @@ impl Keeper {
     }
 
     /// Acts for a node whose membership does not name it, names another incarnation, or may be undone.
-    async fn tend_stranger(&mut self, known: &KnownMembership) -> bool {
+    async fn tend_non_member(&mut self, known: &KnownMembership) -> bool {
         let cluster_id = known.cluster_id.or(known.membership.cluster_id);
         if self.was_member {
             let text = format!(
@@ -268,7 +268,7 @@ impl Keeper {
         let goal = known.membership.member(self.id).map_or(Goal::Vote, |own| own.goal);
         let member = self.as_member(url, goal);
         if self.raft.status().role == RaftRole::Leader {
-            let describe = Change::Describe { cluster_id: None, members: vec![member] };
+            let describe = MembershipChange::Describe { cluster_id: None, members: vec![member] };
             if let Err(error) = self.raft.change(describe).await {
                 tracing::debug!(id = self.id, %error, "the cluster does not know the new URL of this node yet");
             }
@@ -317,7 +317,7 @@ impl Keeper {
             members.push(Member { id, incarnation, url, goal: Goal::Vote });
         }
         let cluster_id = ClusterId::random();
-        let describe = Change::Describe { cluster_id: Some(cluster_id), members };
+        let describe = MembershipChange::Describe { cluster_id: Some(cluster_id), members };
         if self.raft.change(describe).await.is_ok() {
             tracing::info!(id = self.id, %cluster_id, "the cluster, which is of an earlier version, has an id now");
         }

@@ -90,7 +90,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         log_recovery(*id, &opened.restored);
         let file = Arc::new(identity::settle(disk, config, found, &opened.restored)?);
         let NodeIdentity { static_members, skipped, .. } = file.get();
-        let membership = Membership::of(static_members.keys().copied());
+        let membership = Membership::from_voters(static_members.keys().copied());
         identity::warn_of_peers(config, identity::membership(&opened.restored).unwrap_or(&membership));
         let mut raft_config = RaftConfig::new(*id, membership, fastrand::u64(..))
             .incarnation(file.ids().0)
@@ -115,9 +115,9 @@ impl<M: RawStateMachine> RsmHandle<M> {
             http: config.http.clone(),
         };
         let transport = Arc::new(RpcTransport::new(profile.clone(), *id, &urls));
-        let (raft, applies) = RaftHandle::start(profile, raft_config, opened, transport).map_err(failed)?;
+        let (raft, apply_stream) = RaftHandle::start(profile, raft_config, opened, transport).map_err(failed)?;
         tokio::spawn(Keeper::new(raft.clone(), file, config).run());
-        Ok(Self::start_with(raft, applies, Replica::new(machine, skipped), *rsm))
+        Ok(Self::start_with(raft, apply_stream, Replica::new(machine, skipped), *rsm))
     }
 }
 

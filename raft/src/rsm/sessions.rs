@@ -518,22 +518,22 @@ mod tests {
     #[test]
     fn random_clients_agree_with_a_model() {
         for seed in 0..20 {
-            let mut lot = fastrand::Rng::with_seed(seed);
+            let mut rng = fastrand::Rng::with_seed(seed);
             let (mut one, mut two) = (Sessions::default(), Sessions::default());
             // The commands that ran, by session and number.
             let mut ran: BTreeMap<(u64, u64), String> = BTreeMap::new();
             let mut opened: Vec<u64> = Vec::new();
             for index in 1..3_000 {
-                if opened.is_empty() || lot.u8(..8) == 0 {
-                    let opening = by(lot.u64(..4));
+                if opened.is_empty() || rng.u8(..8) == 0 {
+                    let opening = by(rng.u64(..4));
                     assert_eq!(one.open(index, opening), two.open(index, opening));
                     opened.push(index);
                     continue;
                 }
-                let session = if lot.u8(..20) == 0 { lot.u64(..) } else { opened[lot.usize(..opened.len())] };
-                let number = lot.u64(1..20);
-                let ticket = ticket(session, number, lot.u64(1..=number));
-                let command = format!("{}", lot.u8(..3));
+                let session = if rng.u8(..20) == 0 { rng.u64(..) } else { opened[rng.usize(..opened.len())] };
+                let number = rng.u64(1..20);
+                let ticket = ticket(session, number, rng.u64(1..=number));
+                let command = format!("{}", rng.u8(..3));
                 let verdict = run(&mut one, &ticket, index, &command);
                 assert_eq!(run(&mut two, &ticket, index, &command), verdict, "seed {seed}");
                 match verdict {
@@ -544,7 +544,7 @@ mod tests {
                     Verdict::NumberTaken => assert_ne!(ran[&(session, number)], command),
                     Verdict::NoSession | Verdict::TooManyUnanswered => {}
                 }
-                if lot.u8(..200) == 0 {
+                if rng.u8(..200) == 0 {
                     copy(&one).replace(&mut two);
                 }
                 if index % 100 == 0 {

@@ -75,7 +75,7 @@ mod tests {
         for (node, letter) in (1..).zip(digests.chars()).filter(|(_, letter)| *letter != '-') {
             tally.add(node, StateDigest { index: 8, digest: u32::from(letter) });
         }
-        let outcome = match tally.outcome(8, &Membership::of(1..=nodes)) {
+        let outcome = match tally.outcome(8, &Membership::from_voters(1..=nodes)) {
             Outcome::Agreed { digest, unanimous, .. } => {
                 format!("{}{}", char::from_u32(digest).unwrap(), if unanimous { "" } else { "!" })
             }
@@ -116,6 +116,6 @@ mod tests {
         assert_eq!(tally.indices(0).len(), INDICES_MAX);
         tally.forget(999);
         assert_eq!(tally.indices(0), [1_000]);
-        assert_eq!(tally.outcome(5, &Membership::of(1..=3)), Outcome::Open { differs: false });
+        assert_eq!(tally.outcome(5, &Membership::from_voters(1..=3)), Outcome::Open { differs: false });
     }
 }

@@ -8,12 +8,12 @@ use crate::{MethodDescriptor, ServiceDescriptor};
 /// The conflicts that prevent a catalogue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CatalogueError {
-    pub(super) conflicts: Vec<Conflict>,
+    pub(super) conflicts: Vec<NameConflict>,
 }
 
 /// A wire name that is used twice or not valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Conflict {
+pub enum NameConflict {
     /// Two methods claim the same wire name, as a name, an alias or a reserved name.
     WireName {
         /// The wire name.
@@ -34,7 +34,7 @@ pub enum Conflict {
 
 impl CatalogueError {
     /// All conflicts.
-    pub fn conflicts(&self) -> &[Conflict] {
+    pub fn conflicts(&self) -> &[NameConflict] {
         &self.conflicts
     }
 }
@@ -51,7 +51,7 @@ impl fmt::Display for CatalogueError {
 
 impl std::error::Error for CatalogueError {}
 
-impl fmt::Display for Conflict {
+impl fmt::Display for NameConflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WireName { name, first, second } => write!(
@@ -69,15 +69,15 @@ impl fmt::Display for Conflict {
 
 /// The wire names of `services` that are used twice, reserved or not valid. A name belongs to the first method that
 /// claims it.
-pub(super) fn wire_name_conflicts(services: &[&'static ServiceDescriptor]) -> Vec<Conflict> {
+pub(super) fn wire_name_conflicts(services: &[&'static ServiceDescriptor]) -> Vec<NameConflict> {
     let mut conflicts = Vec::new();
     let mut owners: BTreeMap<&str, String> = BTreeMap::new();
     let mut claim = |name: &'static str, place: &str| {
         if !name.split('.').all(is_usable_name) {
-            conflicts.push(Conflict::UnusableName { name: name.to_owned(), place: place.to_owned() });
+            conflicts.push(NameConflict::UnusableName { name: name.to_owned(), place: place.to_owned() });
         } else if let Some(first) = owners.get(name) {
             let (name, first, second) = (name.to_owned(), first.clone(), place.to_owned());
-            conflicts.push(Conflict::WireName { name, first, second });
+            conflicts.push(NameConflict::WireName { name, first, second });
         } else {
             owners.insert(name, place.to_owned());
         }

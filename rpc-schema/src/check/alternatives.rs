@@ -63,8 +63,9 @@ impl<'a> Checker<'a> {
             tags.peek().is_some() && tags.all(|(name, tag)| value.get(name) == Some(tag))
         };
         let has_its_field = |schema: &'a Schema| only_field(schema).is_some_and(|name| value.get(name).is_some());
-        let is_of_its_type =
-            |schema: &'a Schema| schema.values.is_empty() && schema.types.iter().any(|name| *name == Type::of(value));
+        let is_of_its_type = |schema: &'a Schema| {
+            schema.values.is_empty() && schema.types.iter().any(|name| *name == Type::from_value(value))
+        };
         let may_be_more_than_null = |schema: &'a Schema| !value.is_null() && schema.types != [Type::Null];
         only(&has_its_tags)
             .or_else(|| only(&has_its_field))

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     /// The compile errors of the derive on `item`.
-    fn mistakes(item: &str) -> String {
+    fn diagnostics(item: &str) -> String {
         let expansion = derive_service_error(item.parse().expect("the item is Rust")).to_string();
         expansion.split("compile_error").skip(1).collect::<Vec<_>>().join("\n")
     }
@@ -224,11 +224,11 @@ mod tests {
             ("enum E { #[rpc(cod = \"internal\")] A }", "did you mean `code`?"),
             ("union E { a: u8 }", "an enum or a struct"),
         ] {
-            let found = mistakes(item);
+            let found = diagnostics(item);
             assert!(found.replace("\\\"", "\"").contains(expected), "{item}: {found}");
             assert_eq!(found.lines().count(), 1, "{item}: {found}");
         }
-        assert_eq!(mistakes("struct E;").lines().count(), 1);
-        assert_eq!(mistakes("#[rpc(code = \"aborted\")] struct E { why: String }"), "");
+        assert_eq!(diagnostics("struct E;").lines().count(), 1);
+        assert_eq!(diagnostics("#[rpc(code = \"aborted\")] struct E { why: String }"), "");
     }
 }

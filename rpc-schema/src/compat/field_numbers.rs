@@ -39,7 +39,7 @@ impl FieldNumbers {
 
     /// The numbers of a message with these fields. Known fields keep their numbers, and new ones get the next free
     /// numbers. A removed field that comes back is a new one, because its type may have changed.
-    pub(crate) fn of(&self, message: &str, fields: &[&str]) -> MessageNumbers {
+    pub(crate) fn for_message(&self, message: &str, fields: &[&str]) -> MessageNumbers {
         let mut numbers = self.messages.get(message).cloned().unwrap_or_default();
         let (fields_left, removed): (BTreeMap<_, _>, BTreeMap<_, _>) =
             numbers.fields.into_iter().partition(|(name, _)| fields.contains(&name.as_str()));
@@ -106,7 +106,7 @@ mod tests {
     fn after(versions: &[&[&str]]) -> serde_json::Value {
         let mut numbers = FieldNumbers::default();
         for fields in versions {
-            numbers.record("Message".to_owned(), numbers.of("Message", fields));
+            numbers.record("Message".to_owned(), numbers.for_message("Message", fields));
         }
         json!(numbers)["Message"].take()
     }
@@ -131,7 +131,7 @@ mod tests {
     fn the_numbers_that_protobuf_uses_itself_are_left_out() {
         let known = json!({ "Message": { "fields": { "a": 18_999 } } });
         let numbers: FieldNumbers = serde_json::from_value(known).expect("it is valid");
-        assert_eq!(numbers.of("Message", &["a", "b", "c"]).fields["c"], 20_001);
+        assert_eq!(numbers.for_message("Message", &["a", "b", "c"]).fields["c"], 20_001);
     }
 
     #[test]

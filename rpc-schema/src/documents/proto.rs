@@ -75,7 +75,7 @@ pub(crate) fn record_numbers(numbers: &mut FieldNumbers, contract: &Contract) {
     for package in packages(contract) {
         for message in &package.messages {
             let name = format!("{}.{}", package.name, message.name);
-            let recorded = numbers.of(&name, &message.field_names());
+            let recorded = numbers.for_message(&name, &message.field_names());
             numbers.record(name, recorded);
         }
     }
@@ -166,7 +166,7 @@ impl<'a> Package<'a> {
         self.service_text(docs, &mut text);
         for message in &self.messages {
             let name = format!("{}.{}", self.name, message.name);
-            text.message(message, &numbers.of(&name, &message.field_names()));
+            text.message(message, &numbers.for_message(&name, &message.field_names()));
         }
         text.0
     }

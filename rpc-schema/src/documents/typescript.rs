@@ -110,8 +110,8 @@ impl Catalogue {
         if !docs.is_empty() {
             docs.push(String::new());
         }
-        let is_told = |badge: &String| !badge.starts_with("compat ") && !badge.starts_with("deprecated: ");
-        let facts: Vec<String> = badge_list(service, method).into_iter().skip(1).filter(is_told).collect();
+        let is_shown = |badge: &String| !badge.starts_with("compat ") && !badge.starts_with("deprecated: ");
+        let facts: Vec<String> = badge_list(service, method).into_iter().skip(1).filter(is_shown).collect();
         let facts = facts.join(", ");
         docs.push(format!("`{}` on the wire: {facts}.", method.name));
         if let Some(error) = &messages.error {

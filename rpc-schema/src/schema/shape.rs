@@ -206,7 +206,7 @@ impl Shape {
 
 /// The kind of a value. Integers are numbers.
 pub(crate) fn kind(value: &Value) -> Type {
-    match Type::of(value) {
+    match Type::from_value(value) {
         Type::Integer => Type::Number,
         kind => kind,
     }

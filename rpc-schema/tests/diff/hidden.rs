@@ -136,15 +136,15 @@ fn every_mistake_is_found_wherever_it_is() {
             let (old_schema, new_schema) = hide(&mut random, depth, was.clone(), became.clone());
             let (new_schema, new_types) = rewrite(&mut random, &new_schema, &old_types);
             let found = findings(&contract(&old_schema, &old_types), &contract(&new_schema, &new_types));
-            let told = || format!("seed {seed}:\n{old_schema}\n->\n{new_schema}\n{found:#?}");
+            let context = || format!("seed {seed}:\n{old_schema}\n->\n{new_schema}\n{found:#?}");
             for message in ["m.arguments", "m.reply"] {
                 let here = found.iter().filter(|finding| finding.path.starts_with(message));
                 let rules: Vec<String> = here.map(|finding| finding.rule.to_string()).collect();
-                let is_told = !rules.is_empty() && rules.iter().all(|found| found == rule);
-                assert!(is_told, "{rule} and nothing else should be found in {message}, {}", told());
+                let is_reported = !rules.is_empty() && rules.iter().all(|found| found == rule);
+                assert!(is_reported, "{rule} and nothing else should be found in {message}, {}", context());
             }
             let is_a_break = found.iter().any(|finding| finding.severity == Severity::Error);
-            assert_eq!(is_a_break, *rule != "R24", "{}", told());
+            assert_eq!(is_a_break, *rule != "R24", "{}", context());
         }
     }
 }

@@ -26,9 +26,9 @@ fn a_contract_in_other_words_is_the_same() {
         let (new_schema, new_types) = rewrite(&mut random, &old_schema, &old_types);
         rewritten += usize::from(old_schema != new_schema);
         let (old, new) = (contract(&old_schema, &old_types), contract(&new_schema, &new_types));
-        let told = || format!("seed {seed}:\n{old_schema}\n{old_types}\n->\n{new_schema}\n{new_types}");
-        assert_eq!(findings(&old, &new), [], "{}", told());
-        assert_eq!(findings(&new, &old), [], "backwards, {}", told());
+        let context = || format!("seed {seed}:\n{old_schema}\n{old_types}\n->\n{new_schema}\n{new_types}");
+        assert_eq!(findings(&old, &new), [], "{}", context());
+        assert_eq!(findings(&new, &old), [], "backwards, {}", context());
     }
     assert!(rewritten as u64 > SEEDS / 2, "only {rewritten} were written otherwise");
 }

@@ -8,15 +8,15 @@ use traitwire_schema::{Contract, MethodDescriptor, SchemaOf, schema_of};
 
 use super::common::{METHOD, catalogue};
 
-fn of(arguments: SchemaOf, reply: SchemaOf) -> Contract {
+fn contract_with(arguments: SchemaOf, reply: SchemaOf) -> Contract {
     let method = MethodDescriptor { name: "m", arguments, reply, ..METHOD };
     Contract::new(&catalogue(&[Box::leak(Box::new(method))]))
 }
 
 /// The findings between two types as arguments and as a reply: rule, whom it breaks, path.
 fn check<Old: JsonSchema, New: JsonSchema>(expected: &[&str]) {
-    let old = of(schema_of::<Old>, schema_of::<Old>);
-    let new = of(schema_of::<New>, schema_of::<New>);
+    let old = contract_with(schema_of::<Old>, schema_of::<Old>);
+    let new = contract_with(schema_of::<New>, schema_of::<New>);
     let found = compare(&old, &new, &History::default());
     let lines: Vec<String> =
         found.iter().map(|finding| format!("{} {} {}", finding.rule, finding.breaks.as_str(), finding.path)).collect();

@@ -123,7 +123,7 @@ impl List {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let kv = self.options.kv();
         let keys_only = self.keys_only;
-        let mut range = Range { limit: RANGE_KEYS_MAX, keys_only, ..Range::of(self.keys.range()) };
+        let mut range = Range { limit: RANGE_KEYS_MAX, keys_only, ..Range::new(self.keys.range()) };
         loop {
             let page = kv.stub().range(range.clone()).await.map_err(failed)?;
             for entry in &page.entries {

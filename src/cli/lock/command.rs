@@ -17,7 +17,7 @@ use crate::cli::failure::Failure;
 /// The time between TERM and KILL for a command that has lost its lock.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
 /// How often to check whether a process group has ended. The system does not report that.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The exit code for failures of `lock` itself, which differs from those that commands commonly use.
 pub(super) const OWN_FAILURE: u8 = 125;
 /// The exit code of shells for a command that does not exist.
@@ -85,25 +85,25 @@ impl Running {
         let end = Instant::now() + GRACE;
         self.send(Number::TERM);
         self.send(Number::CONT);
-        while self.is_there() && Instant::now() < end {
+        while self.is_alive() && Instant::now() < end {
             tokio::select! {
                 signal = signals.next() => self.forward(signal, first),
                 // A command exists until somebody has waited for it.
-                _ = timeout_at(end.min(Instant::now() + LOOK_EVERY), self.child.wait()) => {
+                _ = timeout_at(end.min(Instant::now() + POLL_INTERVAL), self.child.wait()) => {
                     if self.child.id().is_none() {
-                        tokio::time::sleep(LOOK_EVERY).await;
+                        tokio::time::sleep(POLL_INTERVAL).await;
                     }
                 }
             }
         }
-        if self.is_there() {
+        if self.is_alive() {
             self.send(Number::KILL);
         }
         let _reaped = self.child.wait().await;
     }
 
     /// Whether the command or another process of its group is running.
-    fn is_there(&self) -> bool {
+    fn is_alive(&self) -> bool {
         if self.has_group {
             rustix::process::test_kill_process_group(self.pid).is_ok()
         } else {

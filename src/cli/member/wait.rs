@@ -13,7 +13,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::note;
 
 /// How often to list the members.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to print a line if standard error is not a terminal.
 const PRINT_EVERY: Duration = Duration::from_secs(2);
 
@@ -77,7 +77,7 @@ impl Wait {
                     .with("code", "incomplete"),
                 });
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -64,7 +64,7 @@ pub struct KeyRange {
 
 /// What to list: the keys of a [`KeyRange`], in pages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(example = Range::of(KeyRange::with_prefix("colour/")))]
+#[schemars(example = Range::new(KeyRange::with_prefix("colour/")))]
 pub struct Range {
     /// What the keys begin with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -290,7 +290,7 @@ impl Txn {
 
 impl Range {
     /// All of these keys.
-    pub fn of(keys: KeyRange) -> Self {
+    pub fn new(keys: KeyRange) -> Self {
         let KeyRange { prefix, start, end } = keys;
         Self { prefix, start, end, after: None, limit: default_limit(), keys_only: false }
     }

@@ -241,7 +241,7 @@ impl<'a> Chain<'a> {
     /// When the version after `last` can have been made.
     fn moments(&self, last: &Link, version: Version, makers: &[usize]) -> Moments {
         let here = self.epoch(last.version);
-        let refusals = Refusals::of(self.calls, &here.refused);
+        let refusals = Refusals::new(self.calls, &here.refused);
         let after_last = last.moments.followers(|from| refusals.limit(from));
         let earliest = here.readers.iter().map(|reader| self.calls[*reader].begin).max().unwrap_or(0);
         let latest = self.deadline(version).map_or(NEVER, |call| self.calls[call].end);
@@ -329,7 +329,7 @@ struct Refusals {
 }
 
 impl Refusals {
-    fn of(calls: &[Call], refused: &[usize]) -> Self {
+    fn new(calls: &[Call], refused: &[usize]) -> Self {
         let mut by_begin: Vec<_> = refused.iter().map(|put| (calls[*put].begin, calls[*put].end)).collect();
         by_begin.sort_unstable_by(|left, right| right.cmp(left));
         let mut earliest_end = NEVER;

@@ -3,7 +3,7 @@
 //! They have a separate random stream. They never leave a cluster without a live majority of folders in any
 //! configuration that may apply, since no cluster survives that.
 
-use traitwire_raft::core::{Change, Core, Input};
+use traitwire_raft::core::{Core, Input, MembershipChange};
 use traitwire_raft::services::raft::{Goal, Member, Membership, NodeId};
 
 use crate::cluster::{Cluster, Event};
@@ -81,13 +81,13 @@ impl Cluster {
     }
 
     /// Asks a node for a change.
-    fn change(&mut self, place: NodeId, change: Change) -> Result<(), Violation> {
+    fn change(&mut self, place: NodeId, change: MembershipChange) -> Result<(), Violation> {
         self.trace.note(&[self.now, 0x0C, place]);
         let token = self.clients.next_id();
         self.step(place, Input::Change { token, change }).map(drop)
     }
 
-    fn draw_change(&mut self, cluster: usize, asked: NodeId, careless: bool) -> Option<Change> {
+    fn draw_change(&mut self, cluster: usize, asked: NodeId, careless: bool) -> Option<MembershipChange> {
         let membership = self.core(asked)?.membership().clone();
         let nodes = membership.nodes();
         if nodes.is_empty() {
@@ -99,25 +99,25 @@ impl Cluster {
         let any = pick(random, &nodes);
         match random.u8(0..10) {
             0..4 => self.draw_addition(cluster, &membership),
-            4 if careless => Some(Change::Promote(any)),
-            4 => Some(Change::Promote(*learners.first()?)),
-            5..8 => self.may_lose(cluster, None, Some(any)).then_some(Change::Remove(any)),
+            4 if careless => Some(MembershipChange::Promote(any)),
+            4 => Some(MembershipChange::Promote(*learners.first()?)),
+            5..8 => self.may_lose(cluster, None, Some(any)).then_some(MembershipChange::Remove(any)),
             8 if careless => {
                 // A node claims to be a member with another folder.
                 let place = self.operators_random().u64(1..=places);
                 let member = self.member_at(place, Goal::Vote);
                 let is_wiped = membership.member(member.id).is_some_and(|known| known.url == member.url);
-                is_wiped.then_some(Change::Rejoin(member))
+                is_wiped.then_some(MembershipChange::Rejoin(member))
             }
             _ => {
                 let members = membership.member(any).cloned().into_iter().collect();
-                Some(Change::Describe { cluster_id: Some(cluster_id(cluster)), members })
+                Some(MembershipChange::Describe { cluster_id: Some(cluster_id(cluster)), members })
             }
         }
     }
 
     /// A node that can be added, with a random goal.
-    fn draw_addition(&mut self, cluster: usize, membership: &Membership) -> Option<Change> {
+    fn draw_addition(&mut self, cluster: usize, membership: &Membership) -> Option<MembershipChange> {
         let mistaken = self.plan.changes.is_some_and(|changes| self.operators_chance(changes.mistaken));
         let is_new = |place: &NodeId| {
             let folder = self.invariants.folder(*place);
@@ -142,7 +142,7 @@ impl Cluster {
             1..4 => Goal::Vote,
             _ => Goal::Replace(pick(random, &membership.nodes())),
         };
-        Some(Change::Add(self.member_at(place, goal)))
+        Some(MembershipChange::Add(self.member_at(place, goal)))
     }
 
     /// The cluster that a node was admitted to.
@@ -218,7 +218,7 @@ impl Cluster {
         if known.is_some_and(|known| known.url != member.url && self.place_of_member(known).is_some()) {
             return Ok(());
         }
-        self.change(asked, Change::Rejoin(member))
+        self.change(asked, MembershipChange::Rejoin(member))
     }
 
     /// Removes what can never become a voter, once all faults have ended.
@@ -230,7 +230,7 @@ impl Cluster {
         let lost: Vec<_> = lost.map(|member| member.id).collect();
         // One of them may block changes about the others.
         for id in lost {
-            self.change(leader, Change::Remove(id))?;
+            self.change(leader, MembershipChange::Remove(id))?;
         }
         Ok(())
     }

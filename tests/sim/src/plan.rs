@@ -179,7 +179,8 @@ impl Plan {
     /// The settings of a node's core.
     pub(crate) fn core_config(&self, id: NodeId, seed: u64) -> RaftConfig {
         // A founded cluster has its membership only in its log.
-        let membership = if self.changes.is_some() { Membership::default() } else { Membership::of(self.node_ids()) };
+        let membership =
+            if self.changes.is_some() { Membership::default() } else { Membership::from_voters(self.node_ids()) };
         let bug = match self.bug {
             Some(SeededBug::Core(bug)) => Some(bug),
             Some(SeededBug::Host(_) | SeededBug::Rsm(_) | SeededBug::Service(_)) | None => None,
@@ -248,7 +249,7 @@ impl HostSettings {
 
 impl CoreSettings {
     fn usual() -> Self {
-        let config = RaftConfig::new(1, Membership::of([1]), 0);
+        let config = RaftConfig::new(1, Membership::from_voters([1]), 0);
         Self {
             append_entries_max: config.append_entries_max,
             append_bytes_max: config.append_bytes_max,

@@ -17,7 +17,7 @@ pub(crate) struct Shadow {
 }
 
 impl Shadow {
-    pub(crate) fn of(restored: &Restored) -> Self {
+    pub(crate) fn new(restored: &Restored) -> Self {
         Self {
             term: restored.term,
             voted_for: restored.voted_for,

@@ -86,7 +86,7 @@ fn every_method_of_the_store_behaves_like_one_copy() {
             0 | 1 => drop(kv.get(key).await),
             2 => drop(kv.put(key, &value, random.u64(..3), None, None).await),
             3 => drop(kv.delete(key, random.u64(..3), None).await),
-            4 => drop(kv.range(Range::of(KeyRange::with_prefix("b"))).await),
+            4 => drop(kv.range(Range::new(KeyRange::with_prefix("b"))).await),
             5 => {
                 let condition = Condition { key: "a".to_owned(), version: Some(random.u64(..2)), revision: None };
                 let otherwise = vec![Operation::Delete { key: key.to_owned() }, Operation::Get { key: "a".to_owned() }];

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 pub use crate::promised;
 
 /// How often [`until`] looks.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long anything in a test may take that has no bound of its own.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -64,7 +64,7 @@ pub fn until<T, L: Future<Output = Option<T>>>(
                 return found;
             }
             promised!(Instant::now() < end, "{place} waited {bound:?} for {what}");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

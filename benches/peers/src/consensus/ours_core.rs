@@ -17,7 +17,7 @@ const APPLY_BYTES: usize = 1 << 20;
 
 /// The settings of a node; but for the times they are the usual ones.
 pub fn config(id: NodeId) -> RaftConfig {
-    RaftConfig::new(id, Membership::of(1..=NODES), id).election_timeout(ELECTION_TIMEOUT).heartbeat(HEARTBEAT)
+    RaftConfig::new(id, Membership::from_voters(1..=NODES), id).election_timeout(ELECTION_TIMEOUT).heartbeat(HEARTBEAT)
 }
 
 /// A command.

@@ -114,10 +114,10 @@ impl Cluster for Rafts {
         let mut nodes = Vec::new();
         for id in 1..=NODES {
             let transport = Arc::new(Direct { from: id, services: services.clone() });
-            let (raft, applies) = RaftHandle::start(CLUSTER, config(id), Memory::default().open(), transport)
+            let (raft, apply_stream) = RaftHandle::start(CLUSTER, config(id), Memory::default().open(), transport)
                 .expect("the system gives a thread");
             let waiters = Arc::new(Waiters::default());
-            tokio::spawn(apply_all(applies, waiters.clone()));
+            tokio::spawn(apply_all(apply_stream, waiters.clone()));
             nodes.push(Handle { raft, waiters });
         }
         let by_id = (1..=NODES).zip(nodes.iter().map(|node| node.raft.service())).collect();
@@ -142,8 +142,8 @@ impl Cluster for Rafts {
     }
 }
 
-async fn apply_all(mut applies: ApplyStream, waiters: Arc<Waiters>) {
-    while let Some(committed) = applies.next().await {
+async fn apply_all(mut apply_stream: ApplyStream, waiters: Arc<Waiters>) {
+    while let Some(committed) = apply_stream.next().await {
         if let Committed::Entries { first, entries } = committed {
             waiters.apply(first, &entries);
         }

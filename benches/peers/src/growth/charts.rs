@@ -50,7 +50,7 @@ pub struct Spot {
 const SYSTEMS: [&[&str]; 5] = [&["traitwire"], &["etcd", "tonic"], &["handwritten"], &["tarpc-bincode"], &["frames"]];
 
 /// The pictures of a sweep; none where it has no points.
-pub fn of(sweep: Sweep, points: &[Point]) -> Vec<Chart> {
+pub fn for_sweep(sweep: Sweep, points: &[Point]) -> Vec<Chart> {
     let points: Vec<_> = points.iter().filter(|point| point.sweep == sweep).collect();
     let Some(first) = points.first() else { return Vec::new() };
     let fixed = first.concurrency;
@@ -117,13 +117,13 @@ mod tests {
 
     #[test]
     fn a_sweep_without_points_has_no_picture() {
-        assert!(of(Sweep::Keys, &[Point::example("traitwire", "put", 1, 1.0)]).is_empty());
+        assert!(for_sweep(Sweep::Keys, &[Point::example("traitwire", "put", 1, 1.0)]).is_empty());
     }
 
     #[test]
     fn a_system_without_points_has_no_line() {
         let points = [16, 1].map(|x| Point::example("traitwire", "put", x, x as f64));
-        let [cost, rate] = <[Chart; 2]>::try_from(of(Sweep::Concurrency, &points)).unwrap();
+        let [cost, rate] = <[Chart; 2]>::try_from(for_sweep(Sweep::Concurrency, &points)).unwrap();
         assert_eq!((cost.lines.len(), cost.lines[0].name.as_str(), cost.left_out), (1, "traitwire", 0));
         let spot = |x, y| Spot { x, y, is_bad: false };
         assert_eq!(cost.lines[0].spots, [spot(1.0, 2.0), spot(16.0, 32.0)]);
@@ -135,7 +135,7 @@ mod tests {
         let mut points = ["put", "get"].map(|operation| Point::example("etcd", operation, 4, 1.0));
         points[0].median.calls_per_second = 0.0;
         points[1].median.errors = 2;
-        let charts = of(Sweep::Concurrency, &points);
+        let charts = for_sweep(Sweep::Concurrency, &points);
         assert_eq!((charts[0].left_out, charts[0].lines.len()), (1, 1));
         assert_eq!(charts[0].lines[0].name, "etcd get");
         assert!(charts[0].lines[0].spots[0].is_bad && charts[0].lines[0].is_dashed);

@@ -74,7 +74,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         block_on(arguments.workers, measure(arguments))?;
     }
     let points = Points::read(&arguments.out)?;
-    let points: Vec<_> = arguments.sweeps().flat_map(|sweep| points.of(sweep)).collect();
+    let points: Vec<_> = arguments.sweeps().flat_map(|sweep| points.for_sweep(sweep)).collect();
     draw(&arguments.out, &points, arguments.sweeps())?;
     points::show(&points, &arguments.output)?;
     let bad: Vec<_> = points.iter().filter(|point| point.is_bad()).map(|point| format!("\n  {point}")).collect();
@@ -108,7 +108,7 @@ async fn measure(arguments: &Arguments) -> Result<()> {
 
 fn draw(out: &Path, points: &[Point], sweeps: impl Iterator<Item = Sweep>) -> Result<()> {
     for sweep in sweeps {
-        for chart in charts::of(sweep, points) {
+        for chart in charts::for_sweep(sweep, points) {
             let path = out.join(format!("{}.svg", chart.name));
             std::fs::write(&path, plot::svg(&chart)).with_context(|| format!("cannot write {}", path.display()))?;
         }

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     fn cost(points: &[Point]) -> String {
-        svg(&charts::of(Sweep::Concurrency, points)[0])
+        svg(&charts::for_sweep(Sweep::Concurrency, points)[0])
     }
 
     #[test]

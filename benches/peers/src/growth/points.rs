@@ -99,7 +99,7 @@ impl Points {
     }
 
     /// The points of a sweep.
-    pub fn of(&self, sweep: Sweep) -> Vec<Point> {
+    pub fn for_sweep(&self, sweep: Sweep) -> Vec<Point> {
         self.0.iter().filter(|point| point.sweep == sweep).cloned().collect()
     }
 }
@@ -151,8 +151,8 @@ mod tests {
         points.replace(Sweep::Calls, vec![point(Sweep::Calls, 1), point(Sweep::Calls, 16)]);
         points.replace(Sweep::Calls, vec![point(Sweep::Calls, 64)]);
         assert_eq!(points.0, [point(Sweep::Calls, 64), point(Sweep::Nodes, 3)]);
-        assert_eq!(points.of(Sweep::Nodes), [point(Sweep::Nodes, 3)]);
-        assert_eq!(points.of(Sweep::Keys), []);
+        assert_eq!(points.for_sweep(Sweep::Nodes), [point(Sweep::Nodes, 3)]);
+        assert_eq!(points.for_sweep(Sweep::Keys), []);
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub struct Row {
 impl Row {
     /// The medians of a case and, where they were measured, of ours that it is compared with.
     pub fn new(concurrency: usize, name: String, median: &Sample, ours: Option<&Sample>) -> Self {
-        let ours_over_this = ours.map(|ours| ours.over(median));
+        let ours_over_this = ours.map(|ours| ours.relative_to(median));
         Self { concurrency, name, median: *median, ours_over_this }
     }
 }

@@ -64,7 +64,7 @@ impl Sample {
     }
 
     /// These figures, which are ours, beside those of another.
-    pub fn over(&self, other: &Self) -> Ratios {
+    pub fn relative_to(&self, other: &Self) -> Ratios {
         Ratios {
             calls_per_second: self.calls_per_second / other.calls_per_second,
             p50: self.p50_us / other.p50_us,

@@ -57,7 +57,7 @@ impl Store for ClusterKvClient {
     }
 
     async fn list(&self, prefix: &str) -> Result<usize> {
-        let range = Range { limit: RANGE_KEYS_MAX, ..Range::of(KeyRange::with_prefix(prefix)) };
+        let range = Range { limit: RANGE_KEYS_MAX, ..Range::new(KeyRange::with_prefix(prefix)) };
         Ok(self.stub().range(range).await?.entries.len())
     }
 }

@@ -17,17 +17,17 @@ use crate::sync::Mutex;
 
 /// The callers that have connections.
 #[derive(Default)]
-pub(super) struct Callers(Mutex<HashMap<IpAddr, Weak<Share>>>);
+pub(super) struct Callers(Mutex<HashMap<IpAddr, Weak<Quota>>>);
 
 /// What callers with one address have left.
-pub(super) struct Share {
+pub(super) struct Quota {
     pub(super) calls: Arc<Semaphore>,
     pub(super) streams: Arc<Semaphore>,
     pub(super) bodies: Arc<Budget>,
     pub(super) unread_replies: Arc<Budget>,
 }
 
-impl Share {
+impl Quota {
     fn new(limits: &Limits, unread_replies: &Arc<Budget>) -> Self {
         let part = |limit: usize| limit.saturating_mul(limits.percent_per_address.min(100)).div_ceil(100);
         // The largest body and the largest reply must fit, and leave a quarter to small ones.
@@ -42,33 +42,33 @@ impl Share {
 }
 
 impl Callers {
-    /// The share of the caller whose connection has these extensions. `None` if there is no limit for it: it is on the
+    /// The quota of the caller whose connection has these extensions. `None` if there is no limit for it: it is on the
     /// same machine, or has no address.
-    pub(super) fn share(
+    pub(super) fn quota(
         &self,
         connection: &Extensions,
         limits: &Limits,
         unread_replies: &Arc<Budget>,
-    ) -> Option<Arc<Share>> {
+    ) -> Option<Arc<Quota>> {
         let ConnectInfo(address) = connection.get::<ConnectInfo<SocketAddr>>()?;
         let address = address.ip().to_canonical();
         if address.is_loopback() {
             return None;
         }
-        let mut shares = self.0.lock();
-        if let Some(share) = shares.get(&address).and_then(Weak::upgrade) {
-            return Some(share);
+        let mut quotas = self.0.lock();
+        if let Some(quota) = quotas.get(&address).and_then(Weak::upgrade) {
+            return Some(quota);
         }
         // Callers that have gone leave an entry, which goes with the next new one.
-        shares.retain(|_, share| share.strong_count() > 0);
-        let share = Arc::new(Share::new(limits, unread_replies));
-        shares.insert(address, Arc::downgrade(&share));
-        Some(share)
+        quotas.retain(|_, quota| quota.strong_count() > 0);
+        let quota = Arc::new(Quota::new(limits, unread_replies));
+        quotas.insert(address, Arc::downgrade(&quota));
+        Some(quota)
     }
 }
 
-/// The error of a caller that has taken its share.
-pub(super) fn too_much(what: &str) -> RpcError {
+/// The error of a caller that has taken its quota.
+pub(super) fn quota_exceeded(what: &str) -> RpcError {
     RpcError::resource_exhausted(format!(
         "callers at this address have reached their share of the {what} of this server: try again later"
     ))
@@ -84,13 +84,14 @@ impl ServerState {
     /// The same server for a connection with these extensions.
     pub(in crate::server) fn for_connection(&self, extensions: &Extensions) -> Self {
         let Shared { callers, limits, unread_replies, .. } = &*self.shared;
-        Self { share: callers.share(extensions, limits, unread_replies), ..self.clone() }
+        Self { quota: callers.quota(extensions, limits, unread_replies), ..self.clone() }
     }
 
     /// Counts a body that has arrived among those of its caller, until it is dropped.
     pub(in crate::server) fn count_body(&self, body: Bytes) -> RpcResult<Bytes> {
-        let Some(share) = self.share.as_ref().filter(|_| body.len() > UNCOUNTED_BYTES) else { return Ok(body) };
-        let reservation = share.bodies.reserve(body.len()).ok_or_else(|| too_much("request bodies").not_executed())?;
+        let Some(quota) = self.quota.as_ref().filter(|_| body.len() > UNCOUNTED_BYTES) else { return Ok(body) };
+        let reservation =
+            quota.bodies.reserve(body.len()).ok_or_else(|| quota_exceeded("request bodies").not_executed())?;
         Ok(reservation.attach_to(body))
     }
 
@@ -102,8 +103,8 @@ impl ServerState {
 
     /// Makes room for a stream until the permit is dropped.
     pub(in crate::server) fn stream_permit(&self) -> RpcResult<StreamPermit> {
-        let own = match &self.share {
-            Some(share) => Some(Arc::clone(&share.streams).try_acquire_owned().map_err(|_| too_much("streams"))?),
+        let own = match &self.quota {
+            Some(quota) => Some(Arc::clone(&quota.streams).try_acquire_owned().map_err(|_| quota_exceeded("streams"))?),
             None => None,
         };
         let permit = Arc::clone(&self.shared.streams).try_acquire_owned().map_err(|_| {
@@ -129,17 +130,17 @@ mod tests {
     fn connections_from_one_address_have_one_share() {
         let (callers, limits) = (Callers::default(), Limits::default().concurrent_calls(3));
         let unread = Budget::new(limits.unread_reply_bytes);
-        let share = |address| callers.share(&connection(address), &limits, &unread);
-        let first = share("10.0.0.1:1").unwrap();
+        let quota = |address| callers.quota(&connection(address), &limits, &unread);
+        let first = quota("10.0.0.1:1").unwrap();
         assert_eq!(first.calls.available_permits(), 2, "half, and the rest of the division");
-        assert!(Arc::ptr_eq(&first, &share("10.0.0.1:2").unwrap()));
-        assert!(Arc::ptr_eq(&first, &share("[::ffff:10.0.0.1]:3").unwrap()), "the same address in IPv6");
-        assert!(!Arc::ptr_eq(&first, &share("10.0.0.2:1").unwrap()));
+        assert!(Arc::ptr_eq(&first, &quota("10.0.0.1:2").unwrap()));
+        assert!(Arc::ptr_eq(&first, &quota("[::ffff:10.0.0.1]:3").unwrap()), "the same address in IPv6");
+        assert!(!Arc::ptr_eq(&first, &quota("10.0.0.2:1").unwrap()));
         for address in ["127.0.0.1:1", "127.0.0.9:1", "[::1]:1"] {
-            assert!(share(address).is_none(), "{address}");
+            assert!(quota(address).is_none(), "{address}");
         }
         drop(first);
-        share("10.0.0.3:1").unwrap();
+        quota("10.0.0.3:1").unwrap();
         assert_eq!(callers.0.lock().len(), 1, "those that have gone are forgotten");
     }
 }

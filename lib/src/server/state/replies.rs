@@ -57,6 +57,6 @@ impl ServerState {
     }
 
     fn unread_replies(&self) -> &Arc<Budget> {
-        self.share.as_ref().map_or(&self.shared.unread_replies, |share| &share.unread_replies)
+        self.quota.as_ref().map_or(&self.shared.unread_replies, |quota| &quota.unread_replies)
     }
 }

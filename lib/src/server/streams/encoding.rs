@@ -28,7 +28,7 @@ pub(in crate::server) enum Encoding {
 
 impl Encoding {
     /// What the headers of a request ask for.
-    pub(in crate::server) fn of(headers: &HeaderMap) -> Self {
+    pub(in crate::server) fn from_headers(headers: &HeaderMap) -> Self {
         let is_connect = headers
             .get(header::CONTENT_TYPE)
             .and_then(|it| it.to_str().ok())

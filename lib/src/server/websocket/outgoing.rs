@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use super::{Ended, Session};
+use super::{Disconnect, Session};
 use crate::jsonrpc::{ErrorObject, RequestId};
 use crate::server::replies::ReplyWriter;
 
 impl Session {
     /// Answers a message that is not a request.
-    pub(super) fn refuse(&mut self, error: ErrorObject) -> Result<(), Ended> {
+    pub(super) fn refuse(&mut self, error: ErrorObject) -> Result<(), Disconnect> {
         if let Some(ready) = &mut self.ready {
             ready.write_error(&RequestId::null(), error);
             return Ok(());
@@ -19,7 +19,7 @@ impl Session {
     }
 
     /// Sends replies as one message. Notifications have none.
-    pub(super) fn send(&mut self, mut replies: ReplyWriter) -> Result<(), Ended> {
+    pub(super) fn send(&mut self, mut replies: ReplyWriter) -> Result<(), Disconnect> {
         let mut chunks = replies.take_chunks();
         match (chunks.next(), chunks.len()) {
             (None, _) => Ok(()),

@@ -9,7 +9,7 @@ use hyper::upgrade::Upgraded;
 use tokio::time::timeout;
 use tokio_websockets::{CloseCode, Limits, Message, ServerBuilder, WebSocketStream};
 
-use super::Ended;
+use super::Disconnect;
 use super::incoming::{Incoming, SMALL_MESSAGE_BYTES};
 use crate::server::budget::UNCOUNTED_BYTES;
 use crate::server::state::ServerState;
@@ -40,7 +40,7 @@ impl Socket {
     }
 
     /// Sends a text that is counted among the unread replies already, or that is small.
-    pub(super) fn send_counted(&mut self, text: Bytes) -> Result<(), Ended> {
+    pub(super) fn send_counted(&mut self, text: Bytes) -> Result<(), Disconnect> {
         self.unsent_bytes += text.len();
         self.inner.start_send_unpin(Message::text(text))?;
         // What the system does not take now leaves when the caller reads.
@@ -51,19 +51,19 @@ impl Socket {
     }
 
     /// Sends a text, and counts it until it has left.
-    pub(super) fn send(&mut self, text: Bytes) -> Result<(), Ended> {
+    pub(super) fn send(&mut self, text: Bytes) -> Result<(), Disconnect> {
         let is_small = text.len() <= UNCOUNTED_BYTES;
         let counted = if is_small { text } else { self.state.reserve_reply_unchecked(text.len()).attach_to(text) };
         self.send_counted(counted)
     }
 
-    pub(super) fn ping(&mut self) -> Result<(), Ended> {
+    pub(super) fn ping(&mut self) -> Result<(), Disconnect> {
         self.unsent_bytes += 1;
         Ok(self.inner.start_send_unpin(Message::ping(""))?)
     }
 
     /// Waits until everything has left.
-    pub(super) fn poll_sent(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Ended>> {
+    pub(super) fn poll_sent(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Disconnect>> {
         if self.unsent_bytes > 0 {
             ready!(self.inner.poll_flush_unpin(context))?;
             self.unsent_bytes = 0;
@@ -73,7 +73,7 @@ impl Socket {
 
     /// Waits for the next message; `None` at the end of the connection. While the caller does not read, neither does
     /// the server.
-    pub(super) fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Message>, Ended>> {
+    pub(super) fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Message>, Disconnect>> {
         ready!(self.poll_sent(context))?;
         let message = ready!(self.inner.poll_next_unpin(context)).transpose()?;
         match &message {

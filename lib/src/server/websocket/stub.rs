@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::{Ended, Session};
+use super::{Disconnect, Session};
 use crate::error::{Code, RpcError};
 use crate::jsonrpc::RequestId;
 use crate::server::replies::{Reply, ReplyWriter};
@@ -11,7 +11,7 @@ use crate::server::requests::RunningCall;
 impl Session {
     /// Gives up calls whose callers no longer want a reply. Handlers that may change state run to their end anyway. As
     /// every request has a reply, these get an error.
-    pub(super) fn cancel_calls(&mut self, ids: &HashSet<u64>) -> Result<bool, Ended> {
+    pub(super) fn cancel_calls(&mut self, ids: &HashSet<u64>) -> Result<bool, Disconnect> {
         let is_meant = |it: &RunningCall| matches!(it.id, Some(RequestId::Measured(id)) if ids.contains(&id));
         if !self.calls.iter().any(is_meant) {
             return Ok(false);
@@ -31,7 +31,7 @@ impl Session {
     }
 
     /// Sends the replies that are ready as one message.
-    pub(super) fn send_replies_to_stub(&mut self) -> Result<(), Ended> {
+    pub(super) fn send_replies_to_stub(&mut self) -> Result<(), Disconnect> {
         let Some(ready) = self.ready.as_mut().filter(|ready| ready.has_any()) else { return Ok(()) };
         let mut replies = std::mem::replace(ready, ReplyWriter::for_batch(&self.state));
         replies.close();

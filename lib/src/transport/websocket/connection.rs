@@ -62,25 +62,25 @@ pub(super) struct Connection {
     calls: Arc<Calls>,
     /// Whether a message has not left completely.
     is_sending: bool,
-    /// Goes off at the next deadline, and at `look_at`.
+    /// Goes off at the next deadline, and at `idle_check_at`.
     timer: Pin<Box<Sleep>>,
     /// When to see whether the connection is idle, and how many messages had been sent the last time.
-    look_at: Instant,
+    idle_check_at: Instant,
     sent: u64,
 }
 
 enum Event {
     Received(Message),
     /// The connection is closed and nobody waits for it.
-    Ended,
+    Finished,
 }
 
 impl Connection {
     pub(super) fn new(socket: Upgraded, calls: Arc<Calls>, max_reply_bytes: usize) -> Self {
         let limits = Limits::default().max_payload_len(Some(max_reply_bytes.saturating_add(ENVELOPE_BYTES_MAX)));
         let socket = ClientBuilder::new().limits(limits).take_over(socket);
-        let look_at = Instant::now() + IDLE_TIME;
-        Self { socket, calls, is_sending: false, timer: Box::pin(sleep_until(look_at)), look_at, sent: 0 }
+        let idle_check_at = Instant::now() + IDLE_TIME;
+        Self { socket, calls, is_sending: false, timer: Box::pin(sleep_until(idle_check_at)), idle_check_at, sent: 0 }
     }
 
     /// Serves the calls until the connection ends.
@@ -98,7 +98,7 @@ impl Connection {
     async fn serve(&mut self) -> RpcResult<()> {
         loop {
             match poll_fn(|context| self.poll_event(context)).await? {
-                Event::Ended => return Ok(()),
+                Event::Finished => return Ok(()),
                 Event::Received(message) => {
                     // The library has checked that it is UTF-8.
                     let text = message.as_text().unwrap_or_default();
@@ -124,7 +124,7 @@ impl Connection {
                     self.socket.start_send_unpin(Message::text(message)).map_err(broken)?;
                     self.is_sending = true;
                 }
-                Task::End => return Poll::Ready(Ok(Event::Ended)),
+                Task::End => return Poll::Ready(Ok(Event::Finished)),
                 Task::Wait(deadline) => break deadline,
             }
         };
@@ -162,14 +162,14 @@ impl Connection {
     fn on_timer(&mut self) {
         let deadline = self.calls.expire();
         let now = Instant::now();
-        if self.look_at <= now {
+        if self.idle_check_at <= now {
             let sent = self.calls.sent();
             if std::mem::replace(&mut self.sent, sent) == sent {
                 self.calls.close_if_idle();
             }
-            self.look_at = now + IDLE_TIME;
+            self.idle_check_at = now + IDLE_TIME;
         }
-        self.timer.as_mut().reset(deadline.map_or(self.look_at, |deadline| deadline.min(self.look_at)));
+        self.timer.as_mut().reset(deadline.map_or(self.idle_check_at, |deadline| deadline.min(self.idle_check_at)));
     }
 }
 

@@ -4,7 +4,7 @@ use crate::services::raft::{ClusterId, Index, Member, NodeId};
 
 /// A change of the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum MembershipChange {
     /// Adds a new node. It receives the log as a learner, and becomes what its goal says once it has caught up. No
     /// other member may have its id or its incarnation.
     Add(Member),
@@ -29,7 +29,7 @@ pub enum Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChangeResult {
     /// The change is committed with the entry at this index. For a change of voters, this is the entry that leaves the
-    /// joint configuration. After [`Change::Add`] and [`Change::Promote`] the node is a learner that may still have to
+    /// joint configuration. After [`MembershipChange::Add`] and [`MembershipChange::Promote`] the node is a learner that may still have to
     /// catch up.
     Done(Index),
     /// The membership has not changed.

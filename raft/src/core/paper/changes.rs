@@ -1,7 +1,7 @@
 //! Changes of the membership (Raft, 6; dissertation, 4).
 
 use super::*;
-use crate::core::{Admission, Change, ChangeRefusal, ChangeResult, Event, Receiver};
+use crate::core::{Admission, ChangeRefusal, ChangeResult, Event, MembershipChange, Receiver};
 use crate::services::raft::{
     ClusterId, Goal, Incarnation, InstallSnapshotArgs, Member, Sender, SnapshotBytes, SnapshotMeta,
 };
@@ -14,7 +14,7 @@ fn member(id: NodeId) -> Member {
 /// A cluster of these voters, whose incarnations are their ids.
 fn cluster(voters: &[NodeId]) -> Membership {
     let members = voters.iter().copied().map(member).collect();
-    Membership { cluster_id: Some(ClusterId(7)), members, ..Membership::of(voters.iter().copied()) }
+    Membership { cluster_id: Some(ClusterId(7)), members, ..Membership::from_voters(voters.iter().copied()) }
 }
 
 /// Node 1 of a cluster of three, with these entries after its founding, all in this term.
@@ -38,7 +38,7 @@ fn leader() -> Node {
     node
 }
 
-fn change(node: &mut Node, change: Change) -> Vec<ChangeResult> {
+fn change(node: &mut Node, change: MembershipChange) -> Vec<ChangeResult> {
     let effects = node.step(Input::Change { token: 9, change });
     effects.changes.into_iter().map(|(_, changed)| changed).collect()
 }
@@ -53,17 +53,17 @@ fn refused(refusal: ChangeRefusal) -> Vec<ChangeResult> {
 pub(super) fn a_change_waits_for_an_entry_of_the_leaders_own_term() {
     let mut node = node_with(4, vec![Payload::Blank]);
     node.lead();
-    assert_eq!(change(&mut node, Change::Remove(3)), refused(ChangeRefusal::NotReady));
+    assert_eq!(change(&mut node, MembershipChange::Remove(3)), refused(ChangeRefusal::NotReady));
     assert_eq!(node.log(), [4, 5], "it has one already");
     node.matched(2, 2);
     node.matched(3, 2);
-    assert_eq!(change(&mut node, Change::Remove(3)), []);
+    assert_eq!(change(&mut node, MembershipChange::Remove(3)), []);
     // This leader knew that all entries were committed, so it has appended none.
     let mut node = node_with(4, vec![]);
     node.lead();
     assert!(node.log().is_empty());
-    assert_eq!(change(&mut node, Change::Remove(3)), refused(ChangeRefusal::NotReady));
-    assert_eq!(change(&mut node, Change::Remove(3)), refused(ChangeRefusal::NotReady));
+    assert_eq!(change(&mut node, MembershipChange::Remove(3)), refused(ChangeRefusal::NotReady));
+    assert_eq!(change(&mut node, MembershipChange::Remove(3)), refused(ChangeRefusal::NotReady));
     assert_eq!(node.log(), [5]);
 }
 
@@ -71,7 +71,7 @@ pub(super) fn a_change_waits_for_an_entry_of_the_leaders_own_term() {
 #[test]
 pub(super) fn a_joint_configuration_is_left_once_it_is_committed() {
     let mut node = leader();
-    assert_eq!(change(&mut node, Change::Remove(3)), []);
+    assert_eq!(change(&mut node, MembershipChange::Remove(3)), []);
     assert_eq!((node.core.last_index(), node.core.membership().is_joint()), (3, true));
     let effects = node.matched(2, 3);
     assert_eq!((node.core.last_index(), node.core.membership().voters.as_slice()), (4, &[1, 2][..]));
@@ -85,7 +85,7 @@ pub(super) fn a_joint_configuration_is_left_once_it_is_committed() {
 #[test]
 fn a_removed_node_hears_that_it_is_removed() {
     let mut node = leader();
-    change(&mut node, Change::Remove(3));
+    change(&mut node, MembershipChange::Remove(3));
     node.matched(3, 3);
     let effects = node.matched(2, 3);
     assert!(!appends_to(&effects, 3).is_empty());
@@ -100,19 +100,19 @@ fn a_removed_node_hears_that_it_is_removed() {
 pub(super) fn a_second_change_is_refused_while_one_is_in_progress() {
     let mut node = leader();
     let in_progress = |id| refused(ChangeRefusal::InProgress { node: Some(id) });
-    assert_eq!(change(&mut node, Change::Add(member(4))), []);
-    assert_eq!(change(&mut node, Change::Remove(3)), in_progress(4), "it is not committed");
+    assert_eq!(change(&mut node, MembershipChange::Add(member(4))), []);
+    assert_eq!(change(&mut node, MembershipChange::Remove(3)), in_progress(4), "it is not committed");
     node.matched(2, 3);
     node.matched(3, 3);
-    assert_eq!(change(&mut node, Change::Remove(3)), in_progress(4), "it is catching up");
-    assert_eq!(change(&mut node, Change::Add(member(5))), in_progress(4));
+    assert_eq!(change(&mut node, MembershipChange::Remove(3)), in_progress(4), "it is catching up");
+    assert_eq!(change(&mut node, MembershipChange::Add(member(5))), in_progress(4));
     assert_eq!(node.core.last_index(), 3, "nothing has changed");
-    assert_eq!(change(&mut node, Change::Remove(4)), [], "that very node can be removed");
+    assert_eq!(change(&mut node, MembershipChange::Remove(4)), [], "that very node can be removed");
     node.matched(2, 4);
-    assert_eq!(change(&mut node, Change::Remove(3)), []);
-    assert_eq!(change(&mut node, Change::Add(member(5))), in_progress(3), "it is joint");
+    assert_eq!(change(&mut node, MembershipChange::Remove(3)), []);
+    assert_eq!(change(&mut node, MembershipChange::Add(member(5))), in_progress(3), "it is joint");
     node.matched(2, 5);
-    assert_eq!(change(&mut node, Change::Add(member(5))), in_progress(3), "the last step is not committed");
+    assert_eq!(change(&mut node, MembershipChange::Add(member(5))), in_progress(3), "the last step is not committed");
 }
 
 /// A leader refuses a removal that would leave no live majority, and names the missing nodes.
@@ -122,9 +122,9 @@ fn a_removal_needs_a_live_majority_of_those_that_remain() {
     node.wait(4 * ELECTION);
     node.matched(2, 2);
     let missing = refused(ChangeRefusal::NoMajority { missing: vec![3] });
-    assert_eq!(change(&mut node, Change::Remove(2)), missing);
+    assert_eq!(change(&mut node, MembershipChange::Remove(2)), missing);
     assert_eq!(node.core.last_index(), 2);
-    assert_eq!(change(&mut node, Change::Remove(3)), []);
+    assert_eq!(change(&mut node, MembershipChange::Remove(3)), []);
 }
 
 /// A wiped node cannot rejoin if a majority depends on its old incarnation.
@@ -135,22 +135,22 @@ fn a_wiped_node_comes_back_only_with_a_majority_of_the_others() {
     node.wait(4 * ELECTION);
     node.matched(3, 2);
     let missing = refused(ChangeRefusal::NoMajority { missing: vec![2, 3] });
-    assert_eq!(change(&mut node, Change::Rejoin(wiped.clone())), missing);
+    assert_eq!(change(&mut node, MembershipChange::Rejoin(wiped.clone())), missing);
     node.matched(2, 2);
-    assert_eq!(change(&mut node, Change::Rejoin(wiped)), []);
+    assert_eq!(change(&mut node, MembershipChange::Rejoin(wiped)), []);
 }
 
 /// A leader that steps down does not know whether its change will take effect.
 #[test]
 fn a_change_is_answered_when_the_leadership_is_lost() {
     let mut node = leader();
-    change(&mut node, Change::Remove(3));
+    change(&mut node, MembershipChange::Remove(3));
     let later = append(6, (2, 5), &[6], 0);
     let effects = node.step(Input::Request { from: 2, token: 1, request: Request::Append(later) });
     assert_eq!(effects.changes, [(9, ChangeResult::Unknown)]);
     assert_eq!(*node.core.membership(), cluster(&[1, 2, 3]), "its entry is removed");
     let to_leader = refused(ChangeRefusal::NotLeader(Some(2)));
-    assert_eq!(change(&mut node, Change::Remove(3)), to_leader);
+    assert_eq!(change(&mut node, MembershipChange::Remove(3)), to_leader);
 }
 
 /// Dissertation, 4.2.1: a learner becomes a voter once a round took less than an election timeout. A slow round is
@@ -158,7 +158,7 @@ fn a_change_is_answered_when_the_leadership_is_lost() {
 #[test]
 pub(super) fn a_learner_is_promoted_once_it_has_caught_up() {
     let mut node = leader();
-    change(&mut node, Change::Add(member(4)));
+    change(&mut node, MembershipChange::Add(member(4)));
     node.matched(2, 3);
     for slow in 0..3 {
         node.wait(2 * ELECTION);
@@ -183,7 +183,7 @@ fn what_the_old_incarnation_has_does_not_count_for_the_new_one() {
     unnamed.matched(3, 2);
     for mut node in [leader(), unnamed] {
         let old_round = node.rounds[&3];
-        change(&mut node, Change::Rejoin(Member { incarnation: Some(Incarnation(33)), ..member(3) }));
+        change(&mut node, MembershipChange::Rejoin(Member { incarnation: Some(Incarnation(33)), ..member(3) }));
         node.matched(2, 3);
         assert_eq!(node.core.membership().learners, [3]);
         let outcome = AppendOutcome::Matched(2);
@@ -263,7 +263,7 @@ fn a_node_is_a_member_once_that_is_committed() {
     assert!(!is_member(&[all, &cluster(&[2, 3])], 1) && !is_member(&[all, &cluster(&[2, 3])], 2));
     assert!(!is_member(&[all, &as_another], 2));
     // In a cluster of an earlier version, members have only their ids.
-    let static_member = RaftConfig { membership: Membership::of([1, 2, 3]), ..founded.clone() };
+    let static_member = RaftConfig { membership: Membership::from_voters([1, 2, 3]), ..founded.clone() };
     assert!(Node::with(static_member, Restored::default()).core.is_member());
     assert!(!Node::with(founded.clone(), Restored::default()).core.is_member(), "nothing names a new node");
 }
@@ -288,7 +288,7 @@ fn a_snapshot_commits_a_membership() {
 #[test]
 pub(super) fn a_snapshot_names_the_membership_after_its_last_entry() {
     let mut node = leader();
-    change(&mut node, Change::Remove(3));
+    change(&mut node, MembershipChange::Remove(3));
     let joint = node.core.membership().clone();
     node.matched(2, 3);
     let snapshot = node.core.snapshot_meta(3).unwrap();
@@ -324,7 +324,7 @@ fn a_cluster_is_founded_by_an_empty_node() {
 #[test]
 pub(super) fn a_rejoin_changes_voters_in_two_steps() {
     let mut node = leader();
-    change(&mut node, Change::Rejoin(Member { incarnation: Some(Incarnation(33)), ..member(3) }));
+    change(&mut node, MembershipChange::Rejoin(Member { incarnation: Some(Incarnation(33)), ..member(3) }));
     assert_eq!((node.core.membership().voters.as_slice(), node.core.membership().is_joint()), (&[1, 2][..], true));
     node.matched(2, 3);
     assert_eq!(node.core.membership().learners, [3]);
@@ -334,15 +334,15 @@ pub(super) fn a_rejoin_changes_voters_in_two_steps() {
 #[test]
 pub(super) fn a_removed_leader_stops() {
     let mut node = leader();
-    change(&mut node, Change::Remove(1));
+    change(&mut node, MembershipChange::Remove(1));
     node.matched(2, 3);
     node.matched(3, 3);
     assert_eq!(node.core.role(), RaftRole::Leader);
     node.matched(2, 4);
     let effects = node.matched(3, 4);
     assert_eq!(effects.changes, [(9, ChangeResult::Done(4))]);
-    let is_told = |(_, request): &(NodeId, Request)| matches!(request, Request::TimeoutNow(_));
-    assert!(effects.requests.iter().any(is_told), "somebody is to take over");
+    let is_timeout_now = |(_, request): &(NodeId, Request)| matches!(request, Request::TimeoutNow(_));
+    assert!(effects.requests.iter().any(is_timeout_now), "somebody is to take over");
     node.wait(2 * ELECTION);
     node.step(Input::Timeout);
     assert_eq!(node.core.role(), RaftRole::Follower);

@@ -222,7 +222,7 @@ pub(super) fn reads_share_a_confirmation() {
 /// leader alone is the majority, each reply would otherwise cause another message to every learner.
 #[test]
 pub(super) fn a_confirmed_read_waits_without_more_questions() {
-    let membership = Membership { learners: vec![2, 3], ..Membership::of([1]) };
+    let membership = Membership { learners: vec![2, 3], ..Membership::from_voters([1]) };
     let payload = Payload::Membership(Box::new(membership));
     let restored = Restored { entries: vec![Entry { term: 4, payload }], ..restored(4, &[]) };
     let mut node = Node::with(config(1, 1), restored);

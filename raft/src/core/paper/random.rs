@@ -57,7 +57,7 @@ impl History {
         let term_of = |index: usize| if index == 0 { 0 } else { log[index - 1] };
         if *commit > 0 && random.u8(..8) == 0 {
             let index = random.usize(1..=*commit);
-            let membership = Membership::of(1..=3);
+            let membership = Membership::from_voters(1..=3);
             let snapshot = SnapshotMeta {
                 last_index: index as Index,
                 last_term: term_of(index),

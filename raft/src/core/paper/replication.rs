@@ -262,7 +262,7 @@ fn first_to_hear(node: &mut Node, commands: usize, bytes: usize) -> Vec<NodeId> 
 /// Small appends go to a quorum at once. To the others they are delayed, so that one message carries several of them.
 #[test]
 pub(super) fn small_appends_beyond_the_quorum_are_delayed() {
-    let membership = Membership::of(1..=5);
+    let membership = Membership::from_voters(1..=5);
     let mut node = Node::with(RaftConfig::new(1, membership, 1), restored(4, &[]));
     node.lead();
     (2..=5).for_each(|id| drop(node.matched(id, 0)));
@@ -299,7 +299,7 @@ pub(super) fn small_appends_beyond_the_quorum_are_delayed() {
 /// The node that answers fastest receives the next entries first.
 #[test]
 pub(super) fn the_fastest_nodes_come_first() {
-    let mut node = Node::with(RaftConfig::new(1, Membership::of(1..=3), 1), restored(4, &[]));
+    let mut node = Node::with(RaftConfig::new(1, Membership::from_voters(1..=3), 1), restored(4, &[]));
     node.lead();
     (2..=3).for_each(|id| drop(node.matched(id, 0)));
     for index in 1..=4 {

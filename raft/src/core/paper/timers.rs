@@ -72,7 +72,7 @@ pub(super) fn only_the_leader_and_a_given_vote_restart_the_election_timer() {
         node.ask(2, request);
         assert_eq!(node.core.next_deadline() > deadline, restarts, "{what}");
     };
-    let snapshot = SnapshotMeta { last_index: 9, last_term: 1, membership: Box::new(Membership::of(1..=3)) };
+    let snapshot = SnapshotMeta { last_index: 9, last_term: 1, membership: Box::new(Membership::from_voters(1..=3)) };
     let data = SnapshotBytes::default();
     let piece = InstallSnapshotArgs { term: 4, round: 1, snapshot, offset: 0, data, last: false };
     check("entries", Request::Append(append(4, (2, 1), &[4], 0)), true);
@@ -210,8 +210,8 @@ pub(super) fn a_node_campaigns_when_its_leader_asks() {
 pub(super) fn a_leader_hands_over_to_a_complete_log() {
     const NOBODY: [NodeId; 0] = [];
     let asked = |effects: &Effects| -> Vec<NodeId> {
-        let is_told = |(_, request): &&(NodeId, Request)| matches!(request, Request::TimeoutNow(_));
-        effects.requests.iter().filter(is_told).map(|(to, _)| *to).collect()
+        let is_timeout_now = |(_, request): &&(NodeId, Request)| matches!(request, Request::TimeoutNow(_));
+        effects.requests.iter().filter(is_timeout_now).map(|(to, _)| *to).collect()
     };
     let mut node = Node::new(3, 4, &[1, 1]);
     node.lead();

@@ -82,13 +82,13 @@ pub(super) fn a_membership_counts_from_when_it_is_in_the_log() {
     node.appends(2, append(5, (2, 4), &[5], 0));
     assert_eq!(*node.core.membership(), joint());
     node.appends(2, append(6, (1, 1), &[6], 0));
-    assert_eq!(*node.core.membership(), Membership::of(1..=3));
+    assert_eq!(*node.core.membership(), Membership::from_voters(1..=3));
 }
 
 /// 6: a node without a vote does not campaign, and candidates do not ask for its vote.
 #[test]
 pub(super) fn nodes_without_a_vote_take_no_part_in_elections() {
-    let mut learner = node_of(Membership { learners: vec![1], ..Membership::of([2, 3]) });
+    let mut learner = node_of(Membership { learners: vec![1], ..Membership::from_voters([2, 3]) });
     assert_eq!(learner.time_out(), Effects::default());
     assert_eq!(learner.core.role(), RaftRole::Follower);
     let mut voter = node_of(joint());
@@ -110,7 +110,7 @@ pub(super) fn one_node_is_a_majority_of_one() {
 /// Figure 2, persistent state: a term is certain once it is on the disk. Until then, a crash may undo it.
 #[test]
 fn a_term_is_durable_once_it_is_written() {
-    let mut core = Core::new(RaftConfig::new(1, Membership::of([1]), 1), Restored::default(), Time(0));
+    let mut core = Core::new(RaftConfig::new(1, Membership::from_voters([1]), 1), Restored::default(), Time(0));
     core.step(Time(1_000_000), Input::Timeout);
     assert_eq!((core.term(), core.term_is_durable()), (1, false));
     core.step(Time(1_000_000), Input::Durable(1));
@@ -123,8 +123,9 @@ fn a_term_is_durable_once_it_is_written() {
 pub(super) fn a_removed_voter_leads_until_its_removal_is_committed() {
     let entry = |membership: Membership| Entry { term: 4, payload: Payload::Membership(Box::new(membership)) };
     // Node 4 replaces node 1: the joint configuration, and the one after it.
-    let joint = Membership { outgoing: vec![1, 2], ..Membership::of([2, 4]) };
-    let log = || Restored { entries: vec![entry(joint.clone()), entry(Membership::of([2, 4]))], ..restored(4, &[]) };
+    let joint = Membership { outgoing: vec![1, 2], ..Membership::from_voters([2, 4]) };
+    let log =
+        || Restored { entries: vec![entry(joint.clone()), entry(Membership::from_voters([2, 4]))], ..restored(4, &[]) };
     let mut node = Node::with(config(1, 2), log());
     node.time_out();
     assert_eq!(node.core.role(), RaftRole::PreCandidate);

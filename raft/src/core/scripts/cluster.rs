@@ -73,7 +73,7 @@ impl Cluster {
         };
         let settings: BTreeMap<_, usize> = settings.split(' ').map(commands::setting).collect();
         for id in 1..=settings["nodes"] as NodeId {
-            let membership = Membership::of(1..=settings["nodes"] as NodeId);
+            let membership = Membership::from_voters(1..=settings["nodes"] as NodeId);
             let mut config = seeded(RaftConfig::new(id, membership, id));
             let identity = Identity::new(&mut config, settings.contains_key("new"));
             (config.trailing_entries, config.eager_append_entries) = (0, 0);

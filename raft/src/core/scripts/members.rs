@@ -1,6 +1,8 @@
 //! The membership in a story: incarnations, the check of senders, and changes.
 
-use super::super::{Admission, Change, ChangeRefusal, ChangeResult, Core, RaftConfig, Receiver, SenderRefusal, Token};
+use super::super::{
+    Admission, ChangeRefusal, ChangeResult, Core, MembershipChange, RaftConfig, Receiver, SenderRefusal, Token,
+};
 use super::cluster::{Cluster, Machine};
 use super::commands::node;
 use super::disk::Disk;
@@ -95,7 +97,11 @@ impl Cluster {
     /// The first membership of a new cluster.
     pub(super) fn founding(&mut self, id: NodeId, count: NodeId) -> Membership {
         let members = (1..=count).map(|id| self.machine(id).member(Goal::Vote)).collect();
-        Membership { cluster_id: Some(ClusterId(CLUSTERS + u128::from(id))), members, ..Membership::of(1..=count) }
+        Membership {
+            cluster_id: Some(ClusterId(CLUSTERS + u128::from(id))),
+            members,
+            ..Membership::from_voters(1..=count)
+        }
     }
 
     pub(super) fn wipe(&mut self, id: NodeId) {
@@ -110,23 +116,23 @@ impl Cluster {
     }
 
     /// The change that a command stands for.
-    pub(super) fn change(&mut self, what: &str, words: &[&str]) -> Change {
+    pub(super) fn change(&mut self, what: &str, words: &[&str]) -> MembershipChange {
         let id = node(words[0]);
         let mut member = self.machine(id).member(Goal::Vote);
         match (what, &words[1..]) {
-            ("add", []) => Change::Add(member),
-            ("add", ["learn"]) => Change::Add(Member { goal: Goal::Learn, ..member }),
-            ("add", ["absent"]) => Change::Add(Member { incarnation: None, ..member }),
+            ("add", []) => MembershipChange::Add(member),
+            ("add", ["learn"]) => MembershipChange::Add(Member { goal: Goal::Learn, ..member }),
+            ("add", ["absent"]) => MembershipChange::Add(Member { incarnation: None, ..member }),
             ("add", [replace]) => {
                 let old = node(replace.strip_prefix("replace=").unwrap());
-                Change::Add(Member { goal: Goal::Replace(old), ..member })
+                MembershipChange::Add(Member { goal: Goal::Replace(old), ..member })
             }
-            ("promote", []) => Change::Promote(id),
-            ("remove", []) => Change::Remove(id),
-            ("rejoin", []) => Change::Rejoin(member),
+            ("promote", []) => MembershipChange::Promote(id),
+            ("remove", []) => MembershipChange::Remove(id),
+            ("rejoin", []) => MembershipChange::Rejoin(member),
             ("move", []) => {
                 member.url.push_str("/moved");
-                Change::Describe { cluster_id: None, members: vec![member] }
+                MembershipChange::Describe { cluster_id: None, members: vec![member] }
             }
             _ => panic!("there is no command {what} {words:?}"),
         }

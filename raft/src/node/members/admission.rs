@@ -133,7 +133,7 @@ mod tests {
 
     fn membership() -> Membership {
         let members = (1..=3).map(member).collect();
-        Membership { cluster_id: Some(ClusterId(1)), members, ..Membership::of(1..=3) }
+        Membership { cluster_id: Some(ClusterId(1)), members, ..Membership::from_voters(1..=3) }
     }
 
     fn node(id: NodeId) -> IdentifyReply {

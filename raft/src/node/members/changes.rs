@@ -9,7 +9,7 @@ use super::MemberService;
 use super::admission::{Admission, Cluster, admit};
 use super::list::addresses;
 use crate::ChangeError;
-use crate::core::{Change, ChangeRefusal, MEMBERS_MAX, URL_BYTES_MAX};
+use crate::core::{ChangeRefusal, MEMBERS_MAX, MembershipChange, URL_BYTES_MAX};
 use crate::rsm::RawStateMachine;
 use crate::services::member::{
     ChangeStep, MemberAddress, MemberChange, MemberErr, MemberIdArgs, MemberList, MemberReply,
@@ -35,8 +35,8 @@ impl<M: RawStateMachine> MemberService<M> {
         };
         let changed = match admission()? {
             Admission::IsMember(id) => return Ok(unchanged(id)),
-            Admission::Returns(member) => self.change(member.id, Change::Rejoin(member)).await,
-            Admission::New(member) => self.change(member.id, Change::Add(member)).await,
+            Admission::Returns(member) => self.change(member.id, MembershipChange::Rejoin(member)).await,
+            Admission::New(member) => self.change(member.id, MembershipChange::Add(member)).await,
         };
         if matches!(changed, Err(MemberErr::InProgress(_)))
             && let Ok(Admission::IsMember(id)) = admission()
@@ -54,7 +54,7 @@ impl<M: RawStateMachine> MemberService<M> {
         if membership.voters.contains(&args.id) || goal(&membership, args.id) != Goal::Learn {
             return Ok(unchanged(args.id));
         }
-        self.change(args.id, Change::Promote(args.id)).await
+        self.change(args.id, MembershipChange::Promote(args.id)).await
     }
 
     /// Removes a member.
@@ -64,7 +64,7 @@ impl<M: RawStateMachine> MemberService<M> {
         if let Some(time) = self.rsm.raft().inspect(|core| core.alive_for()).await {
             sleep(time.min(NOTICE_TIME_MAX)).await;
         }
-        self.change(args.id, Change::Remove(args.id)).await
+        self.change(args.id, MembershipChange::Remove(args.id)).await
     }
 
     /// Adds the node at a URL, which takes over the vote of node `id` once it has caught up.
@@ -131,13 +131,13 @@ impl<M: RawStateMachine> MemberService<M> {
             Some(known) if known.incarnation == member.incarnation => {
                 self.check_that_it_runs_once(known, &node).await?;
                 let members = vec![Member { url: member.url, ..known.clone() }];
-                self.change(member.id, Change::Describe { cluster_id: None, members }).await
+                self.change(member.id, MembershipChange::Describe { cluster_id: None, members }).await
             }
             // A new data folder: the node has forgotten its votes, and so must not vote before it has caught up.
             known => {
                 let was_removed = node.has_data && membership.voters.contains(&member.id);
                 self.check_that_old_node_is_gone(known, &member, was_removed).await?;
-                self.change(member.id, Change::Rejoin(member)).await
+                self.change(member.id, MembershipChange::Rejoin(member)).await
             }
         }
     }
@@ -196,7 +196,7 @@ impl<M: RawStateMachine> MemberService<M> {
         self.rsm.raft().membership().borrow().membership.clone()
     }
 
-    async fn change(&self, id: NodeId, change: Change) -> Result<MemberReply, MemberErr> {
+    async fn change(&self, id: NodeId, change: MembershipChange) -> Result<MemberReply, MemberErr> {
         match self.rsm.raft().change(change).await {
             Ok(index) => Ok(MemberReply { id, index }),
             Err(error @ ChangeError::Unknown) => {

@@ -97,15 +97,15 @@ mod tests {
         let check = |membership: &Membership, id, step| {
             assert_eq!(in_progress(membership), Some(MemberChange { id, step }), "{membership:?}");
         };
-        let three = || Membership::of([1, 2, 3]);
+        let three = || Membership::from_voters([1, 2, 3]);
         assert_eq!(in_progress(&three()), None);
         let with = |goal| Membership { learners: vec![4], members: vec![learner(4, goal)], ..three() };
         assert_eq!(in_progress(&with(Goal::Learn)), None);
         check(&with(Goal::Vote), Some(4), ChangeStep::CatchingUp);
         check(&with(Goal::Replace(2)), Some(4), ChangeStep::CatchingUp);
-        let joint = |voters: [NodeId; 3]| Membership { outgoing: vec![1, 2, 3], ..Membership::of(voters) };
+        let joint = |voters: [NodeId; 3]| Membership { outgoing: vec![1, 2, 3], ..Membership::from_voters(voters) };
         check(&joint([1, 3, 4]), Some(4), ChangeStep::Joint);
-        let leaves = Membership { outgoing: vec![1, 2, 3], ..Membership::of([1, 3]) };
+        let leaves = Membership { outgoing: vec![1, 2, 3], ..Membership::from_voters([1, 3]) };
         check(&leaves, Some(2), ChangeStep::Joint);
         let back = Membership { incoming: Some(Box::new(learner(2, Goal::Vote))), ..leaves };
         check(&back, Some(2), ChangeStep::Joint);
@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn roles_are_those_of_the_newest_membership() {
-        let membership = Membership { outgoing: vec![1, 2, 3], learners: vec![5], ..Membership::of([2, 3, 4]) };
+        let membership =
+            Membership { outgoing: vec![1, 2, 3], learners: vec![5], ..Membership::from_voters([2, 3, 4]) };
         let roles = (1..=5).map(|id| role(&membership, Some(2), id));
         use MemberRole::{Leader, Learner, Outgoing, Voter};
         assert_eq!(roles.collect::<Vec<_>>(), [Outgoing, Leader, Voter, Voter, Learner]);

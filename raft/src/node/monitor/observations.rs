@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     /// The time between two observations.
-    const LOOK_EVERY: Duration = Duration::from_millis(200);
+    const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
     fn failed() -> Contacted {
         Contacted::Failed(RpcError::unavailable("refused"))
@@ -201,7 +201,7 @@ mod tests {
         let gone = start + RECENTLY;
         let mut lines = Vec::new();
         for tick in 0..100 {
-            lines.extend(peer.observe(gone + LOOK_EVERY * tick, failed()));
+            lines.extend(peer.observe(gone + POLL_INTERVAL * tick, failed()));
         }
         assert_eq!(lines, [ContactChange::Unreachable(RpcError::unavailable("refused"))]);
         let back = gone + secs(21);
@@ -218,13 +218,13 @@ mod tests {
         for tick in 0..3_000 {
             // Two seconds without an answer, and two with answers, for ten minutes.
             let contacted = if tick / 10 % 2 == 0 { failed() } else { Contacted::Answered };
-            lines += usize::from(peer.observe(start + LOOK_EVERY * tick, contacted).is_some());
+            lines += usize::from(peer.observe(start + POLL_INTERVAL * tick, contacted).is_some());
         }
         assert!(lines <= 2 * 10 + 2, "{lines} lines in ten minutes");
         let mut peer = PeerContact::new(start);
         for tick in 0..3_000 {
             let contacted = if tick % 4 == 0 { Contacted::Answered } else { failed() };
-            let change = peer.observe(start + LOOK_EVERY * tick, contacted);
+            let change = peer.observe(start + POLL_INTERVAL * tick, contacted);
             assert!(tick == 0 || change.is_none(), "{change:?}");
         }
     }
@@ -234,7 +234,7 @@ mod tests {
         let start = Instant::now();
         let mut peer = PeerContact::new(start);
         peer.observe(start, Contacted::Answered);
-        let probes = (0..100).filter(|tick| peer.is_probe_due(start + LOOK_EVERY * *tick)).count();
+        let probes = (0..100).filter(|tick| peer.is_probe_due(start + POLL_INTERVAL * *tick)).count();
         assert_eq!(probes, 3, "in 20 seconds");
     }
 

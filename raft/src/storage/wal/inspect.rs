@@ -51,7 +51,7 @@ pub struct Inspection {
     /// The result of opening the log.
     pub verdict: Verdict,
     /// Whether the last frame has no sentinel yet, so that damage to it would look like a torn write.
-    pub unproven: bool,
+    pub needs_sentinel: bool,
 }
 
 /// Calls `show` for each item of a log, in order, as far as the checksums are correct. Reads only the header of a
@@ -71,7 +71,7 @@ pub fn inspect(disk: &dyn Disk, show: &mut dyn FnMut(Line)) -> Result<Inspection
     let end = match read {
         Ok(end) => end,
         Err(error @ StorageError::Io { .. }) => return Err(error),
-        Err(error) => return Ok(Inspection { verdict: Verdict::Refused(error), unproven: false }),
+        Err(error) => return Ok(Inspection { verdict: Verdict::Refused(error), needs_sentinel: false }),
     };
     // A torn write at the beginning of a segment shows only if the header of the segment is there.
     let torn = end.tail.as_ref().and_then(|tail| {
@@ -79,7 +79,7 @@ pub fn inspect(disk: &dyn Disk, show: &mut dyn FnMut(Line)) -> Result<Inspection
         Some(Verdict::Cut { segment: tail.number, offset: tail.offset as u64, bytes: bytes as u64 })
     });
     let verdict = torn.unwrap_or(Verdict::Sound);
-    Ok(Inspection { verdict, unproven: end.tail.is_some_and(|tail| tail.needs_sentinel) })
+    Ok(Inspection { verdict, needs_sentinel: end.tail.is_some_and(|tail| tail.needs_sentinel) })
 }
 
 /// The owner of the log in a folder. `None` if there is no log.

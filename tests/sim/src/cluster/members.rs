@@ -62,7 +62,7 @@ impl Cluster {
             let places = first..first + founders;
             let members = places.map(|place| self.member_at(place, Goal::Vote)).collect();
             let membership =
-                Membership { cluster_id: Some(cluster_id(cluster)), members, ..Membership::of(1..=founders) };
+                Membership { cluster_id: Some(cluster_id(cluster)), members, ..Membership::from_voters(1..=founders) };
             self.admit(first, cluster)?;
             self.step(first, Input::Found(membership))?;
             let founder = first;
@@ -109,7 +109,7 @@ impl Cluster {
         let misread = if self.plan.has(HostBug::ArgumentsOverLog) {
             let members = vec![self.member_at(place, Goal::Vote)];
             let cluster_id = node.identity.and_then(|identity| identity.cluster_id);
-            Membership { cluster_id, members, ..Membership::of([node.id]) }
+            Membership { cluster_id, members, ..Membership::from_voters([node.id]) }
         } else if self.plan.has(HostBug::MembershipInTwoPlaces) {
             let Some(applied) = node.applied_membership.clone() else { return };
             applied
@@ -280,7 +280,7 @@ impl Cluster {
         let founded = Membership {
             cluster_id: Some(cluster_id(cluster)),
             members: vec![member.clone()],
-            ..Membership::of([member.id])
+            ..Membership::from_voters([member.id])
         };
         self.admit(place, cluster)?;
         self.step(place, Input::Found(founded)).map(drop)

@@ -26,7 +26,7 @@ impl Invariants {
     pub(crate) fn on_restart(&mut self, id: NodeId, restored: &Restored) -> Result<(), Violation> {
         let folder = self.current[at(id)];
         let state = &mut self.folders[folder];
-        let found = Shadow::of(restored);
+        let found = Shadow::new(restored);
         let newest = restored.snapshot.as_ref();
         let mut disk = state.disk.clone();
         let fits = |disk: &Shadow| {

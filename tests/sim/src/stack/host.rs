@@ -62,17 +62,17 @@ impl Host {
         let Opened { storage, restored } =
             Wal::open(Arc::new(disk), identity, WalConfig { segment_bytes: SEGMENT_BYTES })?;
         let opened = Opened { storage: Box::new(Immediate(storage)), restored };
-        let mut options = RaftConfig::new(id, Membership::of(1..=plan.nodes), mix(mix(plan.seed, id), number));
+        let mut options = RaftConfig::new(id, Membership::from_voters(1..=plan.nodes), mix(mix(plan.seed, id), number));
         options.trailing_entries = plan.trailing_entries;
         let others = || {
             let others = (1..=plan.nodes).filter(|other| *other != id);
             others.map(|other| (other, net.client(id, Some(number), other)))
         };
         let transport = Arc::new(RpcTransport::with_clients(CLUSTER, id, others()));
-        let (raft, applies) =
+        let (raft, apply_stream) =
             RaftHandle::start(CLUSTER, options, opened, transport).expect("no thread is needed for this disk");
         let config = RsmConfig { snapshot_log_bytes: plan.snapshot_log_bytes };
-        let node = program(Start { id, life: number, raft, applies, config, others: others().collect() });
+        let node = program(Start { id, life: number, raft, apply_stream, config, others: others().collect() });
         let gone = Arc::new(Notify::new());
         let server = Arc::new(InProcessTransport::new(Arc::new(node.services())));
         // It takes a while to make one.

@@ -25,12 +25,12 @@ const HOLD: Duration = Duration::from_millis(2);
 /// A client whose calls are recorded.
 pub(super) struct Client {
     pub(super) id: u64,
-    pub(super) way: Way,
+    pub(super) store: StoreClient,
     pub(super) history: Arc<RunHistory>,
 }
 
 /// How a client reaches the nodes.
-pub(super) enum Way {
+pub(super) enum StoreClient {
     /// All of them.
     Cluster(ClusterKvClient),
     /// One node only, like a single server.
@@ -58,7 +58,7 @@ impl Client {
                 *known = self.get(&key).await.unwrap_or(*known);
             } else {
                 written += 1;
-                let is_guess = matches!(self.way, Way::Cluster(_)) && random.u8(0..10) == 0;
+                let is_guess = matches!(self.store, StoreClient::Cluster(_)) && random.u8(0..10) == 0;
                 let version = if is_guess { random.u64(0..*known + 2) } else { *known };
                 let value = format!("{}-{written}", self.id);
                 match self.put(&key, value, version).await {
@@ -74,9 +74,9 @@ impl Client {
     /// The version of a key, 0 if it does not exist; `None` if there was no reply.
     pub(super) async fn get(&self, key: &str) -> Option<Version> {
         let call = self.history.invoke(self.id, key, Input::Get);
-        let result = match &self.way {
-            Way::Cluster(client) => client.try_get(key, PATIENCE).await,
-            Way::Single(client) => client.try_get(key, PATIENCE).await,
+        let result = match &self.store {
+            StoreClient::Cluster(client) => client.try_get(key, PATIENCE).await,
+            StoreClient::Single(client) => client.try_get(key, PATIENCE).await,
         };
         match result {
             Ok((value, version)) => {
@@ -102,9 +102,9 @@ impl Client {
     /// The result of a put; `None` if there was no reply.
     async fn put(&self, key: &str, value: String, version: Version) -> Option<Result<(), KVError>> {
         let call = self.history.invoke(self.id, key, Input::Put { value: value.clone(), version });
-        let result = match &self.way {
-            Way::Cluster(client) => client.try_put(key, &value, version, PATIENCE).await,
-            Way::Single(client) => client.try_put(key, &value, version, PATIENCE).await,
+        let result = match &self.store {
+            StoreClient::Cluster(client) => client.try_put(key, &value, version, PATIENCE).await,
+            StoreClient::Single(client) => client.try_put(key, &value, version, PATIENCE).await,
         };
         let (outcome, result) = match result {
             Ok(()) => (Outcome::Ok, Ok(())),

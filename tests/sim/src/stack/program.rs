@@ -20,7 +20,7 @@ pub(super) struct Start {
     /// How often the node has been started, this time included.
     pub(super) life: u64,
     pub(super) raft: Arc<RaftHandle>,
-    pub(super) applies: ApplyStream,
+    pub(super) apply_stream: ApplyStream,
     pub(super) config: RsmConfig,
     /// The clients for the other nodes.
     pub(super) others: Vec<(NodeId, RpcClient)>,
@@ -64,8 +64,8 @@ pub(super) fn nodes_with<R: Replicated>(
     first: impl Fn(NodeId) -> R::State + Send + Sync + 'static,
     add: impl Fn(Replica<R>) -> Replica<R> + Send + Sync + 'static,
 ) -> Program {
-    Arc::new(move |Start { id, raft, applies, config, others, .. }| {
-        let rsm = RsmHandle::start(raft, applies, Machine::<R>::new(first(id)), config);
+    Arc::new(move |Start { id, raft, apply_stream, config, others, .. }| {
+        let rsm = RsmHandle::start(raft, apply_stream, Machine::<R>::new(first(id)), config);
         Arc::new(Running { replica: add(Replica::with_clients(rsm.clone(), others)), rsm })
     })
 }

@@ -17,7 +17,7 @@ use traitwire_kv::services::kv::KvCalls;
 use traitwire_kv::state::KvState;
 
 use super::history::RunHistory;
-use super::load::{Client, Contest, Way, Work, key};
+use super::load::{Client, Contest, StoreClient, Work, key};
 use super::log::RunLog;
 use super::plan::StackPlan;
 use super::program::{Program, nodes_with};
@@ -209,12 +209,12 @@ fn begin_work(world: &World, history: &Arc<RunHistory>, contest: &Arc<Contest>) 
             working.spawn(async move { contest.contend(kv, &log, work.end).await });
             continue;
         }
-        let way = if number <= clients {
-            Way::Cluster(shared.clone().unwrap_or_else(|| cluster_client(world, id)))
+        let store = if number <= clients {
+            StoreClient::Cluster(shared.clone().unwrap_or_else(|| cluster_client(world, id)))
         } else {
-            Way::Single(single_client(world, id, random.u64(1..=nodes)))
+            StoreClient::Single(single_client(world, id, random.u64(1..=nodes)))
         };
-        let client = Client { id, way, history: history.clone() };
+        let client = Client { id, store, history: history.clone() };
         let random = random.fork();
         working.spawn(async move { client.work(work, random).await });
     }
@@ -294,7 +294,7 @@ pub(super) fn lines(state: &[u8]) -> Vec<String> {
 /// Reads all keys once more: acknowledged values are still there.
 async fn read_all(world: &World, history: &Arc<RunHistory>) {
     let id = last_client(world);
-    let client = Client { id, way: Way::Cluster(cluster_client(world, id)), history: history.clone() };
+    let client = Client { id, store: StoreClient::Cluster(cluster_client(world, id)), history: history.clone() };
     for place in 0..world.plan.keys {
         client.get(&key(place)).await;
     }

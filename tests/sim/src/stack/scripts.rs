@@ -53,8 +53,8 @@ pub fn reused_index(seed: u64) -> Result<(), Violation> {
         sleep(A_WHILE).await;
         world.calm_down().await?;
         converge(&world).await?;
-        let [one, two] = [one.await, two.await].map(|told| told.expect("it does not panic"));
-        let perhaps = |told: &Submitted| matches!(told, Err(error) if error.may_be_submitted());
+        let [one, two] = [one.await, two.await].map(|returned| returned.expect("it does not panic"));
+        let perhaps = |returned: &Submitted| matches!(returned, Err(error) if error.may_be_submitted());
         ensure(perhaps(&one) && perhaps(&two), Rule::AppliedOnce, || format!("{one:?}, {two:?}"))?;
         let leader = world.leader_besides(&[]).await?;
         let state = String::from_utf8_lossy(&node(&world, leader).state()).into_owned();

@@ -59,7 +59,7 @@ impl Watchers {
         let lost = |error| Violation::new(Rule::Liveness, format!("the last change fails: {error}"));
         let then = vec![put(LAST, "")];
         kv.stub().txn(Txn { then, ..Txn::default() }).await.map_err(lost)?;
-        let page = kv.stub().range(kv::Range::of(KeyRange::with_prefix(PREFIX))).await.map_err(lost)?;
+        let page = kv.stub().range(kv::Range::new(KeyRange::with_prefix(PREFIX))).await.map_err(lost)?;
         let entries = page.entries.into_iter();
         let held: Vec<_> = entries.map(|it| (it.key, (it.value.unwrap_or_default(), it.version))).collect();
         self.is_over.send_replace(true);

@@ -250,14 +250,14 @@ impl Layer for WatchedClient {
             records.calls.len() - 1
         };
         let result = next.run(call).await;
-        let told = result.as_ref().map(text).map_err(Clone::clone);
-        witness.log.line(|| match &told {
+        let returned = result.as_ref().map(text).map_err(Clone::clone);
+        witness.log.line(|| match &returned {
             Ok(reply) => format!("c{client} receives {reply}"),
             Err(error) => format!("c{client} receives {error}, executed: {:?}", error.executed()),
         });
         let mut records = witness.records();
         let moment = records.next_moment();
-        records.calls[place].ended = Some((moment, told));
+        records.calls[place].ended = Some((moment, returned));
         drop(records);
         result
     }
