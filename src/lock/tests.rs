@@ -98,7 +98,7 @@ impl KvClient for Scripted {
     }
 }
 
-/// L1, L2: tokens rise strictly from one acquisition to the next.
+/// Tokens rise strictly from one acquisition to the next.
 #[tokio::test]
 async fn it_can_be_taken_again_and_its_tokens_rise() {
     let kv = Scripted::new(&[]);
@@ -113,7 +113,7 @@ async fn it_can_be_taken_again_and_its_tokens_rise() {
     assert_eq!(lock.release().await, Released::NotHeld);
 }
 
-/// L8: the reply to the acquiring put is lost; the lock is held all the same, and freed by one release.
+/// The reply to the acquiring put is lost; the lock is held all the same, and freed by one release.
 #[tokio::test]
 async fn an_acquisition_whose_reply_was_lost_holds_the_lock() {
     let kv = Scripted::new(&[Fate::AppliedMaybe]);
@@ -124,7 +124,7 @@ async fn an_acquisition_whose_reply_was_lost_holds_the_lock() {
     assert_eq!(kv.value("l"), "");
 }
 
-/// L8: the put was lost and a rival has won; the lock is held only after the rival has freed it.
+/// The put was lost and a rival has won; the lock is held only after the rival has freed it.
 #[tokio::test(start_paused = true)]
 async fn an_acquisition_that_a_rival_won_waits_for_the_rival() {
     let kv = Scripted::new(&[Fate::RivalMaybe("rival")]);
@@ -140,7 +140,7 @@ async fn an_acquisition_that_a_rival_won_waits_for_the_rival() {
     assert_eq!(acquiring.await.expect("the acquisition does not panic"), 3);
 }
 
-/// L9: the reply to the release is lost and a rival takes the lock at once; the rival keeps it.
+/// The reply to the release is lost and a rival takes the lock at once; the rival keeps it.
 #[tokio::test]
 async fn a_release_whose_reply_was_lost_leaves_the_next_holder_alone() {
     let kv = Scripted::new(&[Fate::Answered, Fate::AppliedThenRivalMaybe("rival")]);
@@ -150,7 +150,7 @@ async fn a_release_whose_reply_was_lost_leaves_the_next_holder_alone() {
     assert_eq!(kv.value("l"), "rival");
 }
 
-/// L12: the server forgot its keys while the lock was held; the release returns and says so.
+/// The server forgot its keys while the lock was held; the release returns and says so.
 #[tokio::test]
 async fn a_lock_that_its_server_forgot_is_reported_lost() {
     let kv = Scripted::new(&[]);

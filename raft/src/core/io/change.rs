@@ -29,8 +29,8 @@ pub enum MembershipChange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChangeResult {
     /// The change is committed with the entry at this index. For a change of voters, this is the entry that leaves the
-    /// joint configuration. After [`MembershipChange::Add`] and [`MembershipChange::Promote`] the node is a learner that may still have to
-    /// catch up.
+    /// joint configuration. After [`MembershipChange::Add`] and [`MembershipChange::Promote`] the node is a learner
+    /// that may still have to catch up.
     Done(Index),
     /// The membership has not changed.
     Refused(ChangeRefusal),
