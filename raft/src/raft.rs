@@ -1,7 +1,7 @@
 //! The handle of a node, with which the rest of a program uses it.
 
 use std::fmt;
-use std::io::{self, Read};
+use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::membership::KnownMembership;
 use crate::metrics::RaftMetrics;
 use crate::problems::Problems;
 use crate::profile::Profile;
-use crate::service::{RaftService, ServiceParts};
+use crate::service::{OwnedCheck, RaftService, ServiceParts};
 use crate::services::raft::{Command, Index, NodeId, Payload, RaftServer, Term};
 use crate::storage::{Opened, SnapshotAccess};
 use crate::transport::PeerTransport;
@@ -55,9 +55,6 @@ impl fmt::Debug for RaftHandle {
         f.debug_struct("RaftHandle").field("id", &self.id).field("status", &self.status()).finish_non_exhaustive()
     }
 }
-
-/// Checks whether a received state can be restored. Until it is set, every state passes.
-pub(crate) type OwnedCheck = OnceLock<Box<dyn Fn(&mut dyn Read) -> io::Result<()> + Send + Sync>>;
 
 /// The committed entries of a node, in order and each once. A snapshot replaces entries that the log no longer has.
 pub struct ApplyStream(mpsc::Receiver<Committed>);

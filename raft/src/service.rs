@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::Read;
+use std::io::{self, Read};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -20,7 +20,6 @@ use super::sender_check::{Claim, SenderCheck};
 use super::storage::{Completed, SnapshotAccess, StorageError};
 use super::transport::{PROTOCOL, SCHEMA, TERMS};
 use super::{COMMAND_BYTES_MAX, KnownMembership, Profile, Status};
-use crate::raft::OwnedCheck;
 use crate::services::raft::{
     AppendEntriesArgs, AppendEntriesReply, Entry, IdentifyReply, Index, InstallSnapshotArgs, InstallSnapshotReply,
     NodeId, Payload, Raft, Sender, SnapshotBytes, SnapshotProgress, TimeoutNowArgs, TimeoutNowReply, VoteArgs,
@@ -35,6 +34,9 @@ const INDEX_JUMP_MAX: Index = 1 << 48;
 
 /// A line that another node can cause is logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Checks whether a received state can be restored. Until it is set, every state passes.
+pub(crate) type OwnedCheck = OnceLock<Box<dyn Fn(&mut dyn Read) -> io::Result<()> + Send + Sync>>;
 
 /// Answers the messages of the other nodes. Mount it as `RaftServer::from_arc(service)`.
 pub struct RaftService {

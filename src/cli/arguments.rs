@@ -16,6 +16,9 @@ use traitwire_raft::client::ClusterTransport;
 use super::failure::Failure;
 use super::http::HttpClient;
 
+/// The name of a cluster unless the operator chooses one.
+pub(super) const DEFAULT_CLUSTER: &str = "traitwire";
+
 /// The time limit of a call without a deadline.
 const UNBOUNDED: Duration = Duration::from_secs(u64::MAX / 1_000);
 

@@ -16,10 +16,10 @@ use rcgen::{
 use serde_json::json;
 use traitwire_kv::kv_raft::raft::Caller;
 
+use super::arguments::DEFAULT_CLUSTER;
 use super::failure::Failure;
 use super::files::{cannot_write, replace};
 use super::output::print_line;
-use super::serve::DEFAULT_CLUSTER;
 
 /// A certificate is valid from a little earlier, because clocks differ.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60 * 60);

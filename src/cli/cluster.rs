@@ -8,11 +8,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use traitwire_kv::kv_raft::raft::Caller;
 
+use super::arguments::DEFAULT_CLUSTER;
 use super::cert;
 use super::child::{Child, ExitedNode, Nodes};
 use super::failure::Failure;
 use super::output::{note, print_line};
-use super::serve::{DEFAULT_CLUSTER, NodeOptions};
+use super::serve::NodeOptions;
 use super::signals::{Signals, stdin_closed};
 
 /// The delay before a node that has ended is restarted. It doubles each time the node ends soon after its start.

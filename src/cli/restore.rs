@@ -9,10 +9,10 @@ use traitwire::log::Excerpt;
 use traitwire_kv::kv_raft::backup::{NewNode, Reader, RestoredNode, restore};
 use traitwire_kv::kv_raft::server::KvMachine;
 
+use super::arguments::DEFAULT_CLUSTER;
 use super::backup::{STANDARD, progress};
 use super::failure::Failure;
 use super::output::print_line;
-use super::serve::DEFAULT_CLUSTER;
 
 /// Create a new cluster from a backup.
 ///

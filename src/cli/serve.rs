@@ -34,6 +34,7 @@ use self::settings::{ClientAuth, with_variables};
 use self::stop::stop_requested;
 use self::tokens::RecognizeTokens;
 use self::traces::Traces;
+use super::arguments::DEFAULT_CLUSTER;
 use super::failure::Failure;
 use super::http::{CertificateFiles, HttpClient};
 use super::output::print_line;
@@ -41,9 +42,6 @@ use super::signals::{Signals, stdin_closed};
 
 /// The number of connections that can wait to be accepted.
 const BACKLOG: u32 = 1024;
-
-/// The name of a cluster that is given none.
-pub(super) const DEFAULT_CLUSTER: &str = "traitwire";
 
 /// How long the resolution of the name in `--listen` may take.
 const RESOLVE_TIME: Duration = Duration::from_secs(10);

@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use super::{identity_file, unfinished};
+use super::identity_file;
 
 /// One folder without subfolders.
 ///
@@ -71,6 +71,11 @@ pub trait DiskFile: Send + Sync {
 
 /// The file that a process locks while it uses the folder.
 pub(super) const LOCK_NAME: &str = "lock";
+
+/// The file that marks an unfinished restore or recovery. It is the first file in the folder, and removed last.
+pub(super) const MARK_NAME: &str = "unfinished";
+/// The name of that mark before its content is complete.
+pub(super) const TEMPORARY_MARK_NAME: &str = "unfinished.tmp";
 
 /// The permissions of a data folder and its files: only the owner has access.
 const FOLDER_MODE: u32 = 0o700;
@@ -224,8 +229,8 @@ fn is_data(name: &str) -> bool {
     name == LOCK_NAME
         || name == "state.json"
         || name == identity_file::FILE_NAME
-        || name == unfinished::FILE_NAME
-        || name == unfinished::TEMPORARY_NAME
+        || name == MARK_NAME
+        || name == TEMPORARY_MARK_NAME
         || name == identity_file::TEMPORARY_NAME
         || name.starts_with(".saving-")
         || is("wal-", ".log")

@@ -2,12 +2,8 @@
 
 use std::io;
 
+use super::disk::{LOCK_NAME, MARK_NAME, TEMPORARY_MARK_NAME};
 use super::{Disk, StorageError};
-
-/// The name of the mark. It is the first file in the folder, and removed last.
-pub(super) const FILE_NAME: &str = "unfinished";
-/// The name of the mark before its content is complete.
-pub(super) const TEMPORARY_NAME: &str = "unfinished.tmp";
 
 /// The operation that writes the folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,38 +24,38 @@ impl Unfinished {
 
     /// The operation that has marked the folder, if any.
     pub(crate) fn read(disk: &dyn Disk) -> Result<Option<Self>, StorageError> {
-        let file = match disk.open(FILE_NAME) {
+        let file = match disk.open(MARK_NAME) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            other => other.map_err(StorageError::io(disk, FILE_NAME))?,
+            other => other.map_err(StorageError::io(disk, MARK_NAME))?,
         };
         let mut text = [0; 16];
-        let read = file.read_at(&mut text, 0).map_err(StorageError::io(disk, FILE_NAME))?;
+        let read = file.read_at(&mut text, 0).map_err(StorageError::io(disk, MARK_NAME))?;
         let is_recovery = text[..read] == *Self::Recovery.text().as_bytes();
         Ok(Some(if is_recovery { Self::Recovery } else { Self::Restore }))
     }
 
     /// Whether a file stays while a folder is cleared: the mark, and the lock.
     pub(crate) fn is_needed(name: &str) -> bool {
-        name == FILE_NAME || name == super::disk::LOCK_NAME
+        name == MARK_NAME || name == LOCK_NAME
     }
 
     /// Whether a file may be in an empty folder, because a restore has left it before it could write its mark.
     pub(crate) fn is_before_mark(name: &str) -> bool {
-        name == TEMPORARY_NAME || name == super::disk::LOCK_NAME
+        name == TEMPORARY_MARK_NAME || name == LOCK_NAME
     }
 
     /// Marks a folder.
     pub(crate) fn mark(self, disk: &dyn Disk) -> Result<(), StorageError> {
         let write = || {
             // An empty mark after a crash would not say whether the folder has data. So the mark gets its name last.
-            let file = disk.create(TEMPORARY_NAME)?;
+            let file = disk.create(TEMPORARY_MARK_NAME)?;
             file.write_at(self.text().as_bytes(), 0)?;
             file.sync()?;
             drop(file);
-            disk.rename(TEMPORARY_NAME, FILE_NAME)?;
+            disk.rename(TEMPORARY_MARK_NAME, MARK_NAME)?;
             disk.sync_names()
         };
-        write().map_err(StorageError::io(disk, FILE_NAME))
+        write().map_err(StorageError::io(disk, MARK_NAME))
     }
 
     /// Removes the mark, because the folder is complete.
@@ -67,10 +63,10 @@ impl Unfinished {
         let remove = || {
             // All other names must be durable before the mark goes.
             disk.sync_names()?;
-            disk.remove(FILE_NAME)?;
+            disk.remove(MARK_NAME)?;
             disk.sync_names()
         };
-        remove().map_err(StorageError::io(disk, FILE_NAME))
+        remove().map_err(StorageError::io(disk, MARK_NAME))
     }
 
     /// Refuses a folder with a mark.

@@ -13,12 +13,9 @@
 
 use serde_json::{Map, Value, json};
 
-use super::variants::prepare_variants;
+use super::variants::{SCHEMAS, prepare_variants};
 use crate::Catalogue;
 use crate::references::{has_reference, is_data, replace_references, subschemas_mut};
-
-/// What references to the schemas of a document begin with.
-pub(super) const SCHEMAS: &str = "#/components/schemas/";
 
 impl Catalogue {
     /// All named types as components. `convert` is made of [`component`].

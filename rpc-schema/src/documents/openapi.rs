@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-use super::components::SCHEMAS;
+use super::variants::SCHEMAS;
 use crate::catalogue::Catalogue;
 use crate::check::check_definition;
 use crate::documents::errors::error_codes;

@@ -9,9 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use super::components::SCHEMAS;
 use super::text::pascal;
 use crate::references::subschemas_mut;
+
+/// What references to the schemas of a document begin with.
+pub(super) const SCHEMAS: &str = "#/components/schemas/";
 
 /// Prepares the variants of all enums in `schemas`, the components of a document.
 pub(super) fn prepare_variants(schemas: &mut Map<String, Value>) {

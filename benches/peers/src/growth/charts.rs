@@ -1,7 +1,6 @@
 //! What is drawn of the points of a sweep: what an operation costs and, where more are under way, how many there are.
 
-use super::points::Point;
-use super::sweeps::Sweep;
+use super::points::{Point, Sweep};
 
 /// A picture before it is drawn.
 #[derive(Clone, Debug)]

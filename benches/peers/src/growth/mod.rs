@@ -15,8 +15,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 
-use self::points::{Point, Points};
-use self::sweeps::Sweep;
+use self::points::{Point, Points, Sweep};
 use crate::harness::{Output, Repeat, block_on, positive};
 use crate::kv::Stores;
 

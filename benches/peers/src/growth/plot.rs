@@ -220,8 +220,7 @@ mod tests {
     use expect_test::expect_file;
 
     use super::super::charts;
-    use super::super::points::Point;
-    use super::super::sweeps::Sweep;
+    use super::super::points::{Point, Sweep};
     use super::*;
 
     fn cost(points: &[Point]) -> String {

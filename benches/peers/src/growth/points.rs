@@ -5,12 +5,35 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use super::sweeps::Sweep;
 use crate::harness::Output;
 use crate::harness::sample::{self, Sample};
 use crate::harness::table::{Column, Table, print_json};
+
+/// What grows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Sweep {
+    /// How many operations on the store are under way.
+    Concurrency,
+    /// How many calls are under way.
+    Calls,
+    /// How many keys the store has.
+    Keys,
+    /// How many entries the log has that was not cut.
+    Log,
+    /// How many nodes the cluster has.
+    Nodes,
+}
+
+impl fmt::Display for Sweep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = self.to_possible_value();
+        f.write_str(value.as_ref().map_or("", |value| value.get_name()))
+    }
+}
 
 /// One system that does one operation, at one size of what grows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,14 +1,10 @@
 //! What is measured: sweeps over one quantity each, which is all that differs between their points.
 
-use std::fmt;
-
 use anyhow::Result;
-use clap::ValueEnum;
-use serde::{Deserialize, Serialize};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 
 use super::Arguments;
-use super::points::Point;
+use super::points::{Point, Sweep};
 use crate::harness::cluster::{Cluster, Shape};
 use crate::harness::load;
 use crate::harness::sample::Sample;
@@ -17,29 +13,6 @@ use crate::harness::workload::{Load, Op, Size};
 use crate::keys::{CATCH_UP_TIME, Population};
 use crate::kv::System;
 use crate::rpc::{Peer, Server};
-
-/// What grows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Sweep {
-    /// How many operations on the store are under way.
-    Concurrency,
-    /// How many calls are under way.
-    Calls,
-    /// How many keys the store has.
-    Keys,
-    /// How many entries the log has that was not cut.
-    Log,
-    /// How many nodes the cluster has.
-    Nodes,
-}
-
-impl fmt::Display for Sweep {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let value = self.to_possible_value();
-        f.write_str(value.as_ref().map_or("", |value| value.get_name()))
-    }
-}
 
 /// What is done to a store.
 const OPS: [Op; 2] = [Op::Put, Op::Get];

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::super::components::SCHEMAS;
+use super::super::variants::SCHEMAS;
 use crate::documents::errors::{ErrorCode, by_status, example_error};
 use crate::references::has_reference;
 use crate::{Catalogue, Code, MethodDescriptor};
