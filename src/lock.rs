@@ -27,7 +27,7 @@ use traitwire::{KVError, KvClient, RpcError, Version};
 use self::attempt::{Attempt, HELD_MARKER, RETRY_PAUSE, Step};
 pub use self::guard::{BreakError, LeasedLock, LockGuard};
 pub use self::lease::Lease;
-use crate::bugs::{ServiceBug, has};
+use crate::rules;
 use crate::store::KEY_BYTES_MAX;
 
 /// The number of hexadecimal digits in the id of an acquisition.
@@ -217,7 +217,7 @@ impl Lock {
         // One put suffices: it cannot take effect after somebody else has written the key. A second put could free a
         // lock that somebody else has taken meanwhile.
         let freed = self.kv.put(&self.name, "", version).await;
-        if has(ServiceBug::LockFreedByForce)
+        if !rules::releases_with_one_put()
             && freed == Err(KVError::Maybe)
             && let Ok((_, version)) = self.kv.get(&self.name).await
         {

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 use traitwire::stream::{self, ItemSender, RpcStream};
 use traitwire::{Code, RpcError, RpcResult};
 
-use crate::bugs::{ServiceBug, has};
+use crate::rules;
 use crate::services::kv::KeyRange;
 use crate::services::watch::{Change, Changes, KvWatch};
 use crate::state::{Events, KvState, Page, View};
@@ -95,7 +95,7 @@ impl<S: ReadState> Watching<S> {
                 revision
             }
         };
-        let revision = if has(ServiceBug::WatchBeginsLate) { self.revision() } else { revision };
+        let revision = if rules::watches_from_initial_read() { revision } else { self.revision() };
         let watcher = self.events.watch(view, revision)?;
         let mut reported = Instant::now();
         loop {

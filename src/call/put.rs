@@ -3,7 +3,7 @@
 use traitwire::{Executed, KVError, RpcError};
 
 use super::Failure;
-use crate::bugs::{ServiceBug, has};
+use crate::rules;
 use crate::services::kv::PutReply;
 
 /// What is known of a put after some attempts.
@@ -25,7 +25,7 @@ impl PutAttempts {
     /// The result of the put, given the answer to its last attempt.
     pub(crate) fn result(self, answer: Result<(), KVError>) -> Result<(), KVError> {
         match answer {
-            Err(_) if self.maybe_executed && !has(ServiceBug::MaybeAsVersion) => Err(KVError::Maybe),
+            Err(_) if self.maybe_executed && rules::remembers_earlier_copies() => Err(KVError::Maybe),
             definite => definite,
         }
     }
@@ -40,7 +40,7 @@ impl PutAttempts {
 
     /// The error of a put whose last attempt has failed with `last`. It speaks for all attempts.
     pub(crate) fn unanswered(self, last: RpcError) -> RpcError {
-        if self.maybe_executed && !has(ServiceBug::LastErrorCounts) { last.maybe_executed() } else { last }
+        if self.maybe_executed && rules::error_covers_all_copies() { last.maybe_executed() } else { last }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use traitwire::{Backoff, KVError, KvClient, Version};
 
-use crate::bugs::{ServiceBug, has};
+use crate::rules;
 
 /// The prefix of the value while the lock is held.
 pub(super) const HELD_MARKER: &str = "traitwire-lock:";
@@ -81,7 +81,7 @@ impl Attempt {
         self.pending = Some(version);
         match self.kv.put(&self.name, &self.value, version).await {
             Ok(()) => self.won(version + 1),
-            Err(KVError::Maybe) if has(ServiceBug::LockBelievesMaybe) => self.won(version + 1),
+            Err(KVError::Maybe) if !rules::verifies_uncertain_acquisition() => self.won(version + 1),
             // The next look shows whether the put was applied.
             Err(KVError::Maybe) => Step::Again,
             // Somebody else was faster.

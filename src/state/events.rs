@@ -10,7 +10,7 @@ use traitwire::sync::Mutex;
 use traitwire::{Code, RpcError, RpcResult, Version};
 
 use super::watchers::{Inbox, Watchers};
-use crate::bugs::{ServiceBug, has};
+use crate::rules;
 use crate::services::kv::KeyRange;
 use crate::services::watch::Change;
 
@@ -121,7 +121,7 @@ impl Events {
         ring.events.clear();
         ring.pages.clear();
         (ring.bytes, ring.complete_after, ring.last) = (0, revision, revision);
-        if has(ServiceBug::RestartHidesChanges) {
+        if !rules::admits_missing_changes() {
             ring.complete_after = 0;
         }
         ring.watchers.tell_all();
@@ -215,7 +215,7 @@ impl Ring {
         let mut page = Page { revision: first, watchers, ..Page::default() };
         for event in self.events.range(begin..) {
             // The changes of one revision stay together.
-            let splits = has(ServiceBug::ReportSplitsRevision) && bytes > 0;
+            let splits = !rules::reports_whole_revisions() && bytes > 0;
             page.is_full = splits || (bytes >= PAGE_BYTES && event.revision > page.revision);
             if page.is_full {
                 break;
