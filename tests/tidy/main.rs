@@ -102,6 +102,16 @@ fn sentences_are_plain() {
     assert!(found.is_empty(), "{} phrases to rewrite:\n{}", found.len(), found.join("\n"));
 }
 
+/// These names say too little, or the field has another word for what they meant.
+#[test]
+fn retired_names_stay_retired() {
+    let types = "Applies|Ended|Front|Lane|Lingering|Misfit|Mistakes|Pace|Preparer|Share|Strangers|Tip|Unanswered";
+    let functions = "of|over|prove|pump";
+    let pattern = format!(r"\b((struct|enum|trait|type) ({types})|fn ({functions})|let (mut )?lot)\b");
+    let retired = regex::Regex::new(&pattern).unwrap();
+    check(&format!("choose a name that does not match `{pattern}`"), |_, text| retired.is_match(text));
+}
+
 #[test]
 fn the_paths_in_the_architecture_exist() {
     let text = std::fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
