@@ -226,6 +226,11 @@ impl CallContext {
         CURRENT.try_with(Clone::clone).ok()
     }
 
+    /// The deadline of the call that this task handles, without a copy of its context.
+    pub fn current_deadline() -> Option<Instant> {
+        CURRENT.try_with(|context| context.deadline).ok().flatten()
+    }
+
     /// The extension of type `T` of the call that this task serves, such as the user whom a layer has recognized.
     ///
     /// ```
@@ -285,8 +290,8 @@ impl CallContext {
     }
 
     /// Runs `future` as the handler of a call with this context.
-    pub async fn scope<F: Future>(self, future: F) -> F::Output {
-        CURRENT.scope(self, future).await
+    pub fn scope<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(self, future)
     }
 
     /// Runs `function` as a part of the handler of a call with this context.

@@ -2,12 +2,11 @@
 //! may change state runs to its end even if its caller gives up.
 
 use std::any::Any;
-use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,7 +14,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
-use tokio::time::Instant;
+use tokio::task::coop::unconstrained;
+use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::{Instrument, field};
 use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
@@ -58,8 +58,7 @@ impl Endpoint for ServerEndpoint {
             return Err(too_late(method));
         }
         let handler = dispatch(Arc::clone(&self.server), call, Arc::clone(&self.guard));
-        let handler = Detachable::new(handler, method);
-        within(deadline, handler).await.map_err(|error| error.for_method(method))
+        RunningHandler::new(handler, method, deadline).await
     }
 }
 
@@ -81,34 +80,35 @@ impl Handler {
     /// The handler runs on the caller's task. Most handlers end the first time they are polled, and a task of its own
     /// would cost more than such a handler does. Only if the caller gives up midway does a handler that may change
     /// state move to a task of its own.
-    pub(crate) async fn run<G: Send + Sync + 'static>(&self, call: Call, guard: G) -> RpcResult<Bytes> {
+    pub(crate) fn run<G: Send + Sync + 'static>(&self, call: Call, guard: G) -> RunningHandler {
         let span = tracing::debug_span!("call", method = %Excerpt(&call.method), code = field::Empty);
+        let running = self.run_call(call, guard);
         if span.is_disabled() {
-            return self.run_call(call, guard).await;
+            return running;
         }
-        let result = self.run_call(call, guard).instrument(span.clone()).await;
-        span.record("code", result.as_ref().map_or_else(|error| error.code().as_str(), |_| "ok"));
-        if let Err(error) = &result {
-            span.in_scope(|| tracing::debug!(error = %Excerpt(error.message()), "the call failed"));
-        }
-        result
+        RunningHandler::plain(async move {
+            let result = running.instrument(span.clone()).await;
+            span.record("code", result.as_ref().map_or_else(|error| error.code().as_str(), |_| "ok"));
+            if let Err(error) = &result {
+                span.in_scope(|| tracing::debug!(error = %Excerpt(error.message()), "the call failed"));
+            }
+            result
+        })
     }
 
-    async fn run_call<G: Send + Sync + 'static>(&self, call: Call, guard: G) -> RpcResult<Bytes> {
+    fn run_call<G: Send + Sync + 'static>(&self, call: Call, guard: G) -> RunningHandler {
         let (method, deadline) = (call.descriptor, call.deadline);
         if is_past(deadline) {
-            return Err(too_late(method));
+            return RunningHandler::failed(too_late(method));
         }
         if self.layers.is_empty() {
-            let handler = Detachable::new(dispatch(Arc::clone(&self.server), call, guard), method);
-            return within(deadline, handler).await.map_err(|error| error.for_method(method));
+            return RunningHandler::new(dispatch(Arc::clone(&self.server), call, guard), method, deadline);
         }
         let may_change_state = Arc::new(AtomicBool::new(false));
         let handler = self.dispatch_with_layers(call, guard, Arc::clone(&may_change_state));
-        within(deadline, Detachable::new(handler, method)).await.map_err(|error| {
-            // A layer may have turned a read-only call into one that changes state.
-            error.for_method(method.filter(|_| !may_change_state.load(Ordering::Relaxed)))
-        })
+        let mut running = RunningHandler::new(handler, method, deadline);
+        running.errors = Errors::OfLayers(method, may_change_state);
+        running
     }
 
     /// Starts the layers with the handler inside them.
@@ -168,56 +168,90 @@ fn panic_message(panic: &Box<dyn Any + Send>) -> &str {
         .unwrap_or("no message")
 }
 
-/// Polls a handler on the caller's task, and detaches it when the caller gives up.
+/// Polls a handler on the caller's task until the deadline, and detaches it when the caller gives up.
 ///
 /// If this is dropped before the handler has ended, the handler moves to a task of its own, unless its method is
 /// declared as one that need not finish. A handler that has not begun yet is simply dropped: it has done nothing.
-struct Detachable {
+///
+/// It is written by hand, because nested `async` functions would copy kilobytes for each call.
+pub(crate) struct RunningHandler {
     handler: BoxFuture<'static, RpcResult<Bytes>>,
+    errors: Errors,
+    deadline: Option<Instant>,
+    /// Most handlers end the first time they are polled, and need no timer.
+    timer: Option<Pin<Box<Sleep>>>,
     detaches: bool,
     /// The runtime on which the handler would continue. Set while it has begun and not ended.
     runtime: Option<Handle>,
 }
 
-impl Detachable {
-    fn new(handler: BoxFuture<'static, RpcResult<Bytes>>, method: Option<&MethodDescriptor>) -> Self {
+/// What decides whether an error says that its call may have been executed.
+enum Errors {
+    /// They say so already.
+    Complete,
+    OfMethod(Option<&'static MethodDescriptor>),
+    /// The method, unless a layer has turned a read-only call into one that may change state.
+    OfLayers(Option<&'static MethodDescriptor>, Arc<AtomicBool>),
+}
+
+impl RunningHandler {
+    fn new(
+        handler: BoxFuture<'static, RpcResult<Bytes>>,
+        method: Option<&'static MethodDescriptor>,
+        deadline: Option<Instant>,
+    ) -> Self {
         // A method without a descriptor may do anything, so it runs to its end.
-        Self { handler, detaches: method.is_none_or(|method| method.detach), runtime: None }
+        let detaches = method.is_none_or(|method| method.detach);
+        Self { handler, errors: Errors::OfMethod(method), deadline, timer: None, detaches, runtime: None }
+    }
+
+    /// A future that has no deadline and is not detached.
+    pub(crate) fn plain(reply: impl Future<Output = RpcResult<Bytes>> + Send + 'static) -> Self {
+        let handler = Box::pin(reply);
+        Self { handler, errors: Errors::Complete, deadline: None, timer: None, detaches: false, runtime: None }
+    }
+
+    /// A call that has failed before its handler began.
+    pub(crate) fn failed(error: RpcError) -> Self {
+        Self::plain(std::future::ready(Err(error)))
+    }
+
+    fn poll_result(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
+        // Taken first: if the handler ends or panics now, nothing is left that could continue.
+        let runtime = self.runtime.take();
+        if let Poll::Ready(result) = self.handler.as_mut().poll(context) {
+            return Poll::Ready(result);
+        }
+        if self.detaches {
+            self.runtime = runtime.or_else(|| Handle::try_current().ok());
+        }
+        let Some(deadline) = self.deadline else { return Poll::Pending };
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        // A handler that uses up the budget of its task each time must not keep the timer from being polled.
+        ready!(unconstrained(timer).poll_unpin(context));
+        Poll::Ready(Err(RpcError::deadline_exceeded("the deadline passed before the call ended")))
     }
 }
 
-impl Future for Detachable {
+impl Future for RunningHandler {
     type Output = RpcResult<Bytes>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        // Taken first: if the handler ends or panics now, nothing is left that could continue.
-        let runtime = self.runtime.take();
-        let polled = self.handler.as_mut().poll(context);
-        if polled.is_pending() && self.detaches {
-            self.runtime = runtime.or_else(|| Handle::try_current().ok());
-        }
-        polled
+        self.poll_result(context).map_err(|error| match &self.errors {
+            Errors::Complete => error,
+            Errors::OfMethod(method) => error.for_method(*method),
+            Errors::OfLayers(method, may_change_state) => {
+                error.for_method(method.filter(|_| !may_change_state.load(Ordering::Relaxed)))
+            }
+        })
     }
 }
 
-impl Drop for Detachable {
+impl Drop for RunningHandler {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             let nothing = Box::pin(std::future::pending());
             runtime.spawn(std::mem::replace(&mut self.handler, nothing));
         }
     }
-}
-
-/// Waits for a handler until the deadline.
-async fn within(deadline: Option<Instant>, handler: impl Future<Output = RpcResult<Bytes>>) -> RpcResult<Bytes> {
-    let mut handler = pin!(handler);
-    let Some(deadline) = deadline else { return handler.await };
-    // Most handlers end the first time they are polled. This saves them the timer.
-    if let Poll::Ready(result) = poll_fn(|context| Poll::Ready(handler.as_mut().poll(context))).await {
-        return result;
-    }
-    tokio::time::timeout_at(deadline, handler)
-        .await
-        .unwrap_or_else(|_| Err(RpcError::deadline_exceeded("the deadline passed before the call ended")))
 }

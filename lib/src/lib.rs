@@ -130,6 +130,8 @@ mod settings;
 pub mod stream;
 #[doc(hidden)]
 pub mod sync;
+#[doc(hidden)]
+pub mod task;
 #[cfg(feature = "tls")]
 mod tls;
 mod transport;

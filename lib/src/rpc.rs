@@ -169,37 +169,26 @@ impl RpcClient {
         self.invoke(method, args).await.map_err(into_typed_error)
     }
 
-    /// [`RpcClient::invoke`] for a server that decodes the arguments as the same type.
-    pub(crate) async fn invoke_message<A, R>(&self, method: &'static MethodDescriptor, args: &A) -> RpcResult<R>
+    /// [`RpcClient::invoke`] for a server that decodes the arguments as the same type. They are freed before the wait.
+    pub(crate) async fn invoke_message<A, R>(&self, method: &'static MethodDescriptor, args: A) -> RpcResult<R>
     where
         A: Serialize + DeserializeOwned,
         R: DeserializeOwned,
     {
-        self.invoke_encoded(method, encode::typed(args)).await
+        let reply = self.invoke_encoded(method, encode::typed(&args));
+        drop(args);
+        reply.await
     }
 
-    /// [`RpcClient::invoke_typed`] for a server that decodes the arguments as the same type.
-    pub(crate) async fn invoke_message_typed<A, R, E>(
-        &self,
-        method: &'static MethodDescriptor,
-        args: &A,
-    ) -> Result<R, E>
-    where
-        A: Serialize + DeserializeOwned,
-        R: DeserializeOwned,
-        E: FromFailedCall + DeserializeOwned,
-    {
-        self.invoke_message(method, args).await.map_err(into_typed_error)
-    }
-
-    async fn invoke_encoded<R: DeserializeOwned>(
+    fn invoke_encoded<R: DeserializeOwned>(
         &self,
         method: &'static MethodDescriptor,
         arguments: Result<String, Unencodable>,
-    ) -> RpcResult<R> {
-        let for_method = |error: RpcError| error.for_method(Some(method));
-        let call = self.new_call(Cow::Borrowed(method.name), Some(method), arguments).map_err(for_method)?;
-        decode_reply(&self.shared.pipeline.run(call, self.shared.retry.as_ref()).await?).map_err(for_method)
+    ) -> impl Future<Output = RpcResult<R>> {
+        let for_method = move |error: RpcError| error.for_method(Some(method));
+        let call = self.new_call(Cow::Borrowed(method.name), Some(method), arguments).map_err(for_method);
+        let sent = call.map(|call| self.shared.pipeline.run(call, self.shared.retry.as_ref()));
+        async move { decode_reply(&sent?.await?).map_err(for_method) }
     }
 
     /// Sends a call of another client, once, with its own headers and deadline. This is for transports and layers.

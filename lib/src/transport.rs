@@ -13,6 +13,8 @@ mod interface;
 #[cfg(feature = "client")]
 mod lines;
 #[cfg(feature = "client")]
+mod table;
+#[cfg(feature = "client")]
 mod websocket;
 
 #[cfg(feature = "client")]
@@ -23,5 +25,6 @@ pub use coalesce::limits::CoalesceLimits;
 pub use faulty::{Faults, FaultyTransport};
 pub use in_process::InProcessTransport;
 pub use interface::Transport;
+pub(crate) use interface::with_timer;
 #[cfg(feature = "client")]
 pub(crate) use websocket::WebSocketTransport;

@@ -6,6 +6,7 @@
 
 use std::pin::Pin;
 
+use futures_util::TryFutureExt;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize as _, Serialize};
@@ -15,7 +16,7 @@ use traitwire_schema::{MethodDescriptor, schema_of};
 use super::respond::{ReplyFuture, respond, respond_typed, typed_error};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
-use crate::rpc::RpcClient;
+use crate::rpc::{RpcClient, into_typed_error};
 
 /// What an `async` method of a trait returns when it is called through `dyn`.
 pub type BoxFuture<'a, Output> = Pin<Box<dyn Future<Output = Output> + Send + 'a>>;
@@ -121,7 +122,7 @@ pub fn ask<'a, M: Method<INDEX, Error = RpcError>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: M::Arguments,
 ) -> ReplyFuture<'a, M::Reply, RpcError> {
-    Box::pin(async move { client.invoke_message(method, &arguments).await })
+    Box::pin(client.invoke_message(method, arguments))
 }
 
 /// The same, for a method with an error type of its own.
@@ -130,5 +131,5 @@ pub fn ask_typed<'a, M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: M::Arguments,
 ) -> ReplyFuture<'a, M::Reply, M::Error> {
-    Box::pin(async move { client.invoke_message_typed(method, &arguments).await })
+    Box::pin(client.invoke_message(method, arguments).map_err(into_typed_error))
 }

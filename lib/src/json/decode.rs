@@ -64,13 +64,12 @@ where
 
 /// Decodes a reply. A client is lenient and accepts whatever its type accepts; only integers are read as in arguments.
 pub(crate) fn reply<R: DeserializeOwned>(json: &[u8]) -> Result<R, String> {
-    serde_json::from_slice(json).or_else(|error| {
-        let text = std::str::from_utf8(json).map_err(|error| error.to_string())?;
-        match decode_exact(text, &Seen::default()) {
-            Ok(reply) => Ok(reply),
-            Err(Some(Mismatch { path: Some(path), .. })) => Err(format!("{}: {}", place(&path), brief(error))),
-            Err(_) => Err(brief(error)),
-        }
+    // One check of the whole text is faster than one for each string in it.
+    let text = std::str::from_utf8(json).map_err(|error| error.to_string())?;
+    serde_json::from_str(text).or_else(|error| match decode_exact(text, &Seen::default()) {
+        Ok(reply) => Ok(reply),
+        Err(Some(Mismatch { path: Some(path), .. })) => Err(format!("{}: {}", place(&path), brief(error))),
+        Err(_) => Err(brief(error)),
     })
 }
 

@@ -1,19 +1,22 @@
 //! What a client does with a call: retries and hedging, then the layers, then the transport, all within the deadline.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::HeaderMap;
 use traitwire_schema::MethodDescriptor;
 
 use crate::backoff::Backoff;
 use crate::call::Call;
-use crate::error::{Executed, RpcError, RpcResult};
+use crate::error::{Executed, RpcResult};
 use crate::layer::{Endpoint, Layer, Next};
 use crate::retry::{Retry, RetryBudget, max_attempts};
-use crate::transport::Transport;
+use crate::transport::{Transport, with_timer};
 
 /// The way of every call of a client.
 pub(super) struct Pipeline {
@@ -21,6 +24,20 @@ pub(super) struct Pipeline {
     budget: RetryBudget,
     layers: Vec<Arc<dyn Layer>>,
     endpoint: TransportEndpoint,
+}
+
+/// The reply to a call that has begun. This is not an `async fn`, whose future would keep room for the whole call.
+pub(super) struct SentCall<'a> {
+    reply: BoxFuture<'a, RpcResult<Bytes>>,
+    method: Option<&'static MethodDescriptor>,
+}
+
+impl Future for SentCall<'_> {
+    type Output = RpcResult<Bytes>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
+        self.reply.as_mut().poll(context).map_err(|error| error.for_method(self.method))
+    }
 }
 
 struct TransportEndpoint(Arc<dyn Transport>);
@@ -45,16 +62,15 @@ impl Pipeline {
 
     /// Sends a call, and retries or hedges it if its method allows that. `retry` takes precedence over what the client
     /// and the method say.
-    pub(super) async fn run(&self, call: Call, retry: Option<&Retry>) -> RpcResult<Bytes> {
-        let Some(method) = call.descriptor else { return self.send(call).await };
+    pub(super) fn run(&self, call: Call, retry: Option<&Retry>) -> SentCall<'_> {
+        let Some(method) = call.descriptor else { return self.send(call) };
         let retries = retry.map(|retry| retry.max_retries).or(method.retries).unwrap_or(self.retry.max_retries);
         let max_attempts = max_attempts(method, retries);
         if max_attempts == 1 && method.hedge_ms.is_none() {
-            return self.send(call).await;
+            return self.send(call);
         }
-        // Boxed, so that the futures of calls that are sent once do not reserve memory for retries.
         let backoff = retry.unwrap_or(&self.retry).backoff;
-        Box::pin(self.send_repeatedly(call, method, max_attempts, backoff)).await
+        SentCall { reply: Box::pin(self.send_repeatedly(call, method, max_attempts, backoff)), method: Some(method) }
     }
 
     async fn send_repeatedly(
@@ -68,7 +84,7 @@ impl Pipeline {
         let mut maybe_executed = false;
         loop {
             let result = match method.hedge_ms {
-                Some(hedge_ms) if method.is_read_only() => self.send_hedged(&call, hedge_ms).await,
+                Some(hedge_ms) if method.is_read_only() => Box::pin(self.send_hedged(&call, hedge_ms)).await,
                 _ => self.send(call.clone()).await,
             };
             let error = match result {
@@ -114,18 +130,13 @@ impl Pipeline {
     }
 
     /// Sends a call once, through the layers, and stops waiting at its deadline.
-    pub(super) async fn send(&self, call: Call) -> RpcResult<Bytes> {
+    pub(super) fn send(&self, call: Call) -> SentCall<'_> {
         let deadline = call.deadline;
         let method = call.descriptor;
         let Self { layers, endpoint, .. } = self;
         let sent =
             if layers.is_empty() { endpoint.0.send(call) } else { Box::pin(Next::new(layers, endpoint).run(call)) };
-        let result = match deadline.filter(|_| !(layers.is_empty() && endpoint.0.keeps_deadlines())) {
-            Some(deadline) => tokio::time::timeout_at(deadline, sent)
-                .await
-                .unwrap_or_else(|_| Err(RpcError::deadline_exceeded("no reply within the deadline"))),
-            None => sent.await,
-        };
-        result.map_err(|error| error.for_method(method))
+        let keeps_deadline = layers.is_empty() && endpoint.0.keeps_deadlines();
+        SentCall { reply: if keeps_deadline { sent } else { with_timer(deadline, sent) }, method }
     }
 }

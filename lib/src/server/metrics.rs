@@ -6,6 +6,7 @@ mod process;
 
 use std::collections::HashMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Instant;
 
 use axum::body::Body;
@@ -39,10 +40,9 @@ const OTHER: &str = "other";
 /// The metrics of a server and of its application.
 pub(super) struct Metrics {
     registry: Registry,
-    handled: Family<HandledLabels, Counter>,
     /// The metrics of each method, by its wire name.
-    methods: HashMap<&'static str, MethodMetrics>,
-    other: MethodMetrics,
+    methods: HashMap<&'static str, Arc<MethodMetrics>>,
+    other: Arc<MethodMetrics>,
     connections: Gauge,
     streams: Gauge,
     unread_reply_bytes: Gauge,
@@ -66,6 +66,8 @@ struct MethodMetrics {
     labels: MethodLabels,
     ok: Counter,
     seconds: Histogram,
+    /// The counters of all methods, for calls that fail.
+    handled: Family<HandledLabels, Counter>,
 }
 
 /// From 0.1 ms to 6.6 s.
@@ -78,10 +80,13 @@ impl Metrics {
     pub(super) fn new(mut registry: Registry, services: &[&'static ServiceDescriptor]) -> Self {
         let handled = Family::<HandledLabels, Counter>::default();
         let seconds = Family::<MethodLabels, Histogram>::new_with_constructor(histogram);
-        let metrics_of = |service: &'static str, method: &'static str| MethodMetrics {
-            labels: MethodLabels { service, method },
-            ok: handled.get_or_create_owned(&HandledLabels { service, method, code: "ok" }),
-            seconds: seconds.get_or_create_owned(&MethodLabels { service, method }),
+        let metrics_of = |service: &'static str, method: &'static str| {
+            Arc::new(MethodMetrics {
+                labels: MethodLabels { service, method },
+                ok: handled.get_or_create_owned(&HandledLabels { service, method, code: "ok" }),
+                seconds: seconds.get_or_create_owned(&MethodLabels { service, method }),
+                handled: handled.clone(),
+            })
         };
         let methods =
             services.iter().flat_map(|service| service.methods.iter().map(|method| (service.name, method.name)));
@@ -99,13 +104,13 @@ impl Metrics {
         rpc.register_with_unit("unread_replies", help, Unit::Bytes, unread_reply_bytes.clone());
         #[cfg(target_os = "linux")]
         registry.register_collector(Box::new(process::Process));
-        Self { registry, handled, methods, other, connections, streams, unread_reply_bytes }
+        Self { registry, methods, other, connections, streams, unread_reply_bytes }
     }
 
     /// Begins to measure a call.
-    pub(super) fn begin(&self, method: Option<&'static MethodDescriptor>) -> MeasuredCall<'_> {
+    pub(super) fn begin(&self, method: Option<&'static MethodDescriptor>) -> MeasuredCall {
         let method = method.and_then(|method| self.methods.get(method.name)).unwrap_or(&self.other);
-        MeasuredCall { metrics: self, method, began: Instant::now(), code: Code::Canceled.as_str() }
+        MeasuredCall { method: Arc::clone(method), began: Instant::now(), code: Code::Canceled.as_str() }
     }
 
     /// The response to `GET /metrics`, in the older format unless the headers ask for OpenMetrics.
@@ -179,28 +184,27 @@ impl<F> fmt::Debug for Reading<F> {
 }
 
 /// A call that is measured. If it is dropped before it ends, its caller has left.
-pub(super) struct MeasuredCall<'a> {
-    metrics: &'a Metrics,
-    method: &'a MethodMetrics,
+pub(super) struct MeasuredCall {
+    method: Arc<MethodMetrics>,
     began: Instant,
     code: &'static str,
 }
 
-impl MeasuredCall<'_> {
+impl MeasuredCall {
     /// Ends the call with its result.
     pub(super) fn end(mut self, result: &RpcResult<Bytes>) {
         self.code = result.as_ref().map_or_else(|error| error.code().as_str(), |_| "ok");
     }
 }
 
-impl Drop for MeasuredCall<'_> {
+impl Drop for MeasuredCall {
     fn drop(&mut self) {
-        let Self { metrics, method, began, code } = self;
-        method.seconds.observe(began.elapsed().as_secs_f64());
+        let Self { method: metrics, began, code } = self;
+        metrics.seconds.observe(began.elapsed().as_secs_f64());
         if *code == "ok" {
-            method.ok.inc();
+            metrics.ok.inc();
         } else {
-            let MethodLabels { service, method } = method.labels;
+            let MethodLabels { service, method } = metrics.labels;
             metrics.handled.get_or_create(&HandledLabels { service, method, code }).inc();
         }
     }

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::FutureExt;
 use http::{Extensions, HeaderMap, HeaderValue};
 use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer as _};
@@ -18,9 +18,10 @@ use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
 use super::replies::Reply;
-use super::state::ServerState;
-use crate::call::{Call, ReplyHeaders, TRACEPARENT, deadline_after, earlier};
-use crate::error::{Code, RpcError, RpcResult};
+use super::state::{ServerCall, ServerState};
+use crate::call::{Call, ReplyHeaders, TRACEPARENT, earlier};
+use crate::error::{Code, RpcError};
+use crate::handler::RunningHandler;
 use crate::jsonrpc::{self, Arguments, ErrorObject, ObjectRequest, Request, RequestId};
 use crate::log::brief;
 use crate::stream::StreamSlot;
@@ -38,6 +39,8 @@ pub(super) struct Envelope {
     pub(super) headers: Arc<HeaderMap>,
     pub(super) extensions: Arc<Extensions>,
     pub(super) deadline: Option<Instant>,
+    /// When the calls arrived. Their own time limits count from here.
+    pub(super) arrived: Instant,
     /// Whether the request comes from a peer, so that its calls have the limits of peers.
     pub(super) is_peer: bool,
     /// The headers of the response, if it belongs to a single call.
@@ -165,7 +168,7 @@ pub(super) fn text(body: &Bytes) -> Result<&str, ErrorObject> {
 pub(super) struct RunningCall {
     pub(super) id: Option<RequestId>,
     pub(super) method: Option<&'static MethodDescriptor>,
-    pub(super) call: BoxFuture<'static, RpcResult<Bytes>>,
+    pub(super) call: ServerCall,
     /// Where the handler puts its stream.
     pub(super) stream: Option<StreamSlot>,
 }
@@ -174,7 +177,7 @@ impl Future for RunningCall {
     type Output = Reply;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
-        let result = ready!(self.call.as_mut().poll(context));
+        let result = ready!(self.call.poll_unpin(context));
         Poll::Ready(Reply { id: self.id.take(), method: self.method, result, stream: self.stream.take() })
     }
 }
@@ -196,10 +199,9 @@ pub(super) fn start(
     validate(&request, state.limits().id_bytes)?;
     let id = RequestId::from_request(&request);
     let method = state.method(&request.method);
-    let answered =
-        |id, result| Ok(RunningCall { id, method, call: Box::pin(std::future::ready(result)), stream: None });
+    let refuse = |id, error| Ok(RunningCall { id, method, call: RunningHandler::failed(error).into(), stream: None });
     if let Some(error) = full {
-        return answered(id, Err(error.clone().not_executed().for_method(method)));
+        return refuse(id, error.clone().not_executed().for_method(method));
     }
     if request.method == DISCOVER && cfg!(feature = "documents") {
         let state = state.clone();
@@ -207,15 +209,15 @@ pub(super) fn start(
             let document = state.documents().at(&state, "_schema/openrpc.json").await;
             document.map(|document| document.text).ok_or_else(|| RpcError::internal("there is no document"))
         };
-        return Ok(RunningCall { id, method, call: Box::pin(discovered), stream: None });
+        return Ok(RunningCall { id, method, call: RunningHandler::plain(discovered).into(), stream: None });
     }
     if envelope.is_peer && !state.is_for_peers(&request.method) {
         let message = "a request of a peer may only call methods that are reserved for peers";
-        return answered(id, Err(RpcError::new(Code::PermissionDenied, message).not_executed()));
+        return refuse(id, RpcError::new(Code::PermissionDenied, message).not_executed());
     }
     let arguments = match request.arguments() {
         Ok(arguments) => arguments,
-        Err(message) => return answered(id, Err(RpcError::invalid_argument(message).for_method(method))),
+        Err(message) => return refuse(id, RpcError::invalid_argument(message).for_method(method)),
     };
     let is_positional = matches!(arguments, Arguments::ByPosition(_));
     let arguments = match arguments {
@@ -227,11 +229,7 @@ pub(super) fn start(
     let mut call = new_call(request, arguments, envelope, method);
     let stream = (accepts_streams && method.is_some_and(MethodDescriptor::is_stream)).then(StreamSlot::default);
     call.stream = stream.clone();
-    let state = state.clone();
-    let call =
-        Box::pin(
-            async move { if is_positional { state.call_with_positional(call).await } else { state.call(call).await } },
-        );
+    let call = if is_positional { state.call_with_positional(call) } else { state.call(call) };
     Ok(RunningCall { id, method, call, stream })
 }
 
@@ -241,7 +239,7 @@ fn new_call(
     envelope: &Envelope,
     method: Option<&'static MethodDescriptor>,
 ) -> Call {
-    let own_deadline = request.timeout_ms.and_then(|ms| deadline_after(Duration::from_millis(ms)));
+    let own_deadline = request.timeout_ms.and_then(|ms| envelope.arrived.checked_add(Duration::from_millis(ms)));
     let mut call = Call {
         method: match method {
             Some(known) if known.name == request.method => Cow::Borrowed(known.name),

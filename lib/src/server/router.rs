@@ -151,7 +151,14 @@ async fn route(
     let extensions = source.extensions(head.extensions);
     // The calls of a batch share one response.
     let reply_headers = (!is_array(&body)).then(ReplyHeaders::default);
-    let envelope = Envelope { headers, extensions, deadline, is_peer, reply_headers: reply_headers.clone() };
+    let envelope = Envelope {
+        headers,
+        extensions,
+        deadline,
+        arrived: Instant::now(),
+        is_peer,
+        reply_headers: reply_headers.clone(),
+    };
     let mut response = match batch::answer(state, body, envelope).await {
         Answer::Empty => {
             let mut response = Response::new(Body::empty());

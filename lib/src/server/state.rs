@@ -1,22 +1,22 @@
 //! What all requests to a server share: the handler, the limits and their budgets, and the documents.
 
 mod callers;
+mod calls;
 mod replies;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
 use axum::body::Body;
-use bytes::Bytes;
 use http::{HeaderMap, Response};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use traitwire_schema::{MethodDescriptor, Parameters};
 
 pub(super) use self::callers::StreamPermit;
-use self::callers::{Callers, Quota, quota_exceeded};
+use self::callers::{Callers, Quota};
+pub(super) use self::calls::ServerCall;
 pub(super) use self::replies::reply_too_large;
 use super::access::Access;
 use super::bodies::Bodies;
@@ -27,18 +27,13 @@ use super::health::HealthChecks;
 use super::limits::Limits;
 use super::metrics::{Metrics, Registry};
 use super::positional::PositionalArguments;
-use crate::call::{Call, deadline_after};
 use crate::dispatch::Server;
 use crate::error::{RpcError, RpcResult};
 use crate::handler::Handler;
 use crate::layer::Layer;
-use crate::log::Excerpt;
 
 /// The largest number of permits that a semaphore can have.
 const PERMITS_MAX: usize = u32::MAX as usize >> 3;
-
-/// Of this many calls that may run at the same time, one is reserved for urgent methods.
-const CALLS_PER_URGENT: usize = 16;
 
 /// The state of a server. It is cheap to clone.
 #[derive(Clone)]
@@ -293,66 +288,5 @@ impl ServerState {
         if tokio::time::timeout(timeout, finished).await.is_err() {
             tracing::warn!("calls were still under way {timeout:?} after the shutdown began; they are abandoned");
         }
-    }
-
-    /// Runs a call within the limits. `call.descriptor` must be that of its method.
-    pub(super) async fn call(&self, call: Call) -> RpcResult<Bytes> {
-        let Some(metrics) = &self.shared.metrics else { return self.admit(call).await };
-        let measured = metrics.begin(call.descriptor);
-        let result = self.admit(call).await;
-        measured.end(&result);
-        result
-    }
-
-    async fn admit(&self, mut call: Call) -> RpcResult<Bytes> {
-        let refuse = |error: RpcError| Err(error.for_method(call.descriptor));
-        if call.method.starts_with('_') || call.method.starts_with("rpc.") {
-            let name = Excerpt(&call.method);
-            return refuse(RpcError::unimplemented(format!(
-                "`{name}` is not a method: names that begin with `_` or `rpc.` are reserved"
-            )));
-        }
-        if self.is_shutting_down() {
-            return refuse(shutting_down());
-        }
-        if let Some(method) = call.descriptor
-            && call.deadline.is_none()
-        {
-            call.deadline = method.timeout_ms.and_then(|ms| deadline_after(Duration::from_millis(ms)));
-        }
-        let Limits { concurrent_calls, concurrent_peer_calls, .. } = self.shared.limits;
-        let (calls, limit, reserved) = if self.is_for_peers(&call.method) {
-            (&self.shared.peer_calls, concurrent_peer_calls, 0)
-        } else if call.descriptor.is_some_and(|method| method.urgent) {
-            (&self.shared.calls, concurrent_calls, 0)
-        } else {
-            (&self.shared.calls, concurrent_calls, concurrent_calls / CALLS_PER_URGENT)
-        };
-        // Peers have their own limits.
-        let quota = self.quota.as_ref().filter(|_| !Arc::ptr_eq(calls, &self.shared.peer_calls));
-        let own = match quota.map(|quota| Arc::clone(&quota.calls).try_acquire_owned()) {
-            Some(Err(_)) if !self.is_shutting_down() => return refuse(quota_exceeded("calls").not_executed()),
-            own => own.and_then(Result::ok),
-        };
-        let has_room = calls.available_permits() > reserved;
-        let permit = has_room.then(|| Arc::clone(calls).try_acquire_owned().ok()).flatten();
-        match permit {
-            Some(permit) => self.shared.handler.run(call, (permit, own)).await,
-            // The shutdown itself takes all permits.
-            None if self.is_shutting_down() => refuse(shutting_down()),
-            None => refuse(RpcError::resource_exhausted(format!(
-                "{} calls are under way, the limit of this server: try again later",
-                limit - reserved
-            ))),
-        }
-    }
-
-    /// Runs a call whose arguments are positional, as a JSON array.
-    pub(super) async fn call_with_positional(&self, mut call: Call) -> RpcResult<Bytes> {
-        if let Some(method) = call.descriptor {
-            let named = self.shared.positional.to_named(method, &call.arguments);
-            call.arguments = named.map_err(|error| error.for_method(Some(method)))?;
-        }
-        self.call(call).await
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::state::ServerState;
+use crate::task::after_others;
 
 /// The length of a turn: how much work a batch does before it yields to other tasks, in bytes of arguments and replies.
 const TURN_WORK_BYTES: usize = 256 << 10;
@@ -55,6 +56,7 @@ impl Turns {
     /// Lets other tasks run if this turn has done enough work. Returns whether it has.
     pub(super) async fn end_if_due(&mut self) -> bool {
         if !self.is_due() {
+            renew_budget().await;
             return false;
         }
         let worked = std::mem::take(&mut self.turn_work);
@@ -75,5 +77,13 @@ impl Turns {
             self.permit = self.state.long_batch_permit().await;
         }
         true
+    }
+}
+
+/// Yields if the task has used up tokio's budget of operations. Without any, each of the many calls on the task would
+/// be polled in vain, and once more later.
+pub(super) async fn renew_budget() {
+    if !tokio::task::coop::has_budget_remaining() {
+        after_others().await;
     }
 }

@@ -43,7 +43,7 @@ use super::connections::Connection;
 use super::replies::{RESULT_CHUNK_BYTES, Reply, ReplyWriter};
 use super::requests::{BatchItem, Envelope, RunningCall, items, single_item, start};
 use super::state::ServerState;
-use super::turns::Turns;
+use super::turns::{Turns, renew_budget};
 use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc::{self, ErrorObject, RequestId, is_array};
 use crate::websocket::{CANCEL, CLOSING};
@@ -160,7 +160,8 @@ impl Session {
                 return ended;
             }
             // Replies are gathered as long as there is something else to do.
-            let event = match self.next_event().now_or_never() {
+            let replied = self.calls.next().now_or_never().flatten().map(Event::Replied);
+            let event = match replied.or_else(|| self.next_event().now_or_never()) {
                 Some(event) => event,
                 None => match self.before_pause() {
                     Ok(()) => self.next_event().await,
@@ -175,6 +176,7 @@ impl Session {
             if std::mem::take(&mut self.reply_bytes) >= RESULT_CHUNK_BYTES {
                 tokio::task::yield_now().await;
             }
+            renew_budget().await;
         }
     }
 
@@ -222,7 +224,7 @@ impl Session {
             }) => event,
             news = subscriptions.next(), if !is_sending => Event::News(news),
             () = state.shutdown_begun(), if !self.is_closing => Event::Shutdown,
-            () = sleep(CLOSING_MAX), if is_late => Event::Message(Ok(None)),
+            () = async { sleep(CLOSING_MAX).await }, if is_late => Event::Message(Ok(None)),
             // Signs of life are only seen by a server that reads.
             _ = self.keep_alive.tick(), if is_reading && !is_sending => Event::KeepAlive,
         }
@@ -277,6 +279,7 @@ impl Session {
         // The library has checked that it is UTF-8.
         let text = message.as_text().unwrap_or_default();
         self.state.on_request();
+        self.envelope.arrived = Instant::now();
         self.set_quiet(false);
         let body = Bytes::from(message.clone().into_payload());
         let (body, full) = match self.count(body.clone()) {

@@ -10,25 +10,29 @@
 
 pub(super) mod batch;
 pub(super) mod limits;
+mod pending;
 #[cfg(test)]
 mod tests;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, MutexGuard};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::batch::{
-    PendingReplies, QueuedCall, ReplyReceiver, can_share_request, encode, latest_deadline, shared_headers,
-};
+use self::batch::{QueuedCall, can_share_request, encode, latest_deadline, shared_headers};
 use self::limits::CoalesceLimits;
+use self::pending::PendingReplies;
 use super::http_client::{HttpClient, check_reply_bytes, error_from_response, next_chunk};
+use super::interface::with_timer;
+use super::table::{CallTable, HasCalls, PendingReply};
 use crate::call::Call;
 use crate::error::{RpcError, RpcResult};
+use crate::jsonrpc;
 use crate::jsonrpc::splitter::Splitter;
 use crate::log::Excerpt;
 use crate::sync::Mutex;
@@ -44,17 +48,12 @@ fn is_path_segment(name: &str) -> bool {
     name.bytes().all(is_plain) && !matches!(name, "" | "." | "..")
 }
 
-/// The error of a call whose request was dropped with the runtime that sent it.
-fn request_dropped() -> RpcError {
-    RpcError::unavailable("the request was dropped before its reply arrived")
-}
-
 /// What happens to a new call.
 enum Admission {
     /// It is sent at once, in a request of its own.
     SendNow(Call, InflightBatch),
     /// It is queued, and its reply arrives here.
-    Queued(ReplyReceiver),
+    Queued(PendingReply<Batcher>),
 }
 
 /// Combines the calls to one server into requests.
@@ -66,6 +65,8 @@ pub(super) struct Batcher {
     state: Mutex<State>,
     /// Notified when a batch gets its first reply while calls are queued.
     batch_done: Notify,
+    /// Notified when a caller gives up.
+    abandoned: Notify,
 }
 
 #[derive(Default)]
@@ -74,6 +75,8 @@ struct State {
     inflight_batches: usize,
     inflight_calls: usize,
     queue: VecDeque<QueuedCall>,
+    /// The calls in the queue and in batches.
+    table: CallTable<()>,
     /// Whether a [`FlushTask`] is running. There is one whenever the queue is not empty.
     has_flush_task: bool,
     /// The number of calls in the last batch. After a batch of several calls, the next call is queued even if nothing
@@ -90,23 +93,28 @@ impl State {
 
 impl Batcher {
     pub(super) fn new(client: HttpClient, limits: CoalesceLimits) -> Arc<Self> {
-        Arc::new(Self { client, limits, state: Mutex::default(), batch_done: Notify::new() })
+        Arc::new(Self { client, limits, state: Mutex::default(), batch_done: Notify::new(), abandoned: Notify::new() })
     }
 
-    /// Sends a call and returns its reply. A call that is queued is sent even if nobody polls the future yet.
+    /// Sends a call and returns its reply, or an error at its deadline. A call that is queued is sent even if nobody
+    /// polls the future yet.
     ///
-    /// There are several futures rather than one, so that each of the many queued calls only takes the memory of a
-    /// receiver, and not that of a whole HTTP request.
+    /// There are several futures rather than one, so that each of the many queued calls only takes the memory of an id,
+    /// and not that of a whole HTTP request.
     pub(super) fn send(self: &Arc<Self>, call: Call) -> BoxFuture<'_, RpcResult<Bytes>> {
+        let (deadline, now) = (call.deadline, Instant::now());
         if self.limits.max_batch_calls <= 1 || call.arguments.len() >= self.limits.max_batch_bytes {
-            return Box::pin(self.send_alone(call));
+            return with_timer(deadline, Box::pin(self.send_alone(call, None)));
         }
-        match self.admit(call) {
-            Ok(Admission::Queued(reply)) => Box::pin(async { reply.await.unwrap_or_else(|_| Err(request_dropped())) }),
-            Ok(Admission::SendNow(call, inflight)) => Box::pin(async {
-                let _inflight = inflight;
-                self.send_alone(call).await
-            }),
+        match self.admit(call, now) {
+            Ok(Admission::Queued(reply)) => {
+                // A batch has one timer for all its calls, but the queue has none.
+                let in_queue = deadline.filter(|end| end.saturating_duration_since(now) <= self.limits.linger);
+                with_timer(in_queue, Box::pin(reply))
+            }
+            Ok(Admission::SendNow(call, inflight)) => {
+                with_timer(deadline, Box::pin(self.send_alone(call, Some(inflight))))
+            }
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
     }
@@ -120,7 +128,7 @@ impl Batcher {
         self.client.open(call, self.limits.max_reply_bytes).await.map(|()| Bytes::new())
     }
 
-    fn admit(self: &Arc<Self>, call: Call) -> RpcResult<Admission> {
+    fn admit(self: &Arc<Self>, call: Call, now: Instant) -> RpcResult<Admission> {
         let mut state = self.state();
         let has_room = self.has_room(&state);
         if has_room && state.last_batch_calls <= 1 && state.queue.is_empty() {
@@ -133,15 +141,15 @@ impl Batcher {
                  `CoalesceLimits::max_queued_calls`"
             )));
         }
-        let (reply, receiver) = oneshot::channel();
-        state.queue.push_back(QueuedCall { call, reply, since: Instant::now() });
+        let id = state.table.open(call.deadline, ());
+        state.queue.push_back(QueuedCall { call, id, since: now });
         let needs_flush_task = !std::mem::replace(&mut state.has_flush_task, true);
         drop(state);
         if needs_flush_task {
             let task = FlushTask { batcher: Arc::clone(self), is_finished: false };
             tokio::spawn(task.run(has_room));
         }
-        Ok(Admission::Queued(receiver))
+        Ok(Admission::Queued(PendingReply::new(self, id)))
     }
 
     /// Waits until a batch gets its first reply, but no longer than `time`.
@@ -177,7 +185,7 @@ impl Batcher {
         }
         let share = state.waiting_calls().div_ceil(self.max_inflight_batches(&state));
         let max_calls = share.max(self.limits.min_batch_calls).min(self.limits.max_batch_calls);
-        let mut batch = Vec::new();
+        let mut batch = Vec::with_capacity(max_calls.min(state.queue.len()));
         let mut bytes = 0;
         while let Some(next) = state.queue.front() {
             let fits = batch.len() < max_calls && bytes + next.call.arguments.len() <= self.limits.max_batch_bytes;
@@ -188,9 +196,11 @@ impl Batcher {
             }
             let queued = state.queue.pop_front().expect("the queue has a front");
             // Calls whose caller has given up are dropped.
-            if !queued.reply.is_closed() {
+            if state.table.is_waiting(queued.id) {
                 bytes += queued.call.arguments.len();
                 batch.push(queued);
+            } else {
+                state.table.close(queued.id);
             }
         }
         if batch.is_empty() {
@@ -202,39 +212,41 @@ impl Batcher {
     }
 
     /// Sends one call in a request of its own. Dropping the future cancels the request.
-    async fn send_alone(&self, call: Call) -> RpcResult<Bytes> {
+    async fn send_alone(self: &Arc<Self>, call: Call, inflight: Option<InflightBatch>) -> RpcResult<Bytes> {
         if is_path_segment(&call.method) {
             return self.client.call(call, self.limits.max_reply_bytes).await;
         }
-        let (reply, receiver) = oneshot::channel();
-        self.send_batch(vec![QueuedCall { call, reply, since: Instant::now() }], None).await;
-        receiver.await.unwrap_or_else(|_| Err(request_dropped()))
+        let id = self.state().table.open(call.deadline, ());
+        let reply = PendingReply::new(self, id);
+        let batch = vec![QueuedCall { call, id, since: Instant::now() }];
+        Box::pin(self.send_batch(PendingReplies::new(self, &batch), batch, inflight)).await;
+        reply.await
     }
 
-    /// Sends a batch that was taken from the queue.
-    async fn run_batch(self: Arc<Self>, mut batch: Vec<QueuedCall>, inflight: InflightBatch) {
-        if batch.len() > 1 {
-            return self.send_batch(batch, Some(inflight)).await;
-        }
-        let QueuedCall { call, mut reply, .. } = batch.swap_remove(0);
-        let result = tokio::select! {
-            biased;
-            result = self.send_alone(call) => result,
-            () = reply.closed() => return,
-        };
-        // The caller may give up at this very moment.
-        let _gone = reply.send(result);
+    /// Sends a batch that was taken from the queue, on a task of its own.
+    fn spawn_batch(self: Arc<Self>, mut batch: Vec<QueuedCall>, inflight: InflightBatch) {
+        // Made here, so that the calls fail even if the task never runs.
+        let mut pending = PendingReplies::new(&self, &batch);
+        tokio::spawn(async move {
+            if batch.len() > 1 {
+                return self.send_batch(pending, batch, Some(inflight)).await;
+            }
+            let sent = self.send_alone(batch.swap_remove(0).call, Some(inflight));
+            if let Some(result) = pending.while_wanted(sent).await {
+                pending.finish(&result);
+            }
+        });
     }
 
     /// Sends calls in one request and distributes their replies.
     ///
     /// When all callers have given up, the request is cancelled, which closes its connection. This is how the server
     /// learns that it can stop working on calls that change nothing.
-    async fn send_batch(&self, batch: Vec<QueuedCall>, inflight: Option<InflightBatch>) {
+    async fn send_batch(&self, mut pending: PendingReplies, batch: Vec<QueuedCall>, inflight: Option<InflightBatch>) {
         let headers = shared_headers(&batch[0].call);
         let deadline = latest_deadline(&batch);
         let body = encode(&batch, deadline);
-        let mut pending = PendingReplies::new(batch);
+        drop(batch);
         let posted = pending.while_wanted(self.client.post("", body, &headers, deadline)).await;
         let error = match posted {
             None => return,
@@ -244,7 +256,7 @@ impl Batcher {
                 Some(error) => error,
             },
         };
-        pending.fail(&error);
+        pending.finish(&Err(error));
     }
 
     /// Distributes replies as they arrive. Returns the error for the calls that got none, or `None` if all callers have
@@ -260,17 +272,13 @@ impl Batcher {
         }
         let mut splitter = Splitter::default();
         loop {
-            match pending.while_wanted(next_chunk(&mut response)).await? {
-                Err(error) => return Some(error),
-                Ok(None) => {
-                    return Some(RpcError::unavailable("the server did not answer this call of a batch"));
-                }
-                Ok(Some(chunk)) => splitter.push(chunk),
-            }
-            while let Some(object) = splitter.next_object() {
-                if let Err(error) = pending.deliver(&object) {
-                    return Some(error);
-                }
+            let delivered = match pending.while_wanted(next_chunk(&mut response)).await? {
+                Ok(Some(chunk)) => deliver(chunk, &mut splitter, pending),
+                Ok(None) => Err(RpcError::unavailable("the server did not answer this call of a batch")),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = delivered {
+                return Some(error);
             }
             // The first replies are here: the next batch may leave.
             drop(inflight.take());
@@ -283,6 +291,37 @@ impl Batcher {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
+}
+
+impl HasCalls for Batcher {
+    fn poll_reply(&self, id: usize, context: &Context<'_>) -> Poll<RpcResult<Bytes>> {
+        self.state().table.poll(id, context)
+    }
+
+    fn abandon(&self, id: usize) {
+        let was_waiting = self.state().table.abandon(id);
+        if was_waiting {
+            self.abandoned.notify_waiters();
+        }
+    }
+}
+
+/// Distributes the replies that a chunk of a body completes.
+fn deliver(chunk: Bytes, splitter: &mut Splitter, pending: &mut PendingReplies) -> RpcResult<()> {
+    // Most bodies arrive in one chunk, which need not be split.
+    if splitter.held_bytes() == 0
+        && chunk.ends_with(b"]")
+        && let Some(replies) = std::str::from_utf8(&chunk).ok().and_then(jsonrpc::replies)
+    {
+        return pending.deliver(replies, &chunk);
+    }
+    splitter.push(chunk);
+    while let Some(object) = splitter.next_object() {
+        let reply = jsonrpc::reply(&object)
+            .map_err(|error| RpcError::internal(format!("the server's reply is not valid JSON-RPC: {error}")))?;
+        pending.deliver([reply], &object)?;
+    }
+    Ok(())
 }
 
 /// A batch that waits for its first reply. Dropping it makes room for the next one.
@@ -324,7 +363,7 @@ impl FlushTask {
         }
         loop {
             while let Some((batch, inflight)) = batcher.next_batch() {
-                tokio::spawn(Arc::clone(&batcher).run_batch(batch, inflight));
+                Arc::clone(&batcher).spawn_batch(batch, inflight);
             }
             let Some(waited) = self.oldest_wait() else { return };
             batcher.room_within(batcher.limits.linger.saturating_sub(waited)).await;
@@ -346,14 +385,11 @@ impl Drop for FlushTask {
         if self.is_finished {
             return;
         }
-        let left_behind = {
-            let mut state = self.batcher.state();
-            state.has_flush_task = false;
-            std::mem::take(&mut state.queue)
-        };
-        for queued in left_behind {
+        let mut state = self.batcher.state();
+        state.has_flush_task = false;
+        while let Some(queued) = state.queue.pop_front() {
             let error = RpcError::unavailable("the runtime that was to send the call has shut down");
-            let _gone = queued.reply.send(Err(error.not_executed()));
+            state.table.finish(queued.id, Err(error.not_executed()));
         }
     }
 }

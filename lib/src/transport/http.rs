@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use super::coalesce::Batcher;
 use super::coalesce::limits::CoalesceLimits;
 use super::http_client::HttpClient;
-use super::interface::Transport;
+use super::interface::{Transport, with_timer};
 use crate::call::Call;
 use crate::error::RpcResult;
 
@@ -46,9 +46,13 @@ impl Transport for HttpTransport {
         Self: 'call,
     {
         if call.stream.is_some() {
-            return Box::pin(self.batcher.open(call));
+            return with_timer(call.deadline, Box::pin(self.batcher.open(call)));
         }
         self.batcher.send(call)
+    }
+
+    fn keeps_deadlines(&self) -> bool {
+        true
     }
 }
 

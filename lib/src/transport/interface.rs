@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::HeaderMap;
+use tokio::time::{Instant, timeout_at};
 
 use crate::call::Call;
-use crate::error::RpcResult;
+use crate::error::{RpcError, RpcResult};
 
 /// Carries calls to a server and their replies back.
 ///
@@ -53,4 +55,18 @@ pub trait Transport: Send + Sync {
     fn for_headers(&self, _headers: &Arc<HeaderMap>) -> Option<Arc<dyn Transport>> {
         None
     }
+}
+
+/// Ends a call at its deadline, with a timer of its own.
+pub(crate) fn with_timer(
+    deadline: Option<Instant>,
+    reply: BoxFuture<'_, RpcResult<Bytes>>,
+) -> BoxFuture<'_, RpcResult<Bytes>> {
+    let Some(deadline) = deadline else { return reply };
+    Box::pin(async move { timeout_at(deadline, reply).await.unwrap_or_else(|_| Err(no_reply_in_time())) })
+}
+
+/// The error of a call whose deadline has passed.
+pub(super) fn no_reply_in_time() -> RpcError {
+    RpcError::deadline_exceeded("no reply within the deadline")
 }

@@ -25,8 +25,9 @@ use self::connection::Connection;
 use super::coalesce::batch::{can_share_request, textual_trace};
 use super::http::HttpTransport;
 use super::interface::Transport;
+use super::table::PendingReply;
 use crate::call::Call;
-use crate::error::{Code, RpcError, RpcResult};
+use crate::error::{Code, RpcResult};
 use crate::sync::Mutex;
 
 /// How long calls go over HTTP after the server was not reached, and after it has refused a WebSocket.
@@ -70,14 +71,14 @@ impl WebSocketTransport {
         {
             return None;
         }
-        Some(match self.calls()?.begin(call, textual_trace(call))? {
+        Some(match self.begin(call)? {
             Ok(reply) => Box::pin(reply),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         })
     }
 
-    /// The calls of the connection whose turn it is. If it is not open, it is opened for later calls.
-    fn calls(&self) -> Option<Arc<Calls>> {
+    /// Begins a call on the connection whose turn it is. If that is not open, it is opened for later calls.
+    fn begin(&self, call: &Call) -> Option<RpcResult<PendingReply<Calls>>> {
         let turn = match self.links.len() {
             1 => 0,
             several => self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(several)?,
@@ -85,10 +86,13 @@ impl WebSocketTransport {
         let shared = self.links.get(turn)?;
         let mut link = shared.lock();
         match &*link {
-            SocketState::Up(calls) if !calls.is_closed() => return Some(Arc::clone(calls)),
+            SocketState::Up(calls) => match calls.begin(call, textual_trace(call)) {
+                None if calls.is_closed() => {}
+                begun => return begun,
+            },
             SocketState::Opening => return None,
             SocketState::Down(Some(until)) if Instant::now() < *until => return None,
-            SocketState::Up(_) | SocketState::Down(_) => {}
+            SocketState::Down(_) => {}
         }
         *link = SocketState::Opening;
         drop(link);
@@ -146,18 +150,7 @@ impl Transport for WebSocketTransport {
         'transport: 'call,
         Self: 'call,
     {
-        if let Some(reply) = self.send_over_socket(&call) {
-            return reply;
-        }
-        let deadline = call.deadline;
-        let sent = self.http.send(call);
-        match deadline {
-            None => sent,
-            Some(deadline) => Box::pin(async move {
-                let too_late = |_| Err(RpcError::deadline_exceeded("no reply within the deadline"));
-                tokio::time::timeout_at(deadline, sent).await.unwrap_or_else(too_late)
-            }),
-        }
+        self.send_over_socket(&call).unwrap_or_else(|| self.http.send(call))
     }
 
     fn keeps_deadlines(&self) -> bool {

@@ -6,6 +6,7 @@ use axum::body::Body;
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
+use tokio::time::Instant;
 
 use super::serve;
 use crate::call::PEER;
@@ -45,8 +46,14 @@ pub(in crate::server) fn upgrade(
     if let Some(connection) = source.connection.filter(|_| is_peer) {
         connection.set_peer();
     }
-    let envelope =
-        Envelope { headers: Arc::new(head.headers), extensions, deadline: None, is_peer, reply_headers: None };
+    let envelope = Envelope {
+        headers: Arc::new(head.headers),
+        extensions,
+        deadline: None,
+        arrived: Instant::now(),
+        is_peer,
+        reply_headers: None,
+    };
     let state = state.clone();
     let connection = source.connection.map(Arc::downgrade);
     let session: BoxFuture<'static, ()> = Box::pin(async move {

@@ -1,15 +1,13 @@
-//! A batch on the wire: which calls can share a request, how they are encoded, and who gets which reply.
+//! A batch on the wire: which calls can share a request, and how they are encoded.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::call::{Call, TRACEPARENT};
-use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc;
 
 /// An estimate of the bytes that a request has besides its method and arguments.
@@ -18,13 +16,11 @@ const REQUEST_OVERHEAD_BYTES: usize = 128;
 /// How much earlier than that of its batch a call's deadline must be to be worth sending.
 const DEADLINE_SLACK: Duration = Duration::from_millis(5);
 
-pub(super) type ReplySender = oneshot::Sender<RpcResult<Bytes>>;
-pub(super) type ReplyReceiver = oneshot::Receiver<RpcResult<Bytes>>;
-
 /// A call that waits to be sent.
 pub(super) struct QueuedCall {
     pub(super) call: Call,
-    pub(super) reply: ReplySender,
+    /// Its id in the table of calls.
+    pub(super) id: usize,
     pub(super) since: Instant,
 }
 
@@ -86,69 +82,4 @@ pub(super) fn encode(batch: &[QueuedCall], deadline: Option<Instant>) -> Bytes {
     }
     out.push(b']');
     out.into()
-}
-
-/// The callers of a batch that wait for their replies, by the ids of their calls.
-pub(super) struct PendingReplies {
-    replies: Vec<Option<ReplySender>>,
-    /// Every call before this one has been answered, or its caller has given up.
-    checked: usize,
-    /// How many calls before `checked` have not been answered.
-    abandoned: usize,
-}
-
-impl PendingReplies {
-    pub(super) fn new(batch: Vec<QueuedCall>) -> Self {
-        let replies = batch.into_iter().map(|queued| Some(queued.reply)).collect();
-        Self { replies, checked: 0, abandoned: 0 }
-    }
-
-    /// Runs `future` for as long as anybody waits for a reply. Returns `None` if all callers give up before it ends.
-    pub(super) async fn while_wanted<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            biased;
-            output = future => Some(output),
-            () = self.all_abandoned() => None,
-        }
-    }
-
-    /// Waits until every call has either been answered or been given up, and at least one was given up.
-    ///
-    /// It watches one caller at a time. To watch all of them at once would cost each call more than everything else in
-    /// its request.
-    async fn all_abandoned(&mut self) {
-        while let Some(slot) = self.replies.get_mut(self.checked) {
-            if let Some(reply) = slot {
-                reply.closed().await;
-                self.abandoned += 1;
-            }
-            self.checked += 1;
-        }
-        // If all calls have been answered, the rest of the body is still read, so that the connection can be reused.
-        if self.abandoned == 0 {
-            std::future::pending::<()>().await;
-        }
-    }
-
-    /// Passes a reply to the caller it belongs to. A reply without an id rejects the whole batch.
-    pub(super) fn deliver(&mut self, object: &Bytes) -> Result<(), RpcError> {
-        let reply = jsonrpc::reply(object)
-            .map_err(|error| RpcError::internal(format!("the server's reply is not valid JSON-RPC: {error}")))?;
-        let id = reply.id;
-        let result = reply.into_result(object);
-        let Some(id) = id else { return result.map(|_| ()) };
-        let id = usize::try_from(id).unwrap_or(usize::MAX);
-        if let Some(slot) = self.replies.get_mut(id).and_then(Option::take) {
-            self.abandoned -= usize::from(id < self.checked);
-            let _gone = slot.send(result);
-        }
-        Ok(())
-    }
-
-    /// Fails all calls that have no reply yet.
-    pub(super) fn fail(self, error: &RpcError) {
-        for reply in self.replies.into_iter().flatten() {
-            let _gone = reply.send(Err(error.clone()));
-        }
-    }
 }

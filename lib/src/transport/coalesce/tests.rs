@@ -207,6 +207,30 @@ async fn a_batch_has_the_latest_deadline_and_each_call_its_own() {
     }
 }
 
+/// The transport ends each call at its own deadline, whether it is queued or under way. A reply that comes after that
+/// reaches nobody else.
+#[tokio::test(start_paused = true)]
+async fn each_call_ends_at_its_own_deadline() {
+    let mut busy = Busy::new().await;
+    let now = Instant::now();
+    let [third, first, last, second] = [300, 0, 60_000, 20]
+        .map(|ms| busy.send(Call { deadline: Some(now + Duration::from_millis(ms)), ..call_number(ms) }));
+    for (call, ms) in [(first, 0), (second, 20), (third, 300)] {
+        assert_eq!(call.await.unwrap().unwrap_err().code().as_str(), "deadline_exceeded");
+        assert_eq!(now.elapsed(), Duration::from_millis(ms));
+    }
+    let late = busy.next().await;
+    assert_eq!(late.values("number"), [json!(300), json!(60_000), json!(20)]);
+    let others: Vec<_> = (0..4).map(|number| busy.send(call_number(number))).collect();
+    let broken = busy.next().await;
+    late.answer();
+    assert_eq!(last.await.unwrap().unwrap(), "true");
+    drop(broken);
+    for call in others {
+        assert_eq!(call.await.unwrap().unwrap_err().message(), "the connection broke");
+    }
+}
+
 /// Calls whose caller has given up while they were queued are not sent.
 #[tokio::test(start_paused = true)]
 async fn abandoned_calls_in_the_queue_are_not_sent() {

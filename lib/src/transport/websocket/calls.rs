@@ -4,7 +4,6 @@
 //! takes the reply, and one timer is enough for the deadlines of all calls.
 
 use std::collections::VecDeque;
-use std::pin::Pin;
 use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -19,6 +18,8 @@ use crate::jsonrpc;
 use crate::sync::Mutex;
 use crate::transport::coalesce::limits::CoalesceLimits;
 use crate::transport::http_client::check_reply_bytes;
+use crate::transport::interface::no_reply_in_time;
+use crate::transport::table::{CallTable, HasCalls, PendingReply};
 use crate::websocket::CANCEL;
 
 /// While this much waits to be sent, further calls go over HTTP.
@@ -37,10 +38,8 @@ pub(super) struct Calls {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The calls by their ids.
-    places: Vec<Place>,
-    /// The ids that no call has.
-    free: Vec<usize>,
+    /// The calls, each with the number of the message that has its request.
+    table: CallTable<u64>,
     queue: VecDeque<Message>,
     queued_bytes: usize,
     /// How many messages the connection has taken from the queue.
@@ -55,26 +54,6 @@ struct State {
     is_closed: bool,
     /// The task of the connection, if it waits.
     connection: Option<Waker>,
-}
-
-/// A call. Another one can have its id once the server has answered it and nobody waits for the reply.
-#[derive(Debug)]
-struct Place {
-    caller: Caller,
-    owes_reply: bool,
-    /// The number of the message with its request.
-    message: u64,
-}
-
-#[derive(Debug)]
-enum Caller {
-    Waiting {
-        deadline: Option<Instant>,
-        waker: Option<Waker>,
-    },
-    /// The caller has not looked yet.
-    Answered(RpcResult<Bytes>),
-    Gone,
 }
 
 /// What the connection should do next.
@@ -94,14 +73,14 @@ impl Calls {
     }
 
     /// Adds a call to the next message. `None` if it must go elsewhere.
-    pub(super) fn begin(self: &Arc<Self>, call: &Call, trace: Option<&str>) -> Option<RpcResult<PendingReply>> {
+    pub(super) fn begin(self: &Arc<Self>, call: &Call, trace: Option<&str>) -> Option<RpcResult<PendingReply<Self>>> {
         let mut guard = self.state();
         let state = &mut *guard;
         if state.is_closed || state.queued_bytes >= QUEUED_BYTES_MAX {
             return None;
         }
         let max_calls = self.limits.max_queued_calls;
-        if state.places.len() - state.free.len() >= max_calls {
+        if state.table.len() >= max_calls {
             return Some(Err(RpcError::resource_exhausted(format!(
                 "{max_calls} calls wait for their replies, which is the limit: make fewer calls at once, or raise \
                  `CoalesceLimits::max_queued_calls`"
@@ -110,25 +89,11 @@ impl Calls {
         if state.queue.back().is_none_or(|last| last.is_full(self.limits.max_batch_calls)) {
             state.queue.push_back(Message::default());
         }
-        let place = Place {
-            caller: Caller::Waiting { deadline: call.deadline, waker: None },
-            owes_reply: true,
-            message: state.sent + state.queue.len() as u64 - 1,
-        };
-        let id = match state.free.pop() {
-            Some(id) => {
-                state.places[id] = place;
-                id
-            }
-            None => {
-                state.places.push(place);
-                state.places.len() - 1
-            }
-        };
+        let id = state.table.open(call.deadline, state.sent + state.queue.len() as u64 - 1);
         state.queued_bytes += state.queue.back_mut()?.push(id, call, trace);
         state.next_deadline = earlier(state.next_deadline, call.deadline);
         wake_connection(guard);
-        Some(Ok(PendingReply { calls: Arc::clone(self), id, has_ended: false }))
+        Some(Ok(PendingReply::new(self, id)))
     }
 
     /// What to do next. If that is to wait, `connection` is woken when there is something else.
@@ -148,7 +113,7 @@ impl Calls {
                 return Task::Send(message.into_text());
             }
         }
-        if state.is_closed && state.places.iter().all(|place| !place.owes_reply) {
+        if state.is_closed && !state.table.ids().any(|id| state.table.is_open(id)) {
             return Task::End;
         }
         state.connection = Some(connection.clone());
@@ -179,21 +144,10 @@ impl Calls {
             });
             let Some(id) = id else { return result.and(Err(invalid())) };
             let id = usize::try_from(id).unwrap_or(usize::MAX);
-            let Some(place) = state.places.get_mut(id).filter(|place| place.owes_reply) else {
+            if !state.table.is_open(id) {
                 return Err(invalid());
-            };
-            place.owes_reply = false;
-            match &mut place.caller {
-                Caller::Gone => state.free.push(id),
-                Caller::Answered(_) => {}
-                Caller::Waiting { waker, .. } => {
-                    let waker = waker.take();
-                    place.caller = Caller::Answered(result);
-                    if let Some(waker) = waker {
-                        waker.wake();
-                    }
-                }
             }
+            state.table.finish(id, result);
         }
         Ok(())
     }
@@ -207,12 +161,12 @@ impl Calls {
             return state.next_deadline;
         }
         state.next_deadline = None;
-        for id in 0..state.places.len() {
-            let Caller::Waiting { deadline: Some(deadline), .. } = state.places[id].caller else { continue };
+        for id in state.table.ids() {
+            let Some(deadline) = state.table.deadline(id) else { continue };
             if deadline <= now {
-                let error = RpcError::deadline_exceeded("no reply within the deadline");
+                let error = no_reply_in_time();
                 let is_sent = state.withdraw(id);
-                state.answer(id, if is_sent { error } else { error.not_executed() });
+                state.table.answer(id, Err(if is_sent { error } else { error.not_executed() }));
             } else {
                 state.next_deadline = earlier(state.next_deadline, Some(deadline));
             }
@@ -234,7 +188,7 @@ impl Calls {
     /// Refuses further calls if there are none at the moment.
     pub(super) fn close_if_idle(&self) {
         let mut state = self.state();
-        state.is_closed |= state.free.len() == state.places.len();
+        state.is_closed |= state.table.len() == 0;
     }
 
     /// How many messages have been sent.
@@ -246,12 +200,12 @@ impl Calls {
     pub(super) fn fail(&self, error: &RpcError) {
         let mut state = self.state();
         state.is_closed = true;
-        for id in 0..state.places.len() {
-            if matches!(state.places[id].caller, Caller::Waiting { .. }) {
-                let is_sent = state.places[id].message < state.sent;
+        for id in state.table.ids() {
+            if state.table.is_waiting(id) {
+                let is_sent = *state.table.note(id) < state.sent;
                 let error = error.clone();
                 // The error may speak of the message that was refused, and not of this call.
-                state.answer(id, if is_sent { error.maybe_executed() } else { error.not_executed() });
+                state.table.answer(id, Err(if is_sent { error.maybe_executed() } else { error.not_executed() }));
             }
         }
     }
@@ -273,11 +227,10 @@ fn wake_connection(mut state: MutexGuard<'_, State>) {
 impl State {
     /// Notes that nobody waits for a call any more. Returns whether the server has got it.
     fn withdraw(&mut self, id: usize) -> bool {
-        let place = &self.places[id];
-        let in_queue = place.message.checked_sub(self.sent).and_then(|index| usize::try_from(index).ok());
+        let in_queue = self.table.note(id).checked_sub(self.sent).and_then(|index| usize::try_from(index).ok());
         match in_queue.and_then(|index| self.queue.get_mut(index)) {
             Some(message) => message.has_withdrawn = true,
-            None if place.owes_reply => {
+            None if self.table.is_open(id) => {
                 self.cancelled.push(id);
                 self.is_closed |= self.silent_since.is_some_and(|since| since.elapsed() >= SILENCE_MAX);
             }
@@ -286,79 +239,30 @@ impl State {
         in_queue.is_none()
     }
 
-    fn answer(&mut self, id: usize, error: RpcError) {
-        let answered = Caller::Answered(Err(error));
-        if let Caller::Waiting { waker: Some(waker), .. } = std::mem::replace(&mut self.places[id].caller, answered) {
-            waker.wake();
-        }
-    }
-
     /// A message without the calls for which nobody waits, whose ids are free again.
     fn without_withdrawn(&mut self, message: &Message) -> Message {
         let mut rest = Message::default();
         for (id, request) in message.requests() {
-            let place = &mut self.places[id];
-            if matches!(place.caller, Caller::Waiting { .. }) {
+            if self.table.is_waiting(id) {
                 rest.push_request(id, request);
-                continue;
-            }
-            place.owes_reply = false;
-            if matches!(place.caller, Caller::Gone) {
-                self.free.push(id);
+            } else {
+                self.table.close(id);
             }
         }
         rest
     }
 }
 
-/// The reply to a call. A caller that drops it no longer wants it.
-#[derive(Debug)]
-pub(super) struct PendingReply {
-    calls: Arc<Calls>,
-    id: usize,
-    has_ended: bool,
-}
-
-impl Future for PendingReply {
-    type Output = RpcResult<Bytes>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
-        let mut state = self.calls.state();
-        let place = &mut state.places[self.id];
-        match &mut place.caller {
-            Caller::Waiting { waker, .. } => {
-                if !waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
-                    *waker = Some(context.waker().clone());
-                }
-                return Poll::Pending;
-            }
-            Caller::Answered(_) | Caller::Gone => {}
-        }
-        let caller = std::mem::replace(&mut place.caller, Caller::Gone);
-        if !place.owes_reply {
-            state.free.push(self.id);
-        }
-        drop(state);
-        self.has_ended = true;
-        match caller {
-            Caller::Answered(result) => Poll::Ready(result),
-            Caller::Waiting { .. } | Caller::Gone => Poll::Pending,
-        }
+impl HasCalls for Calls {
+    fn poll_reply(&self, id: usize, context: &Context<'_>) -> Poll<RpcResult<Bytes>> {
+        self.state().table.poll(id, context)
     }
-}
 
-impl Drop for PendingReply {
-    fn drop(&mut self) {
-        if self.has_ended {
-            return;
-        }
-        let mut state = self.calls.state();
-        let caller = std::mem::replace(&mut state.places[self.id].caller, Caller::Gone);
-        if matches!(caller, Caller::Waiting { .. }) {
-            state.withdraw(self.id);
+    fn abandon(&self, id: usize) {
+        let mut state = self.state();
+        if state.table.abandon(id) {
+            state.withdraw(id);
             wake_connection(state);
-        } else if !state.places[self.id].owes_reply {
-            state.free.push(self.id);
         }
     }
 }

@@ -16,6 +16,7 @@ use tokio_websockets::{ClientBuilder, Limits, Message, WebSocketStream};
 
 use super::calls::{Calls, Task};
 use crate::error::{Code, RpcError, RpcResult};
+use crate::task::after_others;
 use crate::transport::http_client::{HttpClient, error_from_response};
 use crate::websocket::{CLOSING, STUB_PROTOCOL, accept_key};
 
@@ -177,20 +178,6 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.calls.fail(&RpcError::unavailable("the runtime that served the connection has shut down"));
     }
-}
-
-/// Lets the tasks run that are ready. Unlike tokio's `yield_now`, it does not look for new events, which costs a system
-/// call.
-async fn after_others() {
-    let mut has_yielded = false;
-    poll_fn(|context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 fn broken(error: tokio_websockets::Error) -> RpcError {

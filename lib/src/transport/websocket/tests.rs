@@ -8,13 +8,13 @@ use futures_util::FutureExt;
 use serde_json::{Value, json};
 use tokio::time::advance;
 
-use super::calls::{PendingReply, Task};
+use super::calls::Task;
 use super::*;
 use crate::call::deadline_after;
-use crate::error::Executed;
+use crate::error::{Executed, RpcError};
 use crate::transport::CoalesceLimits;
 
-fn begin(calls: &Arc<Calls>, call: &Call) -> PendingReply {
+fn begin(calls: &Arc<Calls>, call: &Call) -> PendingReply<Calls> {
     calls.begin(call, None).unwrap().unwrap()
 }
 

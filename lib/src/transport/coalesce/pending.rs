@@ -1,0 +1,127 @@
+//! The calls of a batch that is under way: who gets which reply, and when nobody waits for the rest.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::time::{Instant, timeout_at};
+
+use super::Batcher;
+use super::batch::QueuedCall;
+use crate::call::earlier;
+use crate::error::{RpcError, RpcResult};
+use crate::jsonrpc::ReplyObject;
+use crate::transport::interface::no_reply_in_time;
+
+/// The calls of a batch that have no reply yet. If this is dropped, they fail.
+pub(super) struct PendingReplies {
+    batcher: Arc<Batcher>,
+    /// The id that each call has in the table, by its id in the batch; `None` after its reply.
+    ids: Vec<Option<usize>>,
+    /// How many calls have no reply.
+    open: usize,
+    /// No caller before this one still waits.
+    checked: usize,
+    /// No deadline is earlier.
+    next_deadline: Option<Instant>,
+}
+
+impl PendingReplies {
+    pub(super) fn new(batcher: &Arc<Batcher>, batch: &[QueuedCall]) -> Self {
+        Self {
+            batcher: Arc::clone(batcher),
+            ids: batch.iter().map(|queued| Some(queued.id)).collect(),
+            open: batch.len(),
+            checked: 0,
+            next_deadline: batch.iter().filter_map(|queued| queued.call.deadline).min(),
+        }
+    }
+
+    /// Runs `future` for as long as anybody waits for a reply, and ends calls at their deadlines meanwhile. Returns
+    /// `None` if all callers give up before it ends.
+    pub(super) async fn while_wanted<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
+        // A body that keeps arriving must not postpone the deadlines.
+        self.expire();
+        tokio::select! {
+            biased;
+            output = future => Some(output),
+            () = self.unwanted() => None,
+        }
+    }
+
+    /// Waits until replies are missing and nobody wants them. If none is missing, the rest of the body is still read,
+    /// so that the connection can be reused.
+    async fn unwanted(&mut self) {
+        let batcher = Arc::clone(&self.batcher);
+        loop {
+            let abandoned = batcher.abandoned.notified();
+            if self.open > 0 && !self.has_caller() {
+                return;
+            }
+            match self.next_deadline {
+                Some(deadline) => drop(timeout_at(deadline, abandoned).await),
+                None => abandoned.await,
+            }
+            self.expire();
+        }
+    }
+
+    fn has_caller(&mut self) -> bool {
+        let table = &self.batcher.state().table;
+        let has_gone = |id: &&Option<usize>| id.is_none_or(|id| !table.is_waiting(id));
+        self.checked += self.ids[self.checked..].iter().take_while(has_gone).count();
+        self.checked < self.ids.len()
+    }
+
+    /// Ends the calls whose deadlines have passed.
+    fn expire(&mut self) {
+        let now = Instant::now();
+        if self.next_deadline.take_if(|next| *next <= now).is_none() {
+            return;
+        }
+        let table = &mut self.batcher.state().table;
+        for &id in self.ids.iter().flatten() {
+            match table.deadline(id) {
+                Some(deadline) if deadline <= now => table.answer(id, Err(no_reply_in_time())),
+                deadline => self.next_deadline = earlier(self.next_deadline, deadline),
+            }
+        }
+    }
+
+    /// Passes replies, which are parts of `text`, to their callers. A reply without an id rejects the whole batch.
+    pub(super) fn deliver<'a>(
+        &mut self,
+        replies: impl IntoIterator<Item = ReplyObject<'a>>,
+        text: &Bytes,
+    ) -> RpcResult<()> {
+        let table = &mut self.batcher.state().table;
+        for reply in replies {
+            let Some(index) = reply.id else {
+                reply.into_result(text)?;
+                continue;
+            };
+            if let Some(id) = usize::try_from(index).ok().and_then(|index| self.ids.get_mut(index)?.take()) {
+                self.open -= 1;
+                table.finish(id, reply.into_result(text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives this result to all calls that have no reply yet.
+    pub(super) fn finish(&mut self, result: &RpcResult<Bytes>) {
+        let table = &mut self.batcher.state().table;
+        for id in self.ids.iter_mut().filter_map(Option::take) {
+            table.finish(id, result.clone());
+        }
+        self.open = 0;
+    }
+}
+
+impl Drop for PendingReplies {
+    fn drop(&mut self) {
+        if self.open > 0 {
+            // A caller still waits only if the runtime that sent the request has shut down.
+            self.finish(&Err(RpcError::unavailable("the request was dropped before its reply arrived")));
+        }
+    }
+}
