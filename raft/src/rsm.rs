@@ -56,6 +56,7 @@ use self::commands::KnownCommands;
 use self::context::LogClock;
 use self::entry::Action;
 pub(crate) use self::entry::runs_command;
+pub(crate) use self::large::LARGE_BYTES;
 use self::large::LargeAnswers;
 use self::replica::{PanickedCommand, Replica};
 use self::sessions::SessionNames;
@@ -150,7 +151,12 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// # Errors
     /// See [`RsmHandle::submit`]. A command that [`RawStateMachine::check_command`] refuses is [`ReplyErr::Invalid`].
     pub async fn submit_raw(&self, command: &RawValue, ticket: Option<Ticket>) -> Result<Box<RawValue>, ReplyErr> {
-        let name = M::check_command(command.get())?;
+        let name = if command.get().len() < LARGE_BYTES {
+            M::check_command(command.get())?
+        } else {
+            let copy = command.to_owned();
+            Box::pin(self.check_large(move || M::check_command(copy.get()))).await??
+        };
         self.submit_checked(name, command, ticket).await
     }
 
@@ -194,7 +200,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
             return Ok(session);
         }
         // A new leader may not have applied the entry that opened it yet.
-        self.confirm_read().await?;
+        Box::pin(self.confirm_read()).await?;
         self.sessions.find(name).ok_or(ReplyErr::NoSession)
     }
 

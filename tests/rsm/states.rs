@@ -141,6 +141,8 @@ async fn an_entry_that_is_not_a_command_is_skipped() {
         r#"{"id":1,"action":{"run":{"ticket":7,"command":1}}}"#,
         r#"{"id":1,"action":{"compare":{"index":1}}}"#,
         r#"{"id":18446744073709551616,"action":{"run":{"command":1}}}"#,
+        r#"{"id":1,"at":0,"action":{"run":{"command":1},"other":{}}}"#,
+        r#"{"id":1,"at":0,"action":{"run":{"command":1,"command":1}}}"#,
         &deep,
     ] {
         leader.raft().submit(Command::from_json(text.to_owned()).unwrap()).await.unwrap();

@@ -12,8 +12,8 @@ use crate::rsm::InvalidInput;
 /// A call as the log holds it: `{"counter.add":{"name":"visits","by":2}}`. The reply has the same form:
 /// `{"counter.add":2}`.
 pub(crate) struct LoggedCall<'a> {
-    pub(super) method: &'a str,
-    pub(super) arguments: &'a RawValue,
+    method: &'a str,
+    arguments: &'a RawValue,
 }
 
 impl<'a> LoggedCall<'a> {
@@ -24,9 +24,27 @@ impl<'a> LoggedCall<'a> {
         })
     }
 
-    pub(super) fn read(text: &'a str) -> Result<Self, InvalidInput> {
-        serde_json::from_str(text).map_err(|error| InvalidInput(format!("this is not a call: {error}")))
+    /// Passes the method and the arguments of a call to `decode`, which must refuse arguments that are not JSON.
+    ///
+    /// Usually only `decode` reads the arguments. The whole call is parsed if it has an unusual form, or is refused.
+    pub(super) fn read<T>(
+        text: &'a str,
+        decode: impl FnOnce(&'a str, &'a str) -> Result<T, InvalidInput>,
+    ) -> Result<T, InvalidInput> {
+        let parse =
+            || serde_json::from_str::<Self>(text).map_err(|error| InvalidInput(format!("this is not a call: {error}")));
+        match first_member(text) {
+            Some((method, arguments)) => decode(method, arguments).or_else(|error| parse().and(Err(error))),
+            None => parse().and_then(|call| decode(call.method, call.arguments.get())),
+        }
     }
+}
+
+/// The name of the first member of an object, and everything from its value to the end of the object.
+fn first_member(object: &str) -> Option<(&str, &str)> {
+    let members = object.strip_prefix("{\"")?.strip_suffix('}')?;
+    let (name, rest) = members.split_at(members.bytes().position(|byte| matches!(byte, b'"' | b'\\'))?);
+    Some((name, rest.strip_prefix("\":")?.trim_ascii()))
 }
 
 impl Serialize for LoggedCall<'_> {
@@ -73,7 +91,7 @@ struct Failed<'a> {
 pub(super) fn write_outcome(method: &str, result: RpcResult<String>) -> String {
     match result {
         // The names of methods need no escapes in JSON.
-        Ok(reply) => format!(r#"{{"{method}":{reply}}}"#),
+        Ok(reply) => ["{\"", method, "\":", &reply, "}"].concat(),
         // An error has string keys, and what it carries was written as JSON before.
         Err(error) => serde_json::to_string(&Failed { method, error }).unwrap_or_default(),
     }
@@ -81,7 +99,13 @@ pub(super) fn write_outcome(method: &str, result: RpcResult<String>) -> String {
 
 /// Reads what a command has returned.
 pub(crate) fn read_outcome(outcome: Box<RawValue>) -> RpcResult<Bytes> {
+    // Only the names in a failure leave any doubt about what this is.
+    let reply = first_member(outcome.get()).filter(|(name, _)| !matches!(*name, "method" | "error"));
+    let begin = reply.map(|(name, _)| name.len() + r#"{"":"#.len());
     let text = bytes_of(outcome);
+    if let Some(begin) = begin {
+        return Ok(text.slice(begin..text.len() - 1));
+    }
     if let Ok(LoggedCall { arguments: reply, .. }) = serde_json::from_slice(&text) {
         return Ok(text.slice_ref(reply.get().as_bytes()));
     }
@@ -105,10 +129,17 @@ mod tests {
     fn a_call_is_an_object_with_a_single_entry() {
         let written = LoggedCall::write("bank.deposit", br#" {"cents": 5} "#).unwrap();
         assert_eq!(written.get(), r#"{"bank.deposit":{"cents": 5}}"#);
-        let call = LoggedCall::read(written.get()).unwrap();
-        assert_eq!((call.method, call.arguments.get()), ("bank.deposit", r#"{"cents": 5}"#));
+        let read = |text: &str| {
+            LoggedCall::read(text, |method, arguments| match serde_json::from_str::<IgnoredAny>(arguments) {
+                Ok(_) => Ok(format!("{method} {arguments}")),
+                Err(error) => Err(InvalidInput(error.to_string())),
+            })
+        };
+        for text in [written.get(), r#"{ "bank.deposit":{"cents": 5}}"#, r#"{"bank.deposit": {"cents": 5} }"#] {
+            assert_eq!(read(text).unwrap(), r#"bank.deposit {"cents": 5}"#);
+        }
         for wrong in ["7", "{}", r#"{"a":1,"b":2}"#, r#"["a",1]"#, r#"{"a":}"#] {
-            let refused = LoggedCall::read(wrong).err().expect(wrong).0;
+            let refused = read(wrong).expect_err(wrong).0;
             assert!(refused.starts_with("this is not a call: "), "{refused}");
         }
         assert!(LoggedCall::write("a", b"{").is_err());

@@ -57,27 +57,27 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
     }
 
     fn check_command(command: &str) -> Result<Option<&'static str>, InvalidInput> {
-        let call = LoggedCall::read(command)?;
-        let method = R::method(call.method);
-        if method.is_some_and(MethodDescriptor::is_read_only) {
-            return Err(InvalidInput(format!("`{}` is a query, and does not belong in the log", call.method)));
-        }
-        R::check(call.method, call.arguments.get()).map_err(invalid)?;
-        Ok(method.map(|method| method.name))
+        LoggedCall::read(command, |name, arguments| {
+            let method = R::method(name);
+            if method.is_some_and(MethodDescriptor::is_read_only) {
+                return Err(InvalidInput(format!("`{name}` is a query, and does not belong in the log")));
+            }
+            R::check(name, arguments).map_err(invalid)?;
+            Ok(method.map(|method| method.name))
+        })
     }
 
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
-        let call = LoggedCall::read(command)?;
-        if has(RsmBug::UnknownCommandIgnored) && R::method(call.method).is_none() {
-            return Ok("null".to_owned());
-        }
-        let result = R::run(&mut self.state, cx, call.method, call.arguments.get()).map_err(invalid)?;
-        Ok(write_outcome(call.method, result))
+        LoggedCall::read(command, |name, arguments| {
+            if has(RsmBug::UnknownCommandIgnored) && R::method(name).is_none() {
+                return Ok("null".to_owned());
+            }
+            Ok(write_outcome(name, R::run(&mut self.state, cx, name, arguments).map_err(invalid)?))
+        })
     }
 
     fn query_raw(&self, cx: &ApplyContext, query: &str) -> Result<RpcResult<Unwritten>, InvalidInput> {
-        let call = LoggedCall::read(query)?;
-        self.answer(cx, call.method, call.arguments.get()).map_err(invalid)
+        LoggedCall::read(query, |name, arguments| self.answer(cx, name, arguments).map_err(invalid))
     }
 }
 

@@ -17,7 +17,7 @@ use super::applied::Applied;
 use super::compare::Comparison;
 use super::replica::Replica;
 use super::waiters::Waiters;
-use super::{InvalidInput, RawStateMachine, RsmConfig, deposed, locked, stopping};
+use super::{InvalidInput, LARGE_BYTES, RawStateMachine, RsmConfig, deposed, locked, stopping};
 use crate::core::{Committed, RaftRole};
 use crate::services::raft::{self, Index, NodeId, Payload, SnapshotMeta, StateDigest, Term};
 use crate::services::rsm::{Agreement, StateCheck};
@@ -161,7 +161,13 @@ impl<M: RawStateMachine> Applier<M> {
                 biased;
                 committed = apply_stream.next() => match committed {
                     None => return Ok(()),
-                    Some(Committed::Entries { first, entries }) => self.apply(first, &entries)?,
+                    Some(Committed::Entries { first, entries }) => {
+                        self.apply(first, &entries)?;
+                        // More may be ready, and heartbeats must not wait for all of it.
+                        if entries.iter().map(entry_bytes).sum::<usize>() >= LARGE_BYTES {
+                            tokio::task::yield_now().await;
+                        }
+                    }
                     Some(Committed::Snapshot(meta)) => self.restore(meta).await?,
                 },
                 Ok(()) = status.changed() => {

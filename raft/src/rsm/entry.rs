@@ -52,6 +52,47 @@ pub(super) enum Action<'a> {
     },
 }
 
+/// An entry that runs a command, which nearly all entries do.
+#[derive(Debug, PartialEq)]
+pub(super) struct RunEntry<'a> {
+    pub(super) id: u64,
+    pub(super) at: u64,
+    pub(super) ticket: Option<Ticket>,
+    pub(super) command: &'a str,
+}
+
+impl<'a> RunEntry<'a> {
+    /// Recognizes an entry by the beginning and the end that [`encode`] gives it, so that only the state machine reads
+    /// the command between them. `None` if the entry needs a parser.
+    ///
+    /// If other members follow the command, they end up in `command`, which is then not valid JSON.
+    pub(super) fn recognize(entry: &'a Command) -> Option<Self> {
+        let mut rest = entry.json();
+        let id = number_after(r#"{"id":"#, &mut rest)?;
+        let at = number_after(r#","at":"#, &mut rest)?;
+        rest = rest.strip_prefix(r#","action":{"run":{"#)?;
+        let mut ticket = None;
+        if let Some(session) = number_after(r#""ticket":{"session":"#, &mut rest) {
+            let number = number_after(r#","number":"#, &mut rest)?;
+            let answered_below = number_after(r#","answered_below":"#, &mut rest)?;
+            rest = rest.strip_prefix("},")?;
+            ticket = Some(Ticket { session, number, answered_below });
+        }
+        let command = rest.strip_prefix(r#""command":"#)?.strip_suffix("}}}")?.trim_ascii();
+        Some(Self { id, at, ticket, command })
+    }
+}
+
+/// Takes `prefix` and the number after it from the beginning of `text`.
+#[inline]
+fn number_after(prefix: &str, text: &mut &str) -> Option<u64> {
+    let rest = text.strip_prefix(prefix)?;
+    let (digits, rest) = rest.split_at_checked(rest.bytes().position(|byte| !byte.is_ascii_digit())?)?;
+    let number = digits.parse().ok()?;
+    *text = rest;
+    Some(number)
+}
+
 /// Whether an entry runs a command of the state machine. Others keep sessions and the like. One that cannot be read may
 /// be a command of another version.
 pub(crate) fn runs_command(entry: &Command) -> bool {
@@ -73,7 +114,35 @@ pub(super) fn encode(id: u64, owner: Option<u64>, at: u64, action: &Action<'_>) 
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        /// Nodes of different versions must read the same in an entry, whether they recognize it or parse it.
+        #[test]
+        fn a_recognized_entry_is_what_the_parser_reads(
+            (id, at) in any::<(u64, u64)>(),
+            ticket in any::<Option<[u64; 3]>>(),
+            text in ".{0,12}",
+            inserted in prop::sample::select(vec![" ", "-", "0", ".5", "e1", "99999", r#","x":1"#, r#"},"x":{"#]),
+        ) {
+            let ticket = ticket.map(|[session, number, answered_below]| Ticket { session, number, answered_below });
+            let command = serde_json::value::to_raw_value(&serde_json::json!({ "put": { "key": text } })).unwrap();
+            let entry = encode(id, None, at, &Action::Run { ticket, command: &command });
+            prop_assert_eq!(RunEntry::recognize(&entry), Some(RunEntry { id, at, ticket, command: command.get() }));
+            for (place, _) in entry.json().char_indices() {
+                let mut changed = entry.json().to_owned();
+                changed.insert_str(place, inserted);
+                let Ok(changed) = Command::from_json(changed) else { continue };
+                let is_json = |run: &RunEntry<'_>| serde_json::from_str::<&RawValue>(run.command).is_ok();
+                let Some(run) = RunEntry::recognize(&changed).filter(is_json) else { continue };
+                let Entry { id, at, action, .. } = serde_json::from_str(changed.json()).unwrap();
+                let Action::Run { ticket, command } = action else { panic!("{changed:?} runs no command") };
+                prop_assert_eq!(run, RunEntry { id, at, ticket, command: command.get() });
+            }
+        }
+    }
 
     #[test]
     fn only_commands_of_the_state_machine_may_be_passed_over() {

@@ -12,7 +12,7 @@ use traitwire::log::{Excerpt, LogThrottle};
 use super::apply::RsmError;
 use super::commands::KnownCommands;
 use super::context::LogClock;
-use super::entry::{Action, Entry};
+use super::entry::{Action, Entry, RunEntry};
 use super::sessions::{Opening, SessionNames, Sessions, Verdict};
 use super::waiters::Outcome;
 use super::{ApplyContext, RawStateMachine};
@@ -148,6 +148,14 @@ impl<M: RawStateMachine> Replica<M> {
     }
 
     fn apply_command(&mut self, index: Index, command: &Command) -> Result<Option<(u64, CommandOutcome)>, RsmError> {
+        if let Some(RunEntry { id, at, ticket, command }) = RunEntry::recognize(command) {
+            let cx = ApplyContext::new(index, Duration::from_millis(self.clock.advance(at)), id);
+            match self.run_once(&cx, ticket.as_ref(), command) {
+                // The entry has more members, and needs the parser after all. The command has not run.
+                Err(_) if serde_json::from_str::<&RawValue>(command).is_err() => {}
+                outcome => return Ok(Some((id, outcome?))),
+            }
+        }
         let Entry { id, owner, at, action } = match serde_json::from_str(command.json()) {
             Ok(entry) => entry,
             Err(error) => {
@@ -162,8 +170,7 @@ impl<M: RawStateMachine> Replica<M> {
         };
         let cx = ApplyContext::new(index, Duration::from_millis(self.clock.advance(at)), id);
         let outcome = match action {
-            Action::Run { ticket: None, command } => CommandOutcome::Reply(self.run(&cx, command)?),
-            Action::Run { ticket: Some(ticket), command } => self.run_once(&cx, &ticket, command)?,
+            Action::Run { ticket, command } => self.run_once(&cx, ticket.as_ref(), command.get())?,
             Action::KnowCommands(names) => {
                 self.commands.add(names);
                 CommandOutcome::Reply("null".to_owned())
@@ -200,11 +207,18 @@ impl<M: RawStateMachine> Replica<M> {
         self.to_report.extend(own.map(|digest| StateDigest { index, digest }));
     }
 
-    fn run_once(&mut self, cx: &ApplyContext, ticket: &Ticket, command: &RawValue) -> Result<CommandOutcome, RsmError> {
-        Ok(match self.sessions.check(ticket, cx.revision(), command.get()) {
+    /// Runs a command, unless its ticket shows that it has run before.
+    fn run_once(
+        &mut self,
+        cx: &ApplyContext,
+        ticket: Option<&Ticket>,
+        command: &str,
+    ) -> Result<CommandOutcome, RsmError> {
+        let Some(ticket) = ticket else { return self.run(cx, command).map(CommandOutcome::Reply) };
+        Ok(match self.sessions.check(ticket, cx.revision(), command) {
             Verdict::Run => {
                 let reply = self.run(cx, command)?;
-                self.sessions.keep(ticket, command.get(), &reply);
+                self.sessions.keep(ticket, command, &reply);
                 CommandOutcome::Reply(reply)
             }
             Verdict::Done(_) if has(RsmBug::TicketRunsTwice) => CommandOutcome::Reply(self.run(cx, command)?),
@@ -218,8 +232,8 @@ impl<M: RawStateMachine> Replica<M> {
         })
     }
 
-    fn run(&mut self, cx: &ApplyContext, command: &RawValue) -> Result<String, RsmError> {
-        let (index, command) = (cx.revision(), command.get());
+    fn run(&mut self, cx: &ApplyContext, command: &str) -> Result<String, RsmError> {
+        let index = cx.revision();
         let noted = PanicNote { index, command, panicked: &self.panicked };
         let reply = self.machine.apply_raw(cx, command);
         drop(noted);
