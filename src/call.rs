@@ -118,6 +118,11 @@ impl Calls {
         }
     }
 
+    /// The deadline of an attempt, unless the stub keeps it.
+    fn timer(&self, end: Option<Instant>) -> Option<Instant> {
+        end.filter(|_| !self.is_persistent)
+    }
+
     fn pause(&self) -> Pause {
         // The transport has used up the time if it could not wait before another attempt.
         if self.is_persistent { Pause::after_others() } else { Pause::default() }
@@ -131,7 +136,7 @@ impl Calls {
     ) -> Result<(String, Version), Failure<D::Missed>> {
         let mut pause = self.pause();
         loop {
-            match within(deadline.at(), self.stub(deadline.at()).get(key)).await {
+            match within(self.timer(deadline.at()), self.stub(deadline.at()).get(key)).await {
                 Ok(GetReply { value, version, err: None }) => return Ok((value, version)),
                 Ok(GetReply { err: Some(error), .. }) => return Err(Failure::Kv(error)),
                 Err(error) => pause.before_another(error, deadline).await?,
@@ -151,7 +156,7 @@ impl Calls {
         let mut attempts = PutAttempts::default();
         loop {
             match within(
-                deadline.at(),
+                self.timer(deadline.at()),
                 self.stub(deadline.at()).put(key, value, version, self.lease, self.fence.clone()),
             )
             .await

@@ -111,7 +111,7 @@ impl Router {
         let mut refusals = 0;
         while !self.discovery.is_settled() {
             let left = end.map_or(Duration::MAX, |end| end.saturating_duration_since(Instant::now()) / 2);
-            match timeout(left, self.discovery.settle()).await {
+            match Box::pin(timeout(left, self.discovery.settle())).await {
                 // A node that is just being taken back may still name another cluster. A call without a deadline waits
                 // until an operator has acted.
                 Ok(Err(error)) => {
@@ -119,7 +119,7 @@ impl Router {
                     if end.is_some() && refusals == REFUSALS_MAX {
                         return Err(error);
                     }
-                    sleep(REFUSAL_PAUSE).await;
+                    sleep(REFUSAL_PAUSE.min(left)).await;
                 }
                 // Without any answer, the call itself learns why.
                 Ok(Ok(())) | Err(_) => break,
@@ -178,7 +178,7 @@ impl Router {
         match &result {
             Err(ReplyErr::WrongLeader { leader, .. }) => {
                 tries.unanswered = 0;
-                self.follow_hint(tries, endpoint, *leader, end).await;
+                Box::pin(self.follow_hint(tries, endpoint, *leader, end)).await;
             }
             // Another server has taken over the URL of a node.
             Err(ReplyErr::Unimplemented(_)) if endpoint.is_in_cluster() => self.discovery.move_on(endpoint),

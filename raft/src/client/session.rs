@@ -21,6 +21,11 @@ impl Sessions {
         self.current.lock().await
     }
 
+    /// The session, if one is open and no wait is needed to find out.
+    pub fn try_current(&self) -> Option<Arc<Session>> {
+        self.current.try_lock().ok()?.clone()
+    }
+
     /// Forgets a session that the servers no longer know.
     pub async fn end(&self, ended: &Arc<Session>) {
         let mut current = self.current.lock().await;

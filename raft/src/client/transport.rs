@@ -1,4 +1,6 @@
 //! A transport to the leader of a cluster, for the stub of any replicated service.
+//!
+//! The futures of rare steps are boxed, because every call would otherwise allocate and copy room for them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -126,7 +128,7 @@ impl ClusterTransport {
                         Err(ReplyErr::Failed(error)) => Ok(Err(error)),
                         Err(error) => Err(error),
                     },
-                    Route::Forwarded(client) => forward(&client, call).await,
+                    Route::Forwarded(client) => Box::pin(forward(&client, call)).await,
                 }
             };
             match self.router.call(&endpoint, &mut tries, call.deadline, asked).await {
@@ -170,7 +172,7 @@ impl ClusterTransport {
                     return Err(uncertain("its leader is out of reach"));
                 }
                 Route::Forwarded(client) => {
-                    let forwarded = forward(&client, call);
+                    let forwarded = Box::pin(forward(&client, call));
                     match self.router.call(&endpoint, &mut tries, call.deadline, forwarded).await {
                         Err(error) if error.may_be_submitted() => {
                             return Err(RpcError::from(tries.reason(error, call.deadline)).maybe_executed());
@@ -234,7 +236,10 @@ impl ClusterTransport {
         let command = match ticketed {
             Some(command) => command,
             None => {
-                let session = self.router.session(endpoint, &stub, tries, deadline).await?;
+                let session = match self.router.sessions.try_current() {
+                    Some(session) => session,
+                    None => Box::pin(self.router.session(endpoint, &stub, tries, deadline)).await?,
+                };
                 let ticket = session.ticket();
                 ticketed.insert(Ticketed { session, ticket, maybe_executed: false })
             }
@@ -284,7 +289,7 @@ impl Transport for ClusterTransport {
         call.remove_header(&CLUSTER_ID);
         let is_stale = call.is_read_only() && Consistency::from_headers(&call.headers)? == Consistency::Stale;
         if is_stale || call.wants_stream() {
-            return self.ask_any_node(&call).await;
+            return Box::pin(self.ask_any_node(&call)).await;
         }
         let options = CallOptions::from_call(&call);
         let logged = LoggedCall::write(&call.method, &call.arguments)?;
@@ -299,6 +304,10 @@ impl Transport for ClusterTransport {
         } else {
             self.submit(&call, options.as_ref(), &logged).await
         }
+    }
+
+    fn keeps_deadlines(&self) -> bool {
+        true
     }
 }
 

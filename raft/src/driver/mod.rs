@@ -201,6 +201,7 @@ impl Driver {
                 _ = apply_stream.reserve(), if is_held_up => {}
                 () = alarm.by(latest) => {}
             }
+            proposals::gather(&mut self.inbox, &mut round).await;
             self.clock.end_wait();
             if received.is_some_and(|count| count == 0 || !self.take(&mut round)) {
                 self.carry_out();

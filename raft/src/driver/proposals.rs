@@ -1,6 +1,9 @@
 //! Proposals that wait at the same time are combined: one write, and one message to each node.
 
-use super::{Driver, ProposalCallback};
+use tokio::sync::mpsc;
+use traitwire::task::after_others;
+
+use super::{Driver, Inbound, MESSAGES_PER_ROUND, ProposalCallback};
 use crate::core::{ClientRefusal, Input, ProposalResult};
 use crate::services::raft::Command;
 
@@ -20,6 +23,16 @@ impl Proposals {
     pub(super) fn add(&mut self, commands: Vec<Command>, callback: ProposalCallback) {
         self.callbacks.push((callback, commands.len() as u64));
         self.commands.extend(commands);
+    }
+}
+
+/// Lets other callers that are ready add their proposals and reads to a round. A runtime with several threads runs the
+/// driver right after the caller that wakes it, so that each round would carry a single one.
+pub(super) async fn gather(inbox: &mut mpsc::Receiver<Inbound>, round: &mut Vec<Inbound>) {
+    if matches!(round.last(), Some(Inbound::Propose { .. } | Inbound::Read { .. })) {
+        after_others().await;
+        let room = MESSAGES_PER_ROUND.saturating_sub(round.len());
+        round.extend(std::iter::from_fn(|| inbox.try_recv().ok()).take(room));
     }
 }
 

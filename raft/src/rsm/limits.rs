@@ -22,7 +22,7 @@ pub(crate) fn deadline(command_bytes: usize) -> Instant {
 /// The same for a call that may take up to `wait_max`.
 pub(crate) fn deadline_within(wait_max: Duration) -> Instant {
     let now = Instant::now();
-    let called = CallContext::current().and_then(|context| context.deadline);
+    let called = CallContext::current_deadline();
     let left = called.map(|deadline| deadline.saturating_duration_since(now));
     now + left.map_or(wait_max, |left| wait_max.min(left - left / ANSWER_PART))
 }

@@ -1,6 +1,7 @@
 //! The callers that wait for their commands to be applied. Every wait ends, and abandoned ones are freed.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, MutexGuard};
 
 use traitwire::sync::Mutex;
@@ -23,9 +24,23 @@ pub(super) struct Waiters(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    by_id: BTreeMap<u64, Waiter>,
+    by_id: HashMap<u64, Waiter, BuildHasherDefault<IdHasher>>,
     /// The node is stopping, and no caller may begin to wait.
     closed: bool,
+}
+
+/// This node chooses the ids at random, so each is its own hash. The order is the same in every simulated run.
+#[derive(Default)]
+struct IdHasher(u64);
+
+impl Hasher for IdHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.iter().fold(self.0, |hash, byte| hash << 8 | u64::from(*byte));
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
 struct Waiter {
@@ -92,7 +107,7 @@ impl Waiters {
         let ended: Vec<_> = {
             let mut state = self.lock();
             let is_over = |_: &u64, waiter: &mut Waiter| waiter.term.is_some_and(|it| it <= term);
-            state.by_id.extract_if(.., is_over).collect()
+            state.by_id.extract_if(is_over).collect()
         };
         for (_, waiter) in ended {
             let _left = waiter.sender.send(Err(why.clone()));
