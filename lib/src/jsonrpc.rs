@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, forward_to_deserialize_any};
 use serde_json::value::RawValue;
 
 use crate::error::{Code, RpcError, RpcResult};
+use crate::json::decode::present;
 
 /// The body is not valid JSON.
 pub(crate) const PARSE_ERROR: i32 = -32700;
@@ -121,10 +122,6 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StructAsMap<D> {
         bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct
         newtype_struct seq tuple tuple_struct map enum identifier ignored_any
     }
-}
-
-fn present<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'a str>, D::Error> {
-    <&RawValue>::deserialize(deserializer).map(|value| Some(value.get()))
 }
 
 fn is_present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {

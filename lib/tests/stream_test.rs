@@ -40,6 +40,10 @@ trait Journal: Send + Sync {
     /// As many numbers as the caller reads.
     async fn flood(&self) -> RpcResult<RpcStream<u64>>;
 
+    /// Returns these items.
+    #[rpc(read_only)]
+    async fn echo(&self, items: Vec<Value>) -> RpcResult<RpcStream<Value>>;
+
     #[rpc(read_only)]
     async fn newest(&self) -> RpcResult<u64>;
 }
@@ -130,6 +134,10 @@ impl Journal for Paper {
         Ok(Box::pin(futures_util::stream::repeat_with(move || Ok(made.fetch_add(1, Ordering::SeqCst)))))
     }
 
+    async fn echo(&self, items: Vec<Value>) -> RpcResult<RpcStream<Value>> {
+        Ok(Box::pin(futures_util::stream::iter(items.into_iter().map(Ok))))
+    }
+
     async fn newest(&self) -> RpcResult<u64> {
         Ok(NEWEST)
     }
@@ -172,6 +180,10 @@ async fn streams_are_the_same_over_every_transport() {
         assert_eq!(failed[2].as_ref().unwrap_err().message(), "client Some(0) wanted this");
         let panicked = all(journal.fail(1, true).await.unwrap()).await;
         assert_eq!(panicked.last().unwrap().as_ref().unwrap_err().code(), Code::Internal);
+
+        // Items that look like a sign of life, like progress, or like the end.
+        let odd = [json!(null), json!({}), json!(""), json!([]), json!({"id": "1"}), json!({"end": {}}), json!(null)];
+        assert_eq!(all(journal.echo(odd.to_vec()).await.unwrap()).await, odd.map(Ok));
 
         let by_name = client.stream::<_, Value>("journal.follow", &json!({"after": 8})).await.unwrap();
         assert_eq!(all(by_name).await, [Ok(serde_json::to_value(entry(9)).unwrap())]);

@@ -10,7 +10,7 @@ mod round_trip;
 mod strict;
 
 use serde::Serialize;
-use serde::de::{Deserialize, DeserializeOwned, IgnoredAny};
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, IgnoredAny};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use traitwire_schema::{MethodDescriptor, Parameters};
@@ -71,6 +71,11 @@ pub(crate) fn reply<R: DeserializeOwned>(json: &[u8]) -> Result<R, String> {
         Err(Some(Mismatch { path: Some(path), .. })) => Err(format!("{}: {}", place(&path), brief(error))),
         Err(_) => Err(brief(error)),
     })
+}
+
+/// Reads the text of an optional member. Unlike serde, it does not take null for a missing one.
+pub(crate) fn present<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'a str>, D::Error> {
+    <&RawValue>::deserialize(deserializer).map(|value| Some(value.get()))
 }
 
 #[inline]

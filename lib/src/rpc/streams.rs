@@ -114,7 +114,8 @@ impl<A: Serialize + DeserializeOwned> Continued<A> {
             if self.set_position.is_none() || error.code() != Code::Unavailable {
                 break error;
             }
-            match self.reopen().await {
+            // Boxed, or the future of every item would have room for a call.
+            match Box::pin(self.reopen()).await {
                 Ok(items) => self.items = Some(items),
                 Err(error) => break error,
             }

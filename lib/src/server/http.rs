@@ -339,9 +339,10 @@ async fn accept_connections(listener: &impl Listener, state: &ServerState) {
                 if !is_out_of_descriptors(&error) || !state.connections().make_room() {
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
-                tokio::task::yield_now().await;
             }
         }
+        // Open connections are served between any two new ones, so that a flood does not get ahead of them.
+        tokio::task::yield_now().await;
     }
 }
 

@@ -8,6 +8,11 @@ use http::Extensions;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
+/// How much the system keeps for a connection beyond the bytes in flight. By default that is megabytes, which a server
+/// would produce for every caller that has stopped reading, and which no limit of the server counts.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES_MAX: u32 = 32 << 10;
+
 /// Accepts connections for [`HttpServer::serve`](crate::HttpServer::serve). Tokio's `TcpListener` and `UnixListener`
 /// are listeners; implement this trait for others, such as one that speaks TLS.
 ///
@@ -83,6 +88,10 @@ impl Listener for TcpListener {
         // Replies are small and somebody waits for each, so none may be held back to fill a packet.
         if let Err(error) = socket.set_nodelay(true) {
             tracing::debug!(%error, "cannot set TCP_NODELAY");
+        }
+        #[cfg(target_os = "linux")]
+        if let Err(error) = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+            tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
         }
         let local_address = socket.local_addr().ok().map(|address| address.ip());
         let mut extensions = Extensions::new();

@@ -5,14 +5,16 @@ mod encoding;
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use hyper::body::Frame;
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use traitwire_schema::StreamDescriptor;
 
@@ -28,6 +30,9 @@ pub(super) use self::encoding::Encoding;
 
 /// Items that are ready are sent together, up to this size.
 const CHUNK_BYTES: usize = 16 << 10;
+
+/// A stream that has sent this much lets the server look for other work.
+const TURN_BYTES: usize = 64 << 10;
 
 /// Tells nginx and others not to hold back a response until it is complete.
 static ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
@@ -83,6 +88,8 @@ async fn open(
         silence: Box::pin(sleep(heartbeat)),
         written: Instant::now(),
         has_begun: false,
+        turn_bytes: 0,
+        pause: None,
     })
 }
 
@@ -112,6 +119,9 @@ struct StreamBody {
     /// When something was last written.
     written: Instant,
     has_begun: bool,
+    /// What was sent since the last pause.
+    turn_bytes: usize,
+    pause: Option<JoinHandle<()>>,
 }
 
 impl StreamBody {
@@ -176,12 +186,21 @@ impl hyper::body::Body for StreamBody {
         if self.open.is_none() {
             return Poll::Ready(None);
         }
+        if let Some(pause) = &mut self.pause {
+            let _shutting_down = ready!(pause.poll_unpin(context));
+            self.pause = None;
+        }
         let mut out = Vec::new();
         self.poll_write(context, &mut out);
         if out.is_empty() {
             return Poll::Pending;
         }
         self.written = Instant::now();
+        self.turn_bytes += out.len();
+        if self.turn_bytes >= TURN_BYTES {
+            // On a task of its own: hyper may poll a body again at once, which would end the pause.
+            (self.turn_bytes, self.pause) = (0, Some(tokio::spawn(yield_now())));
+        }
         let chunk = if out.len() <= UNCOUNTED_BYTES {
             out.into()
         } else {

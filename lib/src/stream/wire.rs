@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::Stream;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use crate::error::{RpcError, RpcResult};
+use crate::json::decode::present;
 use crate::sync::Mutex;
 
 /// The items of a stream as JSON. An error of code `unavailable` may mean that only the connection has ended.
@@ -50,8 +50,9 @@ impl fmt::Debug for StreamSlot {
 pub(crate) struct Line<'a> {
     #[serde(borrow, default)]
     pub(crate) id: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    pub(crate) item: Option<&'a RawValue>,
+    /// Null is an item like any other.
+    #[serde(borrow, default, deserialize_with = "present")]
+    pub(crate) item: Option<&'a str>,
     #[serde(default)]
     pub(crate) end: Option<End>,
 }

@@ -30,7 +30,8 @@ pub(super) fn items(response: Response, heartbeat: Duration, max_item_bytes: usi
     }
     let silence_max = heartbeat.saturating_mul(MISSED_HEARTBEATS_MAX);
     let lines = Lines { response, received: BytesMut::new(), searched: 0, silence_max, max_item_bytes };
-    Ok(Box::pin(stream::unfold(Some(lines), async |lines| {
+    // Boxed, because it is moved twice for each item.
+    Ok(Box::pin(stream::unfold(Some(Box::new(lines)), async |lines| {
         let mut lines = lines?;
         match lines.next().await {
             Ok(Some(item)) => Some((Ok(item), Some(lines))),
@@ -63,7 +64,7 @@ impl Lines {
                 // A sign of life.
                 None if id.is_none() && item.is_none() => {}
                 None => {
-                    let json = item.map(|item| line.slice_ref(item.get().as_bytes()));
+                    let json = item.map(|item| line.slice_ref(item.as_bytes()));
                     return Ok(Some(StreamItem { id: id.map(Into::into), json }));
                 }
             }
@@ -72,7 +73,7 @@ impl Lines {
 
     async fn line(&mut self) -> RpcResult<Bytes> {
         loop {
-            let length = self.received[self.searched..].iter().position(|byte| *byte == b'\n');
+            let length = memchr::memchr(b'\n', &self.received[self.searched..]);
             if let Some(length) = length {
                 let line = self.received.split_to(self.searched + length + 1).freeze();
                 self.searched = 0;
@@ -80,7 +81,7 @@ impl Lines {
             }
             self.searched = self.received.len();
             check_reply_bytes(self.searched, self.max_item_bytes)?;
-            let chunk = timeout(self.silence_max, next_chunk(&mut self.response)).await;
+            let chunk = Box::pin(timeout(self.silence_max, next_chunk(&mut self.response))).await;
             let silent = |_| RpcError::unavailable(format!("the server was silent for {:?}", self.silence_max));
             match chunk.map_err(silent)?? {
                 Some(chunk) => self.received.extend_from_slice(&chunk),
