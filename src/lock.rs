@@ -16,6 +16,8 @@
 mod attempt;
 mod guard;
 mod lease;
+mod leased;
+mod waiter;
 
 use std::fmt;
 use std::sync::{Arc, MutexGuard};
@@ -25,8 +27,9 @@ use traitwire::sync::Mutex;
 use traitwire::{KVError, KvClient, RpcError, Version};
 
 use self::attempt::{Attempt, HELD_MARKER, RETRY_PAUSE, Step};
-pub use self::guard::{BreakError, LeasedLock, LockGuard};
+pub use self::guard::LockGuard;
 pub use self::lease::Lease;
+pub use self::leased::{BreakError, LeasedLock};
 use crate::rules;
 use crate::store::KEY_BYTES_MAX;
 
@@ -86,12 +89,15 @@ pub enum Released {
     Lost,
 }
 
-/// Why [`Lock::acquire_until`] ended without the lock.
+/// Why an attempt to acquire a [`Lock`] or a [`LeasedLock`] ended without the lock.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AcquireError {
     /// The caller stopped waiting. This attempt does not hold the lock.
     #[error("the wait for the lock was cancelled")]
     Cancelled,
+    /// Somebody else held the [`LeasedLock`], or was ahead in line, and the time to wait for them is over.
+    #[error("the lock did not become free in time")]
+    Busy,
     /// The store did not answer in time. This attempt does not hold the lock.
     #[error("the store did not answer in time")]
     NoAnswer,

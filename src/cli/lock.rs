@@ -65,8 +65,9 @@ pub(super) struct LockCommand {
     /// How long the lock stays held if `lock` can no longer renew it, such as 30 or 1m; at least 10 s.
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = ttl)]
     ttl: Duration,
-    /// How long to wait for the lock, such as 30, 1.5 or 500ms. By default there is no limit while the store answers.
-    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    /// How long to wait while somebody else has the lock, such as 30, 1.5 or 500ms; 0 takes it only if it is free. By
+    /// default there is no limit while the store answers. With --break: how long to wait for the store.
+    #[arg(long, value_name = "SECONDS", value_parser = seconds_or_zero)]
     timeout: Option<Duration>,
     #[command(flatten)]
     endpoints: Endpoints,
@@ -79,7 +80,7 @@ impl LockCommand {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         // This comes first, so that no signal ends this process while it may hold the lock.
         let mut signals = Signals::listen().map_err(|error| own_failure(format!("cannot receive signals: {error}")))?;
-        let deadline = self.timeout.and_then(|time| Instant::now().checked_add(time));
+        let began = Instant::now();
         let client = self.endpoints.kv();
         tokio::select! {
             reached = self.reach(&client) => reached?,
@@ -89,7 +90,7 @@ impl LockCommand {
         if self.break_it {
             return self.break_it(&lock).await;
         }
-        let guard = match self.acquire(&lock, &mut signals, deadline).await? {
+        let guard = match self.acquire(&lock, &mut signals, began).await? {
             Ok(guard) => guard,
             Err(signal) => return Ok(signals::exit_code(signal)),
         };
@@ -105,11 +106,16 @@ impl LockCommand {
 
     /// Checks that the store answers. Waiting for the lock may take long, and would hide that it does not.
     async fn reach(&self, client: &ClusterKvClient) -> Result<(), Failure> {
-        let time = self.timeout.map_or(REACH_TIME, |time| time.min(REACH_TIME));
+        let time = self.break_time().map_or(REACH_TIME, |time| time.min(REACH_TIME));
         match client.try_get(&self.name, time).await {
             Ok(_) | Err(CallError::Kv(_) | CallError::OtherVersion { .. }) => Ok(()),
             Err(CallError::Rpc(error)) => Err(own_failure(error)),
         }
+    }
+
+    /// The time limit of `--break`, which waits for no holder. Only there does `--timeout` limit calls to the store.
+    fn break_time(&self) -> Option<Duration> {
+        self.timeout.filter(|time| self.break_it && !time.is_zero())
     }
 
     /// Waits for the lock. The inner error is the signal that has ended the wait.
@@ -117,21 +123,12 @@ impl LockCommand {
         &self,
         lock: &LeasedLock,
         signals: &mut Signals,
-        deadline: Option<Instant>,
+        began: Instant,
     ) -> Result<Result<LockGuard, i32>, Failure> {
         let mut signalled = None;
-        let cancelled = async {
-            tokio::select! {
-                signal = signals.ending() => signalled = Some(signal),
-                () = async {
-                    match deadline {
-                        Some(deadline) => tokio::time::sleep_until(deadline).await,
-                        None => std::future::pending().await,
-                    }
-                } => {}
-            }
-        };
-        let acquired = lock.acquire_until(cancelled).await;
+        let cancelled = async { signalled = Some(signals.ending().await) };
+        let time = self.timeout.map_or(Duration::MAX, |time| time.saturating_sub(began.elapsed()));
+        let acquired = lock.acquire_within_or_until(time, cancelled).await;
         let name = Excerpt(&self.name);
         match (acquired, signalled) {
             (Ok(guard), _) => Ok(Ok(guard)),
@@ -144,12 +141,12 @@ impl LockCommand {
                 signal.map(Err).ok_or_else(|| Failure::silent(OWN_FAILURE))
             }
             (Err(_), Some(signal)) => Ok(Err(signal)),
-            (Err(AcquireError::Cancelled), None) => {
-                let time = self.timeout.unwrap_or_default();
-                Err(own_failure(format!("the lock `{name}` did not become free within {time:?}")))
-            }
+            (Err(AcquireError::Busy), None) => Err(own_failure(match self.timeout.filter(|time| !time.is_zero()) {
+                Some(time) => format!("the lock `{name}` did not become free within {time:?}"),
+                None => format!("the lock `{name}` is not free"),
+            })),
             (Err(AcquireError::NotALock(error)), None) => Err(own_failure(hint(&error))),
-            (Err(error @ (AcquireError::NoAnswer | AcquireError::Refused(_))), None) => {
+            (Err(error @ (AcquireError::Cancelled | AcquireError::NoAnswer | AcquireError::Refused(_))), None) => {
                 Err(own_failure(format!("cannot wait for the lock `{name}`: {error}")))
             }
         }
@@ -223,7 +220,7 @@ impl LockCommand {
 
     async fn break_it(&self, lock: &LeasedLock) -> Result<u8, Failure> {
         let name = Excerpt(&self.name);
-        let time = self.timeout.unwrap_or(UNCONFIRMED_MAX);
+        let time = self.break_time().unwrap_or(UNCONFIRMED_MAX);
         match timeout(time, lock.break_lock()).await {
             Ok(Ok(Broken::WasHeld)) => note(format_args!("the lock `{name}` was held and is now free")),
             Ok(Ok(Broken::WasFree | Broken::NoKey)) => note(format_args!("nobody holds the lock `{name}`")),
@@ -279,6 +276,12 @@ async fn unconfirmed(confirm: impl AsyncFn() -> bool) -> Loss {
             Err(_) => return Loss::Unconfirmed,
         }
     }
+}
+
+/// Parses `--timeout`, which may be 0 unlike other times.
+fn seconds_or_zero(text: &str) -> Result<Duration, String> {
+    let number = text.strip_suffix("ms").or_else(|| text.strip_suffix(['s', 'm'])).unwrap_or(text);
+    if number.parse::<f64>() == Ok(0.0) { Ok(Duration::ZERO) } else { seconds(text) }
 }
 
 /// Checks `--ttl`: the command needs time to end before the lock does.

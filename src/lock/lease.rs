@@ -11,6 +11,9 @@ use traitwire::{Code, RpcResult};
 use crate::services::kv::KvStub;
 
 /// A lease is renewed after this part of its time. So a change of the leader is over before a holder must give up.
+///
+/// The usual third is too late: `traitwire lock --ttl 10` begins to stop its command 4 s after the last renewal, which
+/// would leave 0.7 s for the next one.
 const RENEW_AFTER: f64 = 0.15;
 /// The holder relies on a lease only for this part of its time, since clocks may differ a little.
 const RELIED_ON: f64 = 0.9;

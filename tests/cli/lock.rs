@@ -75,6 +75,22 @@ async fn it_passes_exit_codes_on_and_tokens_rise() {
     assert_free(server.url()).await;
 }
 
+/// No store answers within these times, which limit only the wait for a holder.
+#[tokio::test]
+async fn a_timeout_applies_only_to_a_lock_that_is_held() {
+    let (server, _folder) = server().await;
+    for time in ["0", "0s", "0.0ms", "0.001ms"] {
+        let (code, out, error) = traitwire(server.url(), &["lock", "l", "--timeout", time, "--", "echo", "held"]).await;
+        assert_eq!((code, out.as_str()), (0, "held\n"), "{time}: {error}");
+    }
+    let holder = Holder::start(server.url(), "echo ready; while :; do sleep 0.05; done").await;
+    let (code, out, error) = traitwire(server.url(), &["lock", "l", "--timeout", "0", "--", "echo", "held"]).await;
+    assert_eq!((code, out.as_str(), error.contains("is not free")), (125, "", true), "{error}");
+    holder.signal("TERM").await;
+    assert_eq!(holder.ended().await.0, Some(128 + 15));
+    assert_free(server.url()).await;
+}
+
 /// Each signal reaches the command once. When `lock` has ended, the lock is free, whatever the command returned.
 #[tokio::test]
 async fn signals_are_forwarded_and_release_the_lock() {

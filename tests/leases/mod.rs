@@ -1,4 +1,5 @@
-//! Leases and locks on real processes: nodes that die, and a holder that is stopped for too long.
+//! Leases and locks: nodes that die, a holder that is stopped for too long, and a store that is slow.
 
 mod late_writers;
 mod leaders;
+mod waiting;

@@ -1,0 +1,200 @@
+//! A lock that becomes free when its holder dies, and that those who wait get in the order in which they came.
+//!
+//! All that an attempt writes has its lease. Once that is revoked, nothing is left of the attempt, and nothing of it
+//! can take effect later.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use traitwire::{CallOptions, RpcError};
+
+use super::attempt::{HELD_MARKER, RETRY_PAUSE, WITHDRAW_TIME};
+use super::guard::{Held, LockGuard};
+use super::waiter::{Waiter, given_up, is_silence};
+use super::{ANSWER_TIME, AcquireError, Broken, KeyState, Lease, NotALock};
+use crate::kv_raft::client::ClusterKvClient;
+use crate::services::kv::{Condition, KeyEntry, KeyRange, Operation, Range, Txn};
+
+/// How long an attempt waits for answers of the store beyond its time limit.
+const OVERTIME: Duration = Duration::from_secs(10);
+
+/// A lock that becomes free when its holder dies.
+///
+/// The holder renews a lease. If it dies or cannot reach the store, the lock is free after `ttl` at the latest. A
+/// holder that is only slow can notice that too late, so every write that the lock protects should be checked by its
+/// token: [`LockGuard::kv`] does that for writes to the store.
+///
+/// Those who wait get the lock in the order in which they came. Each has a key of its own until then,
+/// `NAME/waiting/LEASE`.
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use traitwire::KvClient;
+/// use traitwire_kv::kv_raft::client::ClusterKvClient;
+/// use traitwire_kv::lock::LeasedLock;
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+/// # let url = format!("http://{}", listener.local_addr()?);
+/// # let services = traitwire_kv::kv_single::server::services();
+/// # tokio::spawn(traitwire::serve(listener, services, std::future::pending()));
+/// let lock = LeasedLock::new(ClusterKvClient::new([url], 1), "backup", Duration::from_secs(10));
+/// let guard = lock.acquire().await?;
+/// let kv = guard.kv();
+/// tokio::select! {
+///     written = kv.put("last-backup", "today", 0) => written?,
+///     () = guard.lost() => println!("somebody else may have the lock now"),
+/// }
+/// guard.release().await;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct LeasedLock {
+    kv: ClusterKvClient,
+    name: String,
+    ttl: Duration,
+}
+
+/// Why [`LeasedLock::break_lock`] has failed. The lock is as it was.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BreakError {
+    /// The key has an ordinary value.
+    #[error(transparent)]
+    NotALock(#[from] NotALock),
+    /// The store refuses the call.
+    #[error(transparent)]
+    Refused(#[from] RpcError),
+}
+
+impl LeasedLock {
+    /// Returns the lock `name`, which is the key of that name. A dead holder loses it after `ttl`.
+    pub fn new(kv: ClusterKvClient, name: impl Into<String>, ttl: Duration) -> Self {
+        Self { kv, name: name.into(), ttl }
+    }
+
+    /// Waits for the lock without a time limit.
+    ///
+    /// # Errors
+    /// See [`AcquireError`].
+    pub async fn acquire(&self) -> Result<LockGuard, AcquireError> {
+        self.acquire_until(std::future::pending()).await
+    }
+
+    /// Takes the lock if that needs no wait for anybody else: [`acquire_within`](Self::acquire_within) a time of zero.
+    ///
+    /// # Errors
+    /// [`AcquireError::Busy`] if somebody else holds the lock or is ahead in line. See [`AcquireError`] for others.
+    pub async fn try_acquire(&self) -> Result<LockGuard, AcquireError> {
+        self.acquire_within(Duration::ZERO).await
+    }
+
+    /// Waits up to `time` for others who hold the lock or are ahead in line.
+    ///
+    /// A free lock is acquired even if the store needs longer than `time` to answer. A store that does not answer ends
+    /// the attempt at most 15 s after `time`.
+    ///
+    /// # Errors
+    /// [`AcquireError::Busy`] if the lock did not become free in time. See [`AcquireError`] for others.
+    pub async fn acquire_within(&self, time: Duration) -> Result<LockGuard, AcquireError> {
+        self.acquire_within_or_until(time, std::future::pending()).await
+    }
+
+    /// Waits for the lock until `cancelled` completes.
+    ///
+    /// # Errors
+    /// See [`AcquireError`].
+    pub async fn acquire_until(&self, cancelled: impl Future<Output = ()>) -> Result<LockGuard, AcquireError> {
+        self.acquire_within_or_until(Duration::MAX, cancelled).await
+    }
+
+    /// Like [`acquire_within`](Self::acquire_within), but also gives up when `cancelled` completes.
+    ///
+    /// # Errors
+    /// See [`AcquireError`].
+    pub async fn acquire_within_or_until(
+        &self,
+        time: Duration,
+        cancelled: impl Future<Output = ()>,
+    ) -> Result<LockGuard, AcquireError> {
+        let began = Instant::now();
+        let stopped = async move {
+            timeout(time.saturating_add(OVERTIME), cancelled)
+                .await
+                .map_or(AcquireError::NoAnswer, |()| AcquireError::Cancelled)
+        };
+        let mut stopped = std::pin::pin!(stopped);
+        let kv = self.kv.stub().with(CallOptions::new().timeout(ANSWER_TIME));
+        let lease = tokio::select! {
+            lease = Lease::grant(&kv, self.ttl) => lease.map_err(given_up)?,
+            // If it was granted all the same, nobody renews it.
+            error = &mut stopped => return Err(error),
+        };
+        let value = format!("{HELD_MARKER}{:032x}", fastrand::u128(..));
+        let held = Held { kv, name: self.name.clone(), value };
+        let waiter = Waiter { kv: &self.kv, held: &held, lease: lease.id(), began, time };
+        let taken = tokio::select! {
+            taken = Box::pin(waiter.take()) => taken,
+            error = stopped => Err(error),
+            () = lease.ends_within(Duration::ZERO) => Err(AcquireError::NoAnswer),
+        };
+        match taken {
+            Ok(token) => Ok(LockGuard::new(self.kv.clone(), lease, held, token)),
+            Err(error) => Err(if end(lease).await { error } else { AcquireError::Unsettled }),
+        }
+    }
+
+    /// Frees the lock even if somebody else holds it. The holder finds out from [`LockGuard::confirm`], and the next
+    /// one may have the lock before that. Only a resource that compares their tokens is safe from both.
+    ///
+    /// Waits for the store without a time limit.
+    ///
+    /// # Errors
+    /// See [`BreakError`].
+    pub async fn break_lock(&self) -> Result<Broken, BreakError> {
+        let mut target = None;
+        loop {
+            match self.try_break(&mut target).await {
+                Err(BreakError::Refused(error)) if is_silence(&error) => sleep(RETRY_PAUSE).await,
+                ended => return ended,
+            }
+        }
+    }
+
+    /// `target` is the acquisition to end, by the revision of the key. The one after it keeps the lock.
+    async fn try_break(&self, target: &mut Option<u64>) -> Result<Broken, BreakError> {
+        let kv = self.kv.stub();
+        let mut found = kv.range(Range::new(KeyRange::only(&self.name))).await?;
+        let found = found.entries.pop();
+        if target.is_some_and(|target| found.as_ref().is_none_or(|found| found.revision != target)) {
+            // The answer to an earlier attempt was lost.
+            return Ok(Broken::WasHeld);
+        }
+        let Some(KeyEntry { key, value, version, revision, lease }) = found else { return Ok(Broken::NoKey) };
+        let value = value.unwrap_or_default();
+        match KeyState::parse(&value) {
+            KeyState::Free => return Ok(Broken::WasFree),
+            KeyState::Held => {}
+            KeyState::HeldByEarlierVersion | KeyState::Ordinary => {
+                return Err(NotALock::new(&key, &value, version).into());
+            }
+        }
+        *target = Some(revision);
+        let unchanged = Condition { key: key.clone(), version: None, revision: Some(revision) };
+        let free = match lease {
+            Some(_) => Operation::Delete { key },
+            // A lock without a lease is free when its value is empty.
+            None => Operation::Put { key, value: String::new(), lease: None },
+        };
+        // If the key has changed meanwhile, that acquisition has ended by itself.
+        kv.txn(Txn { conditions: vec![unchanged], then: vec![free], ..Txn::default() }).await?;
+        Ok(Broken::WasHeld)
+    }
+}
+
+/// Ends a lease. Returns whether that is certain; if not, it ends by itself.
+async fn end(lease: Lease) -> bool {
+    timeout(WITHDRAW_TIME, lease.revoke()).await.is_ok_and(|revoked| revoked.is_ok())
+}

@@ -1,0 +1,170 @@
+//! One attempt to take a leased lock: it joins the line, waits for its turn, and claims the key.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+use traitwire::stream::StreamExt;
+use traitwire::{Code, Executed, RpcError, RpcResult};
+
+use super::attempt::RETRY_PAUSE;
+use super::guard::{Held, Seen};
+use super::{AcquireError, FencingToken, KeyState, NotALock};
+use crate::kv_raft::client::ClusterKvClient;
+use crate::services::kv::{Condition, KeyRange, Operation, RANGE_KEYS_MAX, Range, Txn};
+use crate::services::watch::{Change, KvWatch as _};
+
+/// One attempt to take a lock.
+pub(super) struct Waiter<'a> {
+    pub(super) kv: &'a ClusterKvClient,
+    pub(super) held: &'a Held,
+    pub(super) lease: u64,
+    pub(super) began: Instant,
+    /// How long after `began` it stops waiting for others.
+    pub(super) time: Duration,
+}
+
+impl Waiter<'_> {
+    pub(super) async fn take(&self) -> Result<FencingToken, AcquireError> {
+        let line = format!("{}/waiting/", self.held.name);
+        let place = format!("{line}{}", self.lease);
+        self.join(&place).await.map_err(given_up)?;
+        let mut changed = match self.wait_in_line(&line, &place).await {
+            Err(AcquireError::Busy) => {
+                // The others may be in line for a key that is not a lock.
+                self.is_held(&self.held.look().await.map_err(given_up)?)?;
+                return Err(AcquireError::Busy);
+            }
+            waited => waited?,
+        };
+        loop {
+            let seen = match changed.take() {
+                Some(seen) => seen,
+                None => self.held.look().await.map_err(given_up)?,
+            };
+            if seen.value == self.held.value {
+                // The answer to an earlier transaction was lost.
+                return Ok(seen.revision);
+            }
+            if self.is_held(&seen)? {
+                changed = self.in_time(self.change_of(&self.held.name, seen.at)).await?;
+                continue;
+            }
+            match self.claim(seen.version, &place).await {
+                Ok(Some(token)) => return Ok(token),
+                Ok(None) => {}
+                // The next look shows whether it was carried out.
+                Err(error) if error.executed() == Executed::Unknown => {}
+                Err(error) => return Err(given_up(error)),
+            }
+        }
+    }
+
+    /// Waits until nobody is before this waiter. Returns the key of the lock, if it has seen it on the way.
+    async fn wait_in_line(&self, line: &str, place: &str) -> Result<Option<Seen>, AcquireError> {
+        while let Some((last, revision)) = self.last_before(line, place).await? {
+            let Some(left) = self.in_time(self.change_of(&last, revision)).await? else { continue };
+            let lock = self.held.look().await.map_err(given_up)?;
+            // The last one has left the line with the lock, so nobody is before this waiter any more.
+            if left.revision == lock.revision {
+                return Ok(Some(lock));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Applies the time limit to a wait for somebody else. Other calls are exempt, so that a slow store does not make a
+    /// free lock look busy.
+    async fn in_time<T>(&self, wait: impl Future<Output = T>) -> Result<T, AcquireError> {
+        let left = self.time.saturating_sub(self.began.elapsed());
+        if left.is_zero() {
+            return Err(AcquireError::Busy);
+        }
+        timeout(left, wait).await.map_err(|_| AcquireError::Busy)
+    }
+
+    /// Whether somebody holds the lock. Fails if its key is not a lock.
+    fn is_held(&self, seen: &Seen) -> Result<bool, NotALock> {
+        match KeyState::parse(&seen.value) {
+            KeyState::Held | KeyState::HeldByEarlierVersion => Ok(true),
+            KeyState::Free if seen.version == 0 => Ok(false),
+            // An empty value is somebody's data, or a lock without a lease has left it.
+            KeyState::Free | KeyState::Ordinary => Err(NotALock::new(&self.held.name, &seen.value, seen.version)),
+        }
+    }
+
+    /// Stands in line, once.
+    async fn join(&self, place: &str) -> RpcResult<()> {
+        let absent = Condition { key: place.to_owned(), version: Some(0), revision: None };
+        let wait = Operation::Put { key: place.to_owned(), value: String::new(), lease: Some(self.lease) };
+        let join = Txn { conditions: vec![absent], then: vec![wait], ..Txn::default() };
+        loop {
+            match self.held.kv.txn(join.clone()).await {
+                Err(error) if error.executed() == Executed::Unknown => tokio::time::sleep(RETRY_PAUSE).await,
+                joined => return joined.map(drop),
+            }
+        }
+    }
+
+    /// The last of those who came before this waiter and still wait, and a revision at which that was so.
+    async fn last_before(&self, line: &str, place: &str) -> Result<Option<(String, u64)>, AcquireError> {
+        let all = KeyRange::with_prefix(line);
+        let mut range = Range { keys_only: true, limit: RANGE_KEYS_MAX, ..Range::new(all) };
+        let (mut waiting, mut revision) = (Vec::new(), u64::MAX);
+        loop {
+            let page = self.held.kv.range(range.clone()).await.map_err(given_up)?;
+            revision = revision.min(page.revision);
+            range.after = page.entries.last().map(|last| last.key.clone());
+            // A key without a lease is somebody's data, and would never leave.
+            let in_line = page.entries.into_iter().filter(|entry| entry.lease.is_some());
+            waiting.extend(in_line.map(|entry| (entry.revision, entry.key)));
+            if !page.more {
+                // The key is gone if the lease has ended.
+                let own = waiting.iter().find(|(_, key)| key == place).ok_or(AcquireError::NoAnswer)?.0;
+                let before = waiting.into_iter().filter(|(joined, _)| *joined < own).max();
+                return Ok(before.map(|(_, key)| (key, revision)));
+            }
+        }
+    }
+
+    /// Takes the lock, and leaves the line, unless somebody was faster.
+    async fn claim(&self, version: u64, place: &str) -> RpcResult<Option<FencingToken>> {
+        let Held { kv, name, value } = self.held.clone();
+        let free = Condition { key: name.clone(), version: Some(version), revision: None };
+        let take = Operation::Put { key: name, value, lease: Some(self.lease) };
+        let leave = Operation::Delete { key: place.to_owned() };
+        let claimed = kv.txn(Txn { conditions: vec![free], then: vec![take, leave], ..Txn::default() }).await?;
+        Ok(claimed.succeeded.then_some(claimed.revision))
+    }
+
+    /// Waits until a key has changed after a revision. Returns `None` if it may have changed.
+    async fn change_of(&self, key: &str, revision: u64) -> Option<Seen> {
+        let changed = async {
+            let mut reports = self.kv.watcher().watch(vec![KeyRange::only(key)], Some(revision), false, false).await?;
+            while let Some(report) = reports.next().await {
+                if let Some(Change { revision, value, version, .. }) = report?.changes.last().cloned() {
+                    return Ok(Seen { at: revision, revision, value: value.unwrap_or_default(), version });
+                }
+            }
+            Err(RpcError::unavailable("the stream has ended"))
+        };
+        match changed.await {
+            Ok(seen) => Some(seen),
+            Err(_) => {
+                tokio::time::sleep(RETRY_PAUSE).await;
+                None
+            }
+        }
+    }
+}
+
+/// What the failure of a call means for an attempt.
+pub(super) fn given_up(error: RpcError) -> AcquireError {
+    // Without its lease, the attempt was not heard of for too long.
+    let is_over = is_silence(&error) || error.code() == Code::NotFound;
+    if is_over { AcquireError::NoAnswer } else { AcquireError::Refused(error) }
+}
+
+/// Whether the store may answer the next call.
+pub(super) fn is_silence(error: &RpcError) -> bool {
+    matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted)
+}
