@@ -61,6 +61,7 @@ impl Waiter<'_> {
 
     /// Waits until nobody is before this waiter. Returns the key of the lock, if it has seen it on the way.
     async fn wait_in_line(&self, line: &str, place: &str) -> Result<Option<Seen>, AcquireError> {
+        let mut free = None;
         while let Some((last, revision)) = self.last_before(line, place).await? {
             let Some(left) = self.in_time(self.change_of(&last, revision)).await? else { continue };
             let lock = self.held.look().await.map_err(given_up)?;
@@ -68,8 +69,10 @@ impl Waiter<'_> {
             if left.revision == lock.revision {
                 return Ok(Some(lock));
             }
+            // This needs no second look: the claim fails if the lock is no longer free.
+            free = (lock.version == 0).then_some(lock);
         }
-        Ok(None)
+        Ok(free)
     }
 
     /// Applies the time limit to a wait for somebody else. Other calls are exempt, so that a slow store does not make a

@@ -109,6 +109,19 @@ async fn a_waiter_that_gives_up_changes_nothing_for_the_others() {
     }
 }
 
+/// The one ahead in line is gone without holding the lock, as after a very short turn.
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_was_seen_free_is_not_read_again() {
+    let (lock, kv, calls) = slow_lock(usize::MAX);
+    let lease = soon(kv.stub().grant_lease(3_600_000, None)).await.unwrap().lease;
+    soon(kv.with_lease(lease).put("lock/waiting/0", "", 0)).await.unwrap();
+    let waiter = line_up(&lock, TTL).await;
+    calls.store(0, Ordering::SeqCst);
+    assert!(soon(kv.stub().revoke_lease(lease, None)).await.unwrap());
+    let _guard = soon(waiter).await.unwrap().unwrap();
+    assert_eq!(calls.load(Ordering::SeqCst), 4, "the revocation, reads of the lock and of the line, and the claim");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_store_that_is_gone_ends_the_attempt() {
     // A free lock takes five calls.
