@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use traitwire::stream::StreamExt;
-use traitwire::{Code, KVError, KvClient};
+use traitwire::{CallOptions, Code, KVError, KvClient};
 use traitwire_checker::WatchRecord;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::{AcquireError, Lease, LeasedLock, Released};
@@ -26,8 +26,10 @@ async fn cluster() -> (Machines, ClusterKvClient) {
 async fn a_watcher_misses_nothing_when_its_node_dies() {
     let (mut machines, kv) = cluster().await;
     let peers = machines.peers(machines.ids());
+    // The usual deadline may be over before a busy machine has elected a leader.
+    let stub = kv.stub().with(CallOptions::new().timeout(PATIENCE));
     for key in 0..1_200 {
-        soon(kv.stub().txn(Txn { then: vec![put(&format!("a/{key}"), "old")], ..Txn::default() })).await.unwrap();
+        soon(stub.txn(Txn { then: vec![put(&format!("a/{key}"), "old")], ..Txn::default() })).await.unwrap();
     }
     let ranges = vec![KeyRange::with_prefix("a/")];
     let mut watch = soon(kv.watcher().watch(ranges.clone(), None, true, true)).await.unwrap();
@@ -38,13 +40,13 @@ async fn a_watcher_misses_nothing_when_its_node_dies() {
     }
 
     // The watcher is on any of the nodes, so each one dies once.
-    let writer = kv.clone();
+    let writer = stub.clone();
     let writing = tokio::spawn(async move {
         for round in 0..600 {
             let key = |step: u32| format!("a/{}", (round * 7 + step) % 1_300);
             let delete = Operation::Delete { key: key(1) };
             let then = vec![put(&key(0), &round.to_string()), delete, put("other", "")];
-            writer.stub().txn(Txn { then, ..Txn::default() }).await.unwrap();
+            writer.txn(Txn { then, ..Txn::default() }).await.unwrap();
         }
     });
     for id in machines.ids() {
@@ -59,14 +61,14 @@ async fn a_watcher_misses_nothing_when_its_node_dies() {
     let mut expected = BTreeMap::new();
     let mut range = Range::new(KeyRange::with_prefix("a/"));
     let last = loop {
-        let page = soon(kv.stub().range(range.clone())).await.unwrap();
+        let page = soon(stub.range(range.clone())).await.unwrap();
         range.after = page.entries.last().map(|entry| entry.key.clone());
         expected.extend(page.entries.into_iter().map(|entry| (entry.key, (entry.value.unwrap(), entry.version))));
         if !page.more {
             break page.revision;
         }
     };
-    soon(kv.stub().txn(Txn { then: vec![put("a/end", "")], ..Txn::default() })).await.unwrap();
+    soon(stub.txn(Txn { then: vec![put("a/end", "")], ..Txn::default() })).await.unwrap();
     while !record.keys().contains_key("a/end") {
         record.take(&soon(watch.next()).await.unwrap().unwrap()).unwrap();
     }
@@ -96,23 +98,24 @@ async fn watches_that_cannot_begin_are_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_is_free_after_its_holder_has_died() {
     let (mut machines, kv) = cluster().await;
-    let ttl = Duration::from_secs(1);
+    // Long enough for a living holder to outlast an election or a slow disk.
+    let ttl = Duration::from_secs(4);
     let lock = LeasedLock::new(kv.clone(), "lock", ttl);
+    let began = Instant::now();
     let dead = soon(lock.acquire()).await.unwrap();
     let (first, late) = (dead.token(), dead.kv());
     soon(late.put("guarded", "by the first", 0)).await.unwrap();
     // From now on, nobody renews the lease.
     drop(dead);
-    let began = Instant::now();
     let guard = soon(lock.acquire()).await.unwrap();
-    assert!(guard.token() > first && began.elapsed() > ttl / 2);
+    assert!(guard.token() > first && began.elapsed() > ttl * 9 / 10);
     assert_eq!(soon(late.put("guarded", "too late", 1)).await, Err(KVError::Version));
     soon(guard.kv().put("guarded", "by the second", 1)).await.unwrap();
 
     // A holder that lives keeps the lock.
     tokio::select! {
         () = guard.lost() => panic!("the lock was renewed"),
-        () = tokio::time::sleep(3 * ttl) => {}
+        () = tokio::time::sleep(2 * ttl) => {}
     }
     assert!(soon(guard.confirm()).await);
     let waiting = tokio::spawn(async move { lock.acquire().await.unwrap().token() });
@@ -171,8 +174,10 @@ async fn keys_of_a_lease_disappear_for_watchers_too() {
     let server = ServerProcess::start(["--memory"]).await;
     let kv = ClusterKvClient::new([server.url().to_owned()], 1);
     let mut watch = soon(kv.watcher().watch(Vec::new(), None, false, false)).await.unwrap();
-    let lease = soon(kv.stub().grant_lease(200, None)).await.unwrap().lease;
-    soon(kv.with_lease(lease).put("session", "here", 0)).await.unwrap();
+    let lease = soon(Lease::grant(kv.stub(), Duration::from_secs(3))).await.unwrap();
+    soon(kv.with_lease(lease.id()).put("session", "here", 0)).await.unwrap();
+    // It was renewed until the key was there.
+    drop(lease);
     let mut seen = Vec::new();
     while seen.last() != Some(&None) {
         let report = soon(watch.next()).await.unwrap().unwrap();

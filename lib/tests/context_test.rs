@@ -312,7 +312,7 @@ async fn an_axum_application_embeds_a_server_and_shuts_it_down() {
     assert_eq!(soon(waiting).await.unwrap(), Ok(()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn options_of_a_call_take_precedence() {
     let books = Arc::new(Books::default());
     let library = LibraryStub::new(RpcClient::in_process(LibraryServer::new(Arc::clone(&books))));

@@ -168,11 +168,16 @@ async fn a_batch_of_slow_calls_gets_an_array() {
     assert_eq!(replies.len(), 2);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_handler_runs_to_its_end_when_its_caller_gives_up() {
     let server = start(Limits::default()).await;
-    let client = RpcClient::builder(&server.url).timeout(Duration::from_millis(50)).build();
-    let error = client.try_call::<_, bool>("wait", &()).await.unwrap_err();
+    let client = RpcClient::builder(&server.url).timeout(Duration::from_secs(5)).build();
+    let call = tokio::spawn(async move { client.try_call::<_, bool>("wait", &()).await });
+    soon(server.echo.began.notified()).await;
+    // The clock jumps to the deadline, now that the handler runs.
+    tokio::time::pause();
+    let error = soon(call).await.unwrap().unwrap_err();
+    tokio::time::resume();
     assert_eq!((error.code(), error.executed()), (Code::DeadlineExceeded, Executed::Unknown));
     server.echo.go.notify_one();
     soon(server.echo.ended.notified()).await;
@@ -433,13 +438,14 @@ async fn without_a_connection_nothing_was_executed() {
 async fn slow_and_silent_connections_are_closed() {
     let mut limits = Limits::default();
     limits.header_timeout = Duration::from_millis(100);
-    limits.body_timeout = Duration::from_millis(100);
     let server = start(limits).await;
     // The server closes a connection that sends nothing, half of its headers, or a body without an end.
     for begin in ["", "POST /echo HTTP/1.1\r\nhost: localhost\r\n"] {
         let reply = raw(&server.url, begin.as_bytes()).await;
         assert!(reply.is_empty() || reply.starts_with("HTTP/1.1 408"), "{begin:?} got {reply:?}");
     }
+    // Here the headers must be in time, so only the body has a short limit.
+    let server = start(Limits::default().body_timeout(Duration::from_millis(100))).await;
     let reply = raw(&server.url, b"POST /echo HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\n{").await;
     assert!(reply.starts_with("HTTP/1.1 408") && reply.contains("deadline_exceeded"), "{reply}");
 }
@@ -726,6 +732,7 @@ impl Outcomes for Echo {
     }
 
     async fn hang(&self) -> RpcResult<()> {
+        self.began.notify_one();
         std::future::pending().await
     }
 }
@@ -735,7 +742,8 @@ async fn calls_are_counted_and_can_be_watched_at_an_address_of_its_own() {
     let [listener, monitoring] = [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await];
     let (listener, monitoring) = (listener.unwrap(), monitoring.unwrap());
     let [url, watched] = [&listener, &monitoring].map(|it| format!("http://{}", it.local_addr().unwrap()));
-    let server = HttpServer::new(OutcomesServer::new(Echo::default())).metrics(|_| {}).monitoring_on(monitoring);
+    let echo = Arc::new(Echo::default());
+    let server = HttpServer::new(OutcomesServer::new(Arc::clone(&echo))).metrics(|_| {}).monitoring_on(monitoring);
     tokio::spawn(server.serve(listener, std::future::pending()));
 
     let outcomes = OutcomesStub::new(RpcClient::builder(&url).coalesce(CoalesceLimits::disabled()).build());
@@ -744,8 +752,9 @@ async fn calls_are_counted_and_can_be_watched_at_an_address_of_its_own() {
     }
     assert_eq!(outcomes.fail().await.unwrap_err().code(), Code::NotFound);
     // The client closes the connection, and with it the call.
-    let http = reqwest::Client::new().post(format!("{url}/outcome.hang")).timeout(Duration::from_millis(100));
-    assert!(http.send().await.unwrap_err().is_timeout());
+    let hanging = tokio::spawn(reqwest::Client::new().post(format!("{url}/outcome.hang")).send());
+    soon(echo.began.notified()).await;
+    hanging.abort();
     assert_eq!(post(&url, "/no.such.method", "{}").await.0, 501);
 
     let count = |method: &str, code: &str| {

@@ -59,7 +59,7 @@ async fn messages_say_what_is_wrong() {
     let nobody = nobody();
     for arguments in [&["kv", "get", "k", "--timeout", "300ms"][..], &["lock", "l", "--timeout", "300ms", "--", "true"]]
     {
-        let (_, _, error) = traitwire(&nobody, arguments).await;
+        let (_, _, error) = traitwire("http://127.0.0.1:1", arguments).await;
         assert_eq!(error.matches("unavailable").count(), 1, "{error}");
         assert!(error.contains("refused"), "{error}");
     }

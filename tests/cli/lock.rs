@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
-use crate::cli::{command, nobody, server, traitwire};
+use crate::cli::{command, server, traitwire};
 use crate::common::process::{ServerProcess, signal};
 use crate::common::wait::within;
 
@@ -243,7 +243,7 @@ async fn a_lock_is_free_when_its_process_was_killed() {
     let mut out = BufReader::new(lock.stdout.take().unwrap()).lines();
     assert_eq!(soon(out.next_line()).await.unwrap().as_deref(), Some("ready"));
     lock.kill().await.unwrap();
-    let (code, _, error) = traitwire(server.url(), &["lock", "l", "--timeout", "1", "--", "true"]).await;
+    let (code, _, error) = traitwire(server.url(), &["lock", "l", "--timeout", "0", "--", "true"]).await;
     assert_eq!(code, 125, "the lease still lasts: {error}");
     let (code, _, error) = traitwire(server.url(), &["lock", "l", "--timeout", "15", "--", "true"]).await;
     assert_eq!(code, 0, "{error}");
@@ -283,7 +283,7 @@ async fn ordinary_keys_are_left_alone() {
 /// `lock` does not wait forever for a server that is not running.
 #[tokio::test]
 async fn a_server_that_disappears_ends_the_wait() {
-    let (code, _, error) = traitwire(&nobody(), &["lock", "l", "--timeout", "1", "--", "true"]).await;
+    let (code, _, error) = traitwire("http://127.0.0.1:1", &["lock", "l", "--timeout", "1", "--", "true"]).await;
     assert_eq!((code, error.matches("unavailable").count()), (125, 1), "{error}");
 
     let mut server = ServerProcess::start(["--memory"]).await;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::task::JoinSet;
-use traitwire::{Code, Executed, KvClient, RpcClient, RpcError};
+use traitwire::{CallOptions, Code, Executed, KvClient, RpcClient, RpcError};
 use traitwire_kv::call::CallError;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{KvStub, PutReply};
@@ -15,7 +15,7 @@ use traitwire_kv::services::rsm::{ReplyErr, Rsm, RsmStub, SubmitArgs, Ticket};
 use crate::common::kv_cluster::{Cluster, ELECTION_TIMEOUT};
 use crate::common::network::NetworkConfig;
 use crate::common::process::ServerProcess;
-use crate::common::wait::soon;
+use crate::common::wait::{PATIENCE, soon};
 
 /// How long a node may take to end after a SIGTERM.
 const END_TIME_MAX: Duration = Duration::from_secs(5);
@@ -29,13 +29,18 @@ async fn in_time<T>(time: Duration, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(time, future).await.unwrap_or_else(|_| panic!("it has taken longer than {time:?}"))
 }
 
+/// A stub of one node for tests of what it answers, and not of how soon.
+fn patient_stub(cluster: &Cluster, id: u64) -> KvStub {
+    KvStub::new(cluster.line(id)).with(CallOptions::new().timeout(PATIENCE))
+}
+
 /// Every node answers. Those that do not lead pass calls on.
 #[tokio::test]
 async fn every_node_answers() {
     let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
     cluster.leader().await;
     for (version, id) in cluster.ids().into_iter().enumerate() {
-        let stub = KvStub::new(cluster.line(id));
+        let stub = patient_stub(&cluster, id);
         let reply = soon(stub.put("k", "v", version as u64, None, None)).await.unwrap();
         assert_eq!((reply.version, reply.err), (version as u64 + 1, None), "node {id}");
         assert_eq!(soon(stub.get("k")).await.unwrap().version, version as u64 + 1);
@@ -48,7 +53,7 @@ async fn every_node_answers() {
 async fn large_answers_of_every_node_are_current() {
     let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
     let client = cluster.client();
-    let stubs: Vec<_> = cluster.ids().into_iter().map(|id| KvStub::new(cluster.line(id))).collect();
+    let stubs: Vec<_> = cluster.ids().into_iter().map(|id| patient_stub(&cluster, id)).collect();
     let value = |version: u64| version.to_string().repeat(400_000);
     for version in 0..10 {
         assert_eq!(soon(client.put("k", &value(version), version)).await, Ok(()));
@@ -89,8 +94,6 @@ async fn a_client_may_know_only_followers() {
 async fn without_a_majority_calls_end() {
     // Two seconds, and what it takes to say so.
     const CALL_TIME_MAX: Duration = Duration::from_millis(2_500);
-    // This is time enough to get the answer of the node.
-    const PATIENCE: Duration = Duration::from_secs(60);
     const NO_ANSWER: [Code; 2] = [Code::Unavailable, Code::DeadlineExceeded];
     let mut cluster = Cluster::start(3, NetworkConfig::reliable()).await;
     let leader = cluster.leader().await;
