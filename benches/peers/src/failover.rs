@@ -16,13 +16,10 @@ use crate::harness::cluster::{Cluster, Program, Shape};
 use crate::harness::sample::median;
 use crate::harness::table::{Column, Table, figure, print_json};
 use crate::harness::workload::{self, Op, Size, Worker};
-use crate::harness::{Folder, Output, block_on, positive, turns};
+use crate::harness::{Folder, Output, Threads, block_on, positive, seconds, turns};
 
-/// How long the cluster works undisturbed before a kill, at least.
-const QUIET: Duration = Duration::from_millis(500);
-
-/// A random part of this is added, so that kills are not synchronised with heartbeats.
-const QUIET_MORE: Duration = Duration::from_millis(200);
+/// A random part of this is added to the pause before a kill, so that kills are not synchronised with heartbeats.
+const PAUSE_MORE: Duration = Duration::from_millis(200);
 
 /// How long it may take until an operation succeeds again, and until a node that was started again has caught up.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
@@ -33,6 +30,9 @@ pub struct Arguments {
     /// How often the leader is killed.
     #[arg(long, default_value_t = 50, value_parser = positive)]
     kills: usize,
+    /// How many seconds the cluster works undisturbed before a kill, at least.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0.5, value_parser = seconds)]
+    pause: f64,
     /// How many nodes the cluster has.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
@@ -44,9 +44,8 @@ pub struct Arguments {
     op: Op,
     #[command(flatten)]
     size: Size,
-    /// The threads of the tokio runtime of the clients; 0 is the runtime of the current thread.
-    #[arg(long, default_value_t = 0)]
-    workers: usize,
+    #[command(flatten)]
+    threads: Threads,
     #[command(flatten)]
     program: Program,
     #[command(flatten)]
@@ -110,13 +109,13 @@ async fn work(mut worker: Worker<ClusterKvClient>, watch: Arc<Watch>) {
 
 /// Measures and shows the table.
 pub fn run(arguments: &Arguments) -> Result<()> {
-    block_on(arguments.workers, measure(arguments))
+    block_on(arguments.threads.workers, measure(arguments))
 }
 
 async fn measure(arguments: &Arguments) -> Result<()> {
     arguments.program.check()?;
     anyhow::ensure!(arguments.nodes >= 3, "a cluster needs at least three nodes to replace its leader");
-    let shape = Shape { nodes: arguments.nodes, snapshot_log_bytes: None };
+    let shape = Shape::of(arguments.nodes);
     let mut cluster = Cluster::start(&arguments.program, &arguments.folder.folder, shape).await?;
     let client = ClusterKvClient::new(cluster.urls(), 1);
     let workers = workload::workers(&[client], arguments.op, arguments.concurrency, &arguments.size).await?;
@@ -124,9 +123,10 @@ async fn measure(arguments: &Arguments) -> Result<()> {
     // They end when this is dropped.
     let _working: JoinSet<()> = workers.into_iter().map(|worker| work(worker, watch.clone())).collect();
     let progress = turns::progress(arguments.kills)?;
+    let pause = Duration::from_secs_f64(arguments.pause);
     let mut all_ms = Vec::new();
     for _ in 0..arguments.kills {
-        all_ms.push(kill_leader(&mut cluster, &watch).await?.as_secs_f64() * 1e3);
+        all_ms.push(kill_leader(&mut cluster, &watch, pause).await?.as_secs_f64() * 1e3);
         progress.inc(1);
     }
     progress.finish_and_clear();
@@ -134,9 +134,9 @@ async fn measure(arguments: &Arguments) -> Result<()> {
 }
 
 /// Kills the leader and returns the time without it; then the node is started again and catches up.
-async fn kill_leader(cluster: &mut Cluster, watch: &Watch) -> Result<Duration> {
+async fn kill_leader(cluster: &mut Cluster, watch: &Watch, pause: Duration) -> Result<Duration> {
     let leader = cluster.leader_known_to_all().await?;
-    tokio::time::sleep(QUIET + QUIET_MORE.mul_f64(fastrand::f64())).await;
+    tokio::time::sleep(pause + PAUSE_MORE.mul_f64(fastrand::f64())).await;
     cluster.kill(leader);
     let without = watch.first_success().await?;
     cluster.start_node(leader).await?;

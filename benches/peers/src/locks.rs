@@ -14,7 +14,7 @@ use traitwire_kv::lock::{LeasedLock, Released};
 use crate::harness::cluster::{Cluster, Program, Shape};
 use crate::harness::sample::median;
 use crate::harness::table::{Column, Table, figure, print_json};
-use crate::harness::{Folder, Output, block_on, positive};
+use crate::harness::{Folder, Output, Threads, block_on, positive};
 
 /// How long the lock outlives a dead holder.
 const TTL: Duration = Duration::from_secs(10);
@@ -28,9 +28,8 @@ pub struct Arguments {
     /// How often it is handed over.
     #[arg(long, default_value_t = 1_000, value_parser = positive)]
     handovers: usize,
-    /// The threads of the tokio runtime of the clients; 0 is the runtime of the current thread.
-    #[arg(long, default_value_t = 0)]
-    workers: usize,
+    #[command(flatten)]
+    threads: Threads,
     #[command(flatten)]
     program: Program,
     #[command(flatten)]
@@ -87,7 +86,7 @@ impl Contest {
 
 /// Measures and shows the table.
 pub fn run(arguments: &Arguments) -> Result<()> {
-    block_on(arguments.workers, measure(arguments))
+    block_on(arguments.threads.workers, measure(arguments))
 }
 
 async fn measure(arguments: &Arguments) -> Result<()> {
@@ -109,7 +108,7 @@ async fn measure(arguments: &Arguments) -> Result<()> {
 }
 
 async fn hand_over(arguments: &Arguments, clients: usize) -> Result<Row> {
-    let shape = Shape { nodes: 3, snapshot_log_bytes: None };
+    let shape = Shape::of(3);
     let cluster = Cluster::start(&arguments.program, &arguments.folder.folder, shape).await?;
     let contest = Arc::new(Contest::default());
     let counted = contest.clone();

@@ -7,7 +7,7 @@ use crate::harness::cluster::{Cluster, Program, Shape};
 use crate::harness::sample::{self, Sample};
 use crate::harness::table::{Column, Table, print_json};
 use crate::harness::workload::{Load, Op, Size};
-use crate::harness::{Folder, Output, Repeat, block_on, positive, turns};
+use crate::harness::{Folder, Output, Repeat, Threads, block_on, positive, turns};
 
 /// What to measure.
 #[derive(clap::Args)]
@@ -23,9 +23,8 @@ pub struct Arguments {
     op: Vec<Op>,
     #[command(flatten)]
     size: Size,
-    /// The threads of the tokio runtime of the clients; 0 is the runtime of the current thread.
-    #[arg(long, default_value_t = 0)]
-    workers: usize,
+    #[command(flatten)]
+    threads: Threads,
     #[command(flatten)]
     program: Program,
     #[command(flatten)]
@@ -59,7 +58,7 @@ struct Row {
 
 /// Measures and shows the table.
 pub fn run(arguments: &Arguments) -> Result<()> {
-    block_on(arguments.workers, measure(arguments))
+    block_on(arguments.threads.workers, measure(arguments))
 }
 
 async fn measure(arguments: &Arguments) -> Result<()> {
@@ -73,10 +72,10 @@ async fn measure(arguments: &Arguments) -> Result<()> {
     }
     let name = |case: &Case| format!("{} at {} of {} nodes", case.op.name(), case.concurrency, case.nodes);
     let samples = turns::take(&cases, arguments.repeat.rounds, name, async |case: &Case| {
-        let shape = Shape { nodes: case.nodes, snapshot_log_bytes: None };
+        let shape = Shape::of(case.nodes);
         let cluster = Cluster::start(&arguments.program, &arguments.folder.folder, shape).await?;
-        let (size, time) = (arguments.size.clone(), arguments.repeat.time());
-        Load { op: case.op, concurrency: case.concurrency, size, time }.on_ours(&cluster).await
+        let (size, time) = (arguments.size.clone(), arguments.repeat.timing());
+        Load { op: case.op, concurrency: case.concurrency, size, time }.on(&[cluster.client()], &cluster.pids()).await
     });
     let row = |(case, samples): (&Case, Vec<Sample>)| Row { case: *case, median: Sample::medians(&samples) };
     show(&cases.iter().zip(samples.await?).map(row).collect::<Vec<_>>(), &arguments.output)

@@ -85,8 +85,22 @@ pub async fn run<W: Worker, E>(
     cpu_time: impl Fn() -> Result<CpuTime, E>,
     on_success: impl Fn(Call) + Clone + Send + 'static,
 ) -> Result<Figures, E> {
+    run_after(WARM_UP, workers, time, cpu_time, on_success).await
+}
+
+/// Like [`run`], with a warm-up of the given length.
+///
+/// # Errors
+/// If `cpu_time` fails.
+pub async fn run_after<W: Worker, E>(
+    warm_up: Duration,
+    workers: Vec<W>,
+    time: Duration,
+    cpu_time: impl Fn() -> Result<CpuTime, E>,
+    on_success: impl Fn(Call) + Clone + Send + 'static,
+) -> Result<Figures, E> {
     let counts = Arc::new(Mutex::new(Counts::default()));
-    let begin = Instant::now() + WARM_UP;
+    let begin = Instant::now() + warm_up;
     let period = Period { begin, end: begin + time };
     let work = |worker| work(worker, period, Arc::clone(&counts), on_success.clone());
     let workers: JoinSet<()> = workers.into_iter().map(work).collect();

@@ -1,4 +1,4 @@
-//! What is drawn of the points of a sweep: what an operation costs and, where more are under way, how many there are.
+//! What is drawn of the points of a sweep: what an operation costs and, for most sweeps, the throughput.
 
 use super::points::{Point, Sweep};
 
@@ -61,24 +61,39 @@ pub fn for_sweep(sweep: Sweep, points: &[Point]) -> Vec<Chart> {
         Sweep::Keys => ("What an operation costs, as keys become more", under_load("keys in the store", fixed)),
         Sweep::Log => ("What an operation costs, as the log grows", under_load("entries in the log", fixed)),
         Sweep::Nodes => ("What an operation costs, as nodes become more", under_load("nodes", fixed)),
+        Sweep::Values => ("What an operation costs, as values grow", "bytes of a value".to_owned()),
+        Sweep::Links => ("How long an operation takes, as links grow", under_load("round trip in ms", fixed)),
+    };
+    // The processor time would include that of the proxies.
+    let (y_title, costs) = if sweep == Sweep::Links {
+        ("median latency, ms", lines(&points, |point| point.median.p50_us / 1e3))
+    } else {
+        ("processor time per operation, µs (clients + servers)", lines(&points, |point| point.median.cpu_us()))
     };
     let cost = Chart {
         name: sweep.to_string(),
         title,
         x_title,
-        y_title: "processor time per operation, µs (clients + servers)",
-        is_x_logarithmic: sweep != Sweep::Nodes,
-        lines: lines(&points, |point| point.median.cpu_us()),
+        y_title,
+        is_x_logarithmic: !matches!(sweep, Sweep::Nodes | Sweep::Links),
+        lines: costs,
         left_out: points.iter().filter(|point| point.is_empty()).count(),
     };
     let (title, y_title) = match sweep {
         Sweep::Concurrency => ("How many operations there are, as more are under way", "operations a second"),
         Sweep::Calls => ("How many calls there are, as more are under way", "calls a second"),
+        Sweep::Values => ("How many bytes are written or read, as values grow", "bytes of values a second"),
+        Sweep::Links => ("How many operations there are, as links grow", "operations a second"),
         Sweep::Keys | Sweep::Log | Sweep::Nodes => return vec![cost],
     };
-    let lines = lines(&points, |point| point.median.calls_per_second);
+    let lines = lines(&points, throughput);
     let rate = Chart { name: format!("{sweep}-rate"), title, y_title, lines, ..cost.clone() };
     vec![cost, rate]
+}
+
+fn throughput(point: &Point) -> f64 {
+    let rate = point.median.calls_per_second;
+    if point.sweep == Sweep::Values { rate * point.x as f64 } else { rate }
 }
 
 fn under_load(what: &str, concurrency: usize) -> String {
@@ -91,6 +106,8 @@ fn lines(points: &[&Point], figure: fn(&Point) -> f64) -> Vec<Line> {
     let mut lines: Vec<Line> = Vec::new();
     for point in drawn {
         let name = if has_one_operation { point.system.clone() } else { point.line() };
+        // The whole name does not fit beside the chart.
+        let name = name.replace("-websocket", "-ws");
         let spot = Spot { x: point.x as f64, y: figure(point), is_bad: point.is_bad() };
         if let Some(line) = lines.iter_mut().find(|line| line.name == name) {
             line.spots.push(spot);
@@ -127,6 +144,12 @@ mod tests {
         let spot = |x, y| Spot { x, y, is_bad: false };
         assert_eq!(cost.lines[0].spots, [spot(1.0, 2.0), spot(16.0, 32.0)]);
         assert_eq!(rate.lines[0].spots, [spot(1.0, 1.0), spot(16.0, 16.0)]);
+    }
+
+    #[test]
+    fn the_throughput_of_values_is_in_bytes() {
+        let point = Point { sweep: Sweep::Values, ..Point::example("etcd", "put", 16, 2.0) };
+        assert_eq!(of(Sweep::Values, &[point])[1].lines[0].spots, [Spot { x: 16.0, y: 32.0, is_bad: false }]);
     }
 
     #[test]

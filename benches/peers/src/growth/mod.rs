@@ -1,4 +1,4 @@
-//! How the processor time of an operation grows: with how many are under way, with keys, with the log, with nodes.
+//! How the cost of an operation grows with concurrency, keys, the log, nodes, values and the delay of links.
 //!
 //! - `sweeps`: what is measured.
 //! - `points`: what was measured, in a file and as a table.
@@ -16,6 +16,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 
 use self::points::{Point, Points, Sweep};
+use crate::harness::workload::Op;
 use crate::harness::{Output, Repeat, block_on, positive};
 use crate::kv::Stores;
 
@@ -26,18 +27,30 @@ pub struct Arguments {
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Sweep>,
     /// How many operations are under way at once, in `concurrency` and `calls`.
-    #[arg(long, value_delimiter = ',', default_value = "1,16,64,256,1024", value_parser = positive)]
+    #[arg(long, value_delimiter = ',', default_value = "1,16,64,256,1024,4096", value_parser = positive)]
     concurrency: Vec<usize>,
     /// How many keys the store has, in `keys`.
     #[arg(long, value_delimiter = ',', default_value = "1000,100000,1000000", value_parser = positive)]
     keys: Vec<usize>,
+    /// The most keys with which etcd is measured, in `keys`. Its default quota is 2 GiB.
+    #[arg(long, value_name = "N", default_value_t = 1_000_000)]
+    etcd_keys_max: usize,
     /// How many entries the log has, in `log`.
     #[arg(long, value_delimiter = ',', default_value = "10000,100000,1000000", value_parser = positive)]
     entries: Vec<usize>,
     /// How many nodes a cluster has, in `nodes`.
     #[arg(long, value_delimiter = ',', default_value = "3,5,7", value_parser = positive)]
     nodes: Vec<usize>,
-    /// How many operations are under way at once, in `keys`, `log` and `nodes`.
+    /// Bytes of a value, in `values`.
+    #[arg(long, value_delimiter = ',', default_value = "16,1024,65536,1048576", value_parser = positive)]
+    value_bytes: Vec<usize>,
+    /// Milliseconds that a proxy adds to each round trip between nodes, in `links`.
+    #[arg(long, value_delimiter = ',', default_value = "0,1,10,50")]
+    round_trip_ms: Vec<usize>,
+    /// What workers do to a store: put, get or both.
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "put,get", hide_possible_values = true)]
+    op: Vec<Op>,
+    /// How many operations are under way at once, in the sweeps where something else grows.
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = positive)]
     fixed_concurrency: usize,
     /// Where `growth.json` and the pictures are.
@@ -88,6 +101,7 @@ async fn measure(arguments: &Arguments) -> Result<()> {
     if arguments.sweeps().any(|sweep| sweep != Sweep::Calls) {
         arguments.stores.program.check()?;
     }
+    ensure!(arguments.op.iter().all(|op| matches!(op, Op::Put | Op::Get)), "--op must be put, get or both");
     let workers = arguments.fixed_concurrency;
     for (filled, sizes) in [(Sweep::Keys, &arguments.keys), (Sweep::Log, &arguments.entries)] {
         let is_wanted = arguments.sweeps().any(|sweep| sweep == filled);

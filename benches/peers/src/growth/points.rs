@@ -26,6 +26,10 @@ pub enum Sweep {
     Log,
     /// How many nodes the cluster has.
     Nodes,
+    /// How many bytes a value has.
+    Values,
+    /// How many milliseconds a round trip between nodes takes.
+    Links,
 }
 
 impl fmt::Display for Sweep {
@@ -44,7 +48,7 @@ pub struct Point {
     pub system: String,
     /// What it does.
     pub operation: String,
-    /// How much there is of what grows: operations, keys, entries or nodes.
+    /// How much there is of what grows: operations, keys, entries, nodes, bytes or milliseconds.
     pub x: usize,
     /// How many operations are under way at once.
     pub concurrency: usize,

@@ -44,10 +44,10 @@ impl Scale {
         Self { is_logarithmic: true, low, high, ticks: ticks.collect() }
     }
 
-    /// An axis for sizes above 0, each of which is named. There must be one.
+    /// An axis for sizes, each of which is named. There must be one.
     pub fn of_sizes(sizes: &[f64], is_logarithmic: bool) -> Self {
         let (least, most) = bounds(sizes);
-        assert!(least > 0.0, "only sizes above 0 are drawn");
+        assert!(least > 0.0 || !is_logarithmic, "a logarithmic axis has only sizes above 0");
         let mut ticks = sizes.to_vec();
         ticks.sort_by(f64::total_cmp);
         ticks.dedup();

@@ -1,24 +1,21 @@
 //! What is measured: sweeps over one quantity each, which is all that differs between their points.
 
 use anyhow::Result;
-use traitwire_kv::kv_raft::client::ClusterKvClient;
 
 use super::Arguments;
 use super::points::{Point, Sweep};
-use crate::harness::cluster::{Cluster, Shape};
+use crate::harness::cluster::Shape;
 use crate::harness::load;
 use crate::harness::sample::Sample;
 use crate::harness::turns;
-use crate::harness::workload::{Load, Op, Size};
+use crate::harness::workload::{Fill, Load, Op, Size};
 use crate::keys::{CATCH_UP_TIME, Population};
 use crate::kv::System;
 use crate::rpc::{Peer, Server};
 
-/// What is done to a store.
-const OPS: [Op; 2] = [Op::Put, Op::Get];
-
 /// The measured ways to call: ours, one between the others, and the limit.
-const PEERS: [Peer; 5] = [Peer::Traitwire, Peer::Frames, Peer::Handwritten, Peer::Tonic, Peer::TarpcBincode];
+const PEERS: [Peer; 6] =
+    [Peer::Traitwire, Peer::TraitwireWebsocket, Peer::Frames, Peer::Handwritten, Peer::Tonic, Peer::TarpcBincode];
 
 /// Bytes of a value where keys are many.
 const VALUE_BYTES: usize = 100;
@@ -26,39 +23,54 @@ const VALUE_BYTES: usize = 100;
 /// How many keys the entries of a log are of, or as many as there are workers.
 const LOG_KEYS: usize = 4096;
 
+/// A log of this length is written once for all rounds. The rounds would multiply the length of a shorter one.
+const LONG_LOG_ENTRIES: usize = 1_000_000;
+
+/// The bytes of all values that are under way at once, at most. Larger values lower the concurrency.
+const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
+
+/// The keys of each worker in `links`. Each one costs a round trip before the run.
+const LINK_KEYS: usize = 2;
+
 /// What a run measures.
 #[derive(Clone, Copy)]
 enum Subject {
-    Store(System, Op),
+    Store(System),
     Calls(Peer),
-    /// Both operations, one after the other, with this number of keys.
-    Keys,
-    /// The same with this number of entries.
-    Log,
-    /// A cluster with this number of nodes.
-    Nodes(Op),
-}
-
-/// What a cluster of three has before it is measured.
-struct Filled {
-    keys: usize,
-    puts: usize,
-    snapshot_log_bytes: Option<usize>,
 }
 
 #[derive(Clone, Copy)]
 struct Case {
+    sweep: Sweep,
     x: usize,
     subject: Subject,
 }
 
-/// Measures all points of a sweep: the medians of their runs, which take turns.
+impl Case {
+    /// Whether all rounds use one cluster, because filling it takes long.
+    fn is_filled_once(&self) -> bool {
+        self.sweep == Sweep::Keys || (self.sweep == Sweep::Log && self.x >= LONG_LOG_ENTRIES)
+    }
+
+    fn concurrency(&self, fixed: usize) -> usize {
+        match self.sweep {
+            Sweep::Concurrency | Sweep::Calls => self.x,
+            Sweep::Values => (IN_FLIGHT_BYTES_MAX / self.x).clamp(1, fixed),
+            Sweep::Keys | Sweep::Log | Sweep::Nodes | Sweep::Links => fixed,
+        }
+    }
+}
+
+/// Measures all points of a sweep: the medians of their runs, which take turns unless they share a cluster.
 pub async fn measure(arguments: &Arguments, sweep: Sweep) -> Result<Vec<Point>> {
     let name = |case: &Case| format!("{sweep} {}", case.x);
-    let cases = cases(arguments, sweep);
-    let runs =
-        turns::take(&cases, arguments.repeat.rounds, name, async |case: &Case| run_one(arguments, sweep, *case).await);
-    Ok(runs.await?.iter().flat_map(|runs| medians(runs)).collect())
+    let (once, repeated): (Vec<Case>, Vec<Case>) = cases(arguments, sweep).into_iter().partition(Case::is_filled_once);
+    let mut points = Vec::new();
+    for (cases, rounds) in [(repeated, arguments.repeat.rounds), (once, 1)] {
+        let runs = turns::take(&cases, rounds, name, async |case: &Case| run_one(arguments, *case).await).await?;
+        points.extend(runs.iter().flat_map(|runs| medians(runs)));
+    }
+    Ok(points)
 }
 
 /// The medians of the points of several runs, which are the same points in each.
@@ -74,72 +86,105 @@ fn cases(arguments: &Arguments, sweep: Sweep) -> Vec<Case> {
     let (xs, subjects) = match sweep {
         Sweep::Concurrency => (&arguments.concurrency, stores(arguments)),
         Sweep::Calls => (&arguments.concurrency, PEERS.map(Subject::Calls).to_vec()),
-        Sweep::Keys => (&arguments.keys, vec![Subject::Keys]),
-        Sweep::Log => (&arguments.entries, vec![Subject::Log]),
-        Sweep::Nodes => (&arguments.nodes, OPS.map(Subject::Nodes).to_vec()),
+        Sweep::Keys => (&arguments.keys, stores(arguments)),
+        Sweep::Log => (&arguments.entries, vec![Subject::Store(System::Ours)]),
+        Sweep::Nodes => (&arguments.nodes, stores(arguments)),
+        Sweep::Values => (&arguments.value_bytes, stores(arguments)),
+        Sweep::Links => (&arguments.round_trip_ms, stores(arguments)),
     };
-    xs.iter().flat_map(|x| subjects.iter().map(|subject| Case { x: *x, subject: *subject })).collect()
+    let is_too_large = |case: &Case| {
+        sweep == Sweep::Keys && matches!(case.subject, Subject::Store(System::Etcd)) && case.x > arguments.etcd_keys_max
+    };
+    let all = xs.iter().flat_map(|&x| subjects.iter().map(move |&subject| Case { sweep, x, subject }));
+    all.filter(|case| !is_too_large(case)).collect()
 }
 
 /// Ours and, where its program is, etcd.
 fn stores(arguments: &Arguments) -> Vec<Subject> {
-    let mut systems = vec![System::Ours];
+    let mut subjects = vec![Subject::Store(System::Ours)];
     match arguments.stores.etcd.check() {
-        Ok(()) => systems.push(System::Etcd),
+        Ok(()) => subjects.push(Subject::Store(System::Etcd)),
         Err(error) => eprintln!("etcd is left out: {error:#}"),
     }
-    systems.iter().flat_map(|system| OPS.map(|op| Subject::Store(*system, op))).collect()
+    subjects
 }
 
-async fn run_one(arguments: &Arguments, sweep: Sweep, Case { x, subject }: Case) -> Result<Vec<Point>> {
-    let time = arguments.repeat.time();
-    let fixed = arguments.fixed_concurrency;
-    let load = |op, concurrency| Load { op, concurrency, size: Size::default(), time };
-    let point = |system: &str, operation: &str, concurrency, median| {
+async fn run_one(arguments: &Arguments, case: Case) -> Result<Vec<Point>> {
+    let Case { sweep, x, subject } = case;
+    let concurrency = case.concurrency(arguments.fixed_concurrency);
+    let point = |system: &str, operation: &str, median: Sample| {
         let (system, operation) = (system.to_owned(), operation.to_owned());
         Point { sweep, system, operation, x, concurrency, median }
     };
-    let one = match subject {
-        Subject::Store(system, op) => {
-            point(system.name(), op.name(), x, arguments.stores.measure(system, &load(op, x)).await?)
+    match subject {
+        Subject::Store(system) => {
+            let samples = run_store(arguments, case, system).await?;
+            Ok(arguments.op.iter().zip(samples).map(|(op, sample)| point(system.name(), op.name(), sample)).collect())
         }
         Subject::Calls(peer) => {
             let server = Server::start(peer, arguments.workers).await?;
-            point(&peer.name(), "call", x, server.measure(x, time).await?)
+            let sample = server.measure(concurrency, arguments.repeat.timing()).await?;
+            Ok(vec![point(&peer.name(), "call", sample)])
         }
-        Subject::Nodes(op) => {
-            let cluster = arguments.stores.start_ours(x).await?;
-            point(System::Ours.name(), op.name(), fixed, load(op, fixed).on_ours(&cluster).await?)
-        }
-        Subject::Keys | Subject::Log => {
-            let filled = if let Subject::Keys = subject {
-                Filled { keys: x, puts: x, snapshot_log_bytes: None }
-            } else {
-                Filled { keys: LOG_KEYS.max(fixed).min(x), puts: x, snapshot_log_bytes: Some(0) }
-            };
-            let samples = run_filled(arguments, filled).await?;
-            let points =
-                OPS.iter().zip(samples).map(|(op, sample)| point(System::Ours.name(), op.name(), fixed, sample));
-            return Ok(points.collect());
-        }
+    }
+}
+
+/// A sample of each operation on a new cluster.
+async fn run_store(arguments: &Arguments, case: Case, system: System) -> Result<Vec<Sample>> {
+    let usual = Size::default();
+    let (shape, size) = match case.sweep {
+        Sweep::Keys => return run_keys(arguments, case, system).await,
+        Sweep::Log => return run_log(arguments, case).await,
+        Sweep::Concurrency | Sweep::Calls => (Shape::of(3), usual),
+        Sweep::Nodes => (Shape::of(case.x), usual),
+        Sweep::Values => (Shape::of(3), Size { value_bytes: case.x, ..usual }),
+        Sweep::Links => (Shape::with_round_trip_ms(case.x), Size { keys_per_worker: Some(LINK_KEYS), ..usual }),
     };
-    Ok(vec![one])
+    let (concurrency, time) = (case.concurrency(arguments.fixed_concurrency), arguments.repeat.timing());
+    let loads: Vec<Load> = arguments.op.iter().map(|&op| Load { op, concurrency, size: size.clone(), time }).collect();
+    arguments.stores.measure(system, shape, &loads).await
+}
+
+async fn run_keys(arguments: &Arguments, case: Case, system: System) -> Result<Vec<Sample>> {
+    let stores = &arguments.stores;
+    if system == System::Etcd {
+        let mut cluster = stores.start_etcd(Shape::of(3)).await?;
+        let population = Population::new(cluster.clients(&stores.etcd).await?.remove(0), case.x, VALUE_BYTES);
+        population.create_all().await?;
+        cluster.all_applied(CATCH_UP_TIME).await?;
+        return run_filled(arguments, case, &population, &cluster.pids()).await;
+    }
+    let mut cluster = stores.start_ours(Shape::of(3)).await?;
+    let population = Population::new(cluster.client(), case.x, VALUE_BYTES);
+    population.create_all().await?;
+    cluster.all_applied(CATCH_UP_TIME).await?;
+    run_filled(arguments, case, &population, &cluster.pids()).await
+}
+
+async fn run_log(arguments: &Arguments, case: Case) -> Result<Vec<Sample>> {
+    let mut cluster = arguments.stores.start_ours(Shape { snapshot_log_bytes: Some(0), ..Shape::of(3) }).await?;
+    let keys = LOG_KEYS.max(arguments.fixed_concurrency).min(case.x);
+    let population = Population::new(cluster.client(), keys, VALUE_BYTES);
+    population.put_in_turn(case.x).await?;
+    cluster.all_applied(CATCH_UP_TIME).await?;
+    run_filled(arguments, case, &population, &cluster.pids()).await
 }
 
 /// A sample of each operation on random keys of a cluster that was filled.
-async fn run_filled(arguments: &Arguments, filled: Filled) -> Result<Vec<Sample>> {
-    let stores = &arguments.stores;
-    let shape = Shape { nodes: 3, snapshot_log_bytes: filled.snapshot_log_bytes };
-    let mut cluster = Cluster::start(&stores.program, &stores.folder.folder, shape).await?;
-    let population = Population::new(ClusterKvClient::new(cluster.urls(), 1), filled.keys, VALUE_BYTES);
-    population.put_in_turn(filled.puts).await?;
-    let mut samples = Vec::new();
-    for op in OPS {
-        cluster.all_applied(CATCH_UP_TIME).await?;
-        let workers = population.workers(op, arguments.fixed_concurrency);
-        samples.push(load::run(workers, &cluster.pids(), arguments.repeat.time()).await?);
-    }
-    Ok(samples)
+async fn run_filled<S: Fill>(
+    arguments: &Arguments,
+    case: Case,
+    population: &Population<S>,
+    servers: &[u32],
+) -> Result<Vec<Sample>> {
+    let rounds = if case.is_filled_once() { arguments.repeat.rounds } else { 1 };
+    let name = |op: &Op| op.name().to_owned();
+    let runs = turns::take(&arguments.op, rounds, name, async |op: &Op| {
+        let workers = population.workers(*op, arguments.fixed_concurrency);
+        load::run(workers, servers, arguments.repeat.timing()).await
+    });
+    let runs = runs.await?;
+    Ok(runs.iter().map(|samples| Sample::medians(samples)).collect())
 }
 
 #[cfg(test)]

@@ -8,10 +8,12 @@ use anyhow::{Context, Result, bail};
 use tokio::process::Command;
 use tokio::time::Instant;
 use traitwire::{Retry, RpcClient};
+use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::raft::{Index, NodeId};
 use traitwire_kv::services::rsm::{NodeRole, Rsm as _, RsmStub, StatusReply};
 use traitwire_testkit::process::{Process, free_ports};
 
+use super::link::Links;
 use super::server::{self, temporary_folder};
 
 /// How often to ask for a status while waiting for a node.
@@ -34,6 +36,11 @@ pub struct Program {
 }
 
 impl Program {
+    /// The program at this path.
+    pub fn at(path: &Path) -> Self {
+        Self { traitwire: path.to_owned() }
+    }
+
     /// Returns an error if the program is missing.
     pub fn check(&self) -> Result<()> {
         if self.traitwire.is_file() {
@@ -54,6 +61,20 @@ pub struct Shape {
     pub nodes: usize,
     /// After how many bytes of log a node takes a snapshot; `None` for the default.
     pub snapshot_log_bytes: Option<usize>,
+    /// What the links between nodes add to a round trip. Clients connect directly.
+    pub round_trip: Duration,
+}
+
+impl Shape {
+    /// This number of nodes, with default settings and direct connections.
+    pub fn of(nodes: usize) -> Self {
+        Self { nodes, snapshot_log_bytes: None, round_trip: Duration::ZERO }
+    }
+
+    /// Three nodes with round trips of this number of milliseconds between them.
+    pub fn with_round_trip_ms(ms: usize) -> Self {
+        Self { round_trip: Duration::from_millis(ms as u64), ..Self::of(3) }
+    }
 }
 
 /// A cluster whose processes and data are removed when this is dropped.
@@ -62,12 +83,15 @@ pub struct Cluster {
     program: PathBuf,
     peers: String,
     shape: Shape,
+    _links: Links,
     // After the nodes: the folder is removed when no process writes to it any more.
     folder: tempfile::TempDir,
 }
 
 struct Node {
     url: String,
+    /// Where the other nodes reach it.
+    peer_url: String,
     stub: RsmStub,
     /// `None` while it does not run.
     process: Option<Process>,
@@ -77,17 +101,20 @@ impl Cluster {
     /// Starts nodes with nothing in them and waits until one leads and all know it.
     pub async fn start(program: &Program, folder: &Path, shape: Shape) -> Result<Self> {
         let first_port = free_ports(u16::try_from(shape.nodes)?);
-        let node = |port: u16| {
+        let mut links = Links::new(shape.round_trip);
+        let mut nodes: BTreeMap<NodeId, Node> = BTreeMap::new();
+        for (id, port) in (1..).zip((first_port..).take(shape.nodes)) {
             let url = format!("http://127.0.0.1:{port}");
+            let peer_url = links.open(&url).await?;
             let client = RpcClient::builder(url.clone()).retry(Retry::only_declared()).build();
-            Node { url, stub: RsmStub::new(client), process: None }
-        };
-        let nodes: BTreeMap<_, _> = (1..).zip((first_port..).take(shape.nodes).map(node)).collect();
-        let peers: Vec<_> = nodes.iter().map(|(id, node)| format!("{id}={}", node.url)).collect();
+            nodes.insert(id, Node { url, peer_url, stub: RsmStub::new(client), process: None });
+        }
+        let peers: Vec<_> = nodes.iter().map(|(id, node)| format!("{id}={}", node.peer_url)).collect();
         let mut cluster = Self {
             program: program.traitwire.clone(),
             peers: peers.join(","),
             shape,
+            _links: links,
             folder: temporary_folder(folder)?,
             nodes,
         };
@@ -106,6 +133,12 @@ impl Cluster {
     /// The URLs of all nodes.
     pub fn urls(&self) -> Vec<String> {
         self.nodes.values().map(|node| node.url.clone()).collect()
+    }
+
+    /// A client that reaches all nodes directly. It also learns the URLs of the links, but uses one only when the URL
+    /// that it was given for that node no longer answers. So it must be given those of all nodes.
+    pub fn client(&self) -> ClusterKvClient {
+        ClusterKvClient::new(self.urls(), 1)
     }
 
     /// The processes of the nodes that run.

@@ -4,13 +4,25 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 pub use traitwire_testkit::load::Worker;
-use traitwire_testkit::load::{Call, CpuTime, run as run_workers};
+use traitwire_testkit::load::{Call, CpuTime, run_after};
 use traitwire_testkit::usage;
 
 use super::sample::Sample;
 
+/// The default warm-up.
+pub const WARM_UP: Duration = Duration::from_millis(300);
+
+/// How long a run takes.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// How long the load runs before anything is counted.
+    pub warm_up: Duration,
+    /// How long it is measured.
+    pub measured: Duration,
+}
+
 /// Lets the workers call for `time`, to servers whose processes have these ids.
-pub async fn run<W: Worker>(workers: Vec<W>, servers: &[u32], time: Duration) -> Result<Sample> {
+pub async fn run<W: Worker>(workers: Vec<W>, servers: &[u32], time: Timing) -> Result<Sample> {
     run_with(workers, servers, time, |_| {}).await
 }
 
@@ -18,12 +30,12 @@ pub async fn run<W: Worker>(workers: Vec<W>, servers: &[u32], time: Duration) ->
 pub async fn run_with<W: Worker>(
     workers: Vec<W>,
     servers: &[u32],
-    time: Duration,
+    time: Timing,
     on_success: impl Fn(Call) + Clone + Send + 'static,
 ) -> Result<Sample> {
     let cpu_time = || -> Result<CpuTime> {
         let servers = usage::cpu_time(servers).context("a server has ended")?;
         Ok(CpuTime { client: usage::own_cpu_time(), servers })
     };
-    Ok(run_workers(workers, time, cpu_time, on_success).await?.into())
+    Ok(run_after(time.warm_up, workers, time.measured, cpu_time, on_success).await?.into())
 }

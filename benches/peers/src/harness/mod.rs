@@ -3,6 +3,7 @@
 pub mod cluster;
 pub mod comparison;
 pub mod grpc;
+pub mod link;
 pub mod load;
 pub mod sample;
 pub mod server;
@@ -17,6 +18,16 @@ use anyhow::{Context, Result, bail};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
+
+use self::load::{Timing, WARM_UP};
+
+/// How the clients run.
+#[derive(clap::Args, Clone, Debug)]
+pub struct Threads {
+    /// The threads of the tokio runtime of the clients; 0 is the runtime of the current thread.
+    #[arg(long, default_value_t = 0)]
+    pub workers: usize,
+}
 
 /// Where clusters have their data.
 #[derive(clap::Args, Clone, Debug)]
@@ -33,6 +44,9 @@ pub struct Repeat {
     /// How many seconds each run is measured.
     #[arg(long, default_value_t = 2.0, value_parser = seconds)]
     seconds: f64,
+    /// How many seconds the load runs before it is measured; `watch` has no warm-up.
+    #[arg(long, value_name = "SECONDS", default_value_t = WARM_UP.as_secs_f64(), value_parser = seconds)]
+    warm_up: f64,
     /// How many runs there are of each case, in turn; the table has their medians.
     #[arg(long, default_value_t = 5, value_parser = positive)]
     pub rounds: usize,
@@ -42,6 +56,11 @@ impl Repeat {
     /// How long each run is measured.
     pub fn time(&self) -> Duration {
         Duration::from_secs_f64(self.seconds)
+    }
+
+    /// The same, with the warm-up.
+    pub fn timing(&self) -> Timing {
+        Timing { warm_up: Duration::from_secs_f64(self.warm_up), measured: self.time() }
     }
 }
 

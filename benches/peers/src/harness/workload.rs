@@ -7,12 +7,15 @@ use tokio::task::JoinSet;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{Condition, KeyRange, Operation, RANGE_KEYS_MAX, Range, Txn};
 
-use super::cluster::Cluster;
-use super::load;
+use super::load::{self, Timing};
 use super::sample::Sample;
 
 /// How long a call may take before it counts as an error.
 pub const CALL_TIME: Duration = Duration::from_secs(5);
+
+/// How many keys and bytes all workers aim for together, so that writing them takes less time than the run.
+const FILL_KEYS: usize = 4_096;
+const FILL_BYTES: usize = 16 << 20;
 
 /// A client of a store; clones are the same client.
 pub trait Store: Clone + Send + Sync + 'static {
@@ -30,6 +33,21 @@ pub trait Store: Clone + Send + Sync + 'static {
 
     /// The number of keys that begin with `prefix`, after their values have arrived.
     fn list(&self, prefix: &str) -> impl Future<Output = Result<usize>> + Send;
+}
+
+/// A store that can be filled quickly.
+pub trait Fill: Store {
+    /// Writes a value to all these keys in one transaction.
+    fn put_all(&self, keys: Vec<String>, value: &str) -> impl Future<Output = Result<()>> + Send;
+}
+
+impl Fill for ClusterKvClient {
+    async fn put_all(&self, keys: Vec<String>, value: &str) -> Result<()> {
+        let put = |key: String| Operation::Put { key, value: value.to_owned(), lease: None };
+        let txn = Txn { conditions: Vec::new(), then: keys.into_iter().map(put).collect(), otherwise: Vec::new() };
+        ensure!(self.stub().txn(txn).await?.succeeded, "a transaction without conditions has failed");
+        Ok(())
+    }
 }
 
 impl Store for ClusterKvClient {
@@ -98,15 +116,24 @@ impl Op {
 pub struct Size {
     /// Bytes of a value.
     #[arg(long, default_value_t = Self::default().value_bytes)]
-    value_bytes: usize,
-    /// Keys of each worker. No other worker writes them, so each put can name the right version.
-    #[arg(long, default_value_t = Self::default().keys_per_worker, value_parser = super::positive)]
-    keys_per_worker: usize,
+    pub value_bytes: usize,
+    /// Keys of each worker; by default 16, or fewer with many workers or large values. No other worker writes them, so
+    /// each put can name the right version.
+    #[arg(long, value_parser = super::positive)]
+    pub keys_per_worker: Option<usize>,
 }
 
 impl Default for Size {
     fn default() -> Self {
-        Self { value_bytes: 64, keys_per_worker: 16 }
+        Self { value_bytes: 64, keys_per_worker: None }
+    }
+}
+
+impl Size {
+    /// How many keys each worker has. A transaction needs two.
+    fn keys_of_each(&self, workers: usize) -> usize {
+        let keys = FILL_KEYS.min(FILL_BYTES / self.value_bytes.max(1));
+        self.keys_per_worker.unwrap_or((keys / workers).clamp(2, 16))
     }
 }
 
@@ -119,8 +146,8 @@ pub struct Load {
     pub concurrency: usize,
     /// The size of the data.
     pub size: Size,
-    /// How long the load is measured.
-    pub time: Duration,
+    /// How long the load runs.
+    pub time: Timing,
 }
 
 impl Load {
@@ -128,11 +155,6 @@ impl Load {
     pub async fn on<S: Store>(&self, clients: &[S], servers: &[u32]) -> Result<Sample> {
         let workers = workers(clients, self.op, self.concurrency, &self.size).await?;
         load::run(workers, servers, self.time).await
-    }
-
-    /// Loads a cluster of our nodes through one client.
-    pub async fn on_ours(&self, cluster: &Cluster) -> Result<Sample> {
-        self.on(&[ClusterKvClient::new(cluster.urls(), 1)], &cluster.pids()).await
     }
 }
 
@@ -157,9 +179,10 @@ struct Key {
 pub async fn workers<S: Store>(stores: &[S], op: Op, count: usize, size: &Size) -> Result<Vec<Worker<S>>> {
     let mut making = JoinSet::new();
     for worker in 0..count {
-        let prefix = format!("bench-{worker}-");
+        // Each operation has its own keys, so that several can use one cluster.
+        let prefix = format!("load{}-{worker}-", op as u8);
         let key = |key| Key { name: format!("{prefix}{key}"), version: Some(0) };
-        let keys = (0..size.keys_per_worker).map(key).collect();
+        let keys = (0..size.keys_of_each(count)).map(key).collect();
         let value = "v".repeat(size.value_bytes);
         let store = stores[worker % stores.len()].clone();
         let worker = Worker { store, prefix, keys, value, op, calls: 0 };
@@ -300,7 +323,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_put_that_fails_costs_no_other_one() {
-        let size = Size { value_bytes: 8, keys_per_worker: 2 };
+        let size = Size { value_bytes: 8, keys_per_worker: Some(2) };
         let workers = workers(&[Flaky::default()], Op::Mixed, 1, &size).await;
         let mut worker = workers.expect("two puts go well").remove(0);
         let mut failed = 0;

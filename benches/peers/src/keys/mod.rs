@@ -17,9 +17,9 @@ pub use self::population::Population;
 use self::report::{Measured, Puts, Return};
 use self::snapshots::{Split, Watch};
 use crate::harness::cluster::{Cluster, Program, Shape};
-use crate::harness::load;
+use crate::harness::load::{self, Timing, WARM_UP};
 use crate::harness::workload::Op;
-use crate::harness::{Folder, Output, block_on, positive, seconds, turns};
+use crate::harness::{Folder, Output, Threads, block_on, positive, seconds, turns};
 
 /// How long a node may take to catch up.
 pub const CATCH_UP_TIME: Duration = Duration::from_secs(300);
@@ -45,9 +45,8 @@ pub struct Arguments {
     /// How many runs there are of each number of keys, in turn; the table has their medians.
     #[arg(long, default_value_t = 3, value_parser = positive)]
     rounds: usize,
-    /// The threads of the tokio runtime of the clients; 0 is the runtime of the current thread.
-    #[arg(long, default_value_t = 0)]
-    workers: usize,
+    #[command(flatten)]
+    threads: Threads,
     #[command(flatten)]
     program: Program,
     #[command(flatten)]
@@ -58,7 +57,7 @@ pub struct Arguments {
 
 /// Measures and shows the table.
 pub fn run(arguments: &Arguments) -> Result<()> {
-    block_on(arguments.workers, measure(arguments))
+    block_on(arguments.threads.workers, measure(arguments))
 }
 
 async fn measure(arguments: &Arguments) -> Result<()> {
@@ -73,7 +72,7 @@ async fn measure(arguments: &Arguments) -> Result<()> {
 }
 
 async fn run_one(arguments: &Arguments, keys: usize) -> Result<Measured> {
-    let shape = Shape { nodes: 3, snapshot_log_bytes: Some(arguments.snapshot_log_bytes) };
+    let shape = Shape { snapshot_log_bytes: Some(arguments.snapshot_log_bytes), ..Shape::of(3) };
     let mut cluster = Cluster::start(&arguments.program, &arguments.folder.folder, shape).await?;
     let population = Population::new(ClusterKvClient::new(cluster.urls(), 1), keys, arguments.value_bytes);
     let before = resident(&cluster)?;
@@ -110,13 +109,18 @@ fn resident(cluster: &Cluster) -> Result<Vec<u64>> {
 }
 
 /// Puts random keys for a while.
-async fn put(arguments: &Arguments, cluster: &Cluster, population: &Population, concurrency: usize) -> Result<Puts> {
+async fn put(
+    arguments: &Arguments,
+    cluster: &Cluster,
+    population: &Population<ClusterKvClient>,
+    concurrency: usize,
+) -> Result<Puts> {
     let leader = cluster.leader_known_to_all().await?;
     let watch = Watch::start(cluster.stub(leader));
     let calls = Arc::new(Mutex::new(Vec::new()));
     let all = calls.clone();
     let note = move |call: Call| all.lock().unwrap_or_else(PoisonError::into_inner).push(call);
-    let time = Duration::from_secs_f64(arguments.seconds);
+    let time = Timing { warm_up: WARM_UP, measured: Duration::from_secs_f64(arguments.seconds) };
     let sample = load::run_with(population.workers(Op::Put, concurrency), &cluster.pids(), time, note).await?;
     let windows = watch.windows().await;
     let split = Split::new(&calls.lock().unwrap_or_else(PoisonError::into_inner), &windows);

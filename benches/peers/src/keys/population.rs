@@ -6,13 +6,16 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use tokio::task::JoinSet;
-use traitwire_kv::kv_raft::client::ClusterKvClient;
 
 use crate::harness::load;
-use crate::harness::workload::{Op, Store};
+use crate::harness::workload::{Fill, Op};
 
 /// How many keys are filled in at once.
 const FILLERS: usize = 256;
+
+/// How many keys a transaction of the filling creates, and how many transactions are under way at once.
+const TXN_KEYS: usize = 100;
+const TXN_FILLERS: usize = 32;
 
 /// How often a put of the filling is tried.
 const FILL_TRIES: usize = 5;
@@ -22,18 +25,44 @@ const UNKNOWN: u64 = u64::MAX;
 
 /// Keys and their versions.
 #[derive(Clone)]
-pub struct Population {
-    client: ClusterKvClient,
+pub struct Population<S> {
+    client: S,
     value: Arc<str>,
     /// Each is written by the one worker to whom the key belongs.
     versions: Arc<[AtomicU64]>,
 }
 
-impl Population {
+impl<S: Fill> Population<S> {
     /// The given number of keys, none of which has a value yet.
-    pub fn new(client: ClusterKvClient, keys: usize, value_bytes: usize) -> Self {
+    pub fn new(client: S, keys: usize, value_bytes: usize) -> Self {
         let versions = (0..keys).map(|_| AtomicU64::new(0)).collect();
         Self { client, value: "v".repeat(value_bytes).into(), versions }
+    }
+
+    /// Gives each key its first value, in transactions of many keys.
+    pub async fn create_all(&self) -> Result<()> {
+        let mut fillers = JoinSet::new();
+        for filler in 0..TXN_FILLERS {
+            fillers.spawn(self.clone().create_share(filler));
+        }
+        fillers.join_all().await.into_iter().collect()
+    }
+
+    async fn create_share(self, filler: usize) -> Result<()> {
+        let keys = self.versions.len();
+        for first in (filler * TXN_KEYS..keys).step_by(TXN_FILLERS * TXN_KEYS) {
+            let end = keys.min(first + TXN_KEYS);
+            let names: Vec<String> = (first..end).map(name_of).collect();
+            let is_created = self.client.put_all(names, &self.value).await.is_ok();
+            for key in first..end {
+                if is_created {
+                    self.versions[key].store(1, Ordering::Relaxed);
+                } else {
+                    self.fill_key(key).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Makes `puts` puts, equally many to each key, and returns the puts per second.
@@ -89,7 +118,7 @@ impl Population {
     }
 
     /// Workers that put or get keys in no order, each its own share of them. All keys have a value.
-    pub fn workers(&self, op: Op, count: usize) -> Vec<Worker> {
+    pub fn workers(&self, op: Op, count: usize) -> Vec<Worker<S>> {
         let count = count.min(self.versions.len());
         (0..count).map(|first| Worker { population: self.clone(), op, first, step: count }).collect()
     }
@@ -100,14 +129,14 @@ fn name_of(key: usize) -> String {
 }
 
 /// Puts or gets every `step`th key from `first` on, in no order.
-pub struct Worker {
-    population: Population,
+pub struct Worker<S> {
+    population: Population<S>,
     op: Op,
     first: usize,
     step: usize,
 }
 
-impl load::Worker for Worker {
+impl<S: Fill> load::Worker for Worker<S> {
     async fn call(&mut self) -> bool {
         let share = (self.population.versions.len() - self.first).div_ceil(self.step);
         let key = self.first + self.step * fastrand::usize(..share);

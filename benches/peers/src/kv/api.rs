@@ -7,7 +7,7 @@ use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::harness::grpc::{server_stream, unary};
-use crate::harness::workload::{CALL_TIME, Store};
+use crate::harness::workload::{CALL_TIME, Fill, Store};
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct RangeRequest {
@@ -197,6 +197,13 @@ fn put_request(key: &str, value: &str) -> PutRequest {
 
 fn put_operation(key: &str, value: &str) -> RequestOp {
     RequestOp { request_put: Some(put_request(key, value)), request_delete_range: None }
+}
+
+impl Fill for Client {
+    async fn put_all(&self, keys: Vec<String>, value: &str) -> Result<()> {
+        let puts: Vec<RequestOp> = keys.iter().map(|key| put_operation(key, value)).collect();
+        self.txn(&[], puts).await
+    }
 }
 
 impl Store for Client {

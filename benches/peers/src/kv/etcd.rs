@@ -1,4 +1,4 @@
-//! Three members of etcd as processes on this machine, as durable as they are by themselves.
+//! Members of etcd as processes on this machine, as durable as they are by themselves.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -10,12 +10,12 @@ use tokio::time::Instant;
 use traitwire_testkit::process::{Process, free_ports};
 
 use super::api::Client;
+use crate::harness::cluster::Shape;
+use crate::harness::link::Links;
 use crate::harness::server::{self, temporary_folder};
+use crate::harness::workload::Store as _;
 
-/// How many members there are.
-const MEMBERS: u16 = 3;
-
-/// How long they may take to have a leader.
+/// How long the members may take to have a leader.
 const ELECTION_TIME: Duration = Duration::from_secs(30);
 
 /// How long all members together may take to report their status.
@@ -69,36 +69,37 @@ impl Etcd {
 pub struct Cluster {
     members: Vec<Process>,
     urls: Vec<String>,
+    _links: Links,
     // After the members: the folder is removed when no process writes to it any more.
     _folder: tempfile::TempDir,
 }
 
 impl Cluster {
-    /// Starts members with nothing in them.
-    pub fn start(etcd: &Etcd, folder: &Path) -> Result<Self> {
+    /// Starts members with nothing in them. They take snapshots by their own default.
+    pub async fn start(etcd: &Etcd, folder: &Path, shape: Shape) -> Result<Self> {
         let folder = temporary_folder(folder)?;
-        let first_port = free_ports(2 * MEMBERS);
+        let count = u16::try_from(shape.nodes)?;
+        let first_port = free_ports(2 * count);
         let url = |port: u16| format!("http://127.0.0.1:{port}");
-        let client_urls = (first_port..first_port + MEMBERS).map(url).collect();
-        let peer_urls: Vec<_> = (first_port + MEMBERS..first_port + 2 * MEMBERS).map(url).collect();
-        let peers: Vec<_> = (0..).zip(&peer_urls).map(|(place, url)| format!("m{place}={url}")).collect();
-        let mut cluster = Self { members: Vec::new(), urls: client_urls, _folder: folder };
-        for (place, url) in peer_urls.iter().enumerate() {
-            cluster.start_member(&etcd.etcd, place, url, &peers.join(","))?;
+        let urls: Vec<String> = (first_port..first_port + count).map(url).collect();
+        let listen_urls: Vec<String> = (first_port + count..first_port + 2 * count).map(url).collect();
+        let mut links = Links::new(shape.round_trip);
+        let mut peer_urls: Vec<String> = Vec::new();
+        for url in &listen_urls {
+            peer_urls.push(links.open(url).await?);
         }
-        Ok(cluster)
-    }
-
-    fn start_member(&mut self, program: &Path, place: usize, peer_url: &str, peers: &str) -> Result<()> {
-        let folder = self._folder.path();
-        let client_url = &self.urls[place];
-        let mut command = Command::new(program);
-        command.args(["--name", &format!("m{place}"), "--initial-cluster", peers]);
-        command.args(["--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url]);
-        command.args(["--listen-client-urls", client_url, "--advertise-client-urls", client_url]);
-        command.args(["--log-level", "warn"]).arg("--data-dir").arg(folder.join(format!("m{place}")));
-        self.members.push(server::start(&mut command)?);
-        Ok(())
+        let peers: Vec<_> = (0..).zip(&peer_urls).map(|(place, url)| format!("m{place}={url}")).collect();
+        let mut members = Vec::new();
+        for (place, url) in urls.iter().enumerate() {
+            let mut command = Command::new(&etcd.etcd);
+            command.args(["--name", &format!("m{place}"), "--initial-cluster", &peers.join(",")]);
+            command.arg("--listen-peer-urls").arg(&listen_urls[place]);
+            command.arg("--initial-advertise-peer-urls").arg(&peer_urls[place]);
+            command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
+            command.args(["--log-level", "warn"]).arg("--data-dir").arg(folder.path().join(format!("m{place}")));
+            members.push(server::start(&mut command)?);
+        }
+        Ok(Self { members, urls, _links: links, _folder: folder })
     }
 
     /// The processes of the members.
@@ -139,6 +140,21 @@ impl Cluster {
             clients.push(Client::connect(url).await?);
         }
         Ok(clients)
+    }
+
+    /// Waits until every member has applied all there is, within `time`.
+    pub async fn all_applied(&self, time: Duration) -> Result<()> {
+        let end = Instant::now() + time;
+        for client in self.connect_all().await? {
+            // A member answers a linearizable read only when it has caught up.
+            while let Err(error) = client.list("absent").await {
+                if Instant::now() >= end {
+                    return Err(error.context("a member has not caught up in time"));
+                }
+                tokio::time::sleep(ASK_EVERY).await;
+            }
+        }
+        Ok(())
     }
 
     /// The place of the member that all members follow.

@@ -3,15 +3,17 @@
 pub mod api;
 pub mod etcd;
 
-use anyhow::Result;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
 
 use self::api::Plain;
 use self::etcd::Etcd;
 use crate::harness::cluster::{Cluster, Program, Shape};
 use crate::harness::comparison::{self, Row};
 use crate::harness::sample::Sample;
-use crate::harness::workload::{Load, Op, Size};
-use crate::harness::{Folder, Output, Repeat, block_on, positive, turns};
+use crate::harness::workload::{Load, Op, Size, Store};
+use crate::harness::{Folder, Output, Repeat, Threads, block_on, positive, turns};
 
 /// What to measure.
 #[derive(clap::Args)]
@@ -25,11 +27,20 @@ pub struct Arguments {
     /// Only these.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<System>,
+    /// Bytes of a value.
+    #[arg(long, value_delimiter = ',', default_value = "64")]
+    value_bytes: Vec<usize>,
+    /// Keys of each worker; by default 16, or fewer with many workers or large values.
+    #[arg(long, value_parser = positive)]
+    keys_per_worker: Option<usize>,
+    /// Milliseconds that a proxy adds to each round trip between nodes; with 0, they connect directly.
+    #[arg(long, value_delimiter = ',', default_value = "0")]
+    round_trip_ms: Vec<usize>,
+    /// Another build of `traitwire`, which takes turns with the others and has rows of its own.
+    #[arg(long, value_name = "PATH")]
+    baseline: Option<PathBuf>,
     #[command(flatten)]
-    size: Size,
-    /// The threads of the tokio runtime of the clients; 0 is the runtime of the current thread.
-    #[arg(long, default_value_t = 0)]
-    workers: usize,
+    threads: Threads,
     #[command(flatten)]
     stores: Stores,
     #[command(flatten)]
@@ -58,6 +69,9 @@ pub enum System {
     /// Our nodes; a put names the version.
     #[value(name = "traitwire")]
     Ours,
+    /// Our nodes in another build.
+    #[value(skip)]
+    Baseline,
     /// etcd; a put is a transaction that compares the version.
     Etcd,
     /// etcd; a put does not look at the version.
@@ -69,92 +83,147 @@ impl System {
     pub fn name(self) -> &'static str {
         match self {
             Self::Ours => "traitwire",
+            Self::Baseline => "baseline",
             Self::Etcd | Self::EtcdPlain => "etcd",
         }
     }
 }
 
-#[derive(Clone, Copy)]
+/// What one cluster is started for.
+#[derive(Clone, Copy, PartialEq)]
 struct Case {
     concurrency: usize,
-    op: Op,
+    value_bytes: usize,
+    round_trip_ms: usize,
     system: System,
 }
 
 impl Case {
-    fn name(&self) -> String {
-        let op = match (self.system, self.op) {
-            (System::Ours | System::Etcd, Op::Put) => "put-if-version",
-            (_, op) => op.name(),
-        };
-        format!("{} {op}", self.system.name())
+    fn name(&self, op: Op) -> String {
+        let op = if op == Op::Put && self.system != System::EtcdPlain { "put-if-version" } else { op.name() };
+        let mut parts = vec![format!("{} {op}", self.system.name())];
+        if self.value_bytes != Size::default().value_bytes {
+            parts.push(format!("{} B", self.value_bytes));
+        }
+        if self.round_trip_ms > 0 {
+            parts.push(format!("{} ms", self.round_trip_ms));
+        }
+        parts.join(", ")
     }
 }
 
 /// Measures and shows the table.
 pub fn run(arguments: &Arguments) -> Result<()> {
-    block_on(arguments.workers, measure(arguments))
+    block_on(arguments.threads.workers, measure(arguments))
 }
 
 async fn measure(arguments: &Arguments) -> Result<()> {
-    let is_wanted = |system| arguments.only.is_empty() || arguments.only.contains(&system);
-    let systems = [System::Ours, System::Etcd, System::EtcdPlain].into_iter().filter(|it| is_wanted(*it));
-    if is_wanted(System::Ours) {
+    if arguments.wants(System::Ours) {
         arguments.stores.program.check()?;
     }
-    if is_wanted(System::Etcd) || is_wanted(System::EtcdPlain) {
+    if arguments.wants(System::Etcd) || arguments.wants(System::EtcdPlain) {
         arguments.stores.etcd.check()?;
     }
-    let mut cases = Vec::new();
-    for op in &arguments.op {
-        for concurrency in &arguments.concurrency {
-            // But for puts, the two ways to use etcd do the same.
-            let fit = systems.clone().filter(|system| *op == Op::Put || *system != System::EtcdPlain);
-            cases.extend(fit.map(|system| Case { concurrency: *concurrency, op: *op, system }));
-        }
+    let mut baseline = arguments.stores.clone();
+    if let Some(path) = &arguments.baseline {
+        baseline.program = Program::at(path);
+        baseline.program.check().context("--baseline")?;
     }
-    let name = |case: &Case| format!("{} at {}", case.name(), case.concurrency);
-    let samples = turns::take(&cases, arguments.repeat.rounds, name, async |case: &Case| {
-        let (size, time) = (arguments.size.clone(), arguments.repeat.time());
-        let load = Load { op: case.op, concurrency: case.concurrency, size, time };
-        arguments.stores.measure(case.system, &load).await
+    let cases = arguments.cases();
+    let name = |case: &Case| format!("{} at {}", case.system.name(), case.concurrency);
+    let runs = turns::take(&cases, arguments.repeat.rounds, name, async |case: &Case| {
+        let stores = if case.system == System::Baseline { &baseline } else { &arguments.stores };
+        let loads = arguments.loads(case);
+        stores.measure(case.system, Shape::with_round_trip_ms(case.round_trip_ms), &loads).await
     });
-    let samples = samples.await?;
-    let medians: Vec<_> = samples.iter().map(|samples| Sample::medians(samples)).collect();
-    comparison::show(&rows(&cases, &medians), "ops/s", &arguments.output)
+    let runs = runs.await?;
+    comparison::show(&arguments.rows(&cases, &runs), "ops/s", &arguments.output)
+}
+
+impl Arguments {
+    fn wants(&self, system: System) -> bool {
+        if system == System::Baseline {
+            return self.baseline.is_some();
+        }
+        (self.only.is_empty() || self.only.contains(&system)) && !self.ops(system).is_empty()
+    }
+
+    /// The two ways to use etcd differ only in their puts.
+    fn ops(&self, system: System) -> Vec<Op> {
+        self.op.iter().copied().filter(|op| *op == Op::Put || system != System::EtcdPlain).collect()
+    }
+
+    fn cases(&self) -> Vec<Case> {
+        let systems = [System::Ours, System::Baseline, System::Etcd, System::EtcdPlain];
+        let mut cases = Vec::new();
+        for &round_trip_ms in &self.round_trip_ms {
+            for &value_bytes in &self.value_bytes {
+                for &concurrency in &self.concurrency {
+                    let wanted = systems.into_iter().filter(|system| self.wants(*system));
+                    cases.extend(wanted.map(|system| Case { concurrency, value_bytes, round_trip_ms, system }));
+                }
+            }
+        }
+        cases
+    }
+
+    fn loads(&self, case: &Case) -> Vec<Load> {
+        let size = Size { value_bytes: case.value_bytes, keys_per_worker: self.keys_per_worker };
+        let load = |op: Op| Load { op, concurrency: case.concurrency, size: size.clone(), time: self.repeat.timing() };
+        self.ops(case.system).into_iter().map(load).collect()
+    }
+
+    /// `runs` has the samples by case, round and operation.
+    fn rows(&self, cases: &[Case], runs: &[Vec<Vec<Sample>>]) -> Vec<Row> {
+        let median_of = |case: Case, op: Op| -> Option<Sample> {
+            let rounds = &runs[cases.iter().position(|it| *it == case)?];
+            let place = self.ops(case.system).iter().position(|it| *it == op)?;
+            let samples: Vec<Sample> = rounds.iter().map(|round| round[place]).collect();
+            Some(Sample::medians(&samples))
+        };
+        let mut rows = Vec::new();
+        for &op in &self.op {
+            for &case in cases {
+                let Some(median) = median_of(case, op) else { continue };
+                let ours = median_of(Case { system: System::Ours, ..case }, op);
+                rows.push(Row::new(case.concurrency, case.name(op), &median, ours.as_ref()));
+            }
+        }
+        rows
+    }
 }
 
 impl Stores {
-    /// A run with a cluster of its own, so that none finds what another has left behind.
-    pub async fn measure(&self, system: System, load: &Load) -> Result<Sample> {
-        if system == System::Ours {
-            let cluster = self.start_ours(3).await?;
-            return load.on_ours(&cluster).await;
+    /// Starts a cluster and returns a sample of each load on it. The loads must have different operations.
+    pub async fn measure(&self, system: System, shape: Shape, loads: &[Load]) -> Result<Vec<Sample>> {
+        if matches!(system, System::Ours | System::Baseline) {
+            let cluster = self.start_ours(shape).await?;
+            return run_loads(loads, &[cluster.client()], &cluster.pids()).await;
         }
-        let mut cluster = etcd::Cluster::start(&self.etcd, &self.folder.folder)?;
+        let mut cluster = self.start_etcd(shape).await?;
         let clients = cluster.clients(&self.etcd).await?;
         if system == System::Etcd {
-            return load.on(&clients, &cluster.pids()).await;
+            return run_loads(loads, &clients, &cluster.pids()).await;
         }
         let clients: Vec<_> = clients.into_iter().map(Plain).collect();
-        load.on(&clients, &cluster.pids()).await
+        run_loads(loads, &clients, &cluster.pids()).await
     }
 
-    /// Nodes of ours with nothing set.
-    pub async fn start_ours(&self, nodes: usize) -> Result<Cluster> {
-        let shape = Shape { nodes, snapshot_log_bytes: None };
+    /// Starts a cluster of our nodes.
+    pub async fn start_ours(&self, shape: Shape) -> Result<Cluster> {
         Cluster::start(&self.program, &self.folder.folder, shape).await
+    }
+
+    /// Starts a cluster of etcd.
+    pub async fn start_etcd(&self, shape: Shape) -> Result<etcd::Cluster> {
+        etcd::Cluster::start(&self.etcd, &self.folder.folder, shape).await
     }
 }
 
-fn rows(cases: &[Case], medians: &[Sample]) -> Vec<Row> {
-    let measured = || cases.iter().zip(medians);
-    let ours = |like: &Case| {
-        let of_ours = (System::Ours, like.op, like.concurrency);
-        measured().find(|(case, _)| (case.system, case.op, case.concurrency) == of_ours)
-    };
-    let row = |(case, median): (&Case, &Sample)| {
-        Row::new(case.concurrency, case.name(), median, ours(case).map(|(_, median)| median))
-    };
-    measured().map(row).collect()
+async fn run_loads<S: Store>(loads: &[Load], clients: &[S], servers: &[u32]) -> Result<Vec<Sample>> {
+    let mut samples = Vec::new();
+    for load in loads {
+        samples.push(load.on(clients, servers).await?);
+    }
+    Ok(samples)
 }

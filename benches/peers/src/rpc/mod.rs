@@ -11,7 +11,6 @@ mod tonic;
 mod traitwire;
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
@@ -22,7 +21,7 @@ use traitwire_testkit::process::Process;
 use self::message::{Echo, Message};
 pub use self::peer::Peer;
 use crate::harness::comparison::{self, Row};
-use crate::harness::load;
+use crate::harness::load::{self, Timing};
 use crate::harness::sample::Sample;
 use crate::harness::{Output, Repeat, block_on, positive, server, turns};
 
@@ -78,7 +77,7 @@ async fn measure(arguments: &Arguments) -> Result<()> {
     for concurrency in &arguments.concurrency {
         cases.extend(peers.iter().map(|peer| Case { concurrency: *concurrency, peer: *peer }));
     }
-    let time = arguments.repeat.time();
+    let time = arguments.repeat.timing();
     let name = |case: &Case| format!("{} at {}", case.peer.name(), case.concurrency);
     let samples = turns::take(&cases, arguments.repeat.rounds, name, async |case: &Case| {
         let server = Server::start(case.peer, arguments.workers).await?;
@@ -107,7 +106,7 @@ impl Server {
     }
 
     /// Calls it for `time`, with `concurrency` calls under way at once.
-    pub async fn measure(&self, concurrency: usize, time: Duration) -> Result<Sample> {
+    pub async fn measure(&self, concurrency: usize, time: Timing) -> Result<Sample> {
         self.peer.measure(self.address, self.process.pid(), concurrency, time).await
     }
 }
@@ -139,7 +138,8 @@ impl<E: Echo> Worker for Caller<E> {
     }
 }
 
-async fn call(client: impl Echo, server: u32, concurrency: usize, time: Duration) -> Result<Sample> {
+/// Calls the server whose process has this id, with `concurrency` calls under way at once.
+pub async fn call(client: impl Echo, server: u32, concurrency: usize, time: Timing) -> Result<Sample> {
     let caller = |number| Caller { client: client.clone(), message: Message::numbered(u64::from(u32::MAX) * number) };
     load::run((0..concurrency as u64).map(caller).collect(), &[server], time).await
 }

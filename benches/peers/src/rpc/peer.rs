@@ -2,13 +2,13 @@
 
 use std::io::Write;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use anyhow::Result;
 use clap::ValueEnum;
 use tokio::net::TcpListener;
 
 use super::{call, frames, handwritten, jsonrpsee, tarpc, tonic, traitwire};
+use crate::harness::load::Timing;
 use crate::harness::sample::Sample;
 
 /// A way to make a call.
@@ -56,7 +56,7 @@ impl Peer {
     }
 
     /// Calls the server at this address, whose process has this id.
-    pub async fn measure(self, at: SocketAddr, server: u32, concurrency: usize, time: Duration) -> Result<Sample> {
+    pub async fn measure(self, at: SocketAddr, server: u32, concurrency: usize, time: Timing) -> Result<Sample> {
         match self {
             Self::Traitwire => call(traitwire::connect(at, 0), server, concurrency, time).await,
             Self::TraitwireWebsocket => call(traitwire::connect(at, 1), server, concurrency, time).await,

@@ -2,6 +2,7 @@
 //! whose items are rare.
 
 mod jsonrpsee;
+mod stopped;
 mod tonic;
 mod traitwire;
 
@@ -24,13 +25,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 use traitwire_testkit::process::Process;
 use traitwire_testkit::usage;
 
+use crate::harness::load::Timing;
 use crate::harness::sample::median;
 use crate::harness::table::{Column, Table, figure, print_json};
 use crate::harness::{Output, Repeat, block_on, positive, server, turns};
 use crate::rpc::message::Message;
-
-/// How long clients receive before anything is counted.
-const WARM_UP: Duration = Duration::from_millis(300);
 
 /// How many streams are opened at the same time.
 const OPENING: usize = 64;
@@ -55,6 +54,14 @@ enum Peer {
 impl Peer {
     fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// Starts a process that serves, and returns it with its address.
+    async fn start(self) -> Result<(Process, SocketAddr)> {
+        let mut command = Command::new(std::env::current_exe()?);
+        let mut process = server::start(command.args(["serve-streams", &self.name()]))?;
+        let address = server::first_line(&mut process).await?.trim().parse::<SocketAddr>();
+        Ok((process, address.context("the server has not reported its address")?))
     }
 
     async fn serve(self) -> Result<()> {
@@ -86,6 +93,12 @@ pub struct Arguments {
     /// Instead of the rate, measure the memory of this many streams that are open and have no items.
     #[arg(long, value_parser = positive)]
     idle: Option<usize>,
+    /// Instead of the rate, measure calls to our server with and without this many readers that have stopped.
+    #[arg(long, value_name = "N", value_parser = positive, conflicts_with_all = ["idle", "only", "streams"])]
+    stopped: Option<usize>,
+    /// How many calls are under way at once, with --stopped.
+    #[arg(long, default_value_t = 16, value_parser = positive)]
+    concurrency: usize,
     /// Only these.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Peer>,
@@ -139,7 +152,10 @@ struct Row {
 
 /// Measures and shows the table.
 pub fn run(arguments: &Arguments) -> Result<()> {
-    block_on(0, measure(arguments))
+    match arguments.stopped {
+        Some(readers) => block_on(0, stopped::measure(arguments, readers)),
+        None => block_on(0, measure(arguments)),
+    }
 }
 
 async fn measure(arguments: &Arguments) -> Result<()> {
@@ -149,12 +165,10 @@ async fn measure(arguments: &Arguments) -> Result<()> {
     let cases: Vec<_> = counts.iter().flat_map(|count| peers.iter().map(|peer| (*peer, *count))).collect();
     let name = |(peer, count): &(Peer, usize)| format!("{} with {count} streams", peer.name());
     let runs = turns::take(&cases, arguments.repeat.rounds, name, async |(peer, count)| {
-        let mut command = Command::new(std::env::current_exe()?);
-        let mut process = server::start(command.args(["serve-streams", &peer.name()]))?;
-        let address = server::first_line(&mut process).await?.trim().parse();
-        let open = peer.connect(address.context("the server has not reported its address")?).await?;
+        let (process, address) = peer.start().await?;
+        let open = peer.connect(address).await?;
         match arguments.idle {
-            None => rate(&open, &process, *count, arguments.repeat.time()).await,
+            None => rate(&open, &process, *count, arguments.repeat.timing()).await,
             Some(_) => memory(&open, &process, *count).await,
         }
     });
@@ -172,7 +186,7 @@ async fn measure(arguments: &Arguments) -> Result<()> {
 }
 
 /// Reads streams that never pause.
-async fn rate(open: &Open, server: &Process, count: usize, time: Duration) -> Result<Figures> {
+async fn rate(open: &Open, server: &Process, count: usize, time: Timing) -> Result<Figures> {
     let received = Arc::new(AtomicU64::new(0));
     let mut reading = JoinSet::new();
     for _ in 0..count {
@@ -186,11 +200,11 @@ async fn rate(open: &Open, server: &Process, count: usize, time: Duration) -> Re
         });
     }
     let cpu_time = || usage::cpu_time(&[server.pid()]).context("the server has ended");
-    let begin = Instant::now() + WARM_UP;
+    let begin = Instant::now() + time.warm_up;
     sleep_until(begin).await;
     let before = (received.load(Ordering::Relaxed), usage::own_cpu_time(), cpu_time()?);
     tokio::select! {
-        () = sleep(time) => {}
+        () = sleep(time.measured) => {}
         Some(ended) = reading.join_next() => ended??,
     }
     let seconds = begin.elapsed().as_secs_f64();

@@ -10,7 +10,7 @@ use traitwire::stream::RpcStream;
 use traitwire::{HttpServer, Limits, RpcResult};
 
 use super::Open;
-use crate::rpc::message::Message;
+use crate::rpc::message::{self, Message};
 
 /// More streams and connections than there ever are.
 const STREAMS: usize = 1 << 16;
@@ -21,6 +21,9 @@ pub trait Source: Send + Sync {
     /// Sends messages without end, or one and then no more.
     #[rpc(read_only)]
     async fn follow(&self, endless: bool) -> RpcResult<RpcStream<Message>>;
+
+    /// Returns the message.
+    async fn echo(&self, message: Message) -> RpcResult<Message>;
 }
 
 struct Messages;
@@ -33,6 +36,16 @@ impl Source for Messages {
         }
         let first = futures_util::stream::iter([Ok(Message::numbered(0))]);
         Ok(Box::pin(first.chain(futures_util::stream::pending())))
+    }
+
+    async fn echo(&self, message: Message) -> RpcResult<Message> {
+        Ok(message)
+    }
+}
+
+impl message::Echo for SourceStub {
+    async fn echo(&self, message: Message) -> Result<Message> {
+        Ok(Source::echo(self, message).await?)
     }
 }
 

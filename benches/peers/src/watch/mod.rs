@@ -13,11 +13,12 @@ use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_testkit::usage;
 
 use self::readers::{Changes, PREFIX};
+use crate::harness::cluster::Shape;
 use crate::harness::sample::median;
 use crate::harness::table::{Column, Table, figure, print_json};
 use crate::harness::workload::Store;
-use crate::harness::{Output, Repeat, block_on, turns};
-use crate::kv::{Stores, System, etcd};
+use crate::harness::{Output, Repeat, Threads, block_on, turns};
+use crate::kv::{Stores, System};
 
 /// How many keys change.
 const KEYS: usize = 1_000;
@@ -43,9 +44,8 @@ pub struct Arguments {
     /// Only these.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<System>,
-    /// The threads of the tokio runtime of the clients; 0 is the runtime of the current thread.
-    #[arg(long, default_value_t = 0)]
-    workers: usize,
+    #[command(flatten)]
+    threads: Threads,
     #[command(flatten)]
     stores: Stores,
     #[command(flatten)]
@@ -80,7 +80,7 @@ struct Row {
 
 /// Measures and shows the table.
 pub fn run(arguments: &Arguments) -> Result<()> {
-    block_on(arguments.workers, measure(arguments))
+    block_on(arguments.threads.workers, measure(arguments))
 }
 
 async fn measure(arguments: &Arguments) -> Result<()> {
@@ -109,7 +109,7 @@ impl Arguments {
         let changes = Arc::new(Changes::default());
         let mut reading = JoinSet::new();
         if system == System::Ours {
-            let cluster = self.stores.start_ours(3).await?;
+            let cluster = self.stores.start_ours(Shape::of(3)).await?;
             let urls = cluster.urls();
             // They stay open until the end.
             let mut stopped = Vec::new();
@@ -124,7 +124,7 @@ impl Arguments {
             let client = ClusterKvClient::new(urls, 1);
             return self.load(client, &changes, &cluster.pids()).await;
         }
-        let mut cluster = etcd::Cluster::start(&self.stores.etcd, &self.stores.folder.folder)?;
+        let mut cluster = self.stores.start_etcd(Shape::of(3)).await?;
         let client = cluster.clients(&self.stores.etcd).await?.remove(0);
         let members = cluster.connect_all().await?;
         let mut stopped = Vec::new();
