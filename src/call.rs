@@ -70,7 +70,7 @@ impl From<Failure<Infallible>> for KVError {
                 // The lease has ended, or the lock is lost: somebody else has been at work.
                 Code::NotFound | Code::FailedPrecondition if error.executed() == Executed::No => Self::Version,
                 Code::NotFound | Code::FailedPrecondition => Self::Maybe,
-                // No server takes such a key, so that it does not exist.
+                // `KVError` cannot express invalid arguments or missing rights. `KvClient` documents this.
                 _ => Self::NoKey,
             },
             Failure::Missed(never) => match never {},

@@ -24,6 +24,13 @@ pub enum KVError {
 
 /// A client of a versioned key-value service.
 ///
+/// [`KVError`] has no variant for a missing answer, so a call continues until there is one. Drop the call to stop it; a
+/// dropped put may still be applied.
+///
+/// Nor has it a variant for a call that the server rejects, because its arguments are invalid or its caller lacks the
+/// right. The clients of `traitwire-kv` report these as [`KVError::NoKey`]. Their methods `try_get` and `try_put`
+/// return the actual error.
+///
 /// Versions make puts safe to combine with gets: a put only succeeds if nobody has changed the key in the meantime.
 ///
 /// ```
@@ -51,5 +58,9 @@ pub trait KvClient: Send + Sync {
     async fn get(&self, key: &str) -> Result<(String, Version), KVError>;
 
     /// Writes `value` if `key` has this version; 0 means that the key must not exist.
+    ///
+    /// # Errors
+    /// After [`KVError::Version`], nothing was written, so it is safe to read the key and try again. After
+    /// [`KVError::Maybe`], that could make the same change twice: find out from the value whether the put was applied.
     async fn put(&self, key: &str, value: &str, version: Version) -> Result<(), KVError>;
 }

@@ -40,6 +40,8 @@ impl fmt::Display for Excerpt<'_> {
 }
 
 /// The text of an error and of its causes.
+///
+/// The errors of HTTP clients say only that a request failed. The reason, such as a refused connection, is a cause.
 pub(crate) fn with_causes(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -112,6 +114,9 @@ impl LogThrottle {
     }
 
     /// Whether a line may be written now. If so, returns how many lines were suppressed since the last one.
+    ///
+    /// The first line is always permitted. Suppressed lines are reported only with the next permitted one, so the count
+    /// at the end of a burst may never appear.
     pub fn permit(&self) -> Option<u64> {
         let mut state = self.state.lock();
         if state.last.is_some_and(|last| last.elapsed() < self.interval) {

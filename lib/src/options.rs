@@ -62,6 +62,8 @@ impl CallOptions {
     }
 
     /// Sets how long a call may take, including its retries.
+    ///
+    /// A call that runs out of time may still take effect: see [`RpcError::executed`](crate::RpcError::executed).
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -75,6 +77,8 @@ impl CallOptions {
     }
 
     /// Adds a header, in place of one of the same name that the client sends.
+    ///
+    /// Only calls with equal headers share a request. A header that differs for each call therefore prevents batching.
     pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
         self

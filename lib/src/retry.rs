@@ -46,6 +46,9 @@ impl Retry {
     }
 
     /// Whether the same call may succeed a moment later.
+    ///
+    /// `resource_exhausted` does not count, because a retry adds to the load that caused it. After `deadline_exceeded`,
+    /// no time is left for another attempt.
     pub(crate) fn is_retryable(error: &RpcError) -> bool {
         error.code() == Code::Unavailable
     }

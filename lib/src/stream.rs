@@ -68,7 +68,7 @@ mod wire;
 
 use std::pin::Pin;
 
-/// Has `next` and the other methods of streams.
+/// The traits that provide `next` and the other methods of streams.
 pub use futures_util::{Stream, StreamExt};
 
 use crate::error::RpcResult;

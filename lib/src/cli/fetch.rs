@@ -29,6 +29,9 @@ impl fmt::Display for NoDocument {
 }
 
 /// Fetches the document at `url` within `time`.
+///
+/// # Errors
+/// If the server does not answer in time, answers with an error, or sends anything but JSON of up to 16 MiB.
 pub async fn fetch(http: &HttpClient, url: &str, time: Duration) -> Result<Value, NoDocument> {
     let no_answer = |error: reqwest::Error| {
         // Only the last error in the chain names the cause.
@@ -43,6 +46,7 @@ pub async fn fetch(http: &HttpClient, url: &str, time: Duration) -> Result<Value
         return Err(NoDocument::Other(format!("{url} answers {}", response.status())));
     }
     let mut text = Vec::new();
+    // The limit is checked piece by piece, because a response need not announce its length.
     while let Some(piece) = response.chunk().await.map_err(no_answer)? {
         if text.len() + piece.len() > BYTES_MAX {
             return Err(NoDocument::Other(format!(

@@ -21,6 +21,7 @@ where
     T: Send + 'static,
     F: Future<Output = RpcResult<()>> + Send + 'static,
 {
+    // Room for one item only, so that a slow caller slows the producer down and nothing piles up.
     let (sender, items) = mpsc::channel(1);
     let producer: BoxFuture<'static, RpcResult<()>> = Box::pin(produce(ItemSender(sender)));
     Box::pin(Generated { items, producer: Some(producer), failed: None })
@@ -30,10 +31,11 @@ where
 pub struct ItemSender<T>(mpsc::Sender<T>);
 
 impl<T> ItemSender<T> {
-    /// Sends an item as soon as the caller has taken the one before the last.
+    /// Sends an item. Waits until the stream has yielded the previous one.
     ///
     /// # Errors
-    /// If the stream was dropped, which only a task of its own can see.
+    /// If the stream was dropped. Only a sender that was moved to another task can see this, because the producer is
+    /// dropped with the stream.
     pub async fn send(&self, item: T) -> RpcResult<()> {
         self.0.send(item).await.map_err(|_| RpcError::unavailable("the caller no longer wants the stream"))
     }
@@ -51,9 +53,12 @@ impl<T> fmt::Debug for ItemSender<T> {
     }
 }
 
+/// Polls the producer as part of the stream. A spawned producer would outlive a caller that has left.
 struct Generated<T> {
     items: mpsc::Receiver<T>,
+    /// `None` once it has returned, because a finished future must not be polled again.
     producer: Option<BoxFuture<'static, RpcResult<()>>>,
+    /// The error of the producer. It is held back until the items that were sent before it have been yielded.
     failed: Option<RpcError>,
 }
 

@@ -40,7 +40,8 @@ struct Inner<T> {
 }
 
 impl<T> Shared<T> {
-    /// Shares a value.
+    /// Shares a value. It is encoded when it is first sent, so later changes through a `Mutex` or an atomic inside it
+    /// never reach callers.
     pub fn new(value: T) -> Self {
         Self(Arc::new(Inner { value, json: OnceLock::new() }))
     }
@@ -109,6 +110,7 @@ impl<T: Serialize + DeserializeOwned> Serialize for Shared<T> {
         if let Some(json) = json.get() {
             return json.serialize(serializer);
         }
+        // Encoding can fail, so it happens outside `get_or_init`. If two threads race, the first result is kept.
         let encoded = encode::typed(value).map_err(ser::Error::custom)?;
         let encoded = RawValue::from_string(encoded).map_err(ser::Error::custom)?;
         json.get_or_init(|| encoded).serialize(serializer)

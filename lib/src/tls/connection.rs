@@ -13,6 +13,9 @@ use tokio_rustls::server::TlsStream;
 use super::files::{Certificates, Tls};
 
 /// A connection of a [`TlsListener`](crate::TlsListener).
+///
+/// When the certificate files change, the next read or write verifies the caller again. It fails with
+/// [`ErrorKind::PermissionDenied`] if the certificate is no longer accepted.
 pub struct TlsConnection<S> {
     stream: TlsStream<S>,
     tls: Tls,
@@ -28,6 +31,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
     /// Checks the certificate of the caller again if the files have changed: it may have been revoked.
     fn check(&mut self) -> Result<()> {
         let current = self.tls.current();
+        // This runs for every read and write, so the chain is verified only once for each version of the files.
         if Arc::ptr_eq(&current, &self.accepted_by) {
             return Ok(());
         }
@@ -65,6 +69,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsConnection<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsConnection<S> {
+    // Writes check too: the caller of a stream may never send anything again.
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
         self.check()?;
         Pin::new(&mut self.stream).poll_write(context, bytes)

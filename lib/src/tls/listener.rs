@@ -35,6 +35,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub struct TlsListener<L: Listener> {
     inner: L,
     tls: Tls,
+    /// Handshakes outlive a call of `accept`, so that cancelling it loses no connection and a slow caller delays no
+    /// other.
     handshakes: Mutex<Handshakes<L::Connection>>,
 }
 
@@ -44,7 +46,8 @@ type Accepted<S> = (TlsConnection<S>, ConnectionInfo);
 struct Handshakes<S> {
     thread: HandshakeThread,
     running: JoinSet<io::Result<Accepted<S>>>,
-    /// The same, the oldest first, and when they are given up if others wait. Some may have ended.
+    /// The handshakes in `running`, oldest first, each with the time from which it counts as stalled. Some may have
+    /// ended.
     oldest: VecDeque<(Instant, AbortHandle)>,
 }
 
@@ -58,6 +61,7 @@ struct HandshakeThread {
 
 impl HandshakeThread {
     fn start() -> io::Result<Self> {
+        // This runtime needs no I/O driver: sockets stay registered with the runtime that accepted them.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         let handle = runtime.handle().clone();
         let (running, ended) = oneshot::channel();
@@ -70,7 +74,7 @@ impl Tls {
     /// Lets the connections of `listener` speak TLS.
     ///
     /// # Errors
-    /// If there is no certificate.
+    /// If there is no certificate, or the thread for handshakes cannot be started.
     pub fn listener<L: Listener>(&self, listener: L) -> Result<TlsListener<L>, TlsError> {
         if self.current().server.is_none() {
             return Err(TlsError::Incomplete("a server needs a certificate and its key"));
@@ -103,6 +107,7 @@ impl<L: Listener> Listener for TlsListener<L> {
                 }
                 Some(ended) = handshakes.running.join_next() => match ended {
                     Ok(Ok(accepted)) => return Ok(accepted),
+                    // A failed handshake concerns one caller, so it is logged and the listener continues.
                     Ok(Err(error)) => {
                         if let Some(suppressed) = THROTTLE.permit() {
                             tracing::warn!(suppressed, "refused a connection: {}", brief(error));
@@ -140,9 +145,11 @@ async fn shake_hands<S>(tls: Tls, socket: S, mut info: ConnectionInfo) -> io::Re
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {
+    // The connection remembers these files, so that it notices a revocation that arrives during the handshake.
     let current = tls.current();
     let config = current.server.clone().ok_or_else(|| io::Error::other("there is no certificate any more"))?;
     let accepted = match timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(socket)).await {
+        // This is how rustls reports plain HTTP, which its own message would not tell an operator.
         Ok(Err(error)) if error.to_string().contains("InvalidContentType") => {
             Err(io::Error::other("the caller does not speak TLS: it needs an https:// URL"))
         }

@@ -23,6 +23,8 @@ impl Membership {
     }
 
     /// Whether `node` votes.
+    ///
+    /// Outgoing voters count: until a joint configuration ends, no decision is possible without a majority of them.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.outgoing.contains(&node)
     }
@@ -58,6 +60,7 @@ impl Membership {
         if voters.is_empty() {
             return Some("has no voters".to_owned());
         }
+        // A voter that is listed twice would count twice towards a majority.
         for list in [voters, outgoing, learners] {
             let mut seen = BTreeSet::new();
             if let Some(twice) = list.iter().find(|node| !seen.insert(**node)) {
@@ -80,6 +83,9 @@ impl Membership {
 
     /// Whether the nodes for which `has` is true are a majority of the voters; in a joint configuration, of the old and
     /// of the new voters.
+    ///
+    /// Any two quorums have a node in common, also across one step of a membership change. That is why a term has at
+    /// most one leader, and why each leader has all committed entries (Raft, 5.4 and 6).
     pub fn has_quorum(&self, has: impl Fn(NodeId) -> bool) -> bool {
         let majority = |voters: &[NodeId]| 2 * voters.iter().filter(|voter| has(**voter)).count() > voters.len();
         majority(&self.voters) && (self.outgoing.is_empty() || majority(&self.outgoing))
@@ -94,6 +100,7 @@ impl Membership {
             values.get((values.len().max(1) - 1) / 2).copied().unwrap_or(0)
         };
         let value = of(&self.voters);
+        // Both majorities must have reached the value, so the lower one decides.
         if self.outgoing.is_empty() { value } else { value.min(of(&self.outgoing)) }
     }
 }

@@ -19,7 +19,7 @@ use crate::cli::output::{note, print_line};
 /// Which keys are meant.
 #[derive(clap::Args)]
 struct Keys {
-    /// What the keys begin with. By default, all keys are meant.
+    /// The prefix of the keys. The default is all keys.
     #[arg(default_value = "")]
     prefix: String,
 }
