@@ -27,7 +27,7 @@ pub(in crate::cli) enum Lease {
         #[command(flatten)]
         options: Options,
     },
-    /// Let a lease last for its whole time again.
+    /// Renew a lease for its full duration.
     ///
     /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage.
     Renew {
