@@ -102,7 +102,7 @@ fn carried_out(page: &str) -> String {
     script
 }
 
-/// The crate that the page makes depends on this repository, and shares its lock and its target folder.
+/// The crate that the page makes depends on this repository, and shares its lock.
 #[tokio::test(flavor = "multi_thread")]
 async fn first_service() {
     let port = free_ports(1);
@@ -128,29 +128,11 @@ async fn first_service() {
     assert!(!err.contains("warning"), "{err}");
 }
 
-/// The settings with which the crate of the page shares compiled dependencies with this workspace.
+/// The settings with which the crate of the page is compiled only once, however often the tests run. It can share
+/// little with this workspace, whose dependencies have more features.
 fn cargo_config() -> String {
-    let target = Path::new(env!("CARGO_BIN_EXE_traitwire")).ancestors().nth(2).unwrap();
-    // These are compiled for the page alone, since it uses fewer of their features than the workspace does.
-    let own = [
-        "axum",
-        "hyper",
-        "hyper-util",
-        "reqwest",
-        "schemars",
-        "serde_json",
-        "tokio",
-        "tower",
-        "tower-http",
-        "traitwire",
-        "traitwire-macros",
-        "traitwire-schema",
-    ];
-    let own = own.map(|name| format!("[profile.dev.package.{name}]\nopt-level = 0\n")).concat();
-    format!(
-        "[build]\ntarget-dir = {target:?}\n[net]\noffline = true\n[profile.dev]\ndebug = \"line-tables-only\"\n\
-         [profile.dev.package.\"*\"]\nopt-level = 1\n{own}"
-    )
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("first-service");
+    format!("[build]\ntarget-dir = {target:?}\n[net]\noffline = true\n[profile.dev]\ndebug = false\n")
 }
 
 /// The Markdown files below a folder, by their paths from the root.
