@@ -96,6 +96,7 @@ mod profile;
 mod raft;
 pub mod replicated;
 pub mod rsm;
+mod rules;
 mod sender_check;
 mod service;
 pub mod services;

@@ -61,8 +61,8 @@ use self::large::LargeAnswers;
 use self::replica::{PanickedCommand, Replica};
 use self::sessions::SessionNames;
 use self::waiters::{NoPlace, Waiters};
-use crate::bugs::{RsmBug, has};
 use crate::core::{ClientRefusal, ProposalResult};
+use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, StateCheck, Ticket};
 use crate::{ApplyStream, RaftError, RaftHandle};
@@ -315,7 +315,7 @@ pub(crate) fn undecodable(error: &serde_json::Error, submitted: bool) -> ReplyEr
 }
 
 fn entry_id() -> u64 {
-    if has(RsmBug::IdsCollide) { fastrand::u64(..4) } else { fastrand::u64(..) }
+    if rules::entry_ids_are_unique() { fastrand::u64(..) } else { fastrand::u64(..4) }
 }
 
 /// A hash that is keyed if the value begins with a key. It is the same in every run, so that a simulated run can be
@@ -344,7 +344,7 @@ fn refused(error: RaftError) -> ReplyErr {
 }
 
 fn deposed(leader: Option<crate::services::raft::NodeId>) -> ReplyErr {
-    ReplyErr::WrongLeader { leader, submitted: !has(RsmBug::DeposedMeansNever) }
+    ReplyErr::WrongLeader { leader, submitted: rules::deposed_leader_is_uncertain() }
 }
 
 fn stopping() -> ReplyErr {

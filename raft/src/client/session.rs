@@ -6,7 +6,7 @@ use std::sync::{Arc, MutexGuard};
 
 use traitwire::sync::Mutex;
 
-use crate::bugs::{RsmBug, has};
+use crate::rules;
 use crate::services::rsm::Ticket;
 
 /// The session that puts currently use, if one is open.
@@ -61,7 +61,7 @@ impl Session {
     pub fn ticket(self: &Arc<Self>) -> OpenTicket {
         let mut numbers = self.numbers();
         let number = numbers.next;
-        numbers.next += u64::from(!has(RsmBug::TicketUsedAgain));
+        numbers.next += u64::from(rules::numbers_each_command());
         numbers.unanswered.insert(number);
         let answered_below = numbers.unanswered.first().copied().unwrap_or(number);
         drop(numbers);

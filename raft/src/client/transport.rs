@@ -17,10 +17,10 @@ use super::endpoint::Endpoint;
 use super::routing::{Route, Router, Tries};
 use super::session::{OpenTicket, Session};
 use crate::COMMAND_BYTES_MAX;
-use crate::bugs::{RsmBug, has};
 use crate::cluster_header::{self, CLUSTER_ID};
 use crate::replicated::{Consistency, LoggedCall, bytes_of, read_outcome};
 use crate::rsm::time_for;
+use crate::rules;
 use crate::services::raft::ClusterId;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub, SubmitArgs};
 
@@ -244,7 +244,7 @@ impl ClusterTransport {
                 ticketed.insert(Ticketed { session, ticket, maybe_executed: false })
             }
         };
-        let again = has(RsmBug::TicketPerTry).then(|| command.session.ticket());
+        let again = (!rules::retries_with_same_ticket()).then(|| command.session.ticket());
         let ticket = Some(**again.as_ref().unwrap_or(&command.ticket));
         let args = SubmitArgs { ticket, command: logged.to_owned() };
         let asked = async { Ok(read_outcome(stub.submit(args).await?.reply)) };

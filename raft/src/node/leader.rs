@@ -8,8 +8,8 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
 use super::others::Others;
-use crate::bugs::{RsmBug, has};
 use crate::rsm::{RawStateMachine, RsmHandle, StateMachine, deadline, undecodable};
+use crate::rules;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub, SubmitArgs};
 
 /// The pause before a node looks for the leader again.
@@ -160,7 +160,7 @@ async fn ask<M: RawStateMachine>(leader: Leader<M>, question: Box<RawValue>) -> 
 fn is_worth_another(error: &ReplyErr) -> bool {
     match error {
         ReplyErr::WrongLeader { submitted, .. } | ReplyErr::NoAnswer { submitted, .. } => {
-            !submitted || has(RsmBug::PassOnAgain)
+            !submitted || !rules::forwards_uncertain_calls_once()
         }
         ReplyErr::NoSession
         | ReplyErr::TooManyUnanswered

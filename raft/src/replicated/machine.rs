@@ -9,8 +9,8 @@ use traitwire::{MethodDescriptor, RpcError, RpcResult};
 
 use super::call::{LoggedCall, write_outcome};
 use super::{Replicated, ServiceDescriptor};
-use crate::bugs::{RsmBug, has};
 use crate::rsm::{ApplyContext, InvalidInput, RawStateMachine, Snapshot};
+use crate::rules;
 
 /// The state of replicated services as Raft keeps it.
 pub struct Machine<R: Replicated> {
@@ -69,7 +69,7 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
 
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {
-            if has(RsmBug::UnknownCommandIgnored) && R::method(name).is_none() {
+            if !rules::refuses_unknown_commands() && R::method(name).is_none() {
                 return Ok("null".to_owned());
             }
             Ok(write_outcome(name, R::run(&mut self.state, cx, name, arguments).map_err(invalid)?))

@@ -9,7 +9,7 @@ use traitwire::sync::RwLock;
 
 use super::entry::Action;
 use super::{RawStateMachine, RsmHandle, entry_id};
-use crate::bugs::{RsmBug, has};
+use crate::rules;
 use crate::services::rsm::ReplyErr;
 
 /// The names of the commands that every voter knows, according to the log. Shared by the state, which learns them from
@@ -59,7 +59,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
             Box::pin(self.name_first_commands()).await?;
         }
         // A state machine that lists no commands decides itself which ones it understands.
-        if self.commands.has(name).unwrap_or(true) || has(RsmBug::UnknownCommandIgnored) {
+        if self.commands.has(name).unwrap_or(true) || !rules::refuses_unknown_commands() {
             return Ok(());
         }
         let message = format!("not every voter knows `{name}` yet: upgrade the remaining nodes");

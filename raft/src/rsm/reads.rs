@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use super::large::LargeAnswers;
 use super::{ApplyContext, RawStateMachine, RsmHandle, deadline, locked, refused, undecodable};
-use crate::bugs::{RsmBug, has};
+use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::ReplyErr;
 
@@ -56,11 +56,11 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// Waits until this node has applied everything that was committed before this call.
     pub(crate) async fn confirm_read(&self) -> Result<(), ReplyErr> {
         let confirmed = async {
-            if has(RsmBug::ReadWithoutAsking) && self.raft.get_state().1 {
+            if !rules::confirms_leadership_for_reads() && self.raft.get_state().1 {
                 return Ok(());
             }
             let index = self.raft.read_index().await.map_err(refused)?;
-            if has(RsmBug::ReadTooEarly) || self.applied.reach(index).await {
+            if !rules::reads_wait_for_apply() || self.applied.reach(index).await {
                 Ok(())
             } else {
                 Err(ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false })

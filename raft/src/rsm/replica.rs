@@ -16,7 +16,7 @@ use super::entry::{Action, Entry, RunEntry};
 use super::sessions::{Opening, SessionNames, Sessions, Verdict};
 use super::waiters::Outcome;
 use super::{ApplyContext, RawStateMachine};
-use crate::bugs::{RsmBug, has};
+use crate::rules;
 use crate::services::raft::{self, Command, Index, Payload, StateDigest};
 use crate::services::rsm::{ReplyErr, Ticket};
 
@@ -221,7 +221,7 @@ impl<M: RawStateMachine> Replica<M> {
                 self.sessions.keep(ticket, command, &reply);
                 CommandOutcome::Reply(reply)
             }
-            Verdict::Done(_) if has(RsmBug::TicketRunsTwice) => CommandOutcome::Reply(self.run(cx, command)?),
+            Verdict::Done(_) if !rules::runs_each_ticket_once() => CommandOutcome::Reply(self.run(cx, command)?),
             Verdict::Done(reply) => CommandOutcome::Reply(reply),
             Verdict::NoSession => CommandOutcome::Error(ReplyErr::NoSession),
             Verdict::TooManyUnanswered => CommandOutcome::Error(ReplyErr::TooManyUnanswered),
@@ -261,8 +261,7 @@ impl<M: RawStateMachine> Replica<M> {
 
     /// The current state, to be read later.
     pub(super) fn snapshot(&self) -> impl Read + Send + 'static {
-        let forgets = has(RsmBug::SnapshotWithoutSessions);
-        let sessions = if forgets { Sessions::default() } else { self.sessions.clone() };
+        let sessions = if rules::snapshots_include_sessions() { self.sessions.clone() } else { Sessions::default() };
         let (time_ms, commands) = (self.clock.applied_ms(), self.commands.get());
         let head = Head { digest: self.digest, time_ms, commands, sessions };
         let head = serde_json::to_vec(&head).expect("it has string keys and a Vec takes all");

@@ -1,0 +1,53 @@
+//! Rules that state machines and their clients follow. Each holds unless a test has seeded the bug that breaks it.
+
+use crate::bugs::{RsmBug, has};
+
+/// Whether the ids of entries are drawn from all 64 bits. A reply finds its caller by that id.
+pub(crate) fn entry_ids_are_unique() -> bool {
+    !has(RsmBug::IdsCollide)
+}
+
+/// Whether a deposed leader admits that waiting commands may take effect. The next leader may commit them.
+pub(crate) fn deposed_leader_is_uncertain() -> bool {
+    !has(RsmBug::DeposedMeansNever)
+}
+
+/// Whether a leader asks a majority before it answers a read. It may have been deposed without knowing it.
+pub(crate) fn confirms_leadership_for_reads() -> bool {
+    !has(RsmBug::ReadWithoutAsking)
+}
+
+/// Whether a read waits until its index is applied. The state may lack acknowledged commands before that.
+pub(crate) fn reads_wait_for_apply() -> bool {
+    !has(RsmBug::ReadTooEarly)
+}
+
+/// Whether a repeated command gets the stored reply instead of running again.
+pub(crate) fn runs_each_ticket_once() -> bool {
+    !has(RsmBug::TicketRunsTwice)
+}
+
+/// Whether a snapshot includes the sessions. A node that restores it must still recognize repeated commands.
+pub(crate) fn snapshots_include_sessions() -> bool {
+    !has(RsmBug::SnapshotWithoutSessions)
+}
+
+/// Whether a node stops forwarding a call once a copy may have been executed. Forwarded calls have no ticket.
+pub(crate) fn forwards_uncertain_calls_once() -> bool {
+    !has(RsmBug::PassOnAgain)
+}
+
+/// Whether all copies of a command have the same ticket, which is how nodes recognize them.
+pub(crate) fn retries_with_same_ticket() -> bool {
+    !has(RsmBug::TicketPerTry)
+}
+
+/// Whether each command gets a new number. Otherwise it would count as a copy of the previous one.
+pub(crate) fn numbers_each_command() -> bool {
+    !has(RsmBug::TicketUsedAgain)
+}
+
+/// Whether a command is refused while a voter does not know it. Ignoring it would make the states differ.
+pub(crate) fn refuses_unknown_commands() -> bool {
+    !has(RsmBug::UnknownCommandIgnored)
+}
