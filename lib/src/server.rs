@@ -20,6 +20,7 @@ mod health;
 mod http;
 mod limits;
 mod listener;
+mod load;
 #[cfg(feature = "metrics")]
 mod metrics;
 #[cfg(not(feature = "metrics"))]

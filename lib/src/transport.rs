@@ -13,6 +13,8 @@ mod interface;
 #[cfg(feature = "client")]
 mod lines;
 #[cfg(feature = "client")]
+pub(crate) mod receive;
+#[cfg(feature = "client")]
 mod table;
 #[cfg(feature = "client")]
 mod websocket;

@@ -24,6 +24,7 @@ mod compare;
 mod config;
 mod context;
 mod entry;
+mod error;
 mod founding;
 mod freeze;
 mod identity;
@@ -67,13 +68,12 @@ use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, StateCheck, Ticket};
 use crate::{ApplyStream, RaftError, RaftHandle};
 
-pub use apply::RsmError;
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use context::ApplyContext;
+pub use error::{OpenError, RsmError};
 pub use freeze::Frozen;
 pub use limits::{WAIT_MAX, time_for};
 pub(crate) use limits::{deadline, deadline_within};
-pub use open::OpenError;
 pub(crate) use replay::{check_state, replay, skip_head};
 pub use state_machine::{InvalidInput, RawStateMachine, Snapshot, StateMachine};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::http::HttpClient;
-use crate::transport::http_client::advised;
+use crate::transport::receive::advised;
 
 /// The greatest size of a document.
 const BYTES_MAX: usize = 16 * 1024 * 1024;

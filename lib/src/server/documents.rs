@@ -14,9 +14,7 @@ use tokio::task::spawn_blocking;
 use traitwire_schema::{Catalogue, ServiceDescriptor, html_policy};
 pub(super) use traitwire_schema::{ConnectMethod, DocumentInfo};
 
-use super::connect::ConnectCall;
 use super::response;
-use super::state::ServerState;
 use crate::sync::RwLock;
 
 /// The type of documents that browsers show as they are.
@@ -64,7 +62,7 @@ impl Documents {
 
     /// The document at a path; `None` if there is none. To write one keeps a thread busy for a while, so it is not one
     /// that serves other requests.
-    pub(super) async fn at(&self, state: &ServerState, path: &str) -> Option<Document> {
+    pub(super) async fn at(self: &Arc<Self>, path: &str) -> Option<Document> {
         if let Some(document) = self.written(path) {
             return Some(document);
         }
@@ -72,9 +70,8 @@ impl Documents {
         if let Some(document) = self.written(path) {
             return Some(document);
         }
-        let (state, path) = (state.clone(), path.to_owned());
+        let (documents, path) = (Arc::clone(self), path.to_owned());
         let writing = spawn_blocking(move || {
-            let documents = state.documents();
             let document = documents.write(&path)?;
             documents.written.write().insert(path, document.clone());
             Some(document)
@@ -117,13 +114,13 @@ impl Documents {
     }
 
     /// The method at a path of the Connect protocol; `None` if there is none.
-    pub(super) fn connect_call(&self, path: &str) -> Option<ConnectCall> {
+    pub(super) fn connect_method(&self, path: &str) -> Option<Arc<ConnectMethod>> {
         let (service, _) = path.split_once('/')?;
         if service == "_schema" {
             return None;
         }
         let all = || self.catalogue.connect_methods().into_iter().map(|(path, method)| (path, Arc::new(method)));
-        self.connect.get_or_init(|| all().collect()).get(path).cloned().map(ConnectCall)
+        self.connect.get_or_init(|| all().collect()).get(path).cloned()
     }
 }
 

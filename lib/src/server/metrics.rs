@@ -23,8 +23,8 @@ pub(super) use prometheus_client::registry::Registry;
 use prometheus_client::registry::Unit;
 use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
+use super::load::Load;
 use super::response::Rejection;
-use super::state::Load;
 use crate::error::{Code, RpcError, RpcResult};
 
 /// What those who understand OpenMetrics ask for.

@@ -1,15 +1,13 @@
 //! What takes the place of `documents.rs` without the feature `documents`: there are no documents at any path.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::Bytes;
 use http::Response;
 use serde_json::Value;
 use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
-
-use super::connect::ConnectCall;
-use super::state::ServerState;
 
 pub(super) struct Documents;
 
@@ -44,11 +42,11 @@ impl Documents {
         Self
     }
 
-    pub(super) async fn at(&self, _: &ServerState, _: &str) -> Option<Document> {
+    pub(super) async fn at(&self, _: &str) -> Option<Document> {
         None
     }
 
-    pub(super) fn connect_call(&self, _: &str) -> Option<ConnectCall> {
+    pub(super) fn connect_method(&self, _: &str) -> Option<Arc<ConnectMethod>> {
         None
     }
 }

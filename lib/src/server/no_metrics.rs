@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Response};
 use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
-use super::state::Load;
+use super::load::Load;
 use crate::error::RpcResult;
 
 /// The metrics of an application. There are none.

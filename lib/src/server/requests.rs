@@ -206,7 +206,7 @@ pub(super) fn start(
     if request.method == DISCOVER && cfg!(feature = "documents") {
         let state = state.clone();
         let discovered = async move {
-            let document = state.documents().at(&state, "_schema/openrpc.json").await;
+            let document = state.documents().at("_schema/openrpc.json").await;
             document.map(|document| document.text).ok_or_else(|| RpcError::internal("there is no document"))
         };
         return Ok(RunningCall { id, method, call: RunningHandler::plain(discovered).into(), stream: None });

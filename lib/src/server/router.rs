@@ -103,7 +103,7 @@ async fn route(
     if state.is_only_monitoring() {
         return monitor(state, &path, &head).ok_or_else(|| nothing_at(&path));
     }
-    let connect = state.documents().connect_call(&path);
+    let connect = state.documents().connect_method(&path).map(ConnectCall);
     // From here on, such a call has the name of the method, by which everything else judges it.
     let path = connect.as_ref().map_or(path, |call| call.method().name.to_owned());
     let descriptor = state.method(&path);
@@ -247,7 +247,7 @@ async fn get(state: &ServerState, path: &str, head: &Parts) -> Result<Response<B
         return Ok(response);
     }
     if path == "_schema" || path.starts_with("_schema/") {
-        if let Some(document) = state.documents().at(state, path).await {
+        if let Some(document) = state.documents().at(path).await {
             return Ok(document.response());
         }
     } else if let Some(method) = state.method(path) {

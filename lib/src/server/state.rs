@@ -25,6 +25,7 @@ use super::connections::Connections;
 use super::documents::{DocumentInfo, Documents};
 use super::health::HealthChecks;
 use super::limits::Limits;
+use super::load::Load;
 use super::metrics::{Metrics, Registry};
 use super::positional::PositionalArguments;
 use crate::dispatch::Server;
@@ -43,14 +44,6 @@ pub(super) struct ServerState {
     only_monitoring: bool,
     /// What the caller of this connection may take. `None` if it may take everything.
     quota: Option<Arc<Quota>>,
-}
-
-/// What a server is busy with, for its metrics.
-#[cfg_attr(not(feature = "metrics"), allow(dead_code))]
-pub(super) struct Load {
-    pub(super) connections: usize,
-    pub(super) streams: usize,
-    pub(super) unread_reply_bytes: usize,
 }
 
 /// The endpoints for `GET` that a user adds, by path.
@@ -81,7 +74,7 @@ struct Shared {
     peer_prefixes: Vec<String>,
     is_shutting_down: AtomicBool,
     shutdown_begun: Notify,
-    documents: Documents,
+    documents: Arc<Documents>,
     positional: PositionalArguments,
     endpoints: Endpoints,
     health: HealthChecks,
@@ -128,7 +121,7 @@ impl ServerState {
             only_monitoring: false,
             quota: None,
             shared: Arc::new(Shared {
-                documents: Documents::new(&handler.services(), parts.document_info),
+                documents: Arc::new(Documents::new(&handler.services(), parts.document_info)),
                 metrics: parts.metrics.map(|registry| Metrics::new(registry, &handler.services())),
                 handler,
                 calls: Arc::new(Semaphore::new(limits.concurrent_calls)),
@@ -188,7 +181,7 @@ impl ServerState {
         &self.shared.health
     }
 
-    pub(super) fn documents(&self) -> &Documents {
+    pub(super) fn documents(&self) -> &Arc<Documents> {
         &self.shared.documents
     }
 

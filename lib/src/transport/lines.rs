@@ -8,7 +8,7 @@ use http::header;
 use reqwest::Response;
 use tokio::time::timeout;
 
-use super::http_client::{check_reply_bytes, next_chunk};
+use super::receive::{check_reply_bytes, next_chunk};
 use crate::error::{RpcError, RpcResult};
 use crate::log::brief;
 use crate::stream::{Items, Line, StreamItem};

@@ -35,6 +35,7 @@
 mod cluster;
 mod commands;
 pub(super) mod disk;
+mod identity;
 mod members;
 mod words;
 

@@ -1,7 +1,6 @@
 //! The task that applies committed entries in order, takes snapshots when the log has grown, and ends the waits of
 //! callers.
 
-use std::fmt;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,83 +14,20 @@ use traitwire::sync::Mutex;
 
 use super::applied::Applied;
 use super::compare::Comparison;
+use super::error::RsmError;
 use super::replica::Replica;
 use super::waiters::Waiters;
-use super::{InvalidInput, LARGE_BYTES, RawStateMachine, RsmConfig, deposed, locked, stopping};
+use super::{LARGE_BYTES, RawStateMachine, RsmConfig, deposed, locked, stopping};
 use crate::core::{Committed, RaftRole};
-use crate::services::raft::{self, Index, NodeId, Payload, SnapshotMeta, StateDigest, Term};
+use crate::services::raft::{self, Index, Payload, SnapshotMeta, StateDigest, Term};
 use crate::services::rsm::{Agreement, StateCheck};
-use crate::{ApplyStream, FatalError, RaftHandle};
+use crate::{ApplyStream, RaftHandle};
 
 /// The log of a large state may grow to this multiple of [`RsmConfig::snapshot_log_bytes`] before the next snapshot.
 const SNAPSHOT_LOG_FACTOR_MAX: usize = 4;
 
 /// A snapshot is taken early by up to this part of the log size, at random.
 const EARLIEST: f64 = 0.25;
-
-/// Why a node had to end.
-#[derive(thiserror::Error)]
-pub enum RsmError {
-    /// The state of this node differs from that of a majority.
-    #[error(
-        "up to index {index} the replies of this node's state machine differ from those of the nodes {agreed:?}, which \
-         are a majority: its state cannot be trusted. Start it again: if it ends again, its snapshot is wrong, and it \
-         must be left out. The cluster goes on while most of its nodes do"
-    )]
-    Diverged {
-        /// The index at which the digests differ.
-        index: Index,
-        /// The nodes that agree.
-        agreed: Vec<NodeId>,
-    },
-    /// This program does not understand a command that others have accepted.
-    #[error(
-        "the command at index {index} cannot be applied: {error}. Start a version of this program that understands it: \
-         the cluster goes on while most of its nodes do"
-    )]
-    Command {
-        /// The index of the command.
-        index: Index,
-        /// Why the state machine has refused it.
-        error: InvalidInput,
-    },
-    /// A snapshot cannot be restored.
-    #[error(
-        "snapshot {index} cannot be restored: {error}. Bring back its file as it was written, or leave this node out: \
-         the cluster goes on while most of its nodes do"
-    )]
-    Snapshot {
-        /// The last index in the snapshot.
-        index: Index,
-        /// Why it cannot be restored.
-        error: io::Error,
-    },
-    /// A command has panicked. Every node runs the same commands, so that all of them end.
-    #[error(
-        "the command at index {index} has panicked: {command}. All nodes run it, and end. Start a version of this \
-         program in which it does not panic, or let every node pass over it: `traitwire debug recover DIR \
-         --skip-entry {index}`"
-    )]
-    CommandPanicked {
-        /// The index of the command.
-        index: Index,
-        /// The command, shortened.
-        command: String,
-    },
-    /// The state machine or the code around it has panicked.
-    #[error("the state machine has panicked")]
-    Panicked,
-    /// The Raft node has ended.
-    #[error(transparent)]
-    Raft(FatalError),
-}
-
-/// Shows the message, because this is what users see if `main` returns the error.
-impl fmt::Debug for RsmError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
 
 /// The task.
 pub(super) struct Applier<M> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::config::NodeConfig;
-use super::open::OpenError;
+use super::error::OpenError;
 use crate::core::Restored;
 use crate::services::raft::{Incarnation, Membership, NodeId, Payload};
 use crate::storage::{Disk, IdentityFile, NodeIdentity, Standing};

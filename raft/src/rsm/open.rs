@@ -1,63 +1,21 @@
 //! Opens a data folder and starts a node with it.
 
-use std::fmt;
-use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::config::{ConfigError, NodeConfig};
+use super::config::NodeConfig;
+use super::error::OpenError;
 use super::join::Keeper;
 use super::replica::Replica;
 use super::{RawStateMachine, RsmHandle, identity};
 use crate::core::{RaftConfig, Restored};
 use crate::services::raft::{Membership, NodeId, RunId};
 use crate::storage::wal::{Wal, WalConfig};
-use crate::storage::{Identity, NodeIdentity, RealDisk, Standing, StorageError, Unfinished};
+use crate::storage::{Identity, NodeIdentity, RealDisk, Standing, Unfinished};
 use crate::{Profile, RaftHandle, RpcTransport};
 
 /// The greatest size of the entries that stay in the log after a snapshot, as a multiple of
 /// [`RsmConfig::snapshot_log_bytes`](super::RsmConfig::snapshot_log_bytes).
 const TRAILING_PER_SNAPSHOT: usize = 4;
-
-/// Why a node cannot start.
-#[derive(thiserror::Error)]
-pub enum OpenError {
-    /// The settings are wrong. Nothing was changed.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// The data cannot be used: it is locked, damaged, unreadable, or belongs to another node.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    /// The log is from an earlier version and does not contain the members of the cluster. Neither do the settings.
-    #[error(
-        "{path}: the log is of an earlier version and belongs to a cluster with node {other}: list all nodes with \
-         --peers, for example {id}=http://HOST:PORT,{other}=http://HOST:PORT",
-        path = path.display()
-    )]
-    NeedsPeers {
-        /// The data folder.
-        path: PathBuf,
-        /// This node.
-        id: NodeId,
-        /// Another node of the cluster.
-        other: NodeId,
-    },
-    /// The system refuses something that the node needs.
-    #[error("{path}: {error}", path = path.display())]
-    Io {
-        /// The data folder.
-        path: PathBuf,
-        /// The error of the system.
-        error: io::Error,
-    },
-}
-
-/// Shows the message, because this is what users see if `main` returns the error.
-impl fmt::Debug for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
 
 impl NodeConfig {
     /// Checks the settings, and whether the data folder belongs to this node. Changes nothing.

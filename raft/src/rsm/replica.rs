@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use traitwire::log::{Excerpt, LogThrottle};
 
-use super::apply::RsmError;
 use super::commands::KnownCommands;
 use super::context::LogClock;
 use super::entry::{Action, Entry, RunEntry};
+use super::error::RsmError;
 use super::sessions::{Opening, SessionNames, Sessions, Verdict};
 use super::waiters::Outcome;
 use super::{ApplyContext, RawStateMachine};

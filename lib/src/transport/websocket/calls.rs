@@ -17,8 +17,8 @@ use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc;
 use crate::sync::Mutex;
 use crate::transport::coalesce::limits::CoalesceLimits;
-use crate::transport::http_client::check_reply_bytes;
 use crate::transport::interface::no_reply_in_time;
+use crate::transport::receive::check_reply_bytes;
 use crate::transport::table::{CallTable, HasCalls, PendingReply};
 use crate::websocket::CANCEL;
 

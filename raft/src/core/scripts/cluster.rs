@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::super::seeded::seeded;
 use super::super::{Committed, Core, Effects, Event, Input, RaftConfig, RaftRole, Reply, Request, Sent, Time, Token};
 use super::disk::{Disk, SNAPSHOT};
-use super::members::{self, Identity};
-use super::{commands, words};
+use super::identity::{self, Identity};
+use super::words;
 use crate::services::raft::{Command, Entry, Index, Membership, NodeId, Payload, Sender, SnapshotBytes, Term};
 
 /// A directed link.
@@ -71,7 +71,7 @@ impl Cluster {
             leaders: BTreeMap::new(),
             trace: String::new(),
         };
-        let settings: BTreeMap<_, usize> = settings.split(' ').map(commands::setting).collect();
+        let settings: BTreeMap<_, usize> = settings.split(' ').map(words::setting).collect();
         for id in 1..=settings["nodes"] as NodeId {
             let membership = Membership::from_voters(1..=settings["nodes"] as NodeId);
             let mut config = seeded(RaftConfig::new(id, membership, id));
@@ -257,7 +257,7 @@ impl Cluster {
                 self.note(format!("{who} {}", words::event(event)));
             }
         }
-        let changes = effects.changes.iter().map(members::outcome);
+        let changes = effects.changes.iter().map(words::outcome);
         for answer in words::answers(effects).into_iter().chain(changes) {
             self.note(format!("{who} {answer}"));
         }
@@ -354,7 +354,7 @@ impl Machine {
         let compacted = if base > 0 { format!("..{base} ") } else { String::new() };
         let (committed, rest) = (log(base + 1..=commit), log(commit + 1..=core.last_index()));
         let role = words::role(core.role());
-        let standing = members::standing(core, &self.identity);
+        let standing = identity::standing(core, &self.identity);
         format!("n{id}@{} {role}{standing} [{compacted}{committed} | {rest}]", core.term())
     }
 }

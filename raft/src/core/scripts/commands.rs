@@ -2,6 +2,7 @@
 
 use super::super::{DiskSpace, Input};
 use super::cluster::Cluster;
+use super::words::{milliseconds, node, setting};
 use crate::services::raft::{Command, Index, NodeId};
 
 impl Cluster {
@@ -88,17 +89,4 @@ impl Cluster {
             }
         }
     }
-}
-
-pub(super) fn node(word: &str) -> NodeId {
-    word.strip_prefix('n').unwrap_or_else(|| panic!("{word} is not a node")).parse().unwrap()
-}
-
-fn milliseconds(word: &str) -> u64 {
-    word.strip_suffix("ms").unwrap_or_else(|| panic!("{word} is not a time")).parse().unwrap()
-}
-
-pub(super) fn setting(word: &str) -> (&str, usize) {
-    let (name, value) = word.split_once('=').unwrap_or_else(|| panic!("{word} is not a setting"));
-    (name, value.parse().unwrap())
 }

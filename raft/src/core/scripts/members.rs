@@ -1,35 +1,14 @@
 //! The membership in a story: incarnations, the check of senders, and changes.
 
-use super::super::{
-    Admission, ChangeRefusal, ChangeResult, Core, MembershipChange, RaftConfig, Receiver, SenderRefusal, Token,
-};
+use super::super::{Admission, MembershipChange, Receiver, SenderRefusal};
 use super::cluster::{Cluster, Machine};
-use super::commands::node;
 use super::disk::Disk;
+use super::identity::Identity;
+use super::words::node;
 use crate::services::raft::{ClusterId, Goal, Incarnation, Member, Membership, NodeId, Sender};
 
 /// The id of a cluster is this plus the id of the node that founds it.
 const CLUSTERS: u128 = 0xc0;
-
-/// What a node's folder says about it.
-#[derive(Default)]
-pub(super) struct Identity {
-    incarnation: Option<Incarnation>,
-    cluster_id: Option<ClusterId>,
-    /// Whether it has learned that it is no longer a member.
-    pub(super) is_expelled: bool,
-}
-
-impl Identity {
-    /// The identity of a node that starts with these settings. A new node has no membership.
-    pub(super) fn new(config: &mut RaftConfig, is_new: bool) -> Self {
-        if is_new {
-            config.membership = Membership::default();
-            config.incarnation = Some(Incarnation(config.id.into()));
-        }
-        Self { incarnation: config.incarnation, ..Self::default() }
-    }
-}
 
 impl Machine {
     fn member(&self, goal: Goal) -> Member {
@@ -137,53 +116,4 @@ impl Cluster {
             _ => panic!("there is no command {what} {words:?}"),
         }
     }
-}
-
-/// A membership in a trace: the voters, the outgoing voters and the learners. Each has its incarnation unless that is
-/// the first one.
-pub(super) fn membership(membership: &Membership) -> String {
-    let Membership { voters, outgoing, learners, .. } = membership;
-    let name = |id: &NodeId| {
-        let incarnation = membership.member(*id).and_then(|member| member.incarnation);
-        match incarnation.map(|it| it.0).filter(|it| *it != u128::from(*id)) {
-            Some(other) => format!("{id}#{other}"),
-            None => id.to_string(),
-        }
-    };
-    let list = |nodes: &[NodeId]| nodes.iter().map(name).collect::<Vec<_>>().join(",");
-    let mut text = format!("voters({})", list(voters));
-    if !outgoing.is_empty() {
-        text.push_str(&format!("outgoing({})", list(outgoing)));
-    }
-    if !learners.is_empty() {
-        text.push_str(&format!("learners({})", list(learners)));
-    }
-    text
-}
-
-/// The result of a change.
-pub(super) fn outcome((token, changed): &(Token, ChangeResult)) -> String {
-    match changed {
-        ChangeResult::Done(index) => format!("change {token} is done at {index}"),
-        ChangeResult::Unknown => format!("change {token} may take effect"),
-        ChangeResult::Refused(ChangeRefusal::InProgress { node: Some(node) }) => {
-            format!("change {token} refused: n{node} is being changed")
-        }
-        ChangeResult::Refused(refusal) => format!("change {token} refused: {refusal:?}"),
-    }
-}
-
-/// Whether a node is a voter and a member, unless it is both.
-pub(super) fn standing(core: &Core, identity: &Identity) -> String {
-    let mut words = Vec::new();
-    if !core.membership().has(core.id()) {
-        words.push("no member");
-    } else {
-        words.extend((!core.is_voter()).then_some("learner"));
-        words.extend((!core.is_member()).then_some("has to rejoin"));
-    }
-    if identity.is_expelled {
-        words.push("expelled");
-    }
-    if words.is_empty() { String::new() } else { format!(" ({})", words.join(", ")) }
 }

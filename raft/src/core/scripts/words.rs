@@ -1,7 +1,10 @@
-//! How a trace describes what nodes do.
+//! The words of a story: how commands name nodes and settings, and how a trace describes what nodes do.
 
-use super::super::{ClientRefusal, Effects, Event, Op, Persist, ProposalResult, RaftRole, ReadResult, Reply, Request};
-use crate::services::raft::{AppendOutcome, Entry, NodeId, Payload, SnapshotProgress, VoteArgs};
+use super::super::{
+    ChangeRefusal, ChangeResult, ClientRefusal, Effects, Event, Op, Persist, ProposalResult, RaftRole, ReadResult,
+    Reply, Request, Token,
+};
+use crate::services::raft::{AppendOutcome, Entry, Membership, NodeId, Payload, SnapshotProgress, VoteArgs};
 
 /// The entries of a log.
 pub(super) fn entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
@@ -14,7 +17,7 @@ fn entry(entry: &Entry) -> String {
     match &entry.payload {
         Payload::Blank => format!("blank@{term}"),
         Payload::Command(command) => format!("{}@{term}", command.json().trim_matches('"')),
-        Payload::Membership(membership) => format!("{}@{term}", super::members::membership(membership)),
+        Payload::Membership(membership) => format!("{}@{term}", self::membership(membership)),
     }
 }
 
@@ -138,4 +141,51 @@ fn refusal(refusal: ClientRefusal) -> String {
         ClientRefusal::TooMuch => "too much".into(),
         ClientRefusal::DiskFull => "disk full".into(),
     }
+}
+
+/// A membership in a trace: the voters, the outgoing voters and the learners. Each has its incarnation unless that is
+/// the first one.
+fn membership(membership: &Membership) -> String {
+    let Membership { voters, outgoing, learners, .. } = membership;
+    let name = |id: &NodeId| {
+        let incarnation = membership.member(*id).and_then(|member| member.incarnation);
+        match incarnation.map(|it| it.0).filter(|it| *it != u128::from(*id)) {
+            Some(other) => format!("{id}#{other}"),
+            None => id.to_string(),
+        }
+    };
+    let list = |nodes: &[NodeId]| nodes.iter().map(name).collect::<Vec<_>>().join(",");
+    let mut text = format!("voters({})", list(voters));
+    if !outgoing.is_empty() {
+        text.push_str(&format!("outgoing({})", list(outgoing)));
+    }
+    if !learners.is_empty() {
+        text.push_str(&format!("learners({})", list(learners)));
+    }
+    text
+}
+
+/// The result of a change.
+pub(super) fn outcome((token, changed): &(Token, ChangeResult)) -> String {
+    match changed {
+        ChangeResult::Done(index) => format!("change {token} is done at {index}"),
+        ChangeResult::Unknown => format!("change {token} may take effect"),
+        ChangeResult::Refused(ChangeRefusal::InProgress { node: Some(node) }) => {
+            format!("change {token} refused: n{node} is being changed")
+        }
+        ChangeResult::Refused(refusal) => format!("change {token} refused: {refusal:?}"),
+    }
+}
+
+pub(super) fn node(word: &str) -> NodeId {
+    word.strip_prefix('n').unwrap_or_else(|| panic!("{word} is not a node")).parse().unwrap()
+}
+
+pub(super) fn milliseconds(word: &str) -> u64 {
+    word.strip_suffix("ms").unwrap_or_else(|| panic!("{word} is not a time")).parse().unwrap()
+}
+
+pub(super) fn setting(word: &str) -> (&str, usize) {
+    let (name, value) = word.split_once('=').unwrap_or_else(|| panic!("{word} is not a setting"));
+    (name, value.parse().unwrap())
 }

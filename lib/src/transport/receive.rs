@@ -1,0 +1,67 @@
+//! Receives the body of a response within the client's limit, and explains why a connection has failed.
+
+use bytes::{Bytes, BytesMut};
+use reqwest::Response;
+
+use crate::error::{Code, RpcError, RpcResult};
+use crate::log::with_causes;
+
+/// Reads the body of a response, which may have at most `max_bytes`.
+pub(super) async fn read_body(mut response: Response, max_bytes: usize) -> RpcResult<Bytes> {
+    let Some(first) = next_chunk(&mut response).await? else { return Ok(Bytes::new()) };
+    check_reply_bytes(first.len(), max_bytes)?;
+    // Most bodies arrive in one chunk, which is returned without a copy.
+    let Some(second) = next_chunk(&mut response).await? else { return Ok(first) };
+    let mut body = BytesMut::from(first);
+    let mut next = Some(second);
+    while let Some(chunk) = next {
+        check_reply_bytes(body.len() + chunk.len(), max_bytes)?;
+        body.extend_from_slice(&chunk);
+        next = next_chunk(&mut response).await?;
+    }
+    Ok(body.freeze())
+}
+
+/// The next chunk of a body; `None` at its end.
+pub(super) async fn next_chunk(response: &mut Response) -> RpcResult<Option<Bytes>> {
+    response.chunk().await.map_err(|error| connection_error(&error))
+}
+
+/// Refuses a reply that is larger than the client accepts.
+pub(super) fn check_reply_bytes(bytes: usize, max_bytes: usize) -> RpcResult<()> {
+    if bytes <= max_bytes {
+        return Ok(());
+    }
+    let message = format!(
+        "a reply has more than {max_bytes} bytes, the client's limit: raise `CoalesceLimits::max_reply_bytes` or ask \
+         for less"
+    );
+    Err(RpcError::new(Code::ResourceExhausted, message))
+}
+
+/// The error of calls whose connection could not be opened or broke.
+pub(super) fn connection_error(error: &reqwest::Error) -> RpcError {
+    let call_error = RpcError::unavailable(advised(with_causes(error)));
+    // Without a connection, no byte of the request can have reached a server.
+    if error.is_connect() || error.is_builder() { call_error.not_executed() } else { call_error }
+}
+
+/// What an error means, if its text does not say that.
+const ADVICE: [(&str, &str); 7] = [
+    ("alert: CertificateRequired", "the server needs a certificate of this client (`TlsFiles`, or --cert and --key)"),
+    ("alert: CertificateExpired", "the certificate of this client has expired"),
+    ("certificate: Expired", "the certificate of the server has expired"),
+    ("certificate: UnknownIssuer", "this client does not trust the authority of the server (`TlsFiles`, or --ca)"),
+    ("certificate: BadSignature", "this client does not trust the authority of the server (`TlsFiles`, or --ca)"),
+    ("invalid HTTP version", "the server may expect an https:// URL"),
+    ("message of type InvalidContentType", "the server may expect an http:// URL"),
+];
+
+/// The text of an error, with advice if there is any.
+pub(crate) fn advised(mut text: String) -> String {
+    if let Some((_, advice)) = ADVICE.iter().find(|(part, _)| text.contains(part)) {
+        text.push_str(": ");
+        text.push_str(advice);
+    }
+    text
+}
