@@ -23,7 +23,7 @@ pub trait Deadline: Copy + Send {
 }
 
 /// No deadline: such a call cannot fail for want of an answer.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub struct Never;
 
 impl Deadline for Never {
@@ -82,7 +82,7 @@ pub async fn within<T, E: From<RpcError>>(
 }
 
 /// Pauses between attempts: each one longer than the last, and randomized, so that clients do not return all at once.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Pause {
     attempts: u32,
     /// The time that must be left for another attempt.

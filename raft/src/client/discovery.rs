@@ -1,6 +1,7 @@
 //! Keeps the endpoints of a client up to date: it asks nodes for the members of the cluster, so that a client whose
 //! nodes have all been replaced still reaches it.
 
+use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
@@ -43,6 +44,12 @@ pub struct Discovery {
     settling: Mutex<Option<watch::Receiver<Option<RpcResult<()>>>>>,
     /// Held by a call that looks for a node, so that others wait for its result instead of looking as well.
     finding: tokio::sync::Mutex<()>,
+}
+
+impl fmt::Debug for Discovery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Discovery").field("is_settled", &self.is_settled).finish_non_exhaustive()
+    }
 }
 
 /// When to ask for the members, in milliseconds after the client was created.

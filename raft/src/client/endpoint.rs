@@ -1,5 +1,6 @@
 //! One way to a node: the URL at which a client reaches it, and what the client knows of it.
 
+use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -43,6 +44,12 @@ pub struct Endpoint {
     silent_since_ms: AtomicU64,
     /// The number of calls in a row whose connections broke.
     broken: AtomicU64,
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Endpoint").field("url", &self.url).finish_non_exhaustive()
+    }
 }
 
 impl Endpoint {

@@ -27,12 +27,14 @@ const REFUSALS_MAX: usize = 3;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// Finds the node for each call.
+#[derive(Debug)]
 pub struct Router {
     discovery: Arc<Discovery>,
     pub sessions: Sessions,
 }
 
 /// How a node is called.
+#[derive(Debug)]
 pub enum Route {
     /// As the leader, with tickets.
     Leader(RsmStub),
@@ -42,7 +44,7 @@ pub enum Route {
 }
 
 /// The attempts of one call so far.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Tries {
     /// How much longer than usual a node may take, because a large command is slow on slow links.
     more_time: Duration,

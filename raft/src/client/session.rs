@@ -1,6 +1,7 @@
 //! The session of a client, which knows the commands that are under way.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, MutexGuard};
 
@@ -10,7 +11,7 @@ use crate::rules;
 use crate::services::rsm::Ticket;
 
 /// The session that puts currently use, if one is open.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Sessions {
     current: tokio::sync::Mutex<Option<Arc<Session>>>,
 }
@@ -39,6 +40,12 @@ impl Sessions {
 pub struct Session {
     id: u64,
     numbers: Mutex<Numbers>,
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session").field("id", &self.id).finish_non_exhaustive()
+    }
 }
 
 struct Numbers {
@@ -71,6 +78,7 @@ impl Session {
 
 /// The ticket of a command that is under way. Drop it once the reply has arrived or is no longer wanted, so that the
 /// servers can forget the reply.
+#[derive(Debug)]
 pub struct OpenTicket {
     ticket: Ticket,
     session: Arc<Session>,

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use quote::ToTokens;
 
-use super::model::{Method, ParameterDefault, Resume, Service, WireName};
+use super::model::{Method, ParameterDefault, ResumeFields, Service, WireName};
 
 /// The fingerprint of `service`.
 pub(super) fn fingerprint(service: &Service) -> u64 {
@@ -59,7 +59,7 @@ fn method_facts(method: &Method, fact: &mut impl FnMut(&str, &dyn std::fmt::Disp
     fact("deprecated", &format_args!("{:?}", method.deprecated));
     if let Some(stream) = &method.stream {
         fact("heartbeat", &stream.heartbeat_ms);
-        if let Some(Resume { argument, item }) = &stream.resume {
+        if let Some(ResumeFields { argument, item }) = &stream.resume {
             fact("resume", &format_args!("{argument} {item}"));
         }
     }

@@ -76,7 +76,7 @@ pub struct Method {
     /// Why the method is deprecated, and what replaces it.
     pub deprecated: Option<String>,
     /// The parameters after `&self`.
-    pub parameters: Parameters,
+    pub parameters: ParameterList,
     /// The `T` of `RpcResult<T>` or of `RpcResult<RpcStream<T>>`.
     pub reply: Type,
     /// How the reply is sent as a stream; `None` if it is a single message.
@@ -91,14 +91,14 @@ pub struct Method {
 #[derive(Debug)]
 pub struct Stream {
     /// How a client continues after a broken connection.
-    pub resume: Option<Resume>,
+    pub resume: Option<ResumeFields>,
     /// The longest silence of the server.
     pub heartbeat_ms: u64,
 }
 
 /// `resume(argument = item)`.
 #[derive(Clone, Debug)]
-pub struct Resume {
+pub struct ResumeFields {
     /// The parameter, or field of the message, that takes the position of the last item.
     pub argument: Ident,
     /// The field of an item that has it.
@@ -107,7 +107,7 @@ pub struct Resume {
 
 /// The parameters after `&self`, and how they become one JSON value.
 #[derive(Debug)]
-pub struct Parameters {
+pub struct ParameterList {
     /// The parameters in order.
     pub list: Vec<Parameter>,
     /// Whether they follow an `&ApplyContext`, which only methods of replicated services can take.

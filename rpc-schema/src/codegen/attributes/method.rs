@@ -9,7 +9,7 @@ use super::service::wire_names;
 use super::{METHOD_OPTIONS, Setting, settings, unknown};
 use crate::Idempotency;
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{Resume, Stream, WireName};
+use crate::codegen::model::{ResumeFields, Stream, WireName};
 
 /// The longest silence of a stream that does not say how long it is.
 const DEFAULT_HEARTBEAT_MS: u64 = 15_000;
@@ -29,7 +29,7 @@ pub(crate) struct MethodAttributes {
     urgent: Option<Ident>,
     retry: Option<Ident>,
     hedge: Option<Ident>,
-    resume: Option<Resume>,
+    resume: Option<ResumeFields>,
     heartbeat: Option<(Ident, u64)>,
 }
 
@@ -113,7 +113,7 @@ impl MethodAttributes {
             "detach" => self.detach = setting.switch(diagnostics),
             "urgent" => self.urgent = setting.flag(diagnostics),
             "resume" => {
-                self.resume = setting.pair(diagnostics).map(|(argument, item)| Resume { argument, item });
+                self.resume = setting.pair(diagnostics).map(|(argument, item)| ResumeFields { argument, item });
             }
             "heartbeat" => self.heartbeat = setting.duration(diagnostics).map(|ms| (setting.name, ms)),
             "deprecated" => self.deprecated = setting.text(diagnostics),

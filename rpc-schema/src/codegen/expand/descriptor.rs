@@ -7,7 +7,7 @@ use syn::ext::IdentExt;
 
 use super::methods::turbofish;
 use crate::codegen::fingerprint;
-use crate::codegen::model::{Method, Parameter, Resume, Service, Stream, WireName};
+use crate::codegen::model::{Method, Parameter, ResumeFields, Service, Stream, WireName};
 use crate::{Compat, Idempotency};
 
 /// The static descriptor of the service.
@@ -98,7 +98,7 @@ fn stream(service: &Service, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
     option(method.stream.as_ref().map(|Stream { resume, heartbeat_ms }| {
         let heartbeat_ms = Literal::u64_unsuffixed(*heartbeat_ms);
-        let resume = option(resume.as_ref().map(|Resume { argument, item }| {
+        let resume = option(resume.as_ref().map(|ResumeFields { argument, item }| {
             let parameter = method.parameters.list.iter().find(|parameter| parameter.ident == *argument);
             let argument = parameter.map_or_else(|| argument.unraw().to_string(), Parameter::wire_name);
             let item = item.unraw().to_string();

@@ -5,7 +5,7 @@ use proc_macro2::{Literal, TokenStream};
 use quote::{ToTokens, quote};
 
 use super::arguments;
-use crate::codegen::model::{Method, Resume, Service, Stream};
+use crate::codegen::model::{Method, ResumeFields, Service, Stream};
 
 /// A private type that knows the types of all methods.
 pub(super) fn methods(service: &Service) -> TokenStream {
@@ -66,7 +66,7 @@ fn stream(service: &Service, method: &Method, stream: &Stream) -> TokenStream {
     let index = Literal::usize_unsuffixed(method.index);
     let position = match &stream.resume {
         None => quote! { ::core::option::Option::None },
-        Some(Resume { argument, item }) => quote! {
+        Some(ResumeFields { argument, item }) => quote! {
             ::core::option::Option::Some(#runtime::codegen::Position {
                 set: |arguments, id| #runtime::codegen::set_position(&mut arguments.#argument, id),
                 of: |item| #runtime::codegen::position_of(&item.#item),

@@ -14,7 +14,7 @@ use crate::Idempotency;
 use crate::codegen::attributes::{MethodAttributes, is_rpc, reject_conditional};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{Method, Parameters, WireName};
+use crate::codegen::model::{Method, ParameterList, WireName};
 use crate::codegen::names;
 
 /// Parses a method and removes what does not belong on the emitted trait. `None` if the signature is invalid. Invalid
@@ -76,7 +76,7 @@ pub(super) fn parse(
         retries: attributes.retries,
         hedge_ms: attributes.hedge_ms,
         deprecated,
-        parameters: Parameters { list: parameters, has_context, arguments },
+        parameters: ParameterList { list: parameters, has_context, arguments },
         reply,
         stream,
         error,
