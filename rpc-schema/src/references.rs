@@ -65,7 +65,11 @@ pub(crate) fn subschemas_mut(schema: &mut Value) -> Vec<&mut Value> {
 
 /// The name of the definition that `schema` is, if it is a reference and nothing else.
 pub(crate) fn alias(schema: &Value) -> Option<&str> {
-    let schema = schema.as_object().filter(|schema| schema.len() == 1)?;
+    if schema.as_object()?.len() == 1 { target(schema) } else { None }
+}
+
+/// The name of the definition that `schema` itself refers to, whatever other keywords it has.
+pub(crate) fn target(schema: &Value) -> Option<&str> {
     schema.get("$ref")?.as_str()?.strip_prefix(DEFINITIONS)
 }
 

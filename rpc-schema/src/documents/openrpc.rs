@@ -7,7 +7,7 @@ use crate::documents::draft07::to_draft07;
 use crate::documents::errors::error_codes;
 use crate::documents::text::first_line;
 use crate::documents::{stream, without_nulls};
-use crate::schema::DEFINITIONS;
+use crate::references::target;
 use crate::{Message, MethodDescriptor, ServiceDescriptor};
 
 /// The version of the OpenRPC specification that the document follows.
@@ -116,8 +116,7 @@ impl Catalogue {
     fn json_property<'a>(&'a self, schema: &'a Value, name: &str) -> Option<&'a Value> {
         let own = schema.get("properties").and_then(|properties| properties.get(name));
         let parts = schema.get("allOf").and_then(Value::as_array).into_iter().flatten();
-        let reference = schema.get("$ref").and_then(Value::as_str).and_then(|it| it.strip_prefix(DEFINITIONS));
-        let mut parts = parts.chain(reference.and_then(|name| self.types().get(name)));
+        let mut parts = parts.chain(target(schema).and_then(|name| self.types().get(name)));
         own.or_else(|| parts.find_map(|part| self.json_property(part, name)))
     }
 }

@@ -9,6 +9,7 @@ use super::message::{Change, MessageDiff, Role, Types};
 use super::{Breaks, Effect, Finding, History, Rule, Severity};
 use crate::Compat;
 use crate::compat::contract::{Contract, MethodContract, ServiceContract};
+use crate::references::target;
 
 /// For how many releases a method should be deprecated before it is removed.
 const DEPRECATED_RELEASES_MIN: usize = 2;
@@ -271,8 +272,7 @@ impl Comparison<'_> {
 
 /// The schema that a reference to a named type leads to.
 fn resolved<'a>(schema: &'a Value, types: &'a BTreeMap<String, Value>) -> &'a Value {
-    let name = schema.get("$ref").and_then(Value::as_str).and_then(|path| path.strip_prefix("#/$defs/"));
-    name.and_then(|name| types.get(name)).unwrap_or(schema)
+    target(schema).and_then(|name| types.get(name)).unwrap_or(schema)
 }
 
 /// What happened, and which programs it breaks.
