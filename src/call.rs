@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use traitwire::log::LogThrottle;
 use traitwire::{CallOptions, Code, Executed, KVError, RpcClient, RpcError, Version};
 pub(crate) use traitwire_raft::client::attempts::Never;
 use traitwire_raft::client::attempts::{Deadline, GivenUp, Pause, within};
@@ -70,11 +71,23 @@ impl From<Failure<Infallible>> for KVError {
                 // The lease has ended, or the lock is lost: somebody else has been at work.
                 Code::NotFound | Code::FailedPrecondition if error.executed() == Executed::No => Self::Version,
                 Code::NotFound | Code::FailedPrecondition => Self::Maybe,
-                // `KVError` cannot express invalid arguments or missing rights. `KvClient` documents this.
+                Code::PermissionDenied | Code::Unauthenticated => {
+                    log_denial(&error);
+                    Self::NoKey
+                }
+                // No server takes such a key, so that it does not exist.
                 _ => Self::NoKey,
             },
             Failure::Missed(never) => match never {},
         }
+    }
+}
+
+/// [`KVError`] has no variant for a denied call, so only the log can show the reason.
+fn log_denial(error: &RpcError) {
+    static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(10));
+    if let Some(suppressed) = THROTTLE.permit() {
+        tracing::warn!(suppressed, %error, "a denied call is reported as `NoKey`: use `try_get` or `try_put`");
     }
 }
 

@@ -191,6 +191,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         reply.get().parse().map_err(|_| ReplyErr::NoAnswer {
             message: "the reply is not the name of a session".into(),
             submitted: true,
+            cause: None,
         })
     }
 
@@ -262,7 +263,9 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let command = entry::encode(id, owner, self.clock.stamp(self.raft.status().term), &action);
         let end = deadline(command.json().len());
         let mut place = self.waiters.enter(id).map_err(|error| match error {
-            NoPlace::Closed => ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false },
+            NoPlace::Closed => {
+                ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None }
+            }
             NoPlace::Full => ReplyErr::Exhausted("too many commands wait".into()),
         })?;
         let waiters = self.waiters.clone();
@@ -277,7 +280,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
             self.raft.propose_then(vec![command], callback).await.map_err(refused)?;
             place.outcome().await.unwrap_or_else(|| Err(stopping()))
         };
-        let late = |_| ReplyErr::NoAnswer { message: "not committed in time".into(), submitted: true };
+        let late = |_| ReplyErr::NoAnswer { message: "not committed in time".into(), submitted: true, cause: None };
         tokio::time::timeout_at(end, replied).await.map_err(late)?
     }
 }
@@ -311,7 +314,11 @@ impl From<InvalidInput> for ReplyErr {
 }
 
 pub(crate) fn undecodable(error: &serde_json::Error, submitted: bool) -> ReplyErr {
-    ReplyErr::NoAnswer { message: format!("the state machine's answer cannot be read: {error}"), submitted }
+    ReplyErr::NoAnswer {
+        message: format!("the state machine's answer cannot be read: {error}"),
+        submitted,
+        cause: None,
+    }
 }
 
 fn entry_id() -> u64 {
@@ -348,5 +355,5 @@ fn deposed(leader: Option<crate::services::raft::NodeId>) -> ReplyErr {
 }
 
 fn stopping() -> ReplyErr {
-    ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: true }
+    ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: true, cause: None }
 }

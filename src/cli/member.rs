@@ -157,7 +157,9 @@ impl Options {
     async fn list(&self) -> Result<u8, Failure> {
         let list = self.calls().await?.list_with_leader().await.map_err(|error| match error {
             // A list changes nothing, whether it was answered or not.
-            MemberErr::NoAnswer { message, .. } => failure(MemberErr::NoAnswer { message, submitted: false }),
+            MemberErr::NoAnswer { message, cause, .. } => {
+                failure(MemberErr::NoAnswer { message, submitted: false, cause })
+            }
             error => failure(error),
         })?;
         if self.json {

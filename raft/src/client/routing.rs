@@ -76,7 +76,7 @@ impl Tries {
     pub fn reason(&mut self, error: ReplyErr, end: Option<Instant>) -> ReplyErr {
         // A last attempt that the deadline has cut short says less than the one before it.
         let is_cut_short = matches!(error, ReplyErr::NoAnswer { .. }) && end.is_some_and(|end| Instant::now() >= end);
-        let error = self.last.take().filter(|_| is_cut_short).unwrap_or(error);
+        let error = self.last.take().filter(|_| is_cut_short).unwrap_or(error).for_cluster();
         self.last = Some(error.clone());
         error
     }
@@ -259,7 +259,7 @@ impl Router {
 fn not_submitted(error: ReplyErr) -> ReplyErr {
     match error {
         ReplyErr::WrongLeader { leader, .. } => ReplyErr::WrongLeader { leader, submitted: false },
-        ReplyErr::NoAnswer { message, .. } => ReplyErr::NoAnswer { message, submitted: false },
+        ReplyErr::NoAnswer { message, cause, .. } => ReplyErr::NoAnswer { message, submitted: false, cause },
         other => other,
     }
 }

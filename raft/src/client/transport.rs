@@ -150,7 +150,7 @@ impl ClusterTransport {
             let asked = async { judged(endpoint.forward(call.clone()).await) };
             match self.router.call(&endpoint, &mut tries, call.deadline, asked).await {
                 Ok(outcome) => return outcome,
-                Err(error) => tries.pause(error.into(), call.deadline).await?,
+                Err(error) => tries.pause(error.for_cluster().into(), call.deadline).await?,
             }
         }
     }
@@ -183,6 +183,8 @@ impl ClusterTransport {
             };
             let mut error = match replied {
                 Ok(outcome) => return outcome,
+                // A refusal of this copy says nothing about an earlier one.
+                Err(ReplyErr::Failed(error)) if may_be_executed(&ticketed) => return Err(error.maybe_executed()),
                 Err(ReplyErr::Failed(error)) => return Err(error),
                 Err(error) => error,
             };

@@ -70,10 +70,10 @@ impl<M: RawStateMachine> LeaderClient<M> {
         let mut last = ReplyErr::WrongLeader { leader: None, submitted: false };
         loop {
             if let Some(leader) = self.leader() {
-                let late = |_| ReplyErr::NoAnswer { message: "no answer in time".into(), submitted: true };
+                let late = |_| ReplyErr::NoAnswer { message: "no answer in time".into(), submitted: true, cause: None };
                 last = match tokio::time::timeout_at(end, call(leader)).await.map_err(late).flatten() {
-                    Err(error) if is_worth_another(&error) => error,
-                    outcome => return outcome,
+                    Err(error) if is_worth_another(&error) => error.for_cluster(),
+                    outcome => return outcome.map_err(ReplyErr::for_cluster),
                 };
             }
             if Instant::now() + LEADER_PAUSE >= end {
@@ -113,7 +113,7 @@ impl<M: RawStateMachine> LeaderClient<M> {
     fn explained(&self, error: ReplyErr) -> ReplyErr {
         match (&error, self.rsm.raft().problems().own()) {
             (ReplyErr::WrongLeader { leader: None, submitted }, Some(message)) => {
-                ReplyErr::NoAnswer { message, submitted: *submitted }
+                ReplyErr::NoAnswer { message, submitted: *submitted, cause: None }
             }
             _ => error,
         }

@@ -69,9 +69,10 @@ impl<M: RawStateMachine> MemberService<M> {
                 }
             };
             if let Some(message) = self.reason_for_no_leader() {
-                return Err(MemberErr::NoAnswer { message, submitted: false });
+                return Err(MemberErr::NoAnswer { message, submitted: false, cause: None });
             }
-            let late = |_| Err(MemberErr::NoAnswer { message: "no answer in time".to_owned(), submitted: true });
+            let late =
+                |_| Err(MemberErr::NoAnswer { message: "no answer in time".to_owned(), submitted: true, cause: None });
             // A new leader is ready once it has committed an entry of its own term, which takes a round trip.
             match timeout_at(end, call).await.unwrap_or_else(late) {
                 Err(error) if is_worth_another(&error) && Instant::now() + RETRY_PAUSE < end.min(last_try) => {}
@@ -107,7 +108,7 @@ impl<M: RawStateMachine> MemberService<M> {
 }
 
 fn stopping() -> MemberErr {
-    MemberErr::NoAnswer { message: "the node is stopping".to_owned(), submitted: false }
+    MemberErr::NoAnswer { message: "the node is stopping".to_owned(), submitted: false, cause: None }
 }
 
 /// Whether the call had no effect, and may soon succeed.

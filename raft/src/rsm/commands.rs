@@ -84,7 +84,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.know_commands(&names).await.map_err(|error| match error {
             // What the caller wants to submit comes after this.
             ReplyErr::WrongLeader { leader, .. } => ReplyErr::WrongLeader { leader, submitted: false },
-            ReplyErr::NoAnswer { message, .. } => ReplyErr::NoAnswer { message, submitted: false },
+            ReplyErr::NoAnswer { message, cause, .. } => ReplyErr::NoAnswer { message, submitted: false, cause },
             other => other,
         })
     }

@@ -34,7 +34,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// # Errors
     /// If the node does not catch up in time, or is stopping.
     pub async fn freeze(&self, index: Index, until: Instant) -> Result<Frozen, ReplyErr> {
-        let no_answer = |message: String| ReplyErr::NoAnswer { message, submitted: false };
+        let no_answer = |message: String| ReplyErr::NoAnswer { message, submitted: false, cause: None };
         let late = |_| no_answer(format!("node {} has not caught up to index {index} in time", self.raft.id()));
         let stopping = || no_answer("the node is stopping".into());
         timeout_at(until, async {

@@ -113,7 +113,7 @@ impl Keeper {
                     return;
                 }
                 Ok(Err(error)) => error,
-                Err(_) => MemberErr::NoAnswer { message: "no answer in time".to_owned(), submitted: true },
+                Err(_) => MemberErr::NoAnswer { message: "no answer in time".to_owned(), submitted: true, cause: None },
             };
             if let MemberErr::NoMember { .. } = refused {
                 let add = self.url.as_deref().unwrap_or("URL");

@@ -98,7 +98,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         match self.raft.with_disk(move || (check(), turn)).await {
             Ok((checked, _turn)) => Ok(checked),
             Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-            Err(_) => Err(ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false }),
+            Err(_) => Err(ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None }),
         }
     }
 

@@ -49,7 +49,11 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// # Errors
     /// As [`RsmHandle::read`].
     pub async fn read_index(&self) -> Result<Index, ReplyErr> {
-        let late = |_| ReplyErr::NoAnswer { message: "no majority has answered in time".into(), submitted: false };
+        let late = |_| ReplyErr::NoAnswer {
+            message: "no majority has answered in time".into(),
+            submitted: false,
+            cause: None,
+        };
         tokio::time::timeout_at(deadline(0), self.raft.read_index()).await.map_err(late)?.map_err(refused)
     }
 
@@ -63,10 +67,14 @@ impl<M: RawStateMachine> RsmHandle<M> {
             if !rules::reads_wait_for_apply() || self.applied.reach(index).await {
                 Ok(())
             } else {
-                Err(ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false })
+                Err(ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None })
             }
         };
-        let late = |_| ReplyErr::NoAnswer { message: "no majority has answered in time".into(), submitted: false };
+        let late = |_| ReplyErr::NoAnswer {
+            message: "no majority has answered in time".into(),
+            submitted: false,
+            cause: None,
+        };
         tokio::time::timeout_at(deadline(0), confirmed).await.map_err(late)?
     }
 

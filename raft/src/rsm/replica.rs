@@ -324,7 +324,7 @@ impl CommandOutcome {
         match self {
             Self::Reply(reply) => RawValue::from_string(reply).map_err(|error| {
                 let message = format!("the command was applied, but the state machine's reply is not JSON: {error}");
-                ReplyErr::NoAnswer { message, submitted: true }
+                ReplyErr::NoAnswer { message, submitted: true, cause: None }
             }),
             Self::Error(error) => Err(error),
         }

@@ -253,15 +253,18 @@ pub enum MemberErr {
         message: String,
         /// Whether the change may take effect.
         submitted: bool,
+        /// The error of the call, if the call itself has failed. It is not sent.
+        #[serde(skip)]
+        cause: Option<RpcError>,
     },
     /// The server does not belong to a cluster. This is how a client understands such a server; no server says it.
-    #[error("{0}")]
+    #[error("{}", .0.message())]
     #[serde(skip)]
-    Unimplemented(String),
+    Unimplemented(RpcError),
     /// The caller may not make the call. Nothing has changed. Only clients create this.
-    #[error("{0}")]
+    #[error("{}", .0.message())]
     #[serde(skip)]
-    Denied(String),
+    Denied(RpcError),
 }
 
 fn no_answer(message: &str, submitted: bool) -> String {
@@ -325,20 +328,22 @@ impl MemberErr {
 
 impl From<RpcError> for MemberErr {
     fn from(error: RpcError) -> Self {
-        match error.code() {
-            Code::Unimplemented => Self::Unimplemented(error.message().to_owned()),
-            Code::PermissionDenied | Code::Unauthenticated => Self::Denied(error.message().to_owned()),
-            Code::Unavailable | Code::DeadlineExceeded => {
-                Self::NoAnswer { message: error.message().to_owned(), submitted: error.executed() == Executed::Unknown }
-            }
-            _ => Self::NoAnswer { message: error.to_string(), submitted: error.executed() == Executed::Unknown },
-        }
+        let message = match error.code() {
+            Code::Unimplemented => return Self::Unimplemented(error),
+            Code::PermissionDenied | Code::Unauthenticated => return Self::Denied(error),
+            Code::Unavailable | Code::DeadlineExceeded => error.message().to_owned(),
+            _ => error.to_string(),
+        };
+        Self::NoAnswer { message, submitted: error.executed() == Executed::Unknown, cause: Some(error) }
     }
 }
 
 impl From<MemberErr> for RpcError {
     fn from(error: MemberErr) -> Self {
         let code = match &error {
+            MemberErr::Unimplemented(cause) | MemberErr::Denied(cause) => return cause.clone(),
+            MemberErr::NoAnswer { cause: Some(cause), submitted: true, .. } => return cause.clone().maybe_executed(),
+            MemberErr::NoAnswer { cause: Some(cause), submitted: false, .. } => return cause.clone().not_executed(),
             MemberErr::NotLeader { .. } | MemberErr::NotReady | MemberErr::NoAnswer { .. } => Code::Unavailable,
             MemberErr::NoMember { .. } => Code::NotFound,
             MemberErr::Exists { .. } => Code::AlreadyExists,
@@ -349,8 +354,6 @@ impl From<MemberErr> for RpcError {
             | MemberErr::Unsuitable { .. } => Code::FailedPrecondition,
             MemberErr::DiskFull => Code::ResourceExhausted,
             MemberErr::InvalidUrl(_) => Code::InvalidArgument,
-            MemberErr::Unimplemented(_) => Code::Unimplemented,
-            MemberErr::Denied(_) => Code::PermissionDenied,
         };
         let made = Self::new(code, error.to_string());
         // A change that is not known to have been refused may take effect.

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use traitwire::{Executed, RpcError, RpcResult};
+use traitwire::{Code, Executed, RpcError, RpcResult};
 
 use super::raft::{ClusterId, Incarnation, Index, NodeId, Term};
 
@@ -196,11 +196,14 @@ pub enum ReplyErr {
         message: String,
         /// Whether the command may be in the log, and take effect.
         submitted: bool,
+        /// The error of the call, if the call itself has failed. It is not sent.
+        #[serde(skip)]
+        cause: Option<RpcError>,
     },
     /// The server has no replicated state machine. Only clients create this, from the error of such a server.
-    #[error("{0}")]
+    #[error("{}", .0.message())]
     #[serde(skip)]
-    Unimplemented(String),
+    Unimplemented(RpcError),
 }
 
 fn wrong_leader(leader: Option<NodeId>) -> String {
@@ -219,9 +222,17 @@ impl ReplyErr {
             | Self::TooManyUnanswered
             | Self::Exhausted(_)
             | Self::Invalid(_)
-            | Self::NotYetKnown(_)
-            | Self::Failed(_)
-            | Self::Unimplemented(_) => false,
+            | Self::NotYetKnown(_) => false,
+            Self::Failed(error) | Self::Unimplemented(error) => error.executed() == Executed::Unknown,
+        }
+    }
+
+    /// The error of one node as an error of its cluster. However the call to that node has failed, another node may
+    /// answer, so the cluster is `unavailable` and callers try again.
+    pub(crate) fn for_cluster(self) -> Self {
+        match self {
+            Self::NoAnswer { message, submitted, .. } => Self::NoAnswer { message, submitted, cause: None },
+            other => other,
         }
     }
 }
@@ -229,23 +240,21 @@ impl ReplyErr {
 impl From<RpcError> for ReplyErr {
     fn from(error: RpcError) -> Self {
         match error.code() {
-            traitwire::Code::InvalidArgument => Self::Invalid(error.message().to_owned()),
-            traitwire::Code::FailedPrecondition if error.executed() == Executed::No => {
+            Code::InvalidArgument if error.executed() == Executed::No => Self::Invalid(error.message().to_owned()),
+            Code::FailedPrecondition if error.executed() == Executed::No => {
                 Self::NotYetKnown(error.message().to_owned())
             }
-            traitwire::Code::Unimplemented => Self::Unimplemented(error.message().to_owned()),
-            traitwire::Code::PermissionDenied | traitwire::Code::Unauthenticated => Self::Failed(error),
-            traitwire::Code::ResourceExhausted if error.executed() == Executed::No => {
-                Self::Exhausted(error.message().to_owned())
-            }
+            Code::Unimplemented => Self::Unimplemented(error),
+            Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => Self::Failed(error),
+            Code::ResourceExhausted if error.executed() == Executed::No => Self::Exhausted(error.message().to_owned()),
             _ => {
                 let submitted = error.executed() == Executed::Unknown;
-                // This becomes `unavailable` again, so the message must not repeat the code.
+                // Only the message is sent on, so it names every code that says more than "no answer".
                 let message = match error.code() {
-                    traitwire::Code::Unavailable | traitwire::Code::DeadlineExceeded => error.message().to_owned(),
+                    Code::Unavailable | Code::DeadlineExceeded => error.message().to_owned(),
                     _ => error.to_string(),
                 };
-                Self::NoAnswer { message, submitted }
+                Self::NoAnswer { message, submitted, cause: Some(error) }
             }
         }
     }
@@ -257,14 +266,42 @@ impl From<ReplyErr> for RpcError {
         let made = match &error {
             ReplyErr::Exhausted(_) | ReplyErr::TooManyUnanswered => Self::resource_exhausted(message),
             ReplyErr::Invalid(_) => Self::invalid_argument(message),
-            ReplyErr::NotYetKnown(_) => Self::new(traitwire::Code::FailedPrecondition, message),
-            ReplyErr::Unimplemented(_) => Self::unimplemented(message),
-            ReplyErr::Failed(error) => return error.clone(),
+            ReplyErr::NotYetKnown(_) => Self::new(Code::FailedPrecondition, message),
+            ReplyErr::NoAnswer { cause: Some(cause), .. } => cause.clone().maybe_executed(),
+            ReplyErr::Failed(error) | ReplyErr::Unimplemented(error) => return error.clone(),
             ReplyErr::WrongLeader { .. } | ReplyErr::NoSession | ReplyErr::NoAnswer { .. } => {
                 Self::unavailable(message)
             }
         };
         // Without this mark, the command counts as possibly executed.
         if error.may_be_submitted() { made } else { made.not_executed() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use traitwire::{Code, Executed, RpcError};
+
+    use super::ReplyErr;
+    use crate::services::member::MemberErr;
+
+    #[test]
+    fn conversions_keep_the_code_the_message_and_whether_the_call_was_executed() {
+        assert_eq!(Code::ALL.len(), 16);
+        for &code in Code::ALL {
+            let error = RpcError::new(code, "why");
+            for error in [error.clone().not_executed(), error.maybe_executed()] {
+                let reply = ReplyErr::from(error.clone());
+                assert_eq!(reply.may_be_submitted(), error.executed() == Executed::Unknown, "{error:?}");
+                assert_eq!(RpcError::from(reply), error);
+                assert_eq!(RpcError::from(MemberErr::from(error.clone())), error);
+            }
+        }
+    }
+
+    #[test]
+    fn a_cluster_is_unavailable_if_a_call_to_its_node_fails() {
+        let error = ReplyErr::from(RpcError::internal("why")).for_cluster();
+        assert_eq!(RpcError::from(error), RpcError::unavailable("internal: why"));
     }
 }

@@ -81,7 +81,11 @@ impl Calls {
                 let left = self.limit.saturating_sub(began.elapsed());
                 let Ok(outcome) = timeout(left, call(stubs[place].clone())).await else {
                     self.may_have_acted |= acts;
-                    let late = || MemberErr::NoAnswer { message: "no answer in time".to_owned(), submitted: acts };
+                    let late = || MemberErr::NoAnswer {
+                        message: "no answer in time".to_owned(),
+                        submitted: acts,
+                        cause: None,
+                    };
                     return Err(self.in_doubt(last.unwrap_or_else(late)));
                 };
                 let error = match outcome {
@@ -106,11 +110,11 @@ impl Calls {
     /// Corrects an error that rules out any effect: it does not speak for earlier attempts without an answer.
     fn in_doubt(&self, error: MemberErr) -> MemberErr {
         match error {
-            MemberErr::NoAnswer { message, .. } if self.may_have_acted => {
-                MemberErr::NoAnswer { message, submitted: true }
+            MemberErr::NoAnswer { message, cause, .. } if self.may_have_acted => {
+                MemberErr::NoAnswer { message, submitted: true, cause }
             }
             MemberErr::NotLeader { .. } | MemberErr::NotReady if self.may_have_acted => {
-                MemberErr::NoAnswer { message: error.to_string(), submitted: true }
+                MemberErr::NoAnswer { message: error.to_string(), submitted: true, cause: None }
             }
             error => error,
         }

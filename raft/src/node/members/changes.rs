@@ -200,7 +200,7 @@ impl<M: RawStateMachine> MemberService<M> {
         match self.rsm.raft().change(change).await {
             Ok(index) => Ok(MemberReply { id, index }),
             Err(error @ ChangeError::Unknown) => {
-                Err(MemberErr::NoAnswer { message: error.to_string(), submitted: true })
+                Err(MemberErr::NoAnswer { message: error.to_string(), submitted: true, cause: None })
             }
             Err(ChangeError::Refused(refusal)) => Err(refused(id, refusal, &self.local_list().await?)),
         }
