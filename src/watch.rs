@@ -139,7 +139,7 @@ impl<S: ReadState> KvWatch for Watching<S> {
         if let Some(after) = after {
             if after > self.revision() {
                 // This node may be behind the one that the watcher came from.
-                let message = format!("revision {after} is in the future of this node");
+                let message = format!("revision {after} is newer than this node's latest");
                 return Err(RpcError::new(Code::Unavailable, message));
             }
             self.events.check(after)?;

@@ -31,6 +31,18 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One node of a cluster. It runs in its own task until [`RaftHandle::stop`] is called, or until this handle and the
 /// [`ApplyStream`] are dropped.
+///
+/// ```
+/// use traitwire_raft::services::raft::Command;
+/// use traitwire_raft::{RaftError, RaftHandle};
+///
+/// async fn append(raft: &RaftHandle, command: Command) -> Result<(), RaftError> {
+///     // Only the leader accepts commands. The `ApplyStream` delivers them once they are committed.
+///     let (index, term) = raft.propose(vec![command]).await?;
+///     println!("proposed entry {index} in term {term}");
+///     Ok(())
+/// }
+/// ```
 pub struct RaftHandle {
     pub(crate) inbox: Inbox,
     pub(crate) status: watch::Receiver<Status>,

@@ -78,6 +78,16 @@ pub(crate) use replay::{check_state, replay, skip_head};
 pub use state_machine::{InvalidInput, RawStateMachine, Snapshot, StateMachine};
 
 /// A state machine on the log of a [`RaftHandle`] node.
+///
+/// ```
+/// use traitwire_raft::rsm::{RsmHandle, StateMachine};
+/// use traitwire_raft::services::rsm::ReplyErr;
+///
+/// async fn run<M: StateMachine>(node: &RsmHandle<M>, command: &M::Command) -> Result<M::Reply, ReplyErr> {
+///     // Without a ticket, repeat a failed command only if `ReplyErr::may_be_submitted` is false.
+///     node.submit(command, None).await
+/// }
+/// ```
 pub struct RsmHandle<M> {
     raft: Arc<RaftHandle>,
     replica: Arc<Mutex<Replica<M>>>,
@@ -343,7 +353,7 @@ fn refused(error: RaftError) -> ReplyErr {
     match error {
         RaftError::Refused(ClientRefusal::NotLeader(leader)) => not_here(leader),
         RaftError::Refused(ClientRefusal::Transferring) => not_here(None),
-        RaftError::Refused(ClientRefusal::TooMuch) => ReplyErr::Exhausted("too much waits to be committed".into()),
+        RaftError::Refused(ClientRefusal::TooMuch) => ReplyErr::Exhausted("too many uncommitted commands".into()),
         RaftError::Refused(ClientRefusal::DiskFull) => ReplyErr::Exhausted("the disk is full".into()),
         RaftError::TooLarge { .. } => ReplyErr::Invalid(error.to_string()),
         RaftError::Stopped => stopping(),

@@ -151,7 +151,7 @@ impl RaftService {
         };
         if term > own.saturating_add(TERM_JUMP_MAX) {
             return Some(format!(
-                "`term` {term} is more than {TERM_JUMP_MAX} ahead of this node's term, {own}: it is not believed"
+                "`term` {term} is more than {TERM_JUMP_MAX} ahead of this node's term, {own}: the message is refused"
             ));
         }
         match request {
@@ -162,7 +162,7 @@ impl RaftService {
                 let entries = args.entries.iter().map(|entry| entry.term);
                 let terms = std::iter::once(args.prev_term).chain(entries).chain([args.term]);
                 if !terms.is_sorted() {
-                    return Some("the terms of `entries` fall, or come after `term`".to_owned());
+                    return Some("the terms of `entries` decrease, or exceed `term`".to_owned());
                 }
                 let mut numbered = args.entries.iter().enumerate();
                 numbered.find_map(|(at, entry)| Some(format!("`entries[{at}]`: {}", bad_entry(entry)?)))
@@ -251,7 +251,7 @@ fn bad_entry(entry: &Entry) -> Option<String> {
 }
 
 fn unexpected(_: Reply) -> RpcError {
-    RpcError::internal("the answer is of another kind than the question")
+    RpcError::internal("the answer does not match the kind of query")
 }
 
 #[traitwire::async_trait]

@@ -48,7 +48,7 @@ impl KvWatch for Watching {
         }
         let (mut reports, current) = watch.begin(after).await?;
         if let Some(after) = after.filter(|after| *after > current) {
-            let message = format!("revision {after} is in the future of this member");
+            let message = format!("revision {after} is newer than this member's latest");
             return Err(RpcError::new(Code::Unavailable, message));
         }
         Ok(stream::generate(async move |items| {

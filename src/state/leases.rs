@@ -52,7 +52,7 @@ impl Leases {
         }
         let owned = owner.and_then(|owner| self.by_owner.get(owner)).copied().unwrap_or(0);
         if owned >= LEASES_PER_OWNER_MAX {
-            let message = format!("this caller has {LEASES_PER_OWNER_MAX} leases, the greatest number for one");
+            let message = format!("this caller has {LEASES_PER_OWNER_MAX} leases, the limit per caller");
             return Err(RpcError::resource_exhausted(message));
         }
         self.restore(lease, ttl_ms, now_ms.saturating_add(ttl_ms));

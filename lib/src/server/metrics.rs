@@ -27,7 +27,7 @@ use super::load::Load;
 use super::response::Rejection;
 use crate::error::{Code, RpcError, RpcResult};
 
-/// What those who understand OpenMetrics ask for.
+/// The media type that OpenMetrics scrapers ask for.
 const OPENMETRICS: &str = "application/openmetrics-text";
 /// The content types of OpenMetrics 1.0, and of the format before it.
 const OPENMETRICS_TYPE: HeaderValue =

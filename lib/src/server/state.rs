@@ -150,7 +150,7 @@ impl ServerState {
         }
     }
 
-    /// The same server for those who only watch it.
+    /// The same server, for monitoring only.
     pub(super) fn for_monitoring(&self) -> Self {
         Self { only_monitoring: true, ..self.clone() }
     }

@@ -71,7 +71,7 @@ impl HttpClient {
         Self::to(parse(url).and_then(|address| match address.socket {
             None => Ok((Connector::Sockets(client), address.base)),
             Some(_) => Err(RpcError::invalid_argument(
-                "an HTTP client of your own knows its Unix socket: use the URL http://localhost with it",
+                "set the Unix socket in your own HTTP client, and use the URL http://localhost",
             )),
         }))
     }

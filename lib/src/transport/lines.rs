@@ -16,7 +16,7 @@ use crate::stream::{Items, Line, StreamItem};
 /// The media type of a stream of JSON lines.
 pub(super) const JSON_LINES: &str = "application/jsonl";
 
-/// That of a stream for callers who have not asked for one.
+/// The media type of a stream if the caller has not asked for JSON lines.
 pub(super) const EVENT_STREAM: &str = "text/event-stream";
 
 /// After this many missing signs of life, the connection counts as broken.

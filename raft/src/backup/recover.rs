@@ -61,7 +61,7 @@ pub enum RecoverError {
         /// The last one.
         last: Index,
     },
-    /// The folder is that of an unfinished restore.
+    /// The folder contains an unfinished restore.
     #[error(
         "{path}: a restore into this folder has not finished: run `traitwire restore` again, with the same folder",
         path = path.display()
@@ -86,8 +86,8 @@ pub enum RecoverError {
     Storage(#[from] StorageError),
 }
 
-/// Lets a node pass over the command at `index`, which it cannot apply, and returns the command. All nodes of the
-/// cluster must pass over it, or their states will differ.
+/// Makes a node skip the command at `index`, which it cannot apply, and returns the command. All nodes of the
+/// cluster must skip it, or their states will differ.
 ///
 /// # Errors
 /// See [`RecoverError`].

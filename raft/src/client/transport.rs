@@ -42,6 +42,13 @@ const BATCH_CALLS_MIN: usize = 32;
 ///
 /// A query with [`Consistency::Stale`] goes to any node, and so does a call with a stream.
 ///
+/// ```no_run
+/// use traitwire_raft::client::ClusterTransport;
+///
+/// // The stub of any replicated service accepts this client.
+/// let client = ClusterTransport::new(["http://10.0.0.1:7101", "http://10.0.0.2:7101"]).into_client();
+/// ```
+///
 /// [`Executed::Unknown`]: traitwire::Executed::Unknown
 pub struct ClusterTransport {
     router: Router,
@@ -274,7 +281,7 @@ async fn forward(client: &RpcClient, call: &Call) -> Result<RpcResult<Bytes>, Re
     judged(client.try_call::<_, Box<RawValue>>(&call.method, arguments).await.map(bytes_of))
 }
 
-/// Tells the error of a node that cannot answer at the moment from that of the call.
+/// Separates a node's temporary failure (the outer error) from the result of the call.
 fn judged(replied: RpcResult<Bytes>) -> Result<RpcResult<Bytes>, ReplyErr> {
     match replied {
         Err(error) if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted) => {

@@ -198,7 +198,7 @@ pub struct Effects {
     pub reads: Vec<(Token, ReadResult)>,
     /// The results of changes of the membership, perhaps from earlier steps.
     pub changes: Vec<(Token, ChangeResult)>,
-    /// News for those who wait for entries or watch the node.
+    /// Events for tasks that wait for entries or watch the node.
     pub events: Vec<Event>,
 }
 
@@ -295,7 +295,7 @@ pub enum ClientRefusal {
     DiskFull,
 }
 
-/// News of a node, for those who wait for entries or watch the node.
+/// A change in a node, for tasks that wait for entries or watch the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The node's role, its term or the leader that it follows has changed.

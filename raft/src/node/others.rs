@@ -36,7 +36,7 @@ impl Other {
 }
 
 impl Others {
-    /// The nodes at these URLs. That of node `id` itself may be among them.
+    /// The nodes at these URLs. The list may include node `id` itself.
     pub(super) fn with_urls(id: NodeId, urls: &BTreeMap<NodeId, String>, http: Option<reqwest::Client>) -> Self {
         let others = urls.iter().filter(|(peer, _)| **peer != id);
         let nodes = others.map(|(peer, url)| (*peer, connect(http.as_ref(), id, url))).collect();

@@ -13,6 +13,29 @@ use crate::rsm::ApplyContext;
 
 /// Replicated services without a log or a disk, for tests and for programs with a single server. The generated
 /// `CounterServer` is this type for the service `Counter`.
+///
+/// ```
+/// #[traitwire::service(prefix = "counter", replicated)]
+/// pub trait Counter {
+///     /// Adds to the counter and returns its new value.
+///     fn add(&mut self, by: i64) -> i64;
+/// }
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Count(i64);
+///
+/// impl Counter for Count {
+///     fn add(&mut self, by: i64) -> i64 {
+///         self.0 = self.0.saturating_add(by);
+///         self.0
+///     }
+/// }
+///
+/// # fn main() {
+/// let server = CounterServer::local(Count(7));
+/// assert_eq!(server.peek(|count| count.0), 7);
+/// # }
+/// ```
 pub struct LocalServer<R: Replicated> {
     inner: Mutex<Inner<R::State>>,
     began: Instant,

@@ -20,6 +20,8 @@ use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, SubmitArgs};
 
 /// One node of replicated services. The generated `CounterReplica` is this type for the service `Counter`. Clones are
 /// the same node.
+///
+/// The [module documentation](crate::replicated) has a complete example.
 pub struct Replica<R: Replicated> {
     node: Node<Machine<R>>,
     beside: Vec<Arc<dyn Server>>,

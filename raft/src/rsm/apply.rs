@@ -197,7 +197,7 @@ impl<M: RawStateMachine> Applier<M> {
                     log_snapshot(&TAKEN, || tracing::info!(index = applied, bytes, ?took, "snapshot taken"));
                 }
                 Err(error) => log_snapshot(&NOT_TAKEN, || {
-                    tracing::warn!(%error, "a snapshot could not be saved, so the log grows on");
+                    tracing::warn!(%error, "a snapshot could not be saved, so the log keeps growing");
                 }),
             }
         }));

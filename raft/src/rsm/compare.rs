@@ -95,7 +95,7 @@ impl Comparison {
                         tracing::error!(
                             index,
                             ?nodes,
-                            "the states of the nodes differ: that of these nodes is right, and the others end"
+                            "the states of the nodes differ: these nodes form a majority, and the others stop"
                         );
                     }
                     self.note(index, if is_own { Agreement::Agreed } else { Agreement::Differs });

@@ -49,7 +49,7 @@ impl fmt::Debug for OpenError {
     }
 }
 
-/// Why a node had to end.
+/// Why a node had to stop.
 #[derive(thiserror::Error)]
 pub enum RsmError {
     /// The state of this node differs from that of a majority.
@@ -86,10 +86,10 @@ pub enum RsmError {
         /// Why it cannot be restored.
         error: io::Error,
     },
-    /// A command has panicked. Every node runs the same commands, so that all of them end.
+    /// A command has panicked. Every node runs the same commands, so all of them stop.
     #[error(
         "the command at index {index} has panicked: {command}. All nodes run it, and end. Start a version of this \
-         program in which it does not panic, or let every node pass over it: `traitwire debug recover DIR \
+         program in which it does not panic, or let every node skip it: `traitwire debug recover DIR \
          --skip-entry {index}`"
     )]
     CommandPanicked {

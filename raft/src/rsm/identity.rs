@@ -47,7 +47,7 @@ pub(super) fn settle(
                 id,
                 %incarnation,
                 members,
-                "the data folder is of an earlier version: it has an identity now"
+                "added an identity to this data folder from an earlier version"
             );
         }
     }

@@ -319,7 +319,7 @@ impl Keeper {
         let cluster_id = ClusterId::random();
         let describe = MembershipChange::Describe { cluster_id: Some(cluster_id), members };
         if self.raft.change(describe).await.is_ok() {
-            tracing::info!(id = self.id, %cluster_id, "the cluster, which is of an earlier version, has an id now");
+            tracing::info!(id = self.id, %cluster_id, "assigned an id to this cluster from an earlier version");
         }
         false
     }

@@ -85,7 +85,7 @@ impl LargeAnswers {
 /// Writes an answer. A value that panics meanwhile has an answer, too: asking again would not help.
 fn written(write: &mut Unwritten, buffer: String) -> RpcResult<String> {
     let written = catch_unwind(AssertUnwindSafe(|| write(buffer)));
-    written.unwrap_or_else(|_| Err(RpcError::internal("the answer cannot be written: its type has panicked")))
+    written.unwrap_or_else(|_| Err(RpcError::internal("the answer cannot be written: its serializer panicked")))
 }
 
 impl<M: RawStateMachine> RsmHandle<M> {

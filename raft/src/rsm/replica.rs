@@ -123,7 +123,7 @@ impl<M: RawStateMachine> Replica<M> {
     ) -> Result<Option<(u64, CommandOutcome)>, RsmError> {
         let outcome = match &entry.payload {
             Payload::Command(command) if self.skipped.contains(&index) => {
-                tracing::warn!(index, "passed over a command, as an operator has asked: {}", Excerpt(command.json()));
+                tracing::warn!(index, "skipped a command at an operator's request: {}", Excerpt(command.json()));
                 self.digest = extended(self.digest, SKIPPED);
                 None
             }
@@ -201,7 +201,7 @@ impl<M: RawStateMachine> Replica<M> {
             tracing::warn!(
                 index,
                 suppressed,
-                "this node's state differs from the leader's: that of a majority is right"
+                "this node's state differs from the leader's: the majority decides which is right"
             );
         }
         self.to_report.extend(own.map(|digest| StateDigest { index, digest }));
@@ -226,7 +226,7 @@ impl<M: RawStateMachine> Replica<M> {
             Verdict::NoSession => CommandOutcome::Error(ReplyErr::NoSession),
             Verdict::TooManyUnanswered => CommandOutcome::Error(ReplyErr::TooManyUnanswered),
             Verdict::NumberTaken => CommandOutcome::Error(ReplyErr::Invalid(format!(
-                "another command of the session has had number {}: give each command a number of its own",
+                "another command of the session already used number {}: give each command its own number",
                 ticket.number
             ))),
         })
@@ -295,7 +295,7 @@ pub(super) fn read_head(mut snapshot: impl Read) -> io::Result<Head> {
     snapshot.read_exact(&mut length)?;
     let length = u64::from_le_bytes(length);
     if length > HEAD_BYTES_MAX {
-        let message = format!("its head of {length} bytes is longer than any, {HEAD_BYTES_MAX} at most");
+        let message = format!("its head of {length} bytes exceeds the limit of {HEAD_BYTES_MAX}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     let mut head = Vec::new();

@@ -44,7 +44,7 @@ pub struct NodeIdentity {
     /// The nodes and URLs of a cluster from an earlier version, until its log contains them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub static_members: BTreeMap<NodeId, String>,
-    /// The entries of the log that the node passes over, because an operator has asked for it.
+    /// The entries of the log that the node skips at an operator's request.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub skipped: BTreeSet<Index>,
 }

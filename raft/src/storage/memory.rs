@@ -91,7 +91,7 @@ impl Storage for MemoryStorage {
             if let Op::SnapshotPiece { snapshot, offset, data, last } = op {
                 self.receive(snapshot, offset, &data.0, last);
             } else if let Err(what) = self.memory.locked().log.apply(op) {
-                panic!("the log was given what cannot follow: {what}");
+                panic!("a write does not continue the log: {what}");
             }
         }
         Ok(())

@@ -298,7 +298,7 @@ fn read_all(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, StorageError> {
         let file = disk.open(name)?;
         let bytes = file.bytes()?;
         if bytes > WHOLE_FILE_BYTES_MAX {
-            let message = format!("{bytes} bytes are more than a node writes, {WHOLE_FILE_BYTES_MAX} at most");
+            let message = format!("{bytes} bytes exceed the limit of {WHOLE_FILE_BYTES_MAX}");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
         let bytes = usize::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge)?;

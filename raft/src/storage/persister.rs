@@ -123,7 +123,7 @@ impl PersisterStorage {
             Op::Vote { .. } | Op::Truncate(_) | Op::Append { .. } | Op::Compact { .. } => {}
         }
         if let Err(what) = self.log.apply(op.clone()) {
-            panic!("the log was given what cannot follow: {what}");
+            panic!("a write does not continue the log: {what}");
         }
         self.unsaved = true;
         Ok(())

@@ -94,7 +94,7 @@ impl Recover {
             return Ok(0);
         }
         print_line(format_args!(
-            "{}: the node will pass over the command at index {index}: {}",
+            "{}: the node will skip the command at index {index}: {}",
             self.folder.display(),
             Excerpt(&command)
         ))?;

@@ -59,7 +59,7 @@ impl Incoming {
         if self.bytes <= SMALL_MESSAGE_BYTES {
             return Ok(());
         }
-        let no_room = || Error::other("large messages that are arriving fill the memory for them");
+        let no_room = || Error::other("the memory for large incoming messages is full");
         let limits = self.state.limits();
         let seconds = self.bytes / limits.body_bytes_per_second.max(1);
         let time = limits.body_timeout.saturating_add(Duration::from_secs(seconds as u64));
