@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
-use traitwire::Retry;
+use traitwire::{Retry, RpcError};
 use traitwire_kv::services::member::{MemberErr, MemberList, Members as _, MembersStub};
 
 use crate::cli::arguments::Endpoints;
@@ -189,8 +189,8 @@ pub(super) fn failure(error: MemberErr) -> Failure {
     let (code, fields) = match serde_json::to_value(&error) {
         Ok(Value::String(code)) => (code, Value::Null),
         Ok(Value::Object(object)) => object.into_iter().next().unwrap_or_default(),
-        // The server belongs to no cluster.
-        Ok(_) | Err(_) => ("unimplemented".to_owned(), Value::Null),
+        // These variants are never sent: the server belongs to no cluster, or denies the call.
+        Ok(_) | Err(_) => (RpcError::from(error.clone()).code().as_str().to_owned(), Value::Null),
     };
     let fields = fields.as_object().cloned().unwrap_or_default();
     // The error object already has a message.
