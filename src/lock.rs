@@ -37,7 +37,7 @@ use crate::store::KEY_BYTES_MAX;
 const ID_DIGITS: usize = 32;
 /// How long [`Lock::acquire_until`] waits for each answer of the store.
 const ANSWER_TIME: Duration = Duration::from_secs(30);
-/// The longest name of a [`LeasedLock`], in bytes. The keys of those who wait add `/waiting/` and a number to it.
+/// The longest name of a [`LeasedLock`], in bytes. The keys of waiters add `/waiting/` and a number to it.
 pub const LEASED_NAME_BYTES_MAX: usize = KEY_BYTES_MAX - 36;
 
 /// A number that grows with each acquisition of a lock. A resource that the lock protects should refuse tokens lower

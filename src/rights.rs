@@ -12,7 +12,7 @@ use traitwire::{Bytes, Call, Code, RpcError, RpcResult};
 use self::needs::{Access, Needs, needs};
 use crate::services::kv::KeyRange;
 
-/// The keys that a caller may read and change, by what they begin with. An empty prefix stands for all keys.
+/// The keys that a caller may read and change, by prefix. An empty prefix stands for all keys.
 ///
 /// ```
 /// use traitwire::Call;

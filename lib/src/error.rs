@@ -125,12 +125,28 @@ impl RpcError {
     }
 
     /// Withdraws that promise: the request, or an earlier copy of it, may have taken effect.
+    ///
+    /// ```
+    /// use traitwire::{Executed, RpcError};
+    ///
+    /// // The last attempt was refused, but an earlier one got no answer. The error must speak for both.
+    /// let last = RpcError::unavailable("connection refused").not_executed();
+    /// assert_eq!(last.maybe_executed().executed(), Executed::Unknown);
+    /// ```
     #[must_use]
     pub fn maybe_executed(self) -> Self {
         self.with_executed(Some(Executed::Unknown))
     }
 
     /// Adds a JSON value to the details.
+    ///
+    /// ```
+    /// use serde_json::json;
+    /// use traitwire::RpcError;
+    ///
+    /// let error = RpcError::invalid_argument("the name is empty").with_detail(json!({ "field": "name" }));
+    /// assert_eq!(error.details()[0]["field"], "name");
+    /// ```
     #[must_use]
     pub fn with_detail(mut self, detail: Value) -> Self {
         self.inner.details.push(detail);

@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
-/// Lets the tasks run that are ready. Unlike tokio's `yield_now`, it does not look for new events, which costs a system
+/// Yields to tasks that are ready. Unlike tokio's `yield_now`, it does not look for new events, which costs a system
 /// call.
 pub async fn after_others() {
     let mut has_yielded = false;

@@ -1,7 +1,7 @@
 //! Bugs that replicated state machines have had. Tests switch them on one at a time, to see whether they would find
 //! them. They cannot be reached without the feature `bugs`.
 
-/// A bug of what runs a state machine on the log. Those of the algorithm are [`core::Bug`](crate::core::Bug).
+/// A bug in the layer that runs state machines. For bugs in the algorithm, see [`core::Bug`](crate::core::Bug).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RsmBug {
     /// The ids of entries are few, so that two commands that wait can have the same one.

@@ -16,15 +16,15 @@ pub struct KnownMembership {
     pub index: Index,
     /// The membership, committed or not.
     pub membership: Membership,
-    /// Those that the change before has removed or replaced. They are still sent what they need to learn of that.
+    /// The members that the previous change removed or replaced. They still receive the entries that say so.
     pub leaving: Vec<Member>,
-    /// Whether this node belongs to it, by what is known to be committed as well.
+    /// Whether this node is a member, taking the committed membership into account too.
     pub is_member: bool,
     /// Whether it is known to be committed.
     pub is_committed: bool,
     /// The newest membership that is known to be committed.
     pub committed: Membership,
-    /// The id of the cluster, as the newest membership says that is known to be committed.
+    /// The id of the cluster, according to the newest membership known to be committed.
     pub cluster_id: Option<ClusterId>,
 }
 

@@ -109,7 +109,7 @@ impl<M> fmt::Debug for RsmHandle<M> {
 }
 
 impl<M: RawStateMachine> RsmHandle<M> {
-    /// Runs `machine`, which is in its first state, on the entries of `apply_stream`.
+    /// Runs `machine`, which is in its initial state, on the entries of `apply_stream`.
     pub fn start(raft: Arc<RaftHandle>, apply_stream: ApplyStream, machine: M, config: RsmConfig) -> Arc<Self> {
         Self::start_with(raft, apply_stream, Replica::new(machine, BTreeSet::new()), config)
     }

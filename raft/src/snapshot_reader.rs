@@ -34,7 +34,7 @@ impl fmt::Debug for SnapshotReader {
 pub struct Superseded(Arc<AtomicBool>);
 
 impl Superseded {
-    /// Whether that has happened. [`ApplyStream`](super::ApplyStream) returns the newer snapshot next.
+    /// Whether the snapshot was replaced. [`ApplyStream`](super::ApplyStream) returns the newer snapshot next.
     pub fn get(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }

@@ -24,7 +24,7 @@ const OVERTIME: Duration = Duration::from_secs(10);
 /// holder that is only slow can notice that too late, so every write that the lock protects should be checked by its
 /// token: [`LockGuard::kv`] does that for writes to the store.
 ///
-/// Those who wait get the lock in the order in which they came. Each has a key of its own until then,
+/// Waiters get the lock in order of arrival. Each has a key of its own until then,
 /// `NAME/waiting/LEASE`.
 ///
 /// ```
@@ -83,7 +83,7 @@ impl LeasedLock {
         self.acquire_until(std::future::pending()).await
     }
 
-    /// Takes the lock if that needs no wait for anybody else: [`acquire_within`](Self::acquire_within) a time of zero.
+    /// Takes the lock without waiting for others: [`acquire_within`](Self::acquire_within) a time of zero.
     ///
     /// # Errors
     /// [`AcquireError::Busy`] if somebody else holds the lock or is ahead in line. See [`AcquireError`] for others.

@@ -2,7 +2,7 @@
 
 use super::{Code, RpcError};
 
-/// An error type of a service that chooses what callers see who do not know the type: a code, a message, and whether
+/// An error type of a service that chooses what untyped callers see: a code, a message, and whether
 /// the request may have taken effect.
 ///
 /// The code also decides about the HTTP status and about retries. Implement the trait with the derive of the same name.

@@ -7,6 +7,15 @@ use std::str::FromStr;
 use crate::log::Excerpt;
 
 /// The origin of web pages, such as `https://example.com:8443`, or `null` for pages without one.
+///
+/// ```
+/// use traitwire::{AllowedOrigin, HttpServer, InvalidAddress};
+///
+/// fn allow_frontend(server: HttpServer) -> Result<HttpServer, InvalidAddress> {
+///     let origin: AllowedOrigin = "https://example.com".parse()?;
+///     Ok(server.allow_origin(origin))
+/// }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AllowedOrigin(Option<WebOrigin>);
 

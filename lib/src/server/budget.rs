@@ -16,6 +16,7 @@ pub(super) const UNCOUNTED_BYTES: usize = 1 << 10;
 #[derive(Debug)]
 pub(super) struct Budget {
     limit: usize,
+    /// Only a count: no other memory is published through it, so relaxed ordering is enough.
     used: AtomicUsize,
     /// The budget that this one is a part of. What is reserved here is reserved there, too.
     whole: Option<Arc<Self>>,
@@ -76,6 +77,7 @@ impl Budget {
             return false;
         }
         let has_room = self.whole.as_ref().is_none_or(|whole| whole.take(bytes, is_small));
+        // No reservation will own these bytes, so nothing else would return them.
         if !has_room {
             self.used.fetch_sub(bytes, Ordering::Relaxed);
         }
@@ -93,6 +95,7 @@ impl Budget {
 impl Reservation {
     /// Reserves `more` bytes, if there is room for them.
     pub(super) fn grow(&mut self, more: usize) -> bool {
+        // The total size counts, so that a large message cannot take the last quarter in small steps.
         let has_room = self.budget.take(more, self.bytes.saturating_add(more) <= SMALL_BYTES);
         if has_room {
             self.bytes += more;
@@ -102,6 +105,7 @@ impl Reservation {
 
     /// Takes over the bytes of another reservation in the same budget.
     pub(super) fn merge(&mut self, mut other: Self) {
+        // `other` must be empty when it is dropped, or its bytes would be returned twice.
         self.bytes += std::mem::take(&mut other.bytes);
     }
 

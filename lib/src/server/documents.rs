@@ -67,9 +67,11 @@ impl Documents {
             return Some(document);
         }
         let _one_at_a_time = self.writing.lock().await;
+        // Another request may have written it while this one waited.
         if let Some(document) = self.written(path) {
             return Some(document);
         }
+        // The blocking task stores the document itself, so the work is kept even if this caller leaves.
         let (documents, path) = (Arc::clone(self), path.to_owned());
         let writing = spawn_blocking(move || {
             let document = documents.write(&path)?;

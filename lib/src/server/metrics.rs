@@ -109,6 +109,7 @@ impl Metrics {
 
     /// Begins to measure a call.
     pub(super) fn begin(&self, method: Option<&'static MethodDescriptor>) -> MeasuredCall {
+        // Unknown methods share one label, so that callers cannot create time series at will.
         let method = method.and_then(|method| self.methods.get(method.name)).unwrap_or(&self.other);
         MeasuredCall { method: Arc::clone(method), began: Instant::now(), code: Code::Canceled.as_str() }
     }
@@ -201,6 +202,7 @@ impl Drop for MeasuredCall {
     fn drop(&mut self) {
         let Self { method: metrics, began, code } = self;
         metrics.seconds.observe(began.elapsed().as_secs_f64());
+        // Successes are the common case, so their counter needs no lookup by labels.
         if *code == "ok" {
             metrics.ok.inc();
         } else {

@@ -165,7 +165,7 @@ impl Tls {
     /// Reads the files.
     ///
     /// # Errors
-    /// If a file cannot be used; the error names it. A certificate that has expired cannot.
+    /// If a file cannot be used or a certificate has expired. The error names the file.
     pub fn open(files: TlsFiles) -> Result<Self, TlsError> {
         let seen = Contents::read(&files)?;
         let current = RwLock::new(Arc::new(Certificates::new(&files, &seen)?));

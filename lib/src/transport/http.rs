@@ -15,6 +15,17 @@ use crate::call::Call;
 use crate::error::RpcResult;
 
 /// Sends calls over HTTP/1.1 with keep-alive. Clones share connections.
+///
+/// ```
+/// use std::sync::Arc;
+///
+/// use traitwire::{HttpTransport, RpcClient};
+///
+/// // Each client has its own settings, but all of them share the connections of the transport.
+/// fn client(transport: &HttpTransport) -> RpcClient {
+///     RpcClient::with_transport(Arc::new(transport.clone())).build()
+/// }
+/// ```
 #[derive(Clone)]
 pub struct HttpTransport {
     pub(super) batcher: Arc<Batcher>,

@@ -71,6 +71,7 @@ impl Lines {
         }
     }
 
+    /// The next complete line. A stream ends with a line that says so: a body that ends before it was cut off.
     async fn line(&mut self) -> RpcResult<Bytes> {
         loop {
             let length = memchr::memchr(b'\n', &self.received[self.searched..]);
@@ -80,6 +81,7 @@ impl Lines {
                 return Ok(line);
             }
             self.searched = self.received.len();
+            // Checked before each read, so that a line without an end cannot fill the memory.
             check_reply_bytes(self.searched, self.max_item_bytes)?;
             let chunk = Box::pin(timeout(self.silence_max, next_chunk(&mut self.response))).await;
             let silent = |_| RpcError::unavailable(format!("the server was silent for {:?}", self.silence_max));

@@ -104,6 +104,7 @@ impl<T> CallTable<T> {
         matches!(self.take_caller(id), Caller::Waiting { .. })
     }
 
+    /// Must be called only once for each call: a second time would free its id twice.
     fn take_caller(&mut self, id: usize) -> Caller {
         let slot = &mut self.slots[id];
         if !slot.is_open {
@@ -127,6 +128,7 @@ impl<T> CallTable<T> {
         self.slots.get(id).is_some_and(|slot| slot.is_open)
     }
 
+    /// Whether the caller still wants a result. Check an id from the wire with [`Self::is_open`] first.
     pub(super) fn is_waiting(&self, id: usize) -> bool {
         matches!(self.slots[id].caller, Caller::Waiting { .. })
     }
@@ -139,6 +141,7 @@ impl<T> CallTable<T> {
         }
     }
 
+    /// The note of a call. It stays until another call gets the id.
     pub(super) fn note(&self, id: usize) -> &T {
         &self.slots[id].note
     }

@@ -99,12 +99,12 @@ impl ClusterTransport {
         Self { router: Router::new(Discovery::with_clients(clients)) }
     }
 
-    /// The settings of a client of one node whose calls only nodes of this cluster take.
+    /// Binds a client to a cluster: nodes of other clusters refuse its calls.
     pub fn in_cluster(client: RpcClientBuilder, cluster_id: ClusterId) -> RpcClientBuilder {
         client.header(CLUSTER_ID.clone(), cluster_header::value(cluster_id))
     }
 
-    /// Asks the nodes for their cluster. `None` if none of them belongs to one, or says so.
+    /// Asks the nodes for their cluster. `None` if no node reports one.
     ///
     /// # Errors
     /// If they belong to several.

@@ -106,7 +106,7 @@ impl<M> Drop for Parts<M> {
 }
 
 impl<M: RawStateMachine> Node<M> {
-    /// Opens the node's data folder and starts the node with `machine`, which is in its first state. Must be called
+    /// Opens the node's data folder and starts the node with `machine`, which is in its initial state. Must be called
     /// within a tokio runtime.
     ///
     /// # Errors
@@ -173,8 +173,8 @@ impl<M: RawStateMachine> Node<M> {
         self.0.rsm.stop().await;
     }
 
-    /// Waits until the node has failed, because its disk has failed or its state has diverged. A node that was stopped
-    /// has not.
+    /// Waits until the node has failed, because its disk has failed or its state has diverged. A requested stop is not
+    /// a failure.
     pub async fn failed(&self) -> Arc<RsmError> {
         match self.0.rsm.join().await {
             Err(error) => error,

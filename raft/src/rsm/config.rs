@@ -105,7 +105,7 @@ impl NodeConfig {
     }
 
     /// Lets all callers identify themselves by certificates, which name them as [`Caller`](crate::Caller) describes.
-    /// `http` presents that of this node to the others. Serve the node with a listener that speaks TLS.
+    /// `http` presents this node's certificate to the others. Serve the node with a listener that speaks TLS.
     #[must_use]
     pub fn certificate(mut self, http: reqwest::Client) -> Self {
         self.http = Some(http);
@@ -149,7 +149,7 @@ impl NodeConfig {
         self
     }
 
-    /// How often a leader that has nothing to send lets the other nodes hear of it, at most half the election timeout;
+    /// How often an idle leader sends heartbeats, at most half the election timeout;
     /// 50 ms by default.
     #[must_use]
     pub fn heartbeat(mut self, interval: Duration) -> Self {

@@ -12,7 +12,7 @@ use crate::services::rsm::ReplyErr;
 /// How often freezing is tried. Each time, a new snapshot may have replaced the entry that the metadata comes from.
 const TRIES: usize = 5;
 
-/// The state of a node at one index. It keeps the memory of later changed parts until it is dropped.
+/// The state of a node at one index. Until it is dropped, it retains the old copies of parts that change.
 pub struct Frozen {
     /// The index, the term and the membership of the state.
     pub meta: SnapshotMeta,

@@ -32,8 +32,8 @@ impl NodeConfig {
 }
 
 impl<M: RawStateMachine> RsmHandle<M> {
-    /// Opens a data folder and starts a node with `machine`, which is in its first state. Must be called within a tokio
-    /// runtime. Other nodes can reach it once [`RaftHandle::server`] of [`RsmHandle::raft`] is served at its URL.
+    /// Opens a data folder and starts a node with `machine`, which is in its initial state. Must be called within a
+    /// tokio runtime. Other nodes can reach it once [`RaftHandle::server`] of [`RsmHandle::raft`] is served at its URL.
     ///
     /// # Errors
     /// See [`OpenError`].

@@ -11,8 +11,8 @@ use crate::core::Restored;
 use crate::services::raft::Index;
 use crate::storage::Snapshots;
 
-/// Restores a snapshot to `machine`, which is in its first state, and applies all entries of the log, committed or not,
-/// except for those in `skipped`. Returns the state in the format of a snapshot.
+/// Restores a snapshot to `machine`, which is in its initial state, and applies all entries of the log, committed or
+/// not, except for those in `skipped`. Returns the state in the format of a snapshot.
 pub(crate) fn replay<M: RawStateMachine>(
     machine: M,
     skipped: BTreeSet<Index>,

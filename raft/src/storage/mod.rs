@@ -244,7 +244,7 @@ pub enum StorageError {
     },
 }
 
-/// The owner of a folder. The folder contains it, and opens for nobody else.
+/// The owner of a folder. The folder records its owner, and no other node can open it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The name of the cluster.
