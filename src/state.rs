@@ -19,14 +19,12 @@ pub use self::events::{Events, KEPT_BYTES_MAX, Page, View, Watcher};
 use self::leases::Leases;
 use crate::services::kv::{
     Condition, DeleteReply, Fence, GetReply, KeyEntry, KeyRange, Kv, LeaseInfo, LeaseReply, Operation, OperationResult,
-    PutReply, Range, RangeReply, Txn, TxnReply, no_lease,
+    PutReply, Range, RangeReply, TXN_READ_BYTES_MAX, Txn, TxnReply, no_lease,
 };
 use crate::store::{Found, Store};
 
 /// A page of keys ends once its keys and values have this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
-/// The greatest size of all values that a transaction reads. Every node keeps its reply until the client has it.
-const TXN_READ_BYTES_MAX: usize = 4 << 20;
 
 /// The state that every node has.
 ///

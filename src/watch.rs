@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 use traitwire::stream::{self, ItemSender, RpcStream};
-use traitwire::{Code, RpcError, RpcResult};
+use traitwire::{RpcError, RpcResult};
 
 use crate::rules;
 use crate::services::kv::KeyRange;
-use crate::services::watch::{Change, Changes, KvWatch};
+use crate::services::watch::{Change, Changes, KvWatch, check_ranges, future_revision};
 use crate::state::{Events, KvState, Page, View};
 
 /// After a look at the changes, further ones are gathered for this long, so that the watchers of a busy store cost
@@ -30,10 +30,41 @@ const PROGRESS_TIME: Duration = Duration::from_secs(10);
 /// A report of current keys ends with the key with which it reaches this size.
 const INITIAL_BYTES: usize = 64 << 10;
 
+/// The search for the current keys lets the node do other work after this number of keys.
+const KEYS_PER_TURN: usize = 8_192;
+
 /// Reads the state of a node.
+#[traitwire::async_trait]
 pub trait ReadState: Send + Sync + 'static {
     /// Calls `look` with the state and its revision.
     fn read(&self, look: &mut dyn FnMut(u64, &KvState));
+
+    /// Tries to bring the state up to every command acknowledged before this call, and returns whether it has. A server
+    /// without replication is never behind.
+    async fn catch_up(&self) -> bool {
+        true
+    }
+
+    /// The revision of the state.
+    fn revision(&self) -> u64 {
+        let mut revision = 0;
+        self.read(&mut |current, _| revision = current);
+        revision
+    }
+}
+
+/// Waits until a node has a revision that a caller may have learned from another one. Returns `false` if the store
+/// has not reached it, and fails if the node cannot find that out.
+pub(crate) async fn reaches(node: &dyn ReadState, revision: u64) -> RpcResult<bool> {
+    if revision <= node.revision() {
+        return Ok(true);
+    }
+    let is_current = node.catch_up().await;
+    let is_reached = revision <= node.revision();
+    if is_reached || is_current {
+        return Ok(is_reached);
+    }
+    Err(RpcError::unavailable(format!("this node has not reached revision {revision}")).not_executed())
 }
 
 /// The watching part of a node.
@@ -50,13 +81,6 @@ impl<S: ReadState> Watching<S> {
         Self { node, events: events.unwrap_or_default() }
     }
 
-    /// The revision of this node.
-    fn revision(&self) -> u64 {
-        let mut revision = 0;
-        self.node.read(&mut |current, _| revision = current);
-        revision
-    }
-
     /// Reports the current keys, and returns their revision.
     async fn report_current(&self, ranges: &[KeyRange], items: &ItemSender<Changes>) -> RpcResult<u64> {
         let mut frozen = None;
@@ -64,8 +88,16 @@ impl<S: ReadState> Watching<S> {
         self.node.read(&mut |revision, state| frozen = Some((revision, state.store().freeze())));
         let Some((revision, parts)) = frozen else { return Err(RpcError::internal("the node has no state")) };
         let (mut restart, mut changes, mut bytes) = (true, Vec::new(), 0);
+        let mut searched = 0_usize;
         for part in parts {
-            for (key, found) in part.entries().filter(|(key, _)| KeyRange::any_contains(ranges, key)) {
+            for (key, found) in part.entries() {
+                searched += 1;
+                if searched.is_multiple_of(KEYS_PER_TURN) {
+                    tokio::task::yield_now().await;
+                }
+                if !KeyRange::any_contains(ranges, key) {
+                    continue;
+                }
                 bytes += key.len() + found.value.len();
                 changes.push(Change {
                     revision: found.revision,
@@ -90,19 +122,19 @@ impl<S: ReadState> Watching<S> {
             Some(after) => after,
             None if initial => self.report_current(&view.ranges, &items).await?,
             None => {
-                let revision = self.revision();
+                let revision = self.node.revision();
                 items.send(Changes { revision: Some(revision), ..Changes::default() }).await?;
                 revision
             }
         };
-        let revision = if rules::watches_from_initial_read() { revision } else { self.revision() };
+        let revision = if rules::watches_from_initial_read() { revision } else { self.node.revision() };
         let watcher = self.events.watch(view, revision)?;
         let mut reported = Instant::now();
         loop {
             let looked = Instant::now();
             let is_due = reported + PROGRESS_TIME <= looked;
             // All changes up to this revision are known by now.
-            let current = if is_due { self.revision() } else { 0 };
+            let current = if is_due { self.node.revision() } else { 0 };
             let Page { changes, revision, is_full, watchers } = watcher.next_page()?;
             if changes.is_empty() {
                 if is_due {
@@ -135,12 +167,10 @@ impl<S: ReadState> KvWatch for Watching<S> {
         initial: bool,
         previous: bool,
     ) -> RpcResult<RpcStream<Changes>> {
-        ranges.iter().try_for_each(KeyRange::check)?;
+        check_ranges(&ranges)?;
         if let Some(after) = after {
-            if after > self.revision() {
-                // This node may be behind the one that the watcher came from.
-                let message = format!("revision {after} is newer than this node's latest");
-                return Err(RpcError::new(Code::Unavailable, message));
+            if !reaches(&*self.node, after).await? {
+                return Err(future_revision(after, self.node.revision()));
             }
             self.events.check(after)?;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use traitwire::stream::StreamExt;
-use traitwire::{CallOptions, Code, KVError, KvClient};
+use traitwire::{CallOptions, Code, KVError, KvClient, RpcClient};
 use traitwire_checker::WatchRecord;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::{AcquireError, Lease, LeasedLock, Released};
@@ -90,9 +90,27 @@ async fn watches_that_cannot_begin_are_refused() {
         soon(watcher.watch(ranges, after, false, false)).await.err().unwrap().code()
     };
     assert_eq!(code(vec![keys("b", "a")], None).await, Code::InvalidArgument);
-    assert_eq!(code(vec![], Some(u64::MAX)).await, Code::Unavailable);
+    assert_eq!(code(vec![], Some(u64::MAX)).await, Code::OutOfRange);
     // Nobody knows what a server that has its keys in memory has lost.
     assert_eq!(code(vec![], Some(1_000)).await, Code::OutOfRange);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_tells_a_new_revision_from_one_of_the_future() {
+    let (machines, kv) = cluster().await;
+    for id in machines.ids() {
+        let watcher = KvWatchStub::new(RpcClient::builder(machines.url(id)).build());
+        let write = Txn { then: vec![put("a", "")], ..Txn::default() };
+        let revision = soon(kv.stub().txn(write)).await.unwrap().revision;
+        for (after, expected) in [(revision, None), (revision + 1_000_000, Some(Code::OutOfRange))] {
+            let refused = until(PATIENCE, "a node that has caught up", || async {
+                let code = watcher.watch(Vec::new(), Some(after), false, false).await.err().map(|error| error.code());
+                (!matches!(code, Some(Code::Unavailable | Code::DeadlineExceeded))).then_some(code)
+            })
+            .await;
+            assert_eq!(refused, expected, "node {id} after revision {after}");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,7 @@ use traitwire::{Code, RpcError, RpcResult};
 use super::gateway::{Gateway, Terms, append, error_from, next_chunk, unreadable};
 use super::messages::{Int, RangeReply, RangeRequest, Span, StreamMessage, WatchEvent, WatchReply};
 use crate::services::kv::{KeyRange, RANGE_KEYS_MAX};
-use crate::services::watch::{Change, Changes, KvWatch};
+use crate::services::watch::{Change, Changes, KvWatch, check_ranges, future_revision};
 
 /// After this time without a report, the member is asked whether it is still there.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -32,7 +32,7 @@ impl KvWatch for Watching {
         initial: bool,
         previous: bool,
     ) -> RpcResult<RpcStream<Changes>> {
-        ranges.iter().try_for_each(KeyRange::check)?;
+        check_ranges(&ranges)?;
         let watch = Watch { gateway: self.0.clone(), span: Span::around(&ranges), ranges, previous };
         if initial && after.is_none() {
             let limit = Int(RANGE_KEYS_MAX.into());
@@ -48,7 +48,14 @@ impl KvWatch for Watching {
         }
         let (mut reports, current) = watch.begin(after).await?;
         if let Some(after) = after.filter(|after| *after > current) {
-            let message = format!("revision {after} is newer than this member's latest");
+            // The member may only be behind. A linearizable read has the revision of the cluster.
+            let first_key = Span { key: watch.span.key.clone(), ..Span::default() };
+            let request = RangeRequest { span: first_key, keys_only: true, ..RangeRequest::default() };
+            let latest: RangeReply = watch.gateway.call("kv/range", &request, TERMS).await?;
+            if after > latest.header.revision.0 {
+                return Err(future_revision(after, latest.header.revision.0));
+            }
+            let message = format!("this member has not reached revision {after}");
             return Err(RpcError::new(Code::Unavailable, message));
         }
         Ok(stream::generate(async move |items| {

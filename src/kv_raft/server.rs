@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::value::RawValue;
 use traitwire::http::HeaderValue;
 use traitwire::{HttpServer, Reading};
+use traitwire_raft::node::LeaderClient;
 use traitwire_raft::replicated::Machine;
 use traitwire_schema::Catalogue;
 
@@ -18,6 +19,9 @@ use crate::watch::{ReadState, Watching};
 
 /// How often a leader looks for leases whose time is over.
 const LEASE_CHECK: Duration = Duration::from_millis(50);
+
+/// How long a node tries to reach the state of the leader before the caller had better ask another node.
+const CATCH_UP_TIME: Duration = Duration::from_millis(500);
 
 /// The fingerprint of this program's services. Nodes compare it, and `schema probe` shows it.
 static SCHEMA: LazyLock<HeaderValue> = LazyLock::new(|| {
@@ -84,13 +88,32 @@ pub fn http(node: &KvNode) -> HttpServer {
 
 /// Adds the service that reports changes to a node.
 pub fn with_watch(node: KvNode) -> KvNode {
-    let watching = Watching::new(node.node().rsm().clone());
+    let watching = Watching::new(Arc::new(NodeState::of(&node)));
     node.beside(KvWatchServer::new(watching))
 }
 
-impl ReadState for RsmHandle<KvMachine> {
+/// The state of one node, for what is answered beside the log.
+#[derive(Debug)]
+pub struct NodeState {
+    rsm: Arc<RsmHandle<KvMachine>>,
+    leader: LeaderClient<KvMachine>,
+}
+
+impl NodeState {
+    /// The state of this node.
+    pub fn of(node: &KvNode) -> Self {
+        Self { rsm: node.node().rsm().clone(), leader: node.node().leader() }
+    }
+}
+
+#[traitwire::async_trait]
+impl ReadState for NodeState {
     fn read(&self, look: &mut dyn FnMut(u64, &KvState)) {
-        self.peek_at(|cx, machine| look(cx.revision(), machine.state()));
+        self.rsm.peek_at(|cx, machine| look(cx.revision(), machine.state()));
+    }
+
+    async fn catch_up(&self) -> bool {
+        matches!(tokio::time::timeout(CATCH_UP_TIME, self.leader.catch_up()).await, Ok(Ok(())))
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod messages;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use traitwire::{RpcError, RpcResult, Version};
 use traitwire_raft::rsm::ApplyContext;
@@ -14,6 +14,9 @@ use crate::store::KEY_BYTES_MAX;
 pub const RANGE_KEYS_MAX: u32 = 1_000;
 /// The greatest number of conditions and operations in a transaction.
 pub const TXN_PARTS_MAX: usize = 128;
+/// The greatest size of all stored values that a transaction reads, and of those that it reads after writing them.
+/// Every node keeps the reply until the client has it.
+pub const TXN_READ_BYTES_MAX: usize = 4 << 20;
 /// The shortest time to live of a lease, in milliseconds.
 pub const TTL_MS_MIN: u64 = 100;
 /// The longest time to live of a lease, in milliseconds: a day.
@@ -160,16 +163,35 @@ pub(crate) fn check_txn(txn: &Txn) -> RpcResult<()> {
     for condition in &txn.conditions {
         check_key(&condition.key)?;
     }
-    for operations in [&txn.then, &txn.otherwise] {
-        let mut written = BTreeSet::new();
-        for operation in operations {
-            check_key(operation.key())?;
-            let writes = !matches!(operation, Operation::Get { .. });
-            if writes && !written.insert(operation.key()) {
-                let key = traitwire::log::Excerpt(operation.key());
-                return Err(RpcError::invalid_argument(format!("the transaction writes `{key}` twice")));
+    check_branch(&txn.then)?;
+    check_branch(&txn.otherwise)
+}
+
+/// Checks the operations of `then` or of `else`.
+fn check_branch(operations: &[Operation]) -> RpcResult<()> {
+    let mut written: BTreeMap<&str, usize> = BTreeMap::new();
+    // The state counts only the values that it has before the transaction.
+    let mut read_bytes = 0_usize;
+    for operation in operations {
+        let key = operation.key();
+        check_key(key)?;
+        let bytes = match operation {
+            Operation::Get { .. } => {
+                read_bytes += written.get(key).copied().unwrap_or(0);
+                continue;
             }
+            Operation::Put { value, .. } => value.len(),
+            Operation::Delete { .. } => 0,
+        };
+        if written.insert(key, bytes).is_some() {
+            let key = traitwire::log::Excerpt(key);
+            return Err(RpcError::invalid_argument(format!("the transaction writes `{key}` twice")));
         }
+    }
+    if read_bytes > TXN_READ_BYTES_MAX {
+        return Err(RpcError::invalid_argument(format!(
+            "the transaction reads {read_bytes} bytes of its own values; at most {TXN_READ_BYTES_MAX} are possible"
+        )));
     }
     Ok(())
 }

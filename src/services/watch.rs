@@ -3,9 +3,12 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use traitwire::stream::Shared;
-use traitwire::{RpcResult, RpcStream, Version};
+use traitwire::{Code, RpcError, RpcResult, RpcStream, Version};
 
 use super::kv::KeyRange;
+
+/// The greatest number of ranges of one watch. A node compares each change with them.
+pub const WATCH_RANGES_MAX: usize = 128;
 
 /// Reports changes of keys. Any node of a cluster answers.
 #[traitwire::service(compat = "backward")]
@@ -14,11 +17,11 @@ pub trait KvWatch: Send + Sync {
     ///
     /// Changes come in order, each once, and those of one revision together. After a broken connection, the stream
     /// continues at any node. If a node no longer has the changes after `after`, the call fails with `out_of_range`:
-    /// begin again with `initial`.
+    /// begin again with `initial`. The same holds if the store has not reached that revision.
     #[rpc(read_only, resume(after = revision), heartbeat = "5s")]
     async fn watch(
         &self,
-        /// The keys. Without any range, all keys.
+        /// The keys, in up to 128 ranges. Without any range, all keys.
         #[rpc(default)]
         ranges: Vec<KeyRange>,
         /// Begins after this revision.
@@ -60,4 +63,20 @@ pub struct Change {
     /// The value before, if `previous` was asked for and the key existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<String>,
+}
+
+/// Refuses too many ranges, and a range that can hold no key.
+pub(crate) fn check_ranges(ranges: &[KeyRange]) -> RpcResult<()> {
+    let count = ranges.len();
+    if count > WATCH_RANGES_MAX {
+        let message = format!("`ranges` has at most {WATCH_RANGES_MAX} items, not {count}: watch a common prefix");
+        return Err(RpcError::invalid_argument(message));
+    }
+    ranges.iter().try_for_each(KeyRange::check)
+}
+
+/// The error of a watch after a revision that the store has not reached.
+pub(crate) fn future_revision(after: u64, latest: u64) -> RpcError {
+    let message = format!("revision {after} is in the future; the latest one is {latest}: begin again with `initial`");
+    RpcError::new(Code::OutOfRange, message).with_detail(serde_json::json!({ "latest": latest }))
 }

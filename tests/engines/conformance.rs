@@ -24,6 +24,13 @@ async fn a_server_in_memory_conforms() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_single_node_conforms() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = ServerProcess::start(["--data".as_ref(), folder.path().as_os_str()]).await;
+    conforms(&ClusterKvClient::new([server.url().to_owned()], 1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_conforms() {
     let machines = Machines::founded(3).await;
     conforms(&machines.client(machines.ids())).await;
@@ -163,6 +170,8 @@ async fn transactions(kv: &ClusterKvClient) {
 
     refused(txn(vec![], vec![put("t", "1"), put("t", "2")], vec![]).await, Code::InvalidArgument);
     refused(txn(vec![], vec![get("t"); 129], vec![]).await, Code::InvalidArgument);
+    let repeated = [vec![put("v", &"x".repeat(64 << 10))], vec![get("v"); 65]].concat();
+    refused(txn(vec![], repeated, vec![]).await, Code::InvalidArgument);
     let of_nobody = Operation::Put { key: "t".into(), value: String::new(), lease: Some(12_345_678) };
     refused(txn(vec![], vec![put("v", "1"), of_nobody], vec![]).await, Code::NotFound);
     assert_eq!(soon(kv.get("v")).await, Err(KVError::NoKey), "a part of a transaction was carried out");
@@ -255,7 +264,9 @@ async fn watches(kv: &ClusterKvClient) {
         assert!(changes.is_sorted_by_key(|change| change.revision));
     }
     let future = soon(kv.watcher().watch(ranges(), Some(u64::MAX / 4), false, false)).await.err().unwrap();
-    assert_eq!(future.code(), Code::Unavailable, "{future}");
+    assert_eq!(future.code(), Code::OutOfRange, "{future}");
+    let many = soon(kv.watcher().watch(vec![KeyRange::only("x"); 129], None, false, false)).await.err().unwrap();
+    assert!(many.code() == Code::InvalidArgument && many.message().contains("128"), "{many}");
 }
 
 async fn locks(kv: &ClusterKvClient) {

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::others::Others;
 use crate::rsm::{RawStateMachine, RsmHandle, StateMachine, deadline, undecodable};
 use crate::rules;
+use crate::services::raft::Index;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub, SubmitArgs};
 
 /// The pause before a node looks for the leader again.
@@ -99,6 +100,18 @@ impl<M: RawStateMachine> LeaderClient<M> {
         self.call(0, |leader| ask(leader, query.to_owned())).await
     }
 
+    /// Waits until the state of this node contains every command acknowledged before this call.
+    ///
+    /// # Errors
+    /// If no leader answers in time, or if this node is far behind.
+    pub async fn catch_up(&self) -> Result<(), ReplyErr> {
+        let index = self.call(0, read_index::<M>).await?;
+        if self.rsm.catches_up(index).await {
+            return Ok(());
+        }
+        Err(ReplyErr::NoAnswer { message: "this node is behind the leader".into(), submitted: false })
+    }
+
     /// The leader, as far as this node knows.
     fn leader(&self) -> Option<Leader<M>> {
         let raft = self.rsm.raft();
@@ -153,6 +166,13 @@ async fn ask<M: RawStateMachine>(leader: Leader<M>, question: Box<RawValue>) -> 
     match leader {
         Leader::Local(rsm) => rsm.query_raw(&question).await,
         Leader::Remote(stub) => Ok(stub.query(QueryArgs { question }).await?.answer),
+    }
+}
+
+async fn read_index<M: RawStateMachine>(leader: Leader<M>) -> Result<Index, ReplyErr> {
+    match leader {
+        Leader::Local(rsm) => rsm.read_index().await,
+        Leader::Remote(stub) => Ok(stub.read_index().await?.index),
     }
 }
 
