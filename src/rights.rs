@@ -11,19 +11,22 @@ use traitwire::{Bytes, Call, Code, RpcError, RpcResult};
 
 use self::needs::{Access, Needs, needs};
 use crate::services::kv::KeyRange;
+use crate::watch::{ReadState, reaches};
 
 /// The keys that a caller may read and change, by prefix. An empty prefix stands for all keys.
 ///
 /// ```
 /// use traitwire::Call;
+/// use traitwire_kv::kv_single::server::SingleKvServer;
 /// use traitwire_kv::rights::Rights;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() {
 /// let rights = Rights { read: vec!["config/".to_owned()], write: vec!["orders/".to_owned()] };
+/// let store = SingleKvServer::new();
 /// let read = |key: &str| Call::new("get", format!(r#"{{"key":"{key}"}}"#));
-/// assert!(rights.check("ada", &read("config/port")).await.is_ok());
-/// assert!(rights.check("ada", &read("secrets/key")).await.is_err());
+/// assert!(rights.check("ada", &read("config/port"), &store).await.is_ok());
+/// assert!(rights.check("ada", &read("secrets/key"), &store).await.is_err());
 /// # }
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,12 +41,12 @@ pub struct Rights {
 
 impl Rights {
     /// Checks a call of the caller `name`, and returns the arguments with which it may go on: a caller that may not
-    /// change all keys can use only its own leases.
+    /// change all keys can use only its own leases. `node` knows their owners.
     ///
     /// # Errors
     /// [`Code::PermissionDenied`] if the call needs other keys, whether or not they exist. An error of the arguments is
     /// the one that the store would return.
-    pub async fn check(&self, name: &str, call: &Call) -> RpcResult<Bytes> {
+    pub async fn check(&self, name: &str, call: &Call, node: &dyn ReadState) -> RpcResult<Bytes> {
         let denied = |what: &str| {
             let message = format!("`{}` may not {what}", Excerpt(name));
             Err(RpcError::new(Code::PermissionDenied, message).not_executed())
@@ -64,8 +67,13 @@ impl Rights {
                 return denied(&match access {
                     Access::Read => format!("read {}", described(range)),
                     Access::Write => format!("change {}", described(range)),
-                    Access::Lease => "use leases, because it may not change any key".to_owned(),
+                    Access::Lease | Access::Attach(_) => "use leases, because it may not change any key".to_owned(),
                 });
+            }
+            if let Access::Attach(lease) = *access
+                && !may_attach(node, name, lease).await?
+            {
+                return denied(&format!("use lease {lease}, which was not granted to it"));
             }
         }
         Ok(arguments)
@@ -75,10 +83,22 @@ impl Rights {
         let read = match access {
             Access::Read => self.read.as_slice(),
             Access::Write => &[],
-            Access::Lease => return !self.write.is_empty(),
+            Access::Lease | Access::Attach(_) => return !self.write.is_empty(),
         };
         read.iter().chain(&self.write).any(|prefix| is_within(range, prefix))
     }
+}
+
+/// Whether a put of the caller `name` may name a lease. One that has ended is left to the store, which refuses it.
+///
+/// The id of a lease is the revision of its grant, and its owner never changes. So the answer of a node that has
+/// reached this revision still holds when the put is applied.
+async fn may_attach(node: &dyn ReadState, name: &str, lease: u64) -> RpcResult<bool> {
+    let mut is_allowed = false;
+    if reaches(node, lease).await? {
+        node.read(&mut |_, state| is_allowed = !state.is_lease_of_another(lease, name));
+    }
+    Ok(is_allowed)
 }
 
 /// Whether all keys of a range begin with `prefix`.
@@ -105,11 +125,13 @@ fn described(range: &KeyRange) -> String {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use traitwire::Server as _;
 
     use super::*;
+    use crate::kv_single::server::SingleKvServer;
 
     async fn check(rights: &Rights, method: &'static str, arguments: &Value) -> RpcResult<Value> {
-        let allowed = rights.check("ada", &Call::new(method, arguments.to_string())).await?;
+        let allowed = rights.check("ada", &Call::new(method, arguments.to_string()), &SingleKvServer::new()).await?;
         Ok(serde_json::from_slice(&allowed).unwrap())
     }
 
@@ -188,6 +210,33 @@ mod tests {
             assert_eq!(check(&rights(), "rsm.submit", &submitted(&arguments)).await, Ok(submitted(&owned)));
             let reader = Rights { read: vec![String::new()], write: Vec::new() };
             assert_eq!(check(&reader, method, &arguments).await.unwrap_err().code(), Code::PermissionDenied);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_put_names_only_leases_of_its_caller() {
+        let store = SingleKvServer::new();
+        let mut leases = Vec::new();
+        for (owner, is_allowed) in [(Some("ada"), true), (Some("grace"), false), (None, false)] {
+            let grant = json!({ "ttl_ms": 600_000, "owner": owner });
+            let granted = store.try_dispatch("lease.grant", grant.to_string().into()).await.unwrap();
+            let granted: Value = serde_json::from_slice(&granted).unwrap();
+            leases.push((granted["lease"].as_u64().unwrap(), is_allowed));
+        }
+        // Anybody may get the next lease before the put is applied. The first one has ended long ago.
+        leases.extend([(store.revision() + 1, false), (1, true)]);
+        for (lease, is_allowed) in leases {
+            let put = json!({ "key": "b/1", "value": "", "version": 0, "lease": lease });
+            let operation = json!({ "put": { "key": "b/1", "value": "", "lease": lease } });
+            for (method, arguments) in [
+                ("put", put.clone()),
+                ("rsm.submit", json!({ "command": { "put": put } })),
+                ("txn", txn(json!([]), json!([]), json!([operation]))),
+            ] {
+                let checked = rights().check("ada", &Call::new(method, arguments.to_string()), &store).await;
+                let expected = (!is_allowed).then_some(Code::PermissionDenied);
+                assert_eq!(checked.err().map(|error| error.code()), expected, "{method} {arguments}");
+            }
         }
     }
 

@@ -63,6 +63,11 @@ impl KvState {
         self.leases.len()
     }
 
+    /// Whether a lease exists, and does not belong to this owner.
+    pub(crate) fn is_lease_of_another(&self, lease: u64, owner: &str) -> bool {
+        self.leases.has(lease) && !self.leases.is_of(lease, Some(owner))
+    }
+
     /// Carries out a command, and reports its changes. The leases whose time is over end first, on every node alike.
     fn command<T>(&mut self, cx: &ApplyContext, run: impl FnOnce(&mut Self) -> T) -> T {
         self.end_due_leases(cx);

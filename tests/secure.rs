@@ -12,12 +12,12 @@ use traitwire::{Code, RpcClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::KeyRange;
 use traitwire_kv::services::raft::{Raft as _, RaftStub, Sender, TimeoutNowArgs};
-use traitwire_kv::services::watch::{KvWatch, KvWatchStub};
+use traitwire_kv::services::watch::{Changes, KvWatch, KvWatchStub};
 use traitwire_raft::client::ClusterTransport;
 
 use crate::common::credentials::Credentials;
 use crate::common::machines::Machines;
-use crate::common::wait::{PATIENCE, until, within};
+use crate::common::wait::{PATIENCE, soon, until, within};
 
 /// Three nodes with certificates and a file of tokens.
 pub(crate) struct Secured {
@@ -143,6 +143,11 @@ async fn callers_without_certificates_may_do_what_their_tokens_say() {
     let (_, leases) = secured.run("node-1", &["lease", "list", "--json"]).await;
     let lease: serde_json::Value = serde_json::from_str(leases.lines().next().unwrap()).unwrap();
     assert_eq!(call("lease.revoke", json!({ "lease": lease["lease"] })).await, Ok(json!(false)));
+    let foreign = json!({ "key": "orders/2", "value": "", "version": 0, "lease": lease["lease"] });
+    until(PATIENCE, "the refusal of a foreign lease", async || {
+        (call("put", foreign.clone()).await == Err(Code::PermissionDenied)).then_some(())
+    })
+    .await;
 
     // The same from the command line, with a file that contains the token.
     let file = secured.credentials.file("ada.token");
@@ -162,6 +167,33 @@ async fn callers_without_certificates_may_do_what_their_tokens_say() {
         (call("get", json!({ "key": "orders/1" })).await == Err(Code::Unauthenticated)).then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_ends_with_its_token_and_not_before() {
+    let secured = Secured::start().await;
+    let kv = secured.kv("node-1");
+    kv.try_put("begin", "", 0, PATIENCE).await.unwrap();
+    let rpc = secured.rpc_with_token(2, &secured.add_token("ada", &["--read", "config/"]).await);
+    // Unlike the stream of a stub, this one does not continue by itself.
+    let arguments = json!({ "ranges": [{ "prefix": "config/" }], "initial": true });
+    let mut plain = soon(rpc.stream::<_, Changes>("watch", &arguments)).await.unwrap();
+    let stub = KvWatchStub::new(rpc.clone());
+    let mut resuming = soon(stub.watch(vec![KeyRange::with_prefix("config/")], None, false, false)).await.unwrap();
+
+    secured.add_token("grace", &["--read", "config/"]).await;
+    kv.try_put("config/1", "", 0, PATIENCE).await.unwrap();
+    soon(async { while plain.next().await.unwrap().unwrap().changes.is_empty() {} }).await;
+
+    secured.credentials.token(&["remove", "ada"]).await;
+    let ended = async {
+        loop {
+            if let Err(error) = resuming.next().await.unwrap() {
+                break error;
+            }
+        }
+    };
+    assert_eq!(soon(ended).await.code(), Code::Unauthenticated);
 }
 
 /// Everything is replaced while clients write: first both authorities count, then everybody gets a certificate of the

@@ -106,7 +106,7 @@ pub(super) struct Client {
 /// Revoke a certificate whose key may be known to others.
 ///
 /// Adds it to the list of revoked certificates in `ca.pem`. Copy that file to all nodes: within a second they refuse
-/// new connections with the certificate. Those that are open stay open until the node restarts.
+/// the certificate, also on connections that are open.
 ///
 /// Exit codes: 0 revoked; 1 there is no authority or no such certificate, or the folder cannot be written; 2 wrong
 /// usage.

@@ -12,6 +12,7 @@ mod traces;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
@@ -22,17 +23,18 @@ use traitwire_kv::kv_raft;
 use traitwire_kv::kv_raft::raft::storage::{IdentityFile, RealDisk};
 use traitwire_kv::kv_raft::raft::{Caller, RequireCaller};
 use traitwire_kv::kv_raft::rsm::{ConfigError, NodeConfig, RsmConfig};
-use traitwire_kv::kv_raft::server::KvNode;
-use traitwire_kv::kv_single;
+use traitwire_kv::kv_raft::server::{KvNode, NodeState};
+use traitwire_kv::kv_single::server::{SingleKvServer, services_of};
 use traitwire_kv::services::raft::ClusterId;
 use traitwire_kv::url::ServerUrl;
+use traitwire_kv::watch::ReadState;
 
 use self::join::Joining;
 pub(super) use self::options::NodeOptions;
 use self::options::{listen_address, peer};
 use self::settings::{ClientAuth, with_variables};
 use self::stop::stop_requested;
-use self::tokens::RecognizeTokens;
+use self::tokens::{RecognizeTokens, TokenFile};
 use self::traces::Traces;
 use super::arguments::DEFAULT_CLUSTER;
 use super::failure::Failure;
@@ -133,7 +135,7 @@ impl Serve {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let tls = self.tls()?;
         let mut config = self.config(tls.as_ref()).await?;
-        let tokens = self.tokens.clone().map(RecognizeTokens::open).transpose()?;
+        let tokens = self.tokens.clone().map(TokenFile::open).transpose()?;
         let address = resolve(&self.listen).await?;
         self.check_exposure(&address, tls.is_some())?;
         if self.check {
@@ -150,20 +152,23 @@ impl Serve {
         let socket = bind(&self.listen, &address)?;
         let monitoring = self.monitoring().await?;
         config.url = own_url(&socket, tls.is_some());
-        let (node, server) = if self.memory {
-            let server = HttpServer::new(kv_single::server::services()).metrics(|_| {});
+        let (node, state, server) = if self.memory {
+            let kv = Arc::new(SingleKvServer::new());
+            let state: Arc<dyn ReadState> = kv.clone();
+            let server = HttpServer::new(services_of(kv)).metrics(|_| {});
             let is_checked = tls.is_some();
-            (None, if is_checked { server.layer(RequireCaller::new(&config.cluster)) } else { server })
+            (None, state, if is_checked { server.layer(RequireCaller::new(&config.cluster)) } else { server })
         } else {
             let node = kv_raft::server::start(&config).map_err(Failure::new)?;
             let server = kv_raft::server::http(&node);
-            (Some(node), server)
+            let state: Arc<dyn ReadState> = Arc::new(NodeState::of(&node));
+            (Some(node), state, server)
         };
         let server = console::add(self.options.allow(server));
         let mut server = server.metrics(|registry| metrics::register(registry, tls.clone()));
         if let Some(tokens) = tokens {
             let info = DocumentInfo::new().version(env!("CARGO_PKG_VERSION")).bearer_security();
-            server = server.outer_layer(tokens).document_info(info);
+            server = server.outer_layer(RecognizeTokens { tokens, state }).document_info(info);
         }
         let traces = Traces::start(config.id)?;
         if let Some(traces) = &traces {

@@ -33,7 +33,11 @@ const LEASE_CHECK: Duration = Duration::from_millis(50);
 
 /// A store in memory with the service that reports changes. Must be called within a tokio runtime.
 pub fn services() -> Services {
-    let kv = Arc::new(SingleKvServer::new());
+    services_of(Arc::new(SingleKvServer::new()))
+}
+
+/// The same for a store that the caller also reads itself.
+pub fn services_of(kv: Arc<SingleKvServer>) -> Services {
     // Nothing is known of what an earlier process has had in memory.
     kv.peek_at(|revision, state| state.events().restart(revision));
     tokio::spawn(end_leases(Arc::downgrade(&kv)));

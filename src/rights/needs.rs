@@ -27,6 +27,8 @@ pub(super) enum Access {
     Write,
     /// Uses a lease, which only makes sense for callers who may change some key.
     Lease,
+    /// Gives a key this lease, which must be one of the caller.
+    Attach(u64),
 }
 
 /// What a call needs.
@@ -110,6 +112,12 @@ impl Notes {
         self.note(access, KeyRange::with_prefix(key));
     }
 
+    fn note_lease(&self, lease: Option<u64>) {
+        if let Some(lease) = lease {
+            self.note(Access::Attach(lease), KeyRange::default());
+        }
+    }
+
     fn note_fence(&self, fence: Option<Fence>) {
         if let Some(fence) = fence {
             self.note_key(Access::Read, &fence.lock);
@@ -129,11 +137,12 @@ impl Kv for Notes {
         key: &str,
         _: &str,
         _: Version,
-        _: Option<u64>,
+        lease: Option<u64>,
         fence: Option<Fence>,
     ) -> RpcResult<PutReply> {
         self.note_key(Access::Write, key);
         self.note_fence(fence);
+        self.note_lease(lease);
         Ok(PutReply { version: 0, err: None })
     }
 
@@ -159,6 +168,9 @@ impl Kv for Notes {
                 Operation::Put { .. } | Operation::Delete { .. } => Access::Write,
             };
             self.note_key(access, operation.key());
+            if let Operation::Put { lease, .. } = operation {
+                self.note_lease(*lease);
+            }
         }
         Ok(TxnReply { revision: 0, succeeded: true, results: Vec::new() })
     }

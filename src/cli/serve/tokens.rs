@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use tokio::sync::watch::Sender;
 use traitwire::http::{HeaderMap, header};
 use traitwire::log::{Excerpt, LogThrottle};
 use traitwire::sync::RwLock;
 use traitwire::{Bytes, Call, Code, Layer, Next, RpcError, RpcResult};
 use traitwire_kv::kv_raft::raft::Caller;
 use traitwire_kv::rights::Rights;
+use traitwire_kv::watch::{ReadState, WatchPermit};
 
 use crate::cli::failure::Failure;
 use crate::cli::token::{Entry, Hash, Tokens, hash};
@@ -23,6 +25,13 @@ const UNKNOWN_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// A layer that recognizes callers by their tokens, and lets them do what these allow. A call without a token depends
 /// on its certificate.
 pub(super) struct RecognizeTokens {
+    pub(super) tokens: TokenFile,
+    /// Knows the owners of leases.
+    pub(super) state: Arc<dyn ReadState>,
+}
+
+/// The latest usable contents of the file with the tokens.
+pub(super) struct TokenFile {
     /// The tokens by their hashes.
     known: Arc<RwLock<Known>>,
     unknown_log: LogThrottle,
@@ -34,9 +43,11 @@ type Known = HashMap<Hash, Arc<Recognized>>;
 struct Recognized {
     caller: Caller,
     rights: Rights,
+    /// Ends the watches of the caller when it is dropped.
+    watches: Sender<()>,
 }
 
-impl RecognizeTokens {
+impl TokenFile {
     /// Reads the file now, and again when it changes.
     pub(super) fn open(path: PathBuf) -> Result<Self, Failure> {
         let seen = std::fs::read_to_string(&path).map_err(|error| error.to_string());
@@ -73,7 +84,7 @@ fn read(text: &str) -> Result<Known, String> {
         let name = entry.name.clone();
         let caller = if entry.admin { Caller::Admin(name) } else { Caller::Client(name) };
         let (hash, rights) = entry.into_parts();
-        Some((hash?, Arc::new(Recognized { caller, rights })))
+        Some((hash?, Arc::new(Recognized { caller, rights, watches: Sender::new(()) })))
     };
     Ok(Tokens::parse(text)?.tokens.into_iter().filter_map(recognized).collect())
 }
@@ -89,7 +100,8 @@ fn watch(path: &Path, known: &Weak<RwLock<Known>>, mut seen: Result<String, Stri
         }
         let path = path.display();
         match text.clone().and_then(|text| read(&text)) {
-            Ok(new) => {
+            Ok(mut new) => {
+                keep_unchanged(&mut new, &known.read());
                 tracing::info!(%path, tokens = new.len(), "the tokens have changed, and are in use");
                 *known.write() = new;
             }
@@ -101,14 +113,27 @@ fn watch(path: &Path, known: &Weak<RwLock<Known>>, mut seen: Result<String, Stri
     }
 }
 
+/// Takes over the tokens that have not changed, so that their watches go on.
+fn keep_unchanged(new: &mut Known, old: &Known) {
+    for (token, recognized) in new {
+        if let Some(same) = old.get(token).filter(|it| it.caller == recognized.caller && it.rights == recognized.rights)
+        {
+            *recognized = Arc::clone(same);
+        }
+    }
+}
+
 #[traitwire::async_trait]
 impl Layer for RecognizeTokens {
     async fn call(&self, mut call: Call, next: Next<'_>) -> RpcResult<Bytes> {
-        if let Some(recognized) = self.find(&call.headers)? {
+        if let Some(recognized) = self.tokens.find(&call.headers)? {
             if let Caller::Client(name) = &recognized.caller {
-                call.arguments = recognized.rights.check(name, &call).await?;
+                call.arguments = recognized.rights.check(name, &call, &*self.state).await?;
             }
             call.set_extension(recognized.caller.clone());
+            if call.wants_stream() {
+                call.set_extension(WatchPermit(recognized.watches.subscribe()));
+            }
         }
         next.run(call).await
     }
