@@ -115,9 +115,9 @@ impl Calls {
         Self { stub, is_persistent: true, lease: None, fence: None }
     }
 
-    /// The same calls, with puts that need these.
+    /// The same calls, with puts that need these. `None` keeps what they need already.
     pub(crate) fn with(&self, lease: Option<u64>, fence: Option<Fence>) -> Self {
-        Self { lease, fence, ..self.clone() }
+        Self { lease: lease.or(self.lease), fence: fence.or_else(|| self.fence.clone()), ..self.clone() }
     }
 
     /// The stub for a call that may take until `end`.

@@ -139,7 +139,7 @@ impl Etcd<'_> {
         let mut found = reply.responses.iter().map(found);
         let (version, _) = found.next().unwrap_or_default();
         match (fence, found.next()) {
-            (Some(fence), Some((_, held))) if held != fence.token => Err(fence.broken()),
+            (Some(fence), Some((_, held))) if held == 0 || held != fence.token => Err(fence.broken()),
             _ => Ok((revision, Err(version))),
         }
     }

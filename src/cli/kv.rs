@@ -13,6 +13,7 @@ use traitwire::{Code, KVError};
 use traitwire_kv::call::CallError;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_raft::raft::COMMAND_BYTES_MAX;
+use traitwire_kv::services::kv::Fence;
 
 pub(super) use self::lease::Lease;
 use self::more::{Delete, List, Transaction, Watch};
@@ -86,6 +87,9 @@ pub(super) struct Put {
     /// The lease with which the key disappears, from `traitwire lease grant`.
     #[arg(long)]
     lease: Option<u64>,
+    /// Change the key only while this lock is held with this token, such as backup=$TRAITWIRE_LOCK_TOKEN.
+    #[arg(long, value_name = "LOCK=TOKEN", value_parser = lock_and_token)]
+    fence: Option<Fence>,
     #[command(flatten)]
     options: Options,
     /// The new value, or the key and the new value, taken literally.
@@ -141,6 +145,7 @@ impl Put {
         let (key, value) = self.key_and_value()?;
         let kv = options.endpoints.kv();
         let kv = self.lease.map_or(kv.clone(), |lease| kv.with_lease(lease));
+        let kv = self.fence.clone().map_or(kv.clone(), |fence| kv.with_fence(fence));
         kv.try_put(&key, &value, version, options.timeout).await.map_err(failure)?;
         if options.json {
             print_line(json!({ "version": version + 1 }))?;
@@ -193,6 +198,13 @@ pub(super) fn failure(error: CallError) -> Failure {
         CallError::OtherVersion { version } => failure.with("version", version),
         CallError::Kv(_) | CallError::Rpc(_) => failure,
     }
+}
+
+/// Parses the value of `--fence`.
+fn lock_and_token(text: &str) -> Result<Fence, String> {
+    let (lock, token) = text.rsplit_once('=').ok_or("write LOCK=TOKEN, such as backup=$TRAITWIRE_LOCK_TOKEN")?;
+    let token = token.parse().map_err(|_| format!("`{token}` is not a valid token: use $TRAITWIRE_LOCK_TOKEN"))?;
+    Ok(Fence { lock: key(lock)?, token })
 }
 
 fn read_file(path: &Path) -> Result<String, Failure> {

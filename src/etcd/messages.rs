@@ -204,7 +204,8 @@ impl Compare {
     }
 
     pub(super) fn fence(fence: &Fence) -> Self {
-        Self::revision(&fence.lock, fence.token)
+        // In etcd, revision 0 would match a lock that nobody holds.
+        Self::revision(&fence.lock, if fence.token == 0 { u64::MAX } else { fence.token })
     }
 
     /// A condition can ask for two things.

@@ -102,6 +102,24 @@ async fn keys_are_listed_deleted_watched_and_changed_together() {
 }
 
 #[tokio::test]
+async fn a_fence_refuses_a_late_holder() {
+    let (server, _folder) = server().await;
+    let url = server.url();
+    let script = r#"echo $TRAITWIRE_LOCK_TOKEN && "$0" kv put k v --fence job=$TRAITWIRE_LOCK_TOKEN"#;
+    let locked = ["lock", "job", "--", "sh", "-c", script, env!("CARGO_BIN_EXE_traitwire")];
+    let (code, token, error) = traitwire(url, &locked).await;
+    assert_eq!(code, 0, "{error}");
+    let fence = format!("job={}", token.trim());
+    let options = ["--version", "1", "--fence", fence.as_str()];
+    for late in [&["kv", "put", "k", "w"][..], &["kv", "delete", "k"][..]] {
+        let (code, _, error) = traitwire(url, &[late, &options[..]].concat()).await;
+        assert!(code == 1 && error.contains("is no longer held"), "{code} {error}");
+    }
+    assert_eq!(traitwire(url, &["kv", "get", "k"]).await.1, "v");
+    assert_eq!(traitwire(url, &["kv", "put", "k", "w", "--fence", "job="]).await.0, 2);
+}
+
+#[tokio::test]
 async fn calls_show_the_reply_or_what_is_wrong() {
     let (server, _folder) = server().await;
     let run = |arguments: &'static [&'static str]| traitwire(server.url(), arguments);

@@ -211,6 +211,11 @@ async fn fences(kv: &ClusterKvClient) {
     assert_eq!(write(0, fence(token)).await.unwrap(), PutReply { version: 1, err: Some(KVError::Version) });
     refused(write(1, fence(other)).await, Code::FailedPrecondition);
     refused(write(0, fence(0)).await, Code::FailedPrecondition);
+    refused(write(1, Some(Fence { lock: "f/free".into(), token: 0 })).await, Code::FailedPrecondition);
+    // A lease does not replace the fence of a client.
+    let lease = soon(kv.stub().grant_lease(60_000, None)).await.unwrap().lease;
+    let late = kv.with_fence(Fence { lock: "f/lock".into(), token: other }).with_lease(lease);
+    assert_eq!(soon(late.put("f/k", "late", 1)).await, Err(KVError::Version));
     take("f/lock").await.unwrap();
     refused(write(1, fence(token)).await, Code::FailedPrecondition);
     refused(soon(kv.stub().delete("f/k", 1, fence(token))).await, Code::FailedPrecondition);

@@ -7,11 +7,11 @@ use traitwire::stream::StreamExt;
 use traitwire::{KVError, RpcError};
 use traitwire_kv::call::CallError;
 use traitwire_kv::index::SERVICES;
-use traitwire_kv::services::kv::{KeyRange, RANGE_KEYS_MAX, Range, Txn};
+use traitwire_kv::services::kv::{Fence, KeyRange, RANGE_KEYS_MAX, Range, Txn};
 use traitwire_kv::services::watch::{Changes, KvWatch as _};
 use traitwire_schema::{Catalogue, SchemaViolation, check};
 
-use super::{Options, failure, read_file, read_text};
+use super::{Options, failure, lock_and_token, read_file, read_text};
 use crate::cli::arguments::key;
 use crate::cli::failure::Failure;
 use crate::cli::output::{note, print_line};
@@ -58,6 +58,9 @@ pub(in crate::cli) struct Delete {
     /// The current version of the key.
     #[arg(long)]
     version: u64,
+    /// Change the key only while this lock is held with this token, such as backup=$TRAITWIRE_LOCK_TOKEN.
+    #[arg(long, value_name = "LOCK=TOKEN", value_parser = lock_and_token)]
+    fence: Option<Fence>,
     #[command(flatten)]
     options: Options,
 }
@@ -145,8 +148,8 @@ impl List {
 
 impl Delete {
     pub(super) async fn run(self) -> Result<u8, Failure> {
-        let Self { key, version, options } = self;
-        let reply = options.kv().stub().delete(&key, version, None).await.map_err(failed)?;
+        let Self { key, version, fence, options } = self;
+        let reply = options.kv().stub().delete(&key, version, fence).await.map_err(failed)?;
         match reply.err {
             None if options.json => print_line(json!({ "revision": reply.revision }))?,
             None => note(format_args!("deleted at revision {}", reply.revision)),
