@@ -8,7 +8,8 @@
 //! - A command has no ticket. So if its answer is lost, a put can end with [`KVError::Maybe`] where a cluster of this
 //!   project still knows the result.
 //! - Leases last for whole seconds, at least two with the usual settings of etcd.
-//! - Keys and values that are not UTF-8 text cannot be read.
+//! - Keys and values that are not UTF-8 text cannot be read. Lists and watches leave out such a key, and report such a
+//!   value as `None` with a version above 0.
 //! - Only calls that change something have a new revision, so that several reads can have the same.
 
 mod gateway;
@@ -170,10 +171,18 @@ impl Etcd<'_> {
             span.key = span.key.max(format!("{after}\0").as_str().into());
         }
         let limit = Int(limit.into());
-        let request = RangeRequest { span, limit, keys_only, serializable, ..RangeRequest::default() };
-        let page: FoundKeys = self.call("kv/range", &request).await?;
-        let entries = page.kvs.iter().map(|found| found.entry(keys_only)).collect::<RpcResult<_>>()?;
-        Ok(RangeReply { revision: page.header.revision.0, entries, more: page.more })
+        let mut request = RangeRequest { span, limit, keys_only, serializable, ..RangeRequest::default() };
+        let mut page: FoundKeys = self.call("kv/range", &request).await?;
+        request.revision = page.header.revision;
+        loop {
+            let entries: Vec<_> = page.kvs.iter().filter_map(|found| found.entry(keys_only)).collect();
+            // A caller continues after the last key, so a page with more to come needs one that is text.
+            let Some(next) = page.next_key().filter(|_| entries.is_empty()) else {
+                return Ok(RangeReply { revision: request.revision.0, entries, more: page.more });
+            };
+            request.span.key = next;
+            page = self.call("kv/range", &request).await?;
+        }
     }
 
     async fn txn(&self, txn: Txn) -> RpcResult<TxnReply> {

@@ -1,12 +1,13 @@
 //! The messages of etcd, as its JSON gateway writes them (etcd, `api/etcdserverpb/rpc.proto`).
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use traitwire::log::Excerpt;
+use traitwire::log::{Excerpt, LogThrottle};
 use traitwire::{Code, RpcError, RpcResult, Version};
 
 use crate::services::kv::{Condition, Fence, KeyEntry, KeyRange, Operation};
@@ -71,30 +72,45 @@ pub(super) struct KeyValue {
 }
 
 impl KeyValue {
-    pub(super) fn key(&self) -> RpcResult<String> {
-        text(&self.key, || "a key".to_owned())
+    /// The key for lists and watches, which leave out what is not text.
+    pub(super) fn listed_key(&self) -> Option<String> {
+        self.listed(&self.key, "key")
+    }
+
+    /// The same for the value.
+    pub(super) fn listed_value(&self) -> Option<String> {
+        self.listed(&self.value, "value of")
     }
 
     pub(super) fn value(&self) -> RpcResult<String> {
-        text(&self.value, || format!("the value of `{}`", Excerpt(&String::from_utf8_lossy(&self.key.0))))
+        String::from_utf8(self.value.0.clone()).map_err(|_| {
+            let key = String::from_utf8_lossy(&self.key.0);
+            let message = format!("the value of `{}` is not UTF-8 text: read it with `etcdctl`", Excerpt(&key));
+            RpcError::new(Code::FailedPrecondition, message).not_executed()
+        })
     }
 
-    pub(super) fn entry(&self, keys_only: bool) -> RpcResult<KeyEntry> {
-        Ok(KeyEntry {
-            key: self.key()?,
-            value: (!keys_only).then(|| self.value()).transpose()?,
+    pub(super) fn entry(&self, keys_only: bool) -> Option<KeyEntry> {
+        Some(KeyEntry {
+            key: self.listed_key()?,
+            value: if keys_only { None } else { self.listed_value() },
             version: self.version.0,
             revision: self.mod_revision.0,
             lease: Some(self.lease.0).filter(|lease| *lease > 0),
         })
     }
-}
 
-fn text(bytes: &Bytes, what: impl Fn() -> String) -> RpcResult<String> {
-    String::from_utf8(bytes.0.clone()).map_err(|_| {
-        let message = format!("{} is not UTF-8 text: read it with `etcdctl`", what());
-        RpcError::new(Code::FailedPrecondition, message).not_executed()
-    })
+    fn listed(&self, bytes: &Bytes, what: &str) -> Option<String> {
+        static LOG: LogThrottle = LogThrottle::new(Duration::from_secs(10));
+        let text = String::from_utf8(bytes.0.clone()).ok();
+        if text.is_none()
+            && let Some(suppressed) = LOG.permit()
+        {
+            let key = String::from_utf8_lossy(&self.key.0);
+            tracing::warn!(suppressed, "left out what is not UTF-8 text, such as the {what} `{}`", Excerpt(&key));
+        }
+        text
+    }
 }
 
 /// The keys from `key` up to `range_end`.
@@ -158,6 +174,15 @@ pub(super) struct RangeReply {
     pub(super) header: Header,
     pub(super) kvs: Vec<KeyValue>,
     pub(super) more: bool,
+}
+
+impl RangeReply {
+    /// Where the next page begins, if there is one.
+    pub(super) fn next_key(&self) -> Option<Bytes> {
+        let mut key = self.kvs.last().filter(|_| self.more)?.key.clone();
+        key.0.push(0);
+        Some(key)
+    }
 }
 
 /// A transaction.

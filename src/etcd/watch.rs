@@ -92,18 +92,17 @@ impl Watch {
         loop {
             let mut changes = Vec::new();
             for found in &page.kvs {
-                let key = found.key()?;
-                if self.has(&key) {
+                if let Some(key) = found.listed_key().filter(|key| self.has(key)) {
                     let (revision, version) = (found.mod_revision.0, found.version.0);
-                    changes.push(Change { revision, value: Some(found.value()?), key, version, previous: None });
+                    changes.push(Change { revision, value: found.listed_value(), key, version, previous: None });
                 }
             }
-            let last = page.kvs.last().filter(|_| page.more).map(|last| last.key()).transpose()?;
-            let revision = last.is_none().then_some(request.revision.0);
+            let next = page.next_key();
+            let revision = next.is_none().then_some(request.revision.0);
             items.send(Changes { revision, restart, changes: changes.into() }).await?;
-            let Some(last) = last else { return Ok(request.revision.0) };
+            let Some(next) = next else { return Ok(request.revision.0) };
             restart = false;
-            request.span.key = format!("{last}\0").as_str().into();
+            request.span.key = next;
             page = self.gateway.call("kv/range", &request, TERMS).await?;
         }
     }
@@ -137,10 +136,9 @@ impl Watch {
             let mut changes = Vec::new();
             let is_progress = events.is_empty();
             for WatchEvent { kind, kv, prev_kv } in events {
-                let key = kv.key()?;
-                if self.has(&key) {
-                    let value = kind.is_none_or(|kind| kind == "PUT").then(|| kv.value()).transpose()?;
-                    let previous = prev_kv.map(|previous| previous.value()).transpose()?;
+                if let Some(key) = kv.listed_key().filter(|key| self.has(key)) {
+                    let value = kind.is_none_or(|kind| kind == "PUT").then(|| kv.listed_value()).flatten();
+                    let previous = prev_kv.and_then(|previous| previous.listed_value());
                     changes.push(Change { revision: kv.mod_revision.0, key, value, version: kv.version.0, previous });
                 }
             }

@@ -3,6 +3,7 @@
 //! `TRAITWIRE_ETCD=$(.ci/etcd)` installs etcd and names the programs to test with, separated by colons. Without it, the
 //! tests with etcd say that there is none.
 
+mod binary;
 mod conformance;
 mod differential;
 mod etcd;
