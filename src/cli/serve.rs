@@ -32,7 +32,7 @@ use traitwire_kv::watch::ReadState;
 use self::join::Joining;
 pub(super) use self::options::NodeOptions;
 use self::options::{listen_address, peer};
-use self::settings::{ClientAuth, with_variables};
+use self::settings::{ClientAuth, check_writable, with_variables};
 use self::stop::stop_requested;
 use self::tokens::{RecognizeTokens, TokenFile};
 use self::traces::Traces;
@@ -141,6 +141,10 @@ impl Serve {
         if self.check {
             if !self.memory {
                 config.check_with_data().map_err(Failure::new)?;
+                check_writable(&self.data)?;
+            }
+            if let Some(address) = &self.metrics_listen {
+                resolve(address).await?;
             }
             return self.print_settings(&config, tls.as_ref()).map(|()| 0);
         }

@@ -170,3 +170,17 @@ async fn settings_are_checked_without_a_start() {
     let Output { stdout, .. } = soon(command.env("TRAITWIRE_HEARTBEAT", "20ms").output()).await.unwrap();
     assert!(String::from_utf8(stdout).unwrap().contains("\"heartbeat_ms\": 20"));
 }
+
+#[tokio::test]
+async fn a_check_finds_a_data_folder_that_cannot_be_created() {
+    let folder = tempfile::tempdir().unwrap();
+    // Permissions would not stop root.
+    std::os::unix::fs::symlink(folder.path().join("unmounted"), folder.path().join("link")).unwrap();
+    for (name, expected) in [("new/data", 0), ("link/data", 1)] {
+        let data = folder.path().join(name);
+        let arguments = ["serve", "--check", "--data", data.to_str().unwrap()];
+        let (code, _, error) = traitwire("http://127.0.0.1:1", &arguments).await;
+        assert_eq!((code, error.contains("cannot create files")), (expected, expected == 1), "{name}: {error}");
+    }
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "a check creates nothing");
+}

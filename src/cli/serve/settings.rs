@@ -1,6 +1,6 @@
 //! The settings of a node as `--check` prints them, and their environment variables.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::Arg;
@@ -28,6 +28,17 @@ pub(super) fn with_variables(option: Arg) -> Arg {
         }
         Some(_) | None => option,
     }
+}
+
+/// Checks that this user can write to the data folder, or create it. Leaves nothing behind.
+pub(super) fn check_writable(data: &Path) -> Result<(), Failure> {
+    let existing = data.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(Path::new("."));
+    tempfile::tempfile_in(existing).map(drop).map_err(|error| {
+        let (data, existing, reason) = (data.display(), existing.display(), error.kind());
+        Failure::new(format!(
+            "--data: {data}: cannot create files in {existing} ({reason}): name a folder that this user can write to"
+        ))
+    })
 }
 
 fn days_left(expires: Option<SystemTime>) -> Option<u64> {
