@@ -15,7 +15,7 @@ const FIRST_SERVICE: &str = "first-service.md";
 /// How long that may take. The first time, some dependencies are compiled for it.
 const FIRST_SERVICE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Pages with commands that other tests run, or that run the tests.
-const ELSEWHERE: [&str; 7] = [
+const ELSEWHERE: [&str; 8] = [
     "testing.md",
     "operating/grow-a-cluster.md",
     "operating/replace-a-dead-machine.md",
@@ -23,6 +23,7 @@ const ELSEWHERE: [&str; 7] = [
     "operating/restore-a-backup.md",
     "operating/secure-a-cluster.md",
     "operating/monitor.md",
+    "operating/upgrade.md",
 ];
 
 fn root() -> &'static Path {

@@ -178,6 +178,12 @@ async fn a_cluster_moves() {
     assert!(out.contains("node 6 votes") && out.contains("no"), "{out}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_is_upgraded() {
+    let out = run("upgrade.md").await;
+    assert!(out.contains("[+]leader ok"), "{out}");
+}
+
 /// Each page is tested, and listed. `.ci/package` tries what install.md is about, because that needs root.
 #[test]
 fn no_page_is_forgotten() {

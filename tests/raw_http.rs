@@ -59,6 +59,7 @@ impl Target {
         }
         let grown = self.process.resident_bytes().unwrap().saturating_sub(resident_bytes);
         assert!(grown <= GROWTH_BYTES_MAX, "the node has grown by {grown} bytes");
+        assert_eq!(self.process.lines().into_iter().find(|line| line.contains("panicked")), None);
     }
 }
 
@@ -287,6 +288,99 @@ async fn damaged_requests_hurt_nobody() {
         running.join_all().await;
     }
     target.serves(descriptors, resident).await;
+}
+
+/// Envelopes, queries and positions that are damaged inside requests whose length is right.
+#[tokio::test]
+async fn damaged_requests_for_streams_hurt_nobody() {
+    const ARGUMENTS: &str = r#"{"ranges":[{"prefix":"ä"},{"start":"a","end":"b"}],"after":"1","initial":true}"#;
+    let seed = crate::common::seed();
+    let mut random = Rng::with_seed(seed);
+    println!("TRAITWIRE_TEST_SEED={seed}");
+    let mut target = Target::start().await;
+    let (descriptors, resident) = (target.process.descriptors(), target.process.resident_bytes().unwrap());
+    for _ in 0..200 {
+        let mut message = ARGUMENTS.as_bytes().to_vec();
+        damage(&mut random, &mut message);
+        let query: String = message.iter().flat_map(|byte| ['%', hex(byte >> 4), hex(byte & 15)]).collect();
+        let mut envelope = vec![0_u8];
+        envelope.extend(u32::try_from(message.len()).unwrap().to_be_bytes());
+        envelope.extend(message);
+        if random.bool() {
+            damage(&mut random, &mut envelope);
+        }
+        let mut position = u64::MAX.to_string().into_bytes();
+        damage(&mut random, &mut position);
+        position.retain(u8::is_ascii_graphic);
+        position.extend(b"\r\n\r\n");
+        let (path, host, length) = ("/traitwire.kv_watch.KvWatch/Watch", "HTTP/1.1\r\nhost: 127.0.0.1", envelope.len());
+        let content = format!("content-type: application/connect+json\r\ncontent-length: {length}");
+        for (head, rest) in [
+            (format!("POST {path} {host}\r\n{content}\r\n\r\n"), envelope),
+            (format!("GET {path}?message={query} {host}\r\n\r\n"), Vec::new()),
+            (format!("GET /watch?message=%7B%7D {host}\r\nlast-event-id: "), position),
+        ] {
+            let request = [head.into_bytes(), rest].concat();
+            let (_, status) = soon(begin(target.process.url(), &request)).await;
+            assert!([200, 400, 503].contains(&status), "{status}: {}", String::from_utf8_lossy(&request));
+        }
+    }
+    target.serves(descriptors, resident).await;
+}
+
+fn hex(digit: u8) -> char {
+    char::from_digit(digit.into(), 16).unwrap()
+}
+
+/// Damaged frames, and damaged messages in valid frames, of stubs and of other callers.
+#[tokio::test]
+async fn damaged_frames_hurt_nobody() {
+    const MESSAGES: [&str; 4] = [
+        r#"[{"jsonrpc":"2.0","id":7,"timeout_ms":9999,"method":"get","length":12,"params":{"key":"ä"}}]"#,
+        r#"{"jsonrpc":"2.0","id":"a","method":"watch","params":{"initial":true}}"#,
+        r#"{"jsonrpc":"2.0","id":2,"method":"rpc.cancel","params":[1]}"#,
+        r#"[{"jsonrpc":"2.0","method":"rpc.cancel","params":{"calls":[7]}}]"#,
+    ];
+    let seed = crate::common::seed();
+    let mut random = Rng::with_seed(seed);
+    println!("TRAITWIRE_TEST_SEED={seed}");
+    let mut target = Target::start().await;
+    let (descriptors, resident) = (target.process.descriptors(), target.process.resident_bytes().unwrap());
+    for protocol in ["traitwire.stub", "other"].repeat(150) {
+        let upgrade = format!(
+            "GET / HTTP/1.1\r\nhost: 127.0.0.1\r\nupgrade: websocket\r\nconnection: upgrade\r\n\
+             sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\
+             sec-websocket-protocol: {protocol}\r\n\r\n"
+        );
+        let (stream, status) = soon(begin(target.process.url(), upgrade.as_bytes())).await;
+        assert_eq!(status, 101);
+        let mut frames: Vec<u8> = Vec::new();
+        for message in MESSAGES {
+            let mut message = message.as_bytes().to_vec();
+            if random.bool() {
+                damage(&mut random, &mut message);
+            }
+            // A text with a length of one byte, and a mask that changes nothing (RFC 6455, 5.2).
+            message.truncate(125);
+            frames.extend_from_slice(&[0x81, 0x80 | u8::try_from(message.len()).unwrap(), 0, 0, 0, 0]);
+            frames.extend(message);
+        }
+        if random.bool() {
+            damage(&mut random, &mut frames);
+        }
+        soon(send_on(stream, &[frames.as_slice()])).await;
+    }
+    target.serves(descriptors, resident).await;
+}
+
+/// Sends a request, and reads the response up to its status.
+async fn begin(url: &str, request: &[u8]) -> (TcpStream, u16) {
+    let mut stream = TcpStream::connect(url.trim_start_matches("http://")).await.unwrap();
+    stream.write_all(request).await.unwrap();
+    let mut line = [0_u8; "HTTP/1.1 200".len()];
+    stream.read_exact(&mut line).await.unwrap();
+    let status = String::from_utf8_lossy(&line["HTTP/1.1 ".len()..]).parse().unwrap();
+    (stream, status)
 }
 
 /// A row of valid requests, damaged.

@@ -178,3 +178,23 @@ fn random_orders_mix_nothing_up() {
         }
     }
 }
+
+/// Lengths and ids come from the server, and may point anywhere.
+#[tokio::test(start_paused = true)]
+async fn damaged_replies_cause_no_panic() {
+    const REPLIES: &str = concat!(
+        r#"[{"jsonrpc":"2.0","id":0,"length":4,"result":"ä"},"#,
+        r#"{"jsonrpc":"2.0","id":1,"length":2,"result":{}}]"#
+    );
+    for (at, character) in REPLIES.char_indices() {
+        let (before, after) = (&REPLIES[..at], &REPLIES[at + character.len_utf8()..]);
+        for other in ["", "0", "2", "99", "-1", "18446744073709551615", "ä", "\"", ",", "}", "]"] {
+            for text in [format!("{before}{other}"), format!("{before}{other}{after}")] {
+                let calls = Calls::new(CoalesceLimits::default());
+                let _waiting = (begin(&calls, &call("a")), begin(&calls, &call("b")));
+                sent(&calls);
+                let _either = deliver(&calls, text);
+            }
+        }
+    }
+}
