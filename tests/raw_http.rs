@@ -290,6 +290,19 @@ async fn damaged_requests_hurt_nobody() {
     target.serves(descriptors, resident).await;
 }
 
+/// Requests of stubs are read without a JSON parser.
+#[tokio::test]
+async fn a_measured_request_that_lacks_any_byte_is_answered() {
+    const BATCH: &str = r#"[{"jsonrpc":"2.0","id":7,"method":"get","length":11,"params":{"key":"a"}}]"#;
+    let target = Target::start().await;
+    for at in 0..BATCH.len() {
+        let body = [&BATCH[..at], &BATCH[at + 1..]].concat();
+        let request = format!("POST / HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        let (_, status) = soon(begin(target.process.url(), request.as_bytes())).await;
+        assert!(status < 500, "{status}: {body}");
+    }
+}
+
 /// Envelopes, queries and positions that are damaged inside requests whose length is right.
 #[tokio::test]
 async fn damaged_requests_for_streams_hurt_nobody() {

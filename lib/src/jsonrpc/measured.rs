@@ -42,7 +42,7 @@ impl<'a> Text<'a> {
     /// A number as JSON writes it.
     fn digits(&mut self) -> Option<&'a str> {
         let digits = self.take(self.0.bytes().position(|byte| !byte.is_ascii_digit())?)?;
-        (digits == "0" || !digits.starts_with('0')).then_some(digits)
+        (digits == "0" || matches!(digits.as_bytes(), [b'1'..=b'9', ..])).then_some(digits)
     }
 
     fn number<T: std::str::FromStr>(&mut self) -> Option<T> {
