@@ -50,9 +50,18 @@ pub(super) struct Endpoints {
 }
 
 impl Endpoints {
+    /// Refuses members of etcd for a command that needs nodes. Their URLs may contain a password, so none is shown.
+    pub(super) fn refuse_etcd(&self) -> Result<(), Failure> {
+        if self.urls.iter().any(|url| url.starts_with(ETCD_SCHEME)) {
+            return Err(Failure::usage("--endpoints: only `kv`, `lease` and `lock` work with etcd: use `etcdctl`"));
+        }
+        Ok(())
+    }
+
     /// The same servers, once it is certain that they belong to one cluster. Nodes of others refuse the calls of its
     /// clients.
     pub(super) async fn in_one_cluster(&self) -> Result<Self, Failure> {
+        self.refuse_etcd()?;
         if self.urls.len() == 1 {
             return Ok(self.clone());
         }

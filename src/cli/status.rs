@@ -49,6 +49,7 @@ type Answers = Vec<(String, Result<Answer, RpcError>)>;
 
 impl Status {
     pub(super) async fn run(self) -> Result<u8, Failure> {
+        self.endpoints.refuse_etcd()?;
         let given: Vec<_> = self.endpoints.clients(None).collect();
         let mut answers = self.ask_all(given.clone()).await?;
         let others = self.other_members(&given, &answers).await;

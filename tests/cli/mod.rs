@@ -184,3 +184,11 @@ async fn a_check_finds_a_data_folder_that_cannot_be_created() {
     }
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "a check creates nothing");
 }
+
+#[tokio::test]
+async fn commands_for_nodes_refuse_etcd_and_keep_its_password() {
+    for arguments in [&["status"][..], &["member", "list"][..], &["call", "get", "{}"][..]] {
+        let (code, out, error) = traitwire("etcd://ada:sesame@127.0.0.1:1", arguments).await;
+        assert!(code == 2 && !format!("{out}{error}").contains("sesame"), "{arguments:?}: {code} {out} {error}");
+    }
+}
