@@ -28,7 +28,7 @@ async fn lists_and_watches_go_on_after_what_is_not_text() {
         let expected = [("b".to_owned(), None, 1), ("c".to_owned(), Some("text".to_owned()), 1)];
 
         // The first page of etcd has no key that is text.
-        let page = soon(kv.stub().range(Range { limit: 2, ..Range::of(KeyRange::default()) })).await.unwrap();
+        let page = soon(kv.stub().range(Range { limit: 2, ..Range::new(KeyRange::default()) })).await.unwrap();
         let listed: Vec<_> = page.entries.into_iter().map(|it| (it.key, it.value, it.version)).collect();
         assert_eq!(listed, expected);
 
