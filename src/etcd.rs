@@ -110,6 +110,19 @@ impl Etcd<'_> {
         self.call("kv/txn", &TxnRequest { compare, success, failure }).await
     }
 
+    /// Nests a transaction in one that checks the fence, so that a broken fence stops both of its branches.
+    async fn commit_fenced(&self, request: TxnRequest, fence: Option<Fence>) -> RpcResult<TxnResponse> {
+        let Some(fence) = fence else { return self.call("kv/txn", &request).await };
+        let mut outer = self.commit(vec![Compare::fence(&fence)], vec![Request::Txn(request)], Vec::new()).await?;
+        if !outer.succeeded {
+            return Err(fence.broken());
+        }
+        let Some(Response::Txn { succeeded, responses }) = outer.responses.pop() else {
+            return Err(RpcError::internal("etcd has not sent the result of the transaction").maybe_executed());
+        };
+        Ok(TxnResponse { header: outer.header, succeeded, responses })
+    }
+
     async fn get(&self, KvGetArgs { key }: KvGetArgs, serializable: bool) -> RpcResult<GetReply> {
         check_key(&key)?;
         let request = RangeRequest { span: Span::only(&key), serializable, ..RangeRequest::default() };
@@ -192,10 +205,11 @@ impl Etcd<'_> {
                 check_lease(*lease)?;
             }
         }
-        let Txn { conditions, then, otherwise } = txn;
+        let Txn { conditions, then, otherwise, fence, unknown: _ } = txn;
         let operations = |all: &[_]| all.iter().map(Request::from).collect();
         let compare = conditions.iter().flat_map(Compare::all_of).collect();
-        let reply = self.commit(compare, operations(&then), operations(&otherwise)).await?;
+        let request = TxnRequest { compare, success: operations(&then), failure: operations(&otherwise) };
+        let reply = self.commit_fenced(request, fence).await?;
         let results = reply.responses.iter().map(|response| {
             Ok(match response {
                 Response::Range(found) => OperationResult::Get(got(found)?),
@@ -203,6 +217,7 @@ impl Etcd<'_> {
                 Response::Delete { prev_kvs } => {
                     OperationResult::Delete { version: prev_kvs.first().map_or(0, |deleted| deleted.version.0) }
                 }
+                Response::Txn { .. } => return Err(RpcError::internal("etcd has sent an unexpected result")),
             })
         });
         // It was carried out, whether or not the reply can be shown.
@@ -304,7 +319,7 @@ fn found(response: &Response) -> (u64, u64) {
         Response::Range(FoundKeys { kvs, .. }) => {
             kvs.first().map_or((0, 0), |found| (found.version.0, found.mod_revision.0))
         }
-        Response::Put { .. } | Response::Delete { .. } => (0, 0),
+        Response::Put { .. } | Response::Delete { .. } | Response::Txn { .. } => (0, 0),
     }
 }
 

@@ -138,8 +138,11 @@ impl KvState {
 
     fn check_fence(&self, fence: Option<Fence>) -> RpcResult<()> {
         let Some(fence) = fence else { return Ok(()) };
-        let is_held = self.store.find(&fence.lock).is_some_and(|found| found.revision == fence.token);
-        if is_held { Ok(()) } else { Err(fence.broken()) }
+        if self.is_held(&fence) { Ok(()) } else { Err(fence.broken()) }
+    }
+
+    fn is_held(&self, fence: &Fence) -> bool {
+        self.store.find(&fence.lock).is_some_and(|found| found.revision == fence.token)
     }
 
     /// Refuses operations of which only a part could be carried out.
@@ -160,14 +163,18 @@ impl KvState {
         Ok(())
     }
 
-    fn is_met(&self, Condition { key, version, revision }: &Condition) -> bool {
+    fn is_met(&self, Condition { key, version, revision, absent, fence, unknown: _ }: &Condition) -> bool {
+        if fence.as_ref().is_some_and(|fence| !self.is_held(fence)) {
+            return false;
+        }
         let Some(found) = self.store.find(key) else {
-            return (version.is_some() || revision.is_some())
+            return (*absent || fence.is_some() || version.is_some() || revision.is_some())
                 && version.unwrap_or(0) == 0
                 && revision.unwrap_or(0) == 0;
         };
         // A key from a snapshot of an earlier version has revision 0, and exists all the same.
-        version.is_none_or(|version| found.version == version)
+        !*absent
+            && version.is_none_or(|version| found.version == version)
             && revision.is_none_or(|revision| revision > 0 && found.revision == revision)
     }
 
@@ -253,6 +260,7 @@ impl Kv for KvState {
 
     fn txn(&mut self, cx: &ApplyContext, txn: Txn) -> RpcResult<TxnReply> {
         self.command(cx, |state| {
+            state.check_fence(txn.fence)?;
             let succeeded = txn.conditions.iter().all(|condition| state.is_met(condition));
             let operations = if succeeded { txn.then } else { txn.otherwise };
             state.check_operations(&operations)?;

@@ -233,10 +233,15 @@ impl Compare {
         Self::revision(&fence.lock, if fence.token == 0 { u64::MAX } else { fence.token })
     }
 
-    /// A condition can ask for two things.
-    pub(super) fn all_of(Condition { key, version, revision }: &Condition) -> Vec<Self> {
-        let asked = version.map(|version| Self::version(key, version));
-        let asked: Vec<_> = asked.into_iter().chain(revision.map(|revision| Self::revision(key, revision))).collect();
+    /// A condition can ask for several things.
+    pub(super) fn all_of(Condition { key, version, revision, absent, fence, unknown: _ }: &Condition) -> Vec<Self> {
+        let asked = [
+            version.map(|version| Self::version(key, version)),
+            revision.map(|revision| Self::revision(key, revision)),
+            absent.then(|| Self::version(key, 0)),
+            fence.as_ref().map(Self::fence),
+        ];
+        let asked: Vec<_> = asked.into_iter().flatten().collect();
         if asked.is_empty() { vec![Self::exists(key)] } else { asked }
     }
 }
@@ -255,6 +260,8 @@ pub(super) enum Request {
     Put { key: Bytes, value: Bytes, lease: Int, prev_kv: bool },
     #[serde(rename = "request_delete_range")]
     Delete { key: Bytes, prev_kv: bool },
+    #[serde(rename = "request_txn")]
+    Txn(TxnRequest),
 }
 
 impl Request {
@@ -297,6 +304,13 @@ pub(super) enum Response {
     Delete {
         #[serde(default)]
         prev_kvs: Vec<KeyValue>,
+    },
+    #[serde(rename = "response_txn")]
+    Txn {
+        #[serde(default)]
+        succeeded: bool,
+        #[serde(default)]
+        responses: Vec<Response>,
     },
 }
 

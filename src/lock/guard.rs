@@ -75,6 +75,11 @@ impl LockGuard {
         self.fence.token
     }
 
+    /// The fence for deletes and transactions, which the store then refuses once this guard has lost the lock.
+    pub fn fence(&self) -> Fence {
+        self.fence.clone()
+    }
+
     /// Completes when it is no longer certain that this guard holds the lock.
     pub async fn lost(&self) {
         self.lease.ends_within(Duration::ZERO).await;
@@ -83,7 +88,7 @@ impl LockGuard {
     /// A client whose puts fail with [`KVError::Version`](traitwire::KVError::Version) once this guard has lost the
     /// lock, however late it notices.
     pub fn kv(&self) -> impl KvClient + use<> {
-        self.kv.with_fence(self.fence.clone())
+        self.kv.with_fence(self.fence())
     }
 
     /// The lease of the lock.

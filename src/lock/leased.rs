@@ -182,7 +182,7 @@ impl LeasedLock {
             }
         }
         *target = Some(revision);
-        let unchanged = Condition { key: key.clone(), version: None, revision: Some(revision) };
+        let unchanged = Condition::revision(key.clone(), revision);
         let free = match lease {
             Some(_) => Operation::Delete { key },
             // A lock without a lease is free when its value is empty.

@@ -97,7 +97,7 @@ impl Waiter<'_> {
 
     /// Stands in line, once.
     async fn join(&self, place: &str) -> RpcResult<()> {
-        let absent = Condition { key: place.to_owned(), version: Some(0), revision: None };
+        let absent = Condition::version(place, 0);
         let wait = Operation::Put { key: place.to_owned(), value: String::new(), lease: Some(self.lease) };
         let join = Txn { conditions: vec![absent], then: vec![wait], ..Txn::default() };
         loop {
@@ -132,7 +132,7 @@ impl Waiter<'_> {
     /// Takes the lock, and leaves the line, unless somebody was faster.
     async fn claim(&self, version: u64, place: &str) -> RpcResult<Option<FencingToken>> {
         let Held { kv, name, value } = self.held.clone();
-        let free = Condition { key: name.clone(), version: Some(version), revision: None };
+        let free = Condition::version(name.clone(), version);
         let take = Operation::Put { key: name, value, lease: Some(self.lease) };
         let leave = Operation::Delete { key: place.to_owned() };
         let claimed = kv.txn(Txn { conditions: vec![free], then: vec![take, leave], ..Txn::default() }).await?;

@@ -159,8 +159,10 @@ impl Kv for Notes {
     }
 
     fn txn(&mut self, _: &ApplyContext, txn: Txn) -> RpcResult<TxnReply> {
-        for condition in &txn.conditions {
+        self.note_fence(txn.fence);
+        for condition in txn.conditions {
             self.note_key(Access::Read, &condition.key);
+            self.note_fence(condition.fence);
         }
         for operation in txn.then.iter().chain(&txn.otherwise) {
             let access = match operation {

@@ -1,5 +1,6 @@
 //! The versioned key-value service.
 
+mod condition;
 mod messages;
 
 use std::collections::BTreeMap;
@@ -7,12 +8,13 @@ use std::collections::BTreeMap;
 use traitwire::{RpcError, RpcResult, Version};
 use traitwire_raft::rsm::ApplyContext;
 
+pub use self::condition::{Condition, UnknownFields};
 pub use self::messages::*;
 use crate::store::KEY_BYTES_MAX;
 
 /// The greatest number of keys in the reply to `range`.
 pub const RANGE_KEYS_MAX: u32 = 1_000;
-/// The greatest number of conditions and operations in a transaction.
+/// The greatest number of conditions and operations in a transaction. Its fence counts as a condition.
 pub const TXN_PARTS_MAX: usize = 128;
 /// The greatest size of all stored values that a transaction reads, and of those that it reads after writing them.
 /// Every node keeps the reply until the client has it.
@@ -155,14 +157,16 @@ pub(crate) fn check_ttl(ttl_ms: &u64) -> RpcResult<()> {
 }
 
 pub(crate) fn check_txn(txn: &Txn) -> RpcResult<()> {
-    let parts = txn.conditions.len() + txn.then.len() + txn.otherwise.len();
+    txn.unknown.check("a transaction has `if`, `then`, `else` and `fence`")?;
+    let parts = usize::from(txn.fence.is_some()) + txn.conditions.len() + txn.then.len() + txn.otherwise.len();
     if parts > TXN_PARTS_MAX {
         let message = format!("a transaction has at most {TXN_PARTS_MAX} conditions and operations, not {parts}");
         return Err(RpcError::invalid_argument(message));
     }
-    for condition in &txn.conditions {
-        check_key(&condition.key)?;
+    if let Some(fence) = &txn.fence {
+        check_key(&fence.lock)?;
     }
+    txn.conditions.iter().try_for_each(Condition::check)?;
     check_branch(&txn.then)?;
     check_branch(&txn.otherwise)
 }

@@ -92,11 +92,12 @@ fn a_transaction_does_all_or_the_other_thing() {
     let mut log = Log::default();
     log.put("a", 0, None, None).unwrap();
     let put = |key: &str| Operation::Put { key: key.into(), value: "t".into(), lease: None };
-    let is = |key: &str, version| Condition { key: key.into(), version: Some(version), revision: None };
+    let is = |key: &str, version| Condition::version(key, version);
     let txn = Txn {
         conditions: vec![is("a", 1), is("b", 0)],
         then: vec![put("a"), put("b"), Operation::Delete { key: "c".into() }],
         otherwise: vec![Operation::Get { key: "a".into() }],
+        ..Txn::default()
     };
     let (succeeded, results) = log.txn(txn.clone());
     assert!(succeeded);
@@ -184,4 +185,16 @@ fn a_snapshot_has_everything_and_those_of_earlier_versions_can_be_read() {
     let entries = copy.range(&cx, Range::new(KeyRange::default())).entries;
     let entries: BTreeMap<_, _> = entries.into_iter().map(|entry| (entry.key, entry.version)).collect();
     assert_eq!(entries, BTreeMap::from([("a".to_owned(), 3), ("b".to_owned(), 1)]));
+}
+
+#[test]
+fn unknown_fields_are_refused_before_the_log_and_ignored_in_it() {
+    use traitwire_raft::rsm::RawStateMachine;
+    type Machine = traitwire_raft::replicated::Machine<crate::services::kv::KvCalls<KvState>>;
+
+    let command = r#"{"txn":{"fense":1,"then":[{"put":{"key":"a","value":"1"}}]}}"#;
+    assert!(Machine::check_command(command).is_err());
+    let mut machine = Machine::default();
+    machine.apply_raw(&Log::default().cx(), command).unwrap();
+    assert_eq!(machine.state().version("a"), 1);
 }

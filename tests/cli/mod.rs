@@ -103,7 +103,7 @@ async fn keys_are_listed_deleted_watched_and_changed_together() {
 
 #[tokio::test]
 async fn a_fence_refuses_a_late_holder() {
-    let (server, _folder) = server().await;
+    let (server, folder) = server().await;
     let url = server.url();
     let script = r#"echo $TRAITWIRE_LOCK_TOKEN && "$0" kv put k v --fence job=$TRAITWIRE_LOCK_TOKEN"#;
     let locked = ["lock", "job", "--", "sh", "-c", script, env!("CARGO_BIN_EXE_traitwire")];
@@ -115,6 +115,10 @@ async fn a_fence_refuses_a_late_holder() {
         let (code, _, error) = traitwire(url, &[late, &options[..]].concat()).await;
         assert!(code == 1 && error.contains("is no longer held"), "{code} {error}");
     }
+    let file = folder.path().join("txn.json");
+    std::fs::write(&file, r#"{"then":[{"delete":{"key":"k"}}]}"#).unwrap();
+    let (code, _, error) = traitwire(url, &["kv", "txn", file.to_str().unwrap(), "--fence", fence.as_str()]).await;
+    assert!(code == 1 && error.contains("is no longer held"), "{code} {error}");
     assert_eq!(traitwire(url, &["kv", "get", "k"]).await.1, "v");
     assert_eq!(traitwire(url, &["kv", "put", "k", "w", "--fence", "job="]).await.0, 2);
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use traitwire::stream::StreamExt;
 use traitwire::{Code, Executed, KVError, KvClient, RpcError};
 use traitwire_kv::call::CallError;
@@ -52,6 +53,7 @@ async fn conforms(kv: &ClusterKvClient) {
     transactions(kv).await;
     leases(kv).await;
     fences(kv).await;
+    guarded_transactions(kv).await;
     watches(kv).await;
     locks(kv).await;
 }
@@ -126,12 +128,12 @@ fn get(key: &str) -> Operation {
 }
 
 fn condition(key: &str, version: Option<u64>, revision: Option<u64>) -> Condition {
-    Condition { key: key.to_owned(), version, revision }
+    Condition { version, revision, ..Condition::exists(key) }
 }
 
 async fn transactions(kv: &ClusterKvClient) {
     let txn = async |conditions: Vec<Condition>, then: Vec<Operation>, otherwise: Vec<Operation>| {
-        soon(kv.stub().txn(Txn { conditions, then, otherwise })).await
+        soon(kv.stub().txn(Txn { conditions, then, otherwise, ..Txn::default() })).await
     };
     let begun = txn(vec![condition("t", Some(0), None)], vec![put("t", "1"), put("u", "1"), get("t")], vec![]).await;
     let TxnReply { revision, succeeded, results } = begun.unwrap();
@@ -150,6 +152,11 @@ async fn transactions(kv: &ClusterKvClient) {
         (true, condition("t", Some(1), Some(revision))),
         (true, condition("none", Some(0), None)),
         (true, condition("none", None, Some(0))),
+        (true, Condition::absent("none")),
+        (true, Condition::fence(Fence { lock: "t".into(), token: revision })),
+        (false, Condition::absent("t")),
+        (false, Condition::fence(Fence { lock: "t".into(), token: revision - 1 })),
+        (false, Condition::fence(Fence { lock: "none".into(), token: 0 })),
         (false, condition("none", None, None)),
         (false, condition("none", Some(1), None)),
         (false, condition("t", Some(0), None)),
@@ -220,6 +227,33 @@ async fn fences(kv: &ClusterKvClient) {
     refused(write(1, fence(token)).await, Code::FailedPrecondition);
     refused(soon(kv.stub().delete("f/k", 1, fence(token))).await, Code::FailedPrecondition);
     assert_eq!(soon(kv.get("f/k")).await, Ok((String::new(), 1)));
+}
+
+async fn guarded_transactions(kv: &ClusterKvClient) {
+    let guard = soon(LeasedLock::new(kv.clone(), "g/lock", Duration::from_secs(60)).acquire()).await.unwrap();
+    let fence = guard.fence();
+    let write = async |guards: Value| {
+        let guards: Txn = serde_json::from_value(guards).unwrap();
+        soon(kv.stub().txn(Txn { then: vec![put("g/k", "then")], otherwise: vec![put("g/k", "else")], ..guards })).await
+    };
+    let create = json!({ "fence": fence, "if": [{ "key": "g/k", "absent": true }] });
+    for (succeeded, version) in [(true, 1), (false, 2)] {
+        let reply = write(create.clone()).await.unwrap();
+        assert_eq!((reply.succeeded, reply.results), (succeeded, vec![OperationResult::Put { version }]));
+    }
+    for invalid in [
+        json!({ "fense": fence }),
+        json!({ "if": [{ "key": "g/k", "verison": 9 }] }),
+        json!({ "if": [{ "key": "g/k", "absent": true, "version": 2 }] }),
+        json!({ "if": [{ "key": "g/k", "absent": true, "revision": 2 }] }),
+        json!({ "if": [{ "key": "g/lock", "absent": true, "fence": fence }] }),
+    ] {
+        refused(write(invalid).await, Code::InvalidArgument);
+    }
+    assert_eq!(soon(guard.release()).await, Released::Freed);
+    refused(write(json!({ "fence": fence })).await, Code::FailedPrecondition);
+    refused(write(create).await, Code::FailedPrecondition);
+    assert_eq!(soon(kv.get("g/k")).await, Ok(("else".to_owned(), 2)));
 }
 
 async fn watches(kv: &ClusterKvClient) {

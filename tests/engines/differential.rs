@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use traitwire::RpcResult;
 use traitwire::stream::StreamExt;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
-use traitwire_kv::services::kv::{Condition, KeyRange, Operation, Range, Txn};
+use traitwire_kv::services::kv::{Condition, Fence, KeyRange, Operation, Range, Txn};
 use traitwire_kv::services::watch::{Changes, KvWatch as _};
 
 use super::etcd::{Etcd, programs};
@@ -114,6 +114,10 @@ impl Engine {
                 let mut txn = txn.clone();
                 for condition in &mut txn.conditions {
                     condition.revision = condition.revision.map(|step| self.revision_of(step));
+                }
+                let fences = txn.conditions.iter_mut().filter_map(|condition| condition.fence.as_mut());
+                for fence in fences.chain(txn.fence.as_mut()) {
+                    fence.token = self.revision_of(fence.token);
                 }
                 reply(soon(stub.txn(txn)).await)
             }
@@ -217,15 +221,27 @@ fn range(random: &mut Rng) -> Range {
     Range { prefix, start, end, after, limit: random.u32(0..9), keys_only }
 }
 
+/// Sometimes returns a fence, which holds if one of the latest calls happens to have put its key.
+fn fence(random: &mut Rng, number: u64) -> Option<Fence> {
+    (random.u8(..6) == 0).then(|| Fence { lock: key(random), token: number.saturating_sub(random.u64(1..4)) })
+}
+
 fn txn(random: &mut Rng, number: u64, versions: &BTreeMap<String, u64>) -> Txn {
     let conditions = (0..random.usize(..3)).map(|_| {
         let key = key(random);
         let known = versions.get(&key).copied().unwrap_or(0);
         let version = random.bool().then(|| if random.u8(..4) == 0 { random.u64(..3) } else { known });
         let revision = (random.u8(..4) == 0).then(|| number.saturating_sub(random.u64(..20)));
-        Condition { key, version, revision }
+        Condition {
+            version,
+            revision,
+            absent: random.u8(..8) == 0,
+            fence: fence(random, number),
+            ..Condition::exists(key)
+        }
     });
     let conditions = conditions.collect();
+    let fence = fence(random, number);
     let mut operations = || {
         let operations = (0..random.usize(..4)).map(|place| match random.u8(..3) {
             0 => Operation::Get { key: key(random) },
@@ -234,7 +250,7 @@ fn txn(random: &mut Rng, number: u64, versions: &BTreeMap<String, u64>) -> Txn {
         });
         operations.collect()
     };
-    Txn { conditions, then: operations(), otherwise: operations() }
+    Txn { conditions, then: operations(), otherwise: operations(), fence, ..Txn::default() }
 }
 
 impl fmt::Display for Step {

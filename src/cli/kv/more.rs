@@ -100,6 +100,9 @@ pub(in crate::cli) struct Watch {
 pub(in crate::cli) struct Transaction {
     /// The file, or `-` for standard input.
     file: std::path::PathBuf,
+    /// Fail unless this lock is held with this token, such as backup=$TRAITWIRE_LOCK_TOKEN.
+    #[arg(long, value_name = "LOCK=TOKEN", value_parser = lock_and_token)]
+    fence: Option<Fence>,
     #[command(flatten)]
     options: Options,
 }
@@ -181,12 +184,15 @@ impl Transaction {
         };
         let invalid = |why: &dyn fmt::Display| Failure::usage(format!("this is not a transaction: {why}"));
         let json = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
-        // This comes first, because it names the place. A server also ignores fields that it does not know, and a
-        // condition could be one.
+        // This comes first, because it names the place. A server also ignores unknown fields of operations.
         if let Some(violation) = violations(&json).first() {
             return Err(invalid(violation));
         }
-        let txn: Txn = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
+        let mut txn: Txn = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
+        if txn.fence.is_some() && self.fence.is_some() {
+            return Err(Failure::usage("the transaction has a `fence` already: remove it, or leave out --fence"));
+        }
+        txn.fence = txn.fence.or(self.fence);
         let reply = self.options.kv().stub().txn(txn).await.map_err(failed)?;
         print_line(json!(reply))?;
         Ok(if reply.succeeded { 0 } else { 4 })

@@ -4,6 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use traitwire::{Code, KVError, RpcError, RpcResult, Version};
 
+use super::{Condition, UnknownFields};
+
 /// What was read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(example = GetReply { value: "blue".to_owned(), version: 1, err: None })]
@@ -115,7 +117,8 @@ pub struct KeyEntry {
     pub lease: Option<u64>,
 }
 
-/// A transaction: conditions, and what to do if all of them are met, or else. It has up to 128 parts.
+/// A transaction: conditions, and what to do if all of them are met, or else. It has up to 128 parts, including
+/// its fence. Unknown fields are refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(example = Txn::example())]
 pub struct Txn {
@@ -131,20 +134,13 @@ pub struct Txn {
     #[serde(rename = "else", default)]
     #[schemars(length(max = 128))]
     pub otherwise: Vec<Operation>,
-}
-
-/// What must be true of a key. Without a `version` and a `revision`, it must exist.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Condition {
-    /// The key.
-    #[schemars(length(min = 1, max = 65_536), extend("x-length-unit" = "bytes"))]
-    pub key: String,
-    /// Its version; 0 when it must not exist.
+    /// A lock that the writer must still hold. Otherwise the call fails, and neither `then` nor `else` is carried out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<Version>,
-    /// The revision of its last put; 0 when it must not exist.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub revision: Option<u64>,
+    pub fence: Option<Fence>,
+    /// Empty in a valid transaction.
+    #[serde(flatten)]
+    #[schemars(skip)]
+    pub unknown: UnknownFields,
 }
 
 /// An operation of a transaction.
@@ -282,9 +278,9 @@ impl KeyRange {
 impl Txn {
     /// Creates a key if it does not exist.
     fn example() -> Self {
-        let free = Condition { key: "colour".to_owned(), version: Some(0), revision: None };
+        let free = Condition::absent("colour");
         let put = Operation::Put { key: "colour".to_owned(), value: "blue".to_owned(), lease: None };
-        Self { conditions: vec![free], then: vec![put], otherwise: Vec::new() }
+        Self { conditions: vec![free], then: vec![put], ..Self::default() }
     }
 }
 

@@ -88,9 +88,9 @@ fn every_method_of_the_store_behaves_like_one_copy() {
             3 => drop(kv.delete(key, random.u64(..3), None).await),
             4 => drop(kv.range(Range::new(KeyRange::with_prefix("b"))).await),
             5 => {
-                let condition = Condition { key: "a".to_owned(), version: Some(random.u64(..2)), revision: None };
+                let condition = Condition::version("a", random.u64(..2));
                 let otherwise = vec![Operation::Delete { key: key.to_owned() }, Operation::Get { key: "a".to_owned() }];
-                drop(kv.txn(Txn { conditions: vec![condition], then: vec![put], otherwise }).await);
+                drop(kv.txn(Txn { conditions: vec![condition], then: vec![put], otherwise, ..Txn::default() }).await);
             }
             6 => drop(kv.expire_leases().await),
             _ => {

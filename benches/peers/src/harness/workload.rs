@@ -44,7 +44,7 @@ pub trait Fill: Store {
 impl Fill for ClusterKvClient {
     async fn put_all(&self, keys: Vec<String>, value: &str) -> Result<()> {
         let put = |key: String| Operation::Put { key, value: value.to_owned(), lease: None };
-        let txn = Txn { conditions: Vec::new(), then: keys.into_iter().map(put).collect(), otherwise: Vec::new() };
+        let txn = Txn { then: keys.into_iter().map(put).collect(), ..Txn::default() };
         ensure!(self.stub().txn(txn).await?.succeeded, "a transaction without conditions has failed");
         Ok(())
     }
@@ -66,10 +66,9 @@ impl Store for ClusterKvClient {
     }
 
     async fn put_both(&self, keys: [(&str, u64); 2], value: &str) -> Result<()> {
-        let is_at =
-            |(key, version): (&str, u64)| Condition { key: key.to_owned(), version: Some(version), revision: None };
+        let is_at = |(key, version): (&str, u64)| Condition::version(key, version);
         let put = |(key, _): (&str, u64)| Operation::Put { key: key.to_owned(), value: value.to_owned(), lease: None };
-        let txn = Txn { conditions: keys.map(is_at).into(), then: keys.map(put).into(), otherwise: Vec::new() };
+        let txn = Txn { conditions: keys.map(is_at).into(), then: keys.map(put).into(), ..Txn::default() };
         ensure!(self.stub().txn(txn).await?.succeeded, "the version is another one");
         Ok(())
     }
