@@ -11,7 +11,7 @@ use traitwire::{CallContext, RpcError, RpcResult};
 
 use crate::rules;
 use crate::services::kv::KeyRange;
-use crate::services::watch::{Change, Changes, KvWatch, check_ranges, future_revision};
+use crate::services::watch::{Change, ChangeKind, Changes, KvWatch, check_ranges, future_revision};
 use crate::state::{Events, KvState, Page, View};
 
 /// After a look at the changes, further ones are gathered for this long, so that the watchers of a busy store cost
@@ -107,6 +107,7 @@ impl<S: ReadState> Watching<S> {
                 bytes += key.len() + found.value.len();
                 changes.push(Change {
                     revision: found.revision,
+                    kind: ChangeKind::Put,
                     key: key.to_owned(),
                     value: Some(found.value.to_owned()),
                     version: found.version,

@@ -12,7 +12,7 @@ use traitwire::{Code, RpcError, RpcResult};
 use super::gateway::{Gateway, Terms, append, error_from, next_chunk, unreadable};
 use super::messages::{Int, RangeReply, RangeRequest, Span, StreamMessage, WatchEvent, WatchReply};
 use crate::services::kv::{KeyRange, RANGE_KEYS_MAX};
-use crate::services::watch::{Change, Changes, KvWatch, check_ranges, future_revision};
+use crate::services::watch::{Change, ChangeKind, Changes, KvWatch, check_ranges, future_revision};
 
 /// After this time without a report, the member is asked whether it is still there.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -94,7 +94,8 @@ impl Watch {
             for found in &page.kvs {
                 if let Some(key) = found.listed_key().filter(|key| self.has(key)) {
                     let (revision, version) = (found.mod_revision.0, found.version.0);
-                    changes.push(Change { revision, value: found.listed_value(), key, version, previous: None });
+                    let value = found.listed_value();
+                    changes.push(Change { revision, kind: ChangeKind::Put, key, value, version, previous: None });
                 }
             }
             let next = page.next_key();
@@ -139,7 +140,8 @@ impl Watch {
                 if let Some(key) = kv.listed_key().filter(|key| self.has(key)) {
                     let value = kind.is_none_or(|kind| kind == "PUT").then(|| kv.listed_value()).flatten();
                     let previous = prev_kv.and_then(|previous| previous.listed_value());
-                    changes.push(Change { revision: kv.mod_revision.0, key, value, version: kv.version.0, previous });
+                    let (version, kind) = (kv.version.0, ChangeKind::from_version(kv.version.0));
+                    changes.push(Change { revision: kv.mod_revision.0, kind, key, value, version, previous });
                 }
             }
             if is_progress || !changes.is_empty() {

@@ -54,6 +54,8 @@ pub struct Changes {
 pub struct Change {
     /// The revision of the change.
     pub revision: u64,
+    /// Whether the key was written or removed.
+    pub kind: ChangeKind,
     /// The key.
     pub key: String,
     /// Its new value; null when the key was removed.
@@ -63,6 +65,23 @@ pub struct Change {
     /// The value before, if `previous` was asked for and the key existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<String>,
+}
+
+/// What has happened to a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ChangeKind {
+    /// It was written, or is one of the current keys.
+    Put,
+    /// It was deleted, or its lease has ended.
+    Delete,
+}
+
+impl ChangeKind {
+    /// The kind of the change that leaves a key with this version.
+    pub fn from_version(version: Version) -> Self {
+        if version == 0 { Self::Delete } else { Self::Put }
+    }
 }
 
 /// Refuses too many ranges, and a range that can hold no key.

@@ -12,7 +12,7 @@ use traitwire::{Code, RpcError, RpcResult, Version};
 use super::watchers::{Inbox, Watchers};
 use crate::rules;
 use crate::services::kv::KeyRange;
-use crate::services::watch::Change;
+use crate::services::watch::{Change, ChangeKind};
 
 /// The bytes of all changes that are kept. The oldest ones make room for new ones.
 pub const KEPT_BYTES_MAX: usize = 16 << 20;
@@ -262,6 +262,7 @@ impl Event {
         let (value, previous) = self.text[self.key_bytes as usize..].split_at(self.value_bytes as usize);
         Change {
             revision: self.revision,
+            kind: ChangeKind::from_version(self.version),
             key: self.key().to_owned(),
             value: (self.version > 0).then(|| value.to_owned()),
             version: self.version,

@@ -95,6 +95,7 @@ async fn keys_are_listed_deleted_watched_and_changed_together() {
     while seen.len() < 4 {
         let line = soon(changes.next_line()).await.unwrap().unwrap();
         let change: serde_json::Value = serde_json::from_str(&line).unwrap();
+        assert_eq!(change["kind"], if seen.len() < 2 { "put" } else { "delete" });
         seen.push((change["key"].as_str().unwrap().to_owned(), change["version"].as_u64().unwrap()));
     }
     let expected = [("a/1", 1), ("a/2", 1), ("a/1", 0), ("a/2", 0)];

@@ -69,7 +69,7 @@ pub(in crate::cli) struct Delete {
 ///
 /// Each line is a JSON object with the `revision` of the change, the `key`, its new `version`, and its new `value`,
 /// which is null if the key was deleted. With --previous, it also has the value before, as `previous`, if there was
-/// one. After a broken connection, the command continues where it was.
+/// one. Its `kind` is `put` or `delete`. After a broken connection, the command continues where it was.
 ///
 /// Exit codes: 1 the call failed; 2 wrong usage.
 #[derive(clap::Args)]

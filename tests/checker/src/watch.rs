@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use traitwire_kv::services::kv::KeyRange;
-use traitwire_kv::services::watch::{Change, Changes};
+use traitwire_kv::services::watch::{Change, ChangeKind, Changes};
 
 use crate::Version;
 
@@ -146,13 +146,16 @@ impl WatchRecord {
         }
         let mut last = before.unwrap_or_default();
         for change in changes.iter() {
-            let Change { revision: at, key, value, version, previous } = change;
+            let Change { revision: at, kind, key, value, version, previous } = change;
             let shown = || format!("{change:?}");
             ensure(self.watches(key), Reliable, || format!("{} is not watched", shown()))?;
             ensure(revision.is_none_or(|revision| *at <= revision), Progress, || {
                 format!("{} is in a report up to {revision:?}", shown())
             })?;
-            ensure(value.is_some() == (*version > 0), Reliable, || format!("{} contradicts itself", shown()))?;
+            let is_put = *kind == ChangeKind::Put;
+            ensure(value.is_some() == is_put && is_put == (*version > 0), Reliable, || {
+                format!("{} contradicts itself", shown())
+            })?;
             let known = self.keys.get(key);
             if let Some(before) = before {
                 // A part of that revision was in an earlier report.
@@ -239,7 +242,14 @@ mod tests {
 
     fn put(revision: u64, key: &str, version: Version) -> Change {
         let value = Some(format!("{key}{version}"));
-        Change { revision, key: key.to_owned(), value, version, previous: None }
+        Change {
+            revision,
+            kind: ChangeKind::from_version(version),
+            key: key.to_owned(),
+            value,
+            version,
+            previous: None,
+        }
     }
 
     fn removed(revision: u64, key: &str) -> Change {
