@@ -10,7 +10,7 @@ use traitwire::log::Excerpt;
 use traitwire::{Bytes, Call, Code, RpcError, RpcResult};
 
 use self::needs::{Access, Needs, needs};
-use crate::services::kv::KeyRange;
+use crate::services::kv::{KeyRange, no_lease};
 use crate::watch::{ReadState, reaches};
 
 /// The keys that a caller may read and change, by prefix. An empty prefix stands for all keys.
@@ -45,7 +45,7 @@ impl Rights {
     ///
     /// # Errors
     /// [`Code::PermissionDenied`] if the call needs other keys, whether or not they exist. An error of the arguments is
-    /// the one that the store would return.
+    /// the one that the store would return. The lease of another caller is reported like one that does not exist.
     pub async fn check(&self, name: &str, call: &Call, node: &dyn ReadState) -> RpcResult<Bytes> {
         let denied = |what: &str| {
             let message = format!("`{}` may not {what}", Excerpt(name));
@@ -73,7 +73,7 @@ impl Rights {
             if let Access::Attach(lease) = *access
                 && !may_attach(node, name, lease).await?
             {
-                return denied(&format!("use lease {lease}, which was not granted to it"));
+                return Err(no_lease(lease));
             }
         }
         Ok(arguments)
@@ -89,14 +89,15 @@ impl Rights {
     }
 }
 
-/// Whether a put of the caller `name` may name a lease. One that has ended is left to the store, which refuses it.
+/// Whether a put of the caller `name` may name a lease. One that does not exist is refused here too: the store checks
+/// only the branch that a transaction takes, and that difference would reveal the leases of others.
 ///
 /// The id of a lease is the revision of its grant, and its owner never changes. So the answer of a node that has
 /// reached this revision still holds when the put is applied.
 async fn may_attach(node: &dyn ReadState, name: &str, lease: u64) -> RpcResult<bool> {
     let mut is_allowed = false;
     if reaches(node, lease).await? {
-        node.read(&mut |_, state| is_allowed = !state.is_lease_of_another(lease, name));
+        node.read(&mut |_, state| is_allowed = state.is_lease_of(lease, name));
     }
     Ok(is_allowed)
 }
@@ -227,7 +228,7 @@ mod tests {
             leases.push((granted["lease"].as_u64().unwrap(), is_allowed));
         }
         // Anybody may get the next lease before the put is applied. The first one has ended long ago.
-        leases.extend([(store.revision() + 1, false), (1, true)]);
+        leases.extend([(store.revision() + 1, false), (1, false)]);
         for (lease, is_allowed) in leases {
             let put = json!({ "key": "b/1", "value": "", "version": 0, "lease": lease });
             let operation = json!({ "put": { "key": "b/1", "value": "", "lease": lease } });
@@ -237,8 +238,8 @@ mod tests {
                 ("txn", txn(json!([]), json!([]), json!([operation]))),
             ] {
                 let checked = rights().check("ada", &Call::new(method, arguments.to_string()), &store).await;
-                let expected = (!is_allowed).then_some(Code::PermissionDenied);
-                assert_eq!(checked.err().map(|error| error.code()), expected, "{method} {arguments}");
+                let expected = (!is_allowed).then(|| no_lease(lease));
+                assert_eq!(checked.err(), expected, "{method} {arguments}");
             }
         }
     }

@@ -63,9 +63,9 @@ impl KvState {
         self.leases.len()
     }
 
-    /// Whether a lease exists, and does not belong to this owner.
-    pub(crate) fn is_lease_of_another(&self, lease: u64, owner: &str) -> bool {
-        self.leases.has(lease) && !self.leases.is_of(lease, Some(owner))
+    /// Whether a lease exists, and belongs to this owner.
+    pub(crate) fn is_lease_of(&self, lease: u64, owner: &str) -> bool {
+        self.leases.has(lease) && self.leases.is_of(lease, Some(owner))
     }
 
     /// Carries out a command, and reports its changes. The leases whose time is over end first, on every node alike.

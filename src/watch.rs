@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use traitwire::stream::{self, ItemSender, RpcStream};
-use traitwire::{CallContext, RpcError, RpcResult};
+use traitwire::stream::{ItemSender, RpcStream};
+use traitwire::{RpcError, RpcResult};
+pub use traitwire_raft::WatchPermit;
 
 use crate::rules;
 use crate::services::kv::KeyRange;
@@ -67,11 +67,6 @@ pub(crate) async fn reaches(node: &dyn ReadState, revision: u64) -> RpcResult<bo
     }
     Err(RpcError::unavailable(format!("this node has not reached revision {revision}")).not_executed())
 }
-
-/// An extension of a call that ends its watch when the rights of the caller change. The layer that has checked them
-/// drops the sender then.
-#[derive(Clone, Debug)]
-pub struct WatchPermit(pub watch::Receiver<()>);
 
 /// The watching part of a node.
 pub struct Watching<S> {
@@ -182,16 +177,8 @@ impl<S: ReadState> KvWatch for Watching<S> {
             self.events.check(after)?;
         }
         let watching = Self { node: self.node.clone(), events: self.events.clone() };
-        let permit = CallContext::extension::<WatchPermit>();
-        Ok(stream::generate(move |items: ItemSender<Changes>| async move {
-            let reporting = watching.report(View { ranges, previous }, after, initial, items);
-            let Some(WatchPermit(mut permit)) = permit else { return reporting.await };
-            tokio::select! {
-                biased;
-                // After this code a stub calls again, and so continues if it still has the rights.
-                _ = permit.changed() => Err(RpcError::unavailable("the rights of the caller have changed")),
-                ended = reporting => ended,
-            }
+        Ok(WatchPermit::generate(move |items: ItemSender<Changes>| {
+            watching.report(View { ranges, previous }, after, initial, items)
         }))
     }
 }

@@ -145,9 +145,14 @@ async fn callers_without_certificates_may_do_what_their_tokens_say() {
     assert_eq!(call("lease.revoke", json!({ "lease": lease["lease"] })).await, Ok(json!(false)));
     let foreign = json!({ "key": "orders/2", "value": "", "version": 0, "lease": lease["lease"] });
     until(PATIENCE, "the refusal of a foreign lease", async || {
-        (call("put", foreign.clone()).await == Err(Code::PermissionDenied)).then_some(())
+        (call("put", foreign.clone()).await == Err(Code::NotFound)).then_some(())
     })
     .await;
+
+    // A client of the cluster takes this for an answer, and does not try other nodes.
+    let kv = ClusterKvClient::with_clients([1, 2, 3].map(|id| secured.rpc_with_token(id, &token)));
+    let refused = soon(kv.stub().put("orders/2", "", 0, lease["lease"].as_u64(), None)).await.unwrap_err();
+    assert_eq!(refused.code(), Code::NotFound, "{refused}");
 
     // The same from the command line, with a file that contains the token.
     let file = secured.credentials.file("ada.token");
@@ -180,6 +185,9 @@ async fn a_watch_ends_with_its_token_and_not_before() {
     let mut plain = soon(rpc.stream::<_, Changes>("watch", &arguments)).await.unwrap();
     let stub = KvWatchStub::new(rpc.clone());
     let mut resuming = soon(stub.watch(vec![KeyRange::with_prefix("config/")], None, false, false)).await.unwrap();
+    let nothing = json!({});
+    let mut members = soon(rpc.stream::<_, serde_json::Value>("member.watch", &nothing)).await.unwrap();
+    soon(members.next()).await.unwrap().unwrap();
 
     secured.add_token("grace", &["--read", "config/"]).await;
     kv.try_put("config/1", "", 0, PATIENCE).await.unwrap();
@@ -194,6 +202,7 @@ async fn a_watch_ends_with_its_token_and_not_before() {
         }
     };
     assert_eq!(soon(ended).await.code(), Code::Unauthenticated);
+    soon(async { while members.next().await.unwrap().is_ok() {} }).await;
 }
 
 /// Everything is replaced while clients write: first both authorities count, then everybody gets a certificate of the

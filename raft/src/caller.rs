@@ -2,7 +2,9 @@
 
 use std::fmt;
 
+use tokio::sync::watch;
 use traitwire::http::Extensions;
+use traitwire::stream::{self, ItemSender, RpcStream};
 use traitwire::{Bytes, Call, CallContext, ClientCertificate, Code, Layer, Next, RpcError, RpcResult};
 
 use crate::services::raft::NodeId;
@@ -126,6 +128,34 @@ impl Layer for RequireCaller {
     async fn call(&self, call: Call, next: Next<'_>) -> RpcResult<Bytes> {
         self.check(&call)?;
         next.run(call).await
+    }
+}
+
+/// An extension of a call that ends its stream when the rights of the caller change. The layer that has checked them
+/// drops the sender then.
+#[derive(Clone, Debug)]
+pub struct WatchPermit(pub watch::Receiver<()>);
+
+impl WatchPermit {
+    /// Like [`stream::generate`], but the stream ends with the permit of the current call, if it has one.
+    pub fn generate<T, F>(produce: impl FnOnce(ItemSender<T>) -> F) -> RpcStream<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = RpcResult<()>> + Send + 'static,
+    {
+        match CallContext::extension::<Self>() {
+            Some(permit) => stream::generate(move |items| permit.run(produce(items))),
+            None => stream::generate(produce),
+        }
+    }
+
+    async fn run(mut self, producer: impl Future<Output = RpcResult<()>>) -> RpcResult<()> {
+        tokio::select! {
+            biased;
+            // After this code a stub that resumes calls again, and so continues if it still has the rights.
+            _ = self.0.changed() => Err(RpcError::unavailable("the rights of the caller have changed")),
+            ended = producer => ended,
+        }
     }
 }
 

@@ -105,7 +105,7 @@ pub mod storage;
 mod transport;
 pub mod url;
 
-pub use caller::{Caller, RequireCaller};
+pub use caller::{Caller, RequireCaller, WatchPermit};
 pub use contacts::{Contacted, Contacts};
 pub use driver::Status;
 pub use error::{FatalError, RaftError};

@@ -1,8 +1,11 @@
 //! Arguments that several commands share, and the parsers for their values.
 
+use std::ffi::OsStr;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
 use tokio::time::Instant;
 pub(super) use traitwire::cli::arguments::seconds;
 use traitwire::{RpcClient, RpcClientBuilder};
@@ -39,7 +42,7 @@ pub(super) struct Endpoints {
         env = "TRAITWIRE_ENDPOINTS",
         hide_env_values = true,
         default_value = "http://127.0.0.1:7101",
-        value_parser = endpoint
+        value_parser = EndpointParser
     )]
     urls: Vec<String>,
     #[command(flatten)]
@@ -120,6 +123,30 @@ fn etcd_url(endpoint: &str, has_certificates: bool) -> String {
     let is_port = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let has_port = address.rsplit_once(':').is_some_and(|(_, port)| is_port(port));
     if has_port { format!("{scheme}://{address}") } else { format!("{scheme}://{address}:{ETCD_PORT}") }
+}
+
+/// Parses an endpoint. With a plain function as the parser, clap would repeat an invalid URL with its password.
+#[derive(Clone)]
+struct EndpointParser;
+
+impl TypedValueParser for EndpointParser {
+    type Value = String;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        arg: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<String, clap::Error> {
+        // A comma in a password splits the URL before its `@`.
+        let Some(text) = value.to_str().filter(|text| text.contains('@') || text.starts_with("etcd")) else {
+            return endpoint.parse_ref(command, arg, value);
+        };
+        endpoint(text).map_err(|InvalidUrl { problem, .. }| {
+            let message = format!("one of --endpoints is not a valid server URL: {problem}\n");
+            clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
+        })
+    }
 }
 
 /// Checks the URL of a node, or of a member of an etcd cluster.

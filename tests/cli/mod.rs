@@ -197,3 +197,13 @@ async fn commands_for_nodes_refuse_etcd_and_keep_its_password() {
         assert!(code == 2 && !format!("{out}{error}").contains("sesame"), "{arguments:?}: {code} {out} {error}");
     }
 }
+
+#[tokio::test]
+async fn neither_an_invalid_url_nor_the_help_shows_a_password() {
+    for url in ["etcd://ada:sesame@a:x", "etcd://ada:sesame/@a", "etcd://ada:sesame,1@a", "ectd://ada:sesame@a"] {
+        for (last, expected) in [("k", 2), ("--help", 0)] {
+            let (code, out, error) = traitwire(url, &["kv", "get", last]).await;
+            assert!(code == expected && !format!("{out}{error}").contains("sesame"), "{url}: {code} {out} {error}");
+        }
+    }
+}

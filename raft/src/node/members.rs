@@ -10,10 +10,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use traitwire::RpcStream;
-use traitwire::stream::generate;
 
 use self::list::list;
 use super::others::Others;
+use crate::caller::WatchPermit;
 use crate::rsm::{RawStateMachine, RsmHandle, deadline_within};
 use crate::services::member::{
     AddMemberArgs, MemberErr, MemberIdArgs, MemberList, MemberReply, Members, MembersStub, ReplaceMemberArgs,
@@ -146,7 +146,7 @@ impl<M: RawStateMachine> Members for MemberService<M> {
 
     async fn watch(&self) -> Result<RpcStream<MemberList>, MemberErr> {
         let service = Self { rsm: self.rsm.clone(), others: self.others.clone() };
-        Ok(generate(async move |lists| {
+        Ok(WatchPermit::generate(async move |lists| {
             let mut last = None;
             loop {
                 let list = service.list().await?;

@@ -246,6 +246,8 @@ impl From<RpcError> for ReplyErr {
             }
             Code::Unimplemented => Self::Unimplemented(error),
             Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated => Self::Failed(error),
+            // A layer has refused the call, as it would on every other node.
+            Code::NotFound if error.executed() == Executed::No => Self::Failed(error),
             Code::ResourceExhausted if error.executed() == Executed::No => Self::Exhausted(error.message().to_owned()),
             _ => {
                 let submitted = error.executed() == Executed::Unknown;
