@@ -15,8 +15,9 @@ const FIRST_SERVICE: &str = "first-service.md";
 /// How long that may take. The first time, some dependencies are compiled for it.
 const FIRST_SERVICE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Pages with commands that other tests run, or that run the tests.
-const ELSEWHERE: [&str; 8] = [
+const ELSEWHERE: [&str; 9] = [
     "testing.md",
+    "operating/install.md",
     "operating/grow-a-cluster.md",
     "operating/replace-a-dead-machine.md",
     "operating/move-to-new-machines.md",

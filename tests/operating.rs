@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 use crate::common::process::{ServerProcess, free_ports};
+use crate::common::script::{run_script, shell_lines};
 use crate::common::wait::within;
 
 /// The port on the pages, and the folder.
@@ -184,7 +185,18 @@ async fn a_cluster_is_upgraded() {
     assert!(out.contains("[+]leader ok"), "{out}");
 }
 
-/// Each page is tested, and listed. `.ci/package` tries what install.md is about, because that needs root.
+#[tokio::test(flavor = "multi_thread")]
+async fn ten_commands_suffice_for_a_secured_cluster() {
+    let commands = shell_lines(include_str!("../docs/operating/install.md"));
+    assert!(commands.len() <= 10, "{commands:?}");
+    let (port, folder) = (free_ports(3), tempfile::tempdir().unwrap());
+    let commands = commands.join("\n").replace("7201", &port.to_string());
+    let script = format!("set -eux; trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n{commands}");
+    let (out, _) = run_script(&script, folder.path(), port).await;
+    assert!(out.contains(&format!("https://127.0.0.1:{}", port + 2)) && out.ends_with("blue"), "{out}");
+}
+
+/// Each page is tested, and listed. `.ci/package` installs the package, because that needs root.
 #[test]
 fn no_page_is_forgotten() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating");

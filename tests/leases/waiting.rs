@@ -109,6 +109,26 @@ async fn a_waiter_that_gives_up_changes_nothing_for_the_others() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn two_hundred_waiters_are_served_in_order_of_arrival() {
+    const WAITERS: usize = 200;
+    let (lock, _, calls) = slow_lock(usize::MAX);
+    let mut guard = soon(lock.try_acquire()).await.unwrap();
+    let mut waiters = Vec::new();
+    for _ in 0..WAITERS {
+        waiters.push(line_up(&lock, TTL).await);
+    }
+    calls.store(0, Ordering::SeqCst);
+    for waiter in waiters {
+        assert!(!waiter.is_finished());
+        assert_eq!(soon(guard.release()).await, Released::Freed);
+        // A waiter that is served too early keeps the lock, so that this wait fails.
+        guard = soon(waiter).await.unwrap().unwrap();
+    }
+    let calls = calls.load(Ordering::SeqCst);
+    assert!(calls <= 10 * WAITERS, "{calls} calls for {WAITERS} handovers");
+}
+
 /// The one ahead in line is gone without holding the lock, as after a very short turn.
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_was_seen_free_is_not_read_again() {
