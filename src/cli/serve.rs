@@ -165,7 +165,7 @@ impl Serve {
         } else {
             let node = kv_raft::server::start(&config).map_err(Failure::new)?;
             let server = kv_raft::server::http(&node);
-            let state: Arc<dyn ReadState> = Arc::new(NodeState::of(&node));
+            let state: Arc<dyn ReadState> = Arc::new(NodeState::new(&node));
             (Some(node), state, server)
         };
         let server = console::add(self.options.allow(server));

@@ -88,7 +88,7 @@ pub fn http(node: &KvNode) -> HttpServer {
 
 /// Adds the service that reports changes to a node.
 pub fn with_watch(node: KvNode) -> KvNode {
-    let watching = Watching::new(Arc::new(NodeState::of(&node)));
+    let watching = Watching::new(Arc::new(NodeState::new(&node)));
     node.beside(KvWatchServer::new(watching))
 }
 
@@ -101,7 +101,7 @@ pub struct NodeState {
 
 impl NodeState {
     /// The state of this node.
-    pub fn of(node: &KvNode) -> Self {
+    pub fn new(node: &KvNode) -> Self {
         Self { rsm: node.node().rsm().clone(), leader: node.node().leader() }
     }
 }

@@ -115,7 +115,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 async fn measure(arguments: &Arguments) -> Result<()> {
     arguments.program.check()?;
     anyhow::ensure!(arguments.nodes >= 3, "a cluster needs at least three nodes to replace its leader");
-    let shape = Shape::of(arguments.nodes);
+    let shape = Shape::with_nodes(arguments.nodes);
     let mut cluster = Cluster::start(&arguments.program, &arguments.folder.folder, shape).await?;
     let client = ClusterKvClient::new(cluster.urls(), 1);
     let workers = workload::workers(&[client], arguments.op, arguments.concurrency, &arguments.size).await?;

@@ -108,7 +108,7 @@ async fn measure(arguments: &Arguments) -> Result<()> {
 }
 
 async fn hand_over(arguments: &Arguments, clients: usize) -> Result<Row> {
-    let shape = Shape::of(3);
+    let shape = Shape::with_nodes(3);
     let cluster = Cluster::start(&arguments.program, &arguments.folder.folder, shape).await?;
     let contest = Arc::new(Contest::default());
     let counted = contest.clone();

@@ -72,7 +72,7 @@ async fn measure(arguments: &Arguments) -> Result<()> {
     }
     let name = |case: &Case| format!("{} at {} of {} nodes", case.op.name(), case.concurrency, case.nodes);
     let samples = turns::take(&cases, arguments.repeat.rounds, name, async |case: &Case| {
-        let shape = Shape::of(case.nodes);
+        let shape = Shape::with_nodes(case.nodes);
         let cluster = Cluster::start(&arguments.program, &arguments.folder.folder, shape).await?;
         let (size, time) = (arguments.size.clone(), arguments.repeat.timing());
         Load { op: case.op, concurrency: case.concurrency, size, time }.on(&[cluster.client()], &cluster.pids()).await

@@ -135,9 +135,9 @@ async fn run_store(arguments: &Arguments, case: Case, system: System) -> Result<
     let (shape, size) = match case.sweep {
         Sweep::Keys => return run_keys(arguments, case, system).await,
         Sweep::Log => return run_log(arguments, case).await,
-        Sweep::Concurrency | Sweep::Calls => (Shape::of(3), usual),
-        Sweep::Nodes => (Shape::of(case.x), usual),
-        Sweep::Values => (Shape::of(3), Size { value_bytes: case.x, ..usual }),
+        Sweep::Concurrency | Sweep::Calls => (Shape::with_nodes(3), usual),
+        Sweep::Nodes => (Shape::with_nodes(case.x), usual),
+        Sweep::Values => (Shape::with_nodes(3), Size { value_bytes: case.x, ..usual }),
         Sweep::Links => (Shape::with_round_trip_ms(case.x), Size { keys_per_worker: Some(LINK_KEYS), ..usual }),
     };
     let (concurrency, time) = (case.concurrency(arguments.fixed_concurrency), arguments.repeat.timing());
@@ -148,13 +148,13 @@ async fn run_store(arguments: &Arguments, case: Case, system: System) -> Result<
 async fn run_keys(arguments: &Arguments, case: Case, system: System) -> Result<Vec<Sample>> {
     let stores = &arguments.stores;
     if system == System::Etcd {
-        let mut cluster = stores.start_etcd(Shape::of(3)).await?;
+        let mut cluster = stores.start_etcd(Shape::with_nodes(3)).await?;
         let population = Population::new(cluster.clients(&stores.etcd).await?.remove(0), case.x, VALUE_BYTES);
         population.create_all().await?;
         cluster.all_applied(CATCH_UP_TIME).await?;
         return run_filled(arguments, case, &population, &cluster.pids()).await;
     }
-    let mut cluster = stores.start_ours(Shape::of(3)).await?;
+    let mut cluster = stores.start_ours(Shape::with_nodes(3)).await?;
     let population = Population::new(cluster.client(), case.x, VALUE_BYTES);
     population.create_all().await?;
     cluster.all_applied(CATCH_UP_TIME).await?;
@@ -162,7 +162,8 @@ async fn run_keys(arguments: &Arguments, case: Case, system: System) -> Result<V
 }
 
 async fn run_log(arguments: &Arguments, case: Case) -> Result<Vec<Sample>> {
-    let mut cluster = arguments.stores.start_ours(Shape { snapshot_log_bytes: Some(0), ..Shape::of(3) }).await?;
+    let mut cluster =
+        arguments.stores.start_ours(Shape { snapshot_log_bytes: Some(0), ..Shape::with_nodes(3) }).await?;
     let keys = LOG_KEYS.max(arguments.fixed_concurrency).min(case.x);
     let population = Population::new(cluster.client(), keys, VALUE_BYTES);
     population.put_in_turn(case.x).await?;

@@ -67,13 +67,13 @@ pub struct Shape {
 
 impl Shape {
     /// This number of nodes, with default settings and direct connections.
-    pub fn of(nodes: usize) -> Self {
+    pub fn with_nodes(nodes: usize) -> Self {
         Self { nodes, snapshot_log_bytes: None, round_trip: Duration::ZERO }
     }
 
     /// Three nodes with round trips of this number of milliseconds between them.
     pub fn with_round_trip_ms(ms: usize) -> Self {
-        Self { round_trip: Duration::from_millis(ms as u64), ..Self::of(3) }
+        Self { round_trip: Duration::from_millis(ms as u64), ..Self::with_nodes(3) }
     }
 }
 

@@ -72,7 +72,7 @@ async fn measure(arguments: &Arguments) -> Result<()> {
 }
 
 async fn run_one(arguments: &Arguments, keys: usize) -> Result<Measured> {
-    let shape = Shape { snapshot_log_bytes: Some(arguments.snapshot_log_bytes), ..Shape::of(3) };
+    let shape = Shape { snapshot_log_bytes: Some(arguments.snapshot_log_bytes), ..Shape::with_nodes(3) };
     let mut cluster = Cluster::start(&arguments.program, &arguments.folder.folder, shape).await?;
     let population = Population::new(ClusterKvClient::new(cluster.urls(), 1), keys, arguments.value_bytes);
     let before = resident(&cluster)?;

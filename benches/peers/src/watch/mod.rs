@@ -109,7 +109,7 @@ impl Arguments {
         let changes = Arc::new(Changes::default());
         let mut reading = JoinSet::new();
         if system == System::Ours {
-            let cluster = self.stores.start_ours(Shape::of(3)).await?;
+            let cluster = self.stores.start_ours(Shape::with_nodes(3)).await?;
             let urls = cluster.urls();
             // They stay open until the end.
             let mut stopped = Vec::new();
@@ -124,7 +124,7 @@ impl Arguments {
             let client = ClusterKvClient::new(urls, 1);
             return self.load(client, &changes, &cluster.pids()).await;
         }
-        let mut cluster = self.stores.start_etcd(Shape::of(3)).await?;
+        let mut cluster = self.stores.start_etcd(Shape::with_nodes(3)).await?;
         let client = cluster.clients(&self.stores.etcd).await?.remove(0);
         let members = cluster.connect_all().await?;
         let mut stopped = Vec::new();
