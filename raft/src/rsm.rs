@@ -60,6 +60,7 @@ pub(crate) use self::entry::runs_command;
 pub(crate) use self::large::LARGE_BYTES;
 use self::large::LargeAnswers;
 use self::replica::{PanickedCommand, Replica};
+pub(crate) use self::sessions::REPLIES_MAX;
 use self::sessions::SessionNames;
 use self::waiters::{NoPlace, Waiters};
 use crate::core::{ClientRefusal, ProposalResult};

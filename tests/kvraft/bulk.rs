@@ -14,6 +14,7 @@ use traitwire_kv::state::KEPT_BYTES_MAX;
 use crate::common::history::{RecordedClient, Recorder};
 use crate::common::kv_cluster::Cluster;
 use crate::common::network::NetworkConfig;
+use crate::common::process::ServerProcess;
 use crate::common::wait::soon;
 use crate::kvraft::snapshots::snapshots;
 
@@ -158,4 +159,24 @@ async fn twenty_thousand_clients_are_served_and_forgotten() {
         assert!(!sizes.is_empty() && sizes.iter().all(|size| *size <= SNAPSHOT_BYTES_MAX), "node {id}: {sizes:?}");
     }
     cluster.finish().await;
+}
+
+/// One client has more commands under way than its session has room for replies, and none of them gets stuck.
+#[tokio::test(flavor = "multi_thread")]
+async fn one_client_may_have_thousands_of_puts_under_way() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = ServerProcess::start(["--data", folder.path().to_str().unwrap()]).await;
+    let kv = ClusterKvClient::new([server.url().to_owned()], 1);
+    let mut workers = JoinSet::new();
+    for worker in 0..5_000 {
+        let kv = kv.clone();
+        workers.spawn(async move {
+            for version in 0..3 {
+                assert_eq!(kv.put(&format!("k{worker}"), "v", version).await, Ok(()));
+            }
+        });
+    }
+    while let Some(ended) = soon(workers.join_next()).await {
+        ended.unwrap();
+    }
 }

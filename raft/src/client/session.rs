@@ -5,8 +5,10 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, MutexGuard};
 
+use tokio::sync::{Semaphore, SemaphorePermit};
 use traitwire::sync::Mutex;
 
+use crate::rsm::REPLIES_MAX;
 use crate::rules;
 use crate::services::rsm::Ticket;
 
@@ -37,9 +39,14 @@ impl Sessions {
 }
 
 /// A session.
+///
+/// Invariant: no number is [`REPLIES_MAX`] or more ahead of the oldest unanswered one. The nodes keep all replies from
+/// that one on, and would have no room left to run it when it is sent again.
 pub struct Session {
     id: u64,
     numbers: Mutex<Numbers>,
+    /// A permit for each number that may be used now.
+    window: Semaphore,
 }
 
 impl fmt::Debug for Session {
@@ -54,23 +61,40 @@ struct Numbers {
     unanswered: BTreeSet<u64>,
 }
 
+impl Numbers {
+    fn answered_below(&self) -> u64 {
+        self.unanswered.first().copied().unwrap_or(self.next)
+    }
+}
+
 impl Session {
     pub fn new(id: u64) -> Arc<Self> {
         let numbers = Numbers { next: 1, unanswered: BTreeSet::new() };
-        Arc::new(Self { id, numbers: Mutex::new(numbers) })
+        Arc::new(Self { id, numbers: Mutex::new(numbers), window: Semaphore::new(REPLIES_MAX) })
     }
 
     fn numbers(&self) -> MutexGuard<'_, Numbers> {
         self.numbers.lock()
     }
 
-    /// The ticket of the next command.
-    pub fn ticket(self: &Arc<Self>) -> OpenTicket {
+    /// The ticket of the next command, unless that would be too far ahead.
+    pub fn try_ticket(self: &Arc<Self>) -> Option<OpenTicket> {
+        self.window.try_acquire().ok().map(|permit| self.issue(permit))
+    }
+
+    /// Waits for the ticket of the next command.
+    pub async fn ticket(self: &Arc<Self>) -> OpenTicket {
+        self.issue(self.window.acquire().await.expect("the semaphore is never closed"))
+    }
+
+    fn issue(self: &Arc<Self>, permit: SemaphorePermit<'_>) -> OpenTicket {
+        // It comes back once this command and all before it are answered.
+        permit.forget();
         let mut numbers = self.numbers();
         let number = numbers.next;
         numbers.next += u64::from(rules::numbers_each_command());
         numbers.unanswered.insert(number);
-        let answered_below = numbers.unanswered.first().copied().unwrap_or(number);
+        let answered_below = numbers.answered_below();
         drop(numbers);
         OpenTicket { ticket: Ticket { session: self.id, number, answered_below }, session: self.clone() }
     }
@@ -94,7 +118,10 @@ impl Deref for OpenTicket {
 
 impl Drop for OpenTicket {
     fn drop(&mut self) {
-        self.session.numbers().unanswered.remove(&self.ticket.number);
+        let mut numbers = self.session.numbers();
+        let before = numbers.answered_below();
+        numbers.unanswered.remove(&self.ticket.number);
+        self.session.window.add_permits((numbers.answered_below() - before) as usize);
     }
 }
 
@@ -102,14 +129,26 @@ impl Drop for OpenTicket {
 mod tests {
     use super::*;
 
+    #[tokio::test]
+    async fn commands_wait_rather_than_crowd_out_the_oldest_one() {
+        let session = Session::new(9);
+        for _ in 0..3 {
+            let oldest = session.ticket().await;
+            // These are answered at once, while the oldest one has to be sent again.
+            assert_eq!(std::iter::from_fn(|| session.try_ticket()).take(2 * REPLIES_MAX).count(), REPLIES_MAX - 1);
+            let (next, ()) = tokio::join!(biased; session.ticket(), async { drop(oldest) });
+            assert_eq!(next.answered_below, next.number);
+        }
+    }
+
     #[test]
     fn a_ticket_says_which_replies_have_come() {
         let session = Session::new(9);
-        let (one, two) = (session.ticket(), session.ticket());
+        let (one, two) = (session.try_ticket().unwrap(), session.try_ticket().unwrap());
         assert_eq!((one.number, two.number, two.answered_below), (1, 2, 1));
         drop(one);
-        assert_eq!(session.ticket().answered_below, 2);
+        assert_eq!(session.try_ticket().unwrap().answered_below, 2);
         drop(two);
-        assert_eq!(session.ticket().answered_below, 4);
+        assert_eq!(session.try_ticket().unwrap().answered_below, 4);
     }
 }

@@ -249,11 +249,17 @@ impl ClusterTransport {
                     Some(session) => session,
                     None => Box::pin(self.router.session(endpoint, &stub, tries, deadline)).await?,
                 };
-                let ticket = session.ticket();
+                let ticket = match session.try_ticket() {
+                    Some(ticket) => ticket,
+                    None => {
+                        let ticket = async { Ok::<_, RpcError>(session.ticket().await) };
+                        Box::pin(within(deadline, ticket)).await.map_err(RpcError::not_executed)?
+                    }
+                };
                 ticketed.insert(Ticketed { session, ticket, maybe_executed: false })
             }
         };
-        let again = (!rules::retries_with_same_ticket()).then(|| command.session.ticket());
+        let again = (!rules::retries_with_same_ticket()).then(|| command.session.try_ticket()).flatten();
         let ticket = Some(**again.as_ref().unwrap_or(&command.ticket));
         let args = SubmitArgs { ticket, command: logged.to_owned() };
         let asked = async { Ok(read_outcome(stub.submit(args).await?.reply)) };

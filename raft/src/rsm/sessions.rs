@@ -15,7 +15,7 @@ use crate::services::rsm::Ticket;
 const SESSIONS_MAX: usize = 10_000;
 
 /// The greatest number of replies that one session keeps.
-const REPLIES_MAX: usize = 4_096;
+pub(crate) const REPLIES_MAX: usize = 4_096;
 
 /// The greatest size of all kept replies, each with [`REPLY_OVERHEAD`].
 const REPLY_BYTES_MAX: usize = 64 << 20;
