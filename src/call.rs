@@ -67,10 +67,11 @@ impl From<Failure<Infallible>> for KVError {
         match failure {
             Failure::Kv(error) => error,
             Failure::OtherVersion(_) => Self::Version,
+            // An earlier copy of the put has had no answer.
+            Failure::Invalid(error) if error.executed() == Executed::Unknown => Self::Maybe,
             Failure::Invalid(error) => match error.code() {
                 // The lease has ended, or the lock is lost: somebody else has been at work.
-                Code::NotFound | Code::FailedPrecondition if error.executed() == Executed::No => Self::Version,
-                Code::NotFound | Code::FailedPrecondition => Self::Maybe,
+                Code::NotFound | Code::FailedPrecondition => Self::Version,
                 Code::PermissionDenied | Code::Unauthenticated => {
                     log_denial(&error);
                     Self::NoKey
@@ -231,3 +232,17 @@ macro_rules! kv_methods {
     };
 }
 pub(crate) use kv_methods;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_after_an_unanswered_put_is_in_doubt() {
+        for code in [Code::InvalidArgument, Code::NotFound, Code::PermissionDenied, Code::Unauthenticated] {
+            let error = RpcError::new(code, "refused");
+            assert_eq!(KVError::from(Failure::Invalid(error.clone().maybe_executed())), KVError::Maybe);
+            assert_ne!(KVError::from(Failure::Invalid(error.not_executed())), KVError::Maybe);
+        }
+    }
+}
