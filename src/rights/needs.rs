@@ -9,14 +9,14 @@ use serde_json::value::RawValue;
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, Call, CallContext, Code, RpcError, RpcResult, RpcStream, Server, Version};
 use traitwire_raft::replicated::{Machine, Replicated};
-use traitwire_raft::rsm::{ApplyContext, RawStateMachine};
+use traitwire_raft::rsm::{ApplyContext, LARGE_BYTES, RawStateMachine};
 use traitwire_raft::services::rsm::{
     QueryArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer, SessionReply, StatusReply, SubmitArgs, SubmitReply,
 };
 
 use crate::services::kv::{
     DeleteReply, Fence, GetReply, KeyRange, Kv, KvCalls, LeaseInfo, LeaseReply, Operation, PutReply, Range, RangeReply,
-    Txn, TxnReply,
+    TXN_PARTS_MAX, Txn, TxnReply,
 };
 use crate::services::watch::{Changes, KvWatch, KvWatchServer};
 
@@ -52,6 +52,15 @@ const WITHOUT_KEYS: [&str; 2] = ["member.list", "member.watch"];
 
 /// Finds out what a call of the caller `owner` needs.
 pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {
+    if call.arguments.len() < LARGE_BYTES {
+        return note(owner, call).await;
+    }
+    let (owner, call, runtime) = (owner.to_owned(), call.clone(), tokio::runtime::Handle::current());
+    let noted = tokio::task::spawn_blocking(move || runtime.block_on(note(&owner, &call))).await;
+    noted.map_err(|_| RpcError::internal("the rights of the call could not be checked").not_executed())?
+}
+
+async fn note(owner: &str, call: &Call) -> RpcResult<Needs> {
     let method = call.descriptor.map_or(&*call.method, |method| method.name);
     let arguments = call.arguments.clone();
     if WITHOUT_KEYS.contains(&method) {
@@ -232,9 +241,11 @@ impl Rsm for Recorder {
         let mut machine = Machine::<Calls>::new(Notes::new(&self.owner));
         machine.apply_raw(&context(), args.command.get())?;
         let Notes { keys, arguments, .. } = machine.state();
-        let name = match arguments {
-            Some(_) => Machine::<Calls>::check_command(args.command.get())?.unwrap_or_default(),
-            None => "",
+        // The node checks the command later. One with too many parts is refused before the rights to each are checked.
+        let name = if arguments.is_some() || keys.lock().len() > TXN_PARTS_MAX {
+            Machine::<Calls>::check_command(args.command.get())?.unwrap_or_default()
+        } else {
+            ""
         };
         let changed = arguments.as_ref().map(|arguments| {
             let ticket = args.ticket.map(|ticket| json!({ "ticket": ticket }));

@@ -15,8 +15,8 @@ use traitwire::{RpcError, RpcResult};
 use super::{ApplyContext, RawStateMachine, RsmHandle, hash_of, stopping};
 use crate::services::rsm::ReplyErr;
 
-/// From this size on, a message is large.
-pub(crate) const LARGE_BYTES: usize = 256 << 10;
+/// From this size on, a message is large: it should not be read or written on the thread of a node.
+pub const LARGE_BYTES: usize = 256 << 10;
 /// How long a large message waits for another thread.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How many queries with large answers are remembered.

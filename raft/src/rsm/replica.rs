@@ -149,11 +149,12 @@ impl<M: RawStateMachine> Replica<M> {
 
     fn apply_command(&mut self, index: Index, command: &Command) -> Result<Option<(u64, CommandOutcome)>, RsmError> {
         if let Some(RunEntry { id, at, ticket, command }) = RunEntry::recognize(command) {
-            let cx = ApplyContext::new(index, Duration::from_millis(self.clock.advance(at)), id);
-            match self.run_once(&cx, ticket.as_ref(), command) {
-                // The entry has more members, and needs the parser after all. The command has not run.
-                Err(_) if serde_json::from_str::<&RawValue>(command).is_err() => {}
-                outcome => return Ok(Some((id, outcome?))),
+            let cx = ApplyContext::new(index, Duration::from_millis(self.clock.applied_ms().max(at)), id);
+            let outcome = self.run_once(&cx, ticket.as_ref(), command);
+            // Otherwise the entry has more members, and needs the parser after all. The command has not run.
+            if matches!(outcome, Ok(CommandOutcome::Reply(_))) || serde_json::from_str::<&RawValue>(command).is_ok() {
+                self.clock.advance(at);
+                return Ok(Some((id, outcome?)));
             }
         }
         let Entry { id, owner, at, action } = match serde_json::from_str(command.json()) {
