@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use tokio::runtime::{self, Handle};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -33,7 +34,6 @@ use super::receive::{check_reply_bytes, next_chunk};
 use super::table::{CallTable, HasCalls, PendingReply};
 use crate::call::Call;
 use crate::error::{RpcError, RpcResult};
-use crate::jsonrpc;
 use crate::jsonrpc::splitter::Splitter;
 use crate::log::Excerpt;
 use crate::sync::Mutex;
@@ -53,8 +53,8 @@ fn is_path_segment(name: &str) -> bool {
 enum Admission {
     /// It is sent at once, in a request of its own.
     SendNow(Call, InflightBatch),
-    /// It is queued, and its reply arrives here.
-    Queued(PendingReply<Batcher>),
+    /// It is queued, and its reply arrives here. It needs a timer of its own for this deadline.
+    Queued(PendingReply<Batcher>, Option<Instant>),
 }
 
 /// Combines the calls to one server into requests.
@@ -78,8 +78,8 @@ struct State {
     queue: VecDeque<QueuedCall>,
     /// The calls in the queue and in batches.
     table: CallTable<()>,
-    /// Whether a [`FlushTask`] is running. There is one whenever the queue is not empty.
-    has_flush_task: bool,
+    /// The runtime of the [`FlushTask`]. There is one whenever the queue is not empty.
+    flush_task: Option<runtime::Id>,
     /// The number of calls in the last batch. After a batch of several calls, the next call is queued even if nothing
     /// is under way: others are about to follow it.
     last_batch_calls: usize,
@@ -103,16 +103,12 @@ impl Batcher {
     /// There are several futures rather than one, so that each of the many queued calls only takes the memory of an id,
     /// and not that of a whole HTTP request.
     pub(super) fn send(self: &Arc<Self>, call: Call) -> BoxFuture<'_, RpcResult<Bytes>> {
-        let (deadline, now) = (call.deadline, Instant::now());
+        let deadline = call.deadline;
         if self.limits.max_batch_calls <= 1 || call.arguments.len() >= self.limits.max_batch_bytes {
             return with_timer(deadline, Box::pin(self.send_alone(call, None)));
         }
-        match self.admit(call, now) {
-            Ok(Admission::Queued(reply)) => {
-                // A batch has one timer for all its calls, but the queue has none.
-                let in_queue = deadline.filter(|end| end.saturating_duration_since(now) <= self.limits.linger);
-                with_timer(in_queue, Box::pin(reply))
-            }
+        match self.admit(call) {
+            Ok(Admission::Queued(reply, deadline)) => with_timer(deadline, Box::pin(reply)),
             Ok(Admission::SendNow(call, inflight)) => {
                 with_timer(deadline, Box::pin(self.send_alone(call, Some(inflight))))
             }
@@ -129,7 +125,7 @@ impl Batcher {
         self.client.open(call, self.limits.max_reply_bytes).await.map(|()| Bytes::new())
     }
 
-    fn admit(self: &Arc<Self>, call: Call, now: Instant) -> RpcResult<Admission> {
+    fn admit(self: &Arc<Self>, call: Call) -> RpcResult<Admission> {
         let mut state = self.state();
         let has_room = self.has_room(&state);
         if has_room && state.last_batch_calls <= 1 && state.queue.is_empty() {
@@ -142,15 +138,19 @@ impl Batcher {
                  `CoalesceLimits::max_queued_calls`"
             )));
         }
+        let (now, runtime) = (Instant::now(), Handle::current().id());
+        let needs_flush_task = state.flush_task.is_none();
+        // A batch has one timer for all its calls. But the queue has none, and another runtime may stand still.
+        let is_elsewhere = *state.flush_task.get_or_insert(runtime) != runtime;
+        let deadline = call.deadline.filter(|end| is_elsewhere || end.duration_since(now) <= self.limits.linger);
         let id = state.table.open(call.deadline, ());
         state.queue.push_back(QueuedCall { call, id, since: now });
-        let needs_flush_task = !std::mem::replace(&mut state.has_flush_task, true);
         drop(state);
         if needs_flush_task {
             let task = FlushTask { batcher: Arc::clone(self), is_finished: false };
             tokio::spawn(task.run(has_room));
         }
-        Ok(Admission::Queued(PendingReply::new(self, id)))
+        Ok(Admission::Queued(PendingReply::new(self, id), deadline))
     }
 
     /// Waits until a batch gets its first reply, but no longer than `time`.
@@ -274,7 +274,7 @@ impl Batcher {
         let mut splitter = Splitter::default();
         loop {
             let delivered = match pending.while_wanted(next_chunk(&mut response)).await? {
-                Ok(Some(chunk)) => deliver(chunk, &mut splitter, pending),
+                Ok(Some(chunk)) => pending.deliver_chunk(chunk, &mut splitter),
                 Ok(None) => Err(RpcError::unavailable("the server did not answer this call of a batch")),
                 Err(error) => Err(error),
             };
@@ -305,24 +305,6 @@ impl HasCalls for Batcher {
             self.abandoned.notify_waiters();
         }
     }
-}
-
-/// Distributes the replies that a chunk of a body completes.
-fn deliver(chunk: Bytes, splitter: &mut Splitter, pending: &mut PendingReplies) -> RpcResult<()> {
-    // Most bodies arrive in one chunk, which need not be split.
-    if splitter.held_bytes() == 0
-        && chunk.ends_with(b"]")
-        && let Some(replies) = std::str::from_utf8(&chunk).ok().and_then(jsonrpc::replies)
-    {
-        return pending.deliver(replies, &chunk);
-    }
-    splitter.push(chunk);
-    while let Some(object) = splitter.next_object() {
-        let reply = jsonrpc::reply(&object)
-            .map_err(|error| RpcError::internal(format!("the server's reply is not valid JSON-RPC: {error}")))?;
-        pending.deliver([reply], &object)?;
-    }
-    Ok(())
 }
 
 /// A batch that waits for its first reply. Dropping it makes room for the next one.
@@ -376,7 +358,7 @@ impl FlushTask {
         let mut state = self.batcher.state();
         let waited = state.queue.front().map(|oldest| oldest.since.elapsed());
         self.is_finished = waited.is_none();
-        state.has_flush_task = !self.is_finished;
+        state.flush_task.take_if(|_| self.is_finished);
         waited
     }
 }
@@ -387,7 +369,7 @@ impl Drop for FlushTask {
             return;
         }
         let mut state = self.batcher.state();
-        state.has_flush_task = false;
+        state.flush_task = None;
         while let Some(queued) = state.queue.pop_front() {
             let error = RpcError::unavailable("the runtime that was to send the call has shut down");
             state.table.finish(queued.id, Err(error.not_executed()));

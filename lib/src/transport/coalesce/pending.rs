@@ -9,7 +9,8 @@ use super::Batcher;
 use super::batch::QueuedCall;
 use crate::call::earlier;
 use crate::error::{RpcError, RpcResult};
-use crate::jsonrpc::ReplyObject;
+use crate::jsonrpc::splitter::Splitter;
+use crate::jsonrpc::{self, ReplyObject};
 use crate::transport::interface::no_reply_in_time;
 
 /// The calls of a batch that have no reply yet. If this is dropped, they fail.
@@ -87,12 +88,26 @@ impl PendingReplies {
         }
     }
 
+    /// Distributes the replies that a chunk of a body completes.
+    pub(super) fn deliver_chunk(&mut self, chunk: Bytes, splitter: &mut Splitter) -> RpcResult<()> {
+        // Most bodies arrive in one chunk, which need not be split.
+        if splitter.held_bytes() == 0
+            && chunk.ends_with(b"]")
+            && let Some(replies) = std::str::from_utf8(&chunk).ok().and_then(jsonrpc::replies)
+        {
+            return self.deliver(replies, &chunk);
+        }
+        splitter.push(chunk);
+        while let Some(object) = splitter.next_object() {
+            let reply = jsonrpc::reply(&object)
+                .map_err(|error| RpcError::internal(format!("the server's reply is not valid JSON-RPC: {error}")))?;
+            self.deliver([reply], &object)?;
+        }
+        Ok(())
+    }
+
     /// Passes replies, which are parts of `text`, to their callers. A reply without an id rejects the whole batch.
-    pub(super) fn deliver<'a>(
-        &mut self,
-        replies: impl IntoIterator<Item = ReplyObject<'a>>,
-        text: &Bytes,
-    ) -> RpcResult<()> {
+    fn deliver<'a>(&mut self, replies: impl IntoIterator<Item = ReplyObject<'a>>, text: &Bytes) -> RpcResult<()> {
         let table = &mut self.batcher.state().table;
         for reply in replies {
             let Some(index) = reply.id else {

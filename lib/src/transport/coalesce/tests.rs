@@ -352,3 +352,19 @@ async fn a_reply_over_the_limit_is_refused() {
     }
     assert_eq!(errors, BTreeMap::from([("alone", "resource_exhausted"), ("not plain", "resource_exhausted")]));
 }
+
+/// Runtimes may share a client. One that stands still does not keep the calls of another from ending.
+#[test]
+fn a_deadline_does_not_depend_on_another_runtime() {
+    let [still, running] = [(); 2]
+        .map(|()| tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap());
+    let busy = still.block_on(Busy::new());
+    let _queued = {
+        let _entered = still.enter();
+        busy.transport.send(call_number(1))
+    };
+    running.block_on(async {
+        let call = Call { deadline: Some(Instant::now() + Duration::from_secs(1)), ..call_number(2) };
+        assert!(tokio::time::timeout(Duration::from_secs(2), busy.transport.send(call)).await.unwrap().is_err());
+    });
+}
