@@ -43,9 +43,12 @@ pub(super) const UNREAD_BYTES_MAX: usize = 1 << 20;
 /// knows how large its reply will be.
 const FRESH_CALLS_MAX: usize = 128;
 
-/// The same at the beginning of a long batch while large replies are expected: to make many and then find no room for
-/// them would waste much work. Each reply lets as many more calls be fresh. A server that makes large replies is slow
-/// in everything, so a call counts as slow later, too.
+/// A long batch begins with this many fresh reads. If their replies are large, to make many and then find no room for
+/// them would waste much work. Each reply lets as many more be fresh.
+const FRESH_READS_FIRST: usize = 8;
+
+/// The same for any calls while large replies are expected. A server that makes large replies is slow in everything, so
+/// a call counts as slow later, too.
 const FRESH_CALLS_CAREFUL: usize = 1;
 const SLOW_AFTER_CAREFUL: Duration = Duration::from_millis(100);
 
@@ -161,8 +164,9 @@ struct Batch {
     running: FuturesUnordered<RunningCall>,
     /// How many running calls are slow. Others need not wait until the size of their replies is known.
     slow: usize,
-    /// Whether large replies are expected.
-    is_careful: bool,
+    is_long: bool,
+    /// Whether a read-only call has had to wait.
+    has_reads: bool,
     /// How many calls have ended, and how often those under way have proved to be slow.
     proven: usize,
     /// Calls are started while the caller has fewer unread bytes than this.
@@ -179,7 +183,8 @@ impl Batch {
             queue: VecDeque::new(),
             running: FuturesUnordered::new(),
             slow: 0,
-            is_careful: calls > SHORT_BATCH_CALLS && state.expects_large_replies(),
+            is_long: calls > SHORT_BATCH_CALLS,
+            has_reads: false,
             proven: 0,
             max_unread: UNREAD_BYTES_MAX,
             replies: ReplyWriter::for_batch(state),
@@ -191,14 +196,22 @@ impl Batch {
     fn may_start(&self) -> bool {
         let unread = self.replies.unread_bytes();
         let fresh = self.running.len().saturating_sub(self.slow);
-        let expected = fresh.saturating_mul(self.replies.average_bytes());
-        let max_fresh = if self.is_careful {
-            FRESH_CALLS_CAREFUL.saturating_mul(1 + self.proven).min(FRESH_CALLS_MAX)
-        } else {
-            FRESH_CALLS_MAX
+        let is_within = || {
+            let step = match () {
+                () if self.is_careful() => FRESH_CALLS_CAREFUL,
+                () if self.is_long && self.has_reads => FRESH_READS_FIRST,
+                () => FRESH_CALLS_MAX,
+            };
+            let expected = fresh.saturating_mul(self.replies.average_bytes());
+            fresh < step.saturating_mul(1 + self.proven).min(FRESH_CALLS_MAX)
+                && expected < UNREAD_BYTES_MAX.min(self.max_unread - unread)
         };
-        let is_within = fresh < max_fresh && unread.saturating_add(expected) < self.max_unread;
-        is_within || (fresh == 0 && unread < self.max_unread) || self.replies.full().is_some()
+        (unread < self.max_unread && (fresh == 0 || is_within())) || self.replies.full().is_some()
+    }
+
+    /// Whether many large replies are expected.
+    fn is_careful(&self) -> bool {
+        self.is_long && self.state.expects_large_replies()
     }
 
     /// Starts a call, or refuses it if there is no room for its reply. Returns whether its caller expects a reply.
@@ -214,7 +227,10 @@ impl Batch {
                 // Most calls end the first time they are polled. Only the others are kept.
                 match poll_once(&mut running).await {
                     Poll::Ready(reply) => self.write(reply),
-                    Poll::Pending => self.running.push(running),
+                    Poll::Pending => {
+                        self.has_reads |= running.method.is_some_and(MethodDescriptor::is_read_only);
+                        self.running.push(running);
+                    }
                 }
                 owes_reply
             }
@@ -261,7 +277,7 @@ impl Batch {
     async fn step(&mut self) {
         self.turns.pause();
         let has_fresh = self.running.len() > self.slow;
-        let slow_after = if self.is_careful { SLOW_AFTER_CAREFUL } else { HEADERS_WAIT_MAX };
+        let slow_after = if self.is_careful() { SLOW_AFTER_CAREFUL } else { HEADERS_WAIT_MAX };
         tokio::select! {
             Some(reply) = self.running.next() => self.write(reply),
             () = self.replies.read() => {}

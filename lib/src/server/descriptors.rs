@@ -27,6 +27,22 @@ pub(super) fn for_connections(reserved: usize) -> usize {
     limit.saturating_sub(reserved.min(limit / 2)).max(1)
 }
 
+/// Grows the table of descriptors of the process, so that it holds `count`.
+///
+/// Linux doubles that table when it is full, and then waits until every processor has passed a quiescent state. This
+/// would stop a server for tens of milliseconds, again and again, just when many callers arrive.
+pub(super) fn preallocate(count: usize) {
+    /// A larger table would take megabytes.
+    const PREALLOCATED_MAX: usize = 65_536;
+    let highest = count.min(for_connections(0)).min(PREALLOCATED_MAX).saturating_sub(1);
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest as i32) {
+        tracing::debug!(%error, highest, "cannot grow the table of descriptors");
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _unneeded = highest;
+}
+
 /// The current limit; `None` if there is none.
 fn current() -> Option<u64> {
     #[cfg(unix)]

@@ -325,6 +325,7 @@ impl fmt::Debug for HttpServer {
 async fn accept_connections(listener: &impl Listener, state: &ServerState) {
     let limits = state.limits();
     let max_connections = limits.connections.min(descriptors::for_connections(limits.reserved_descriptors));
+    descriptors::preallocate(max_connections.saturating_add(limits.reserved_descriptors));
     loop {
         match listener.accept().await {
             Ok((socket, info)) => match state.connections().add(max_connections) {
