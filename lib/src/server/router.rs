@@ -146,6 +146,17 @@ async fn route(
         let arguments = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
         return call(state, source, (path, descriptor, connect), arguments, head).await;
     }
+    json_rpc(state, source, head, body, is_peer).await
+}
+
+/// Answers `POST /`.
+async fn json_rpc(
+    state: &ServerState,
+    source: RequestSource<'_>,
+    head: Parts,
+    body: Bytes,
+    is_peer: bool,
+) -> Result<Response<Body>, Rejection> {
     let deadline = deadline(&head.headers)?;
     let headers = Arc::new(head.headers);
     let extensions = source.extensions(head.extensions);

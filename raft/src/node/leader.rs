@@ -109,7 +109,7 @@ impl<M: RawStateMachine> LeaderClient<M> {
         if self.rsm.catches_up(index).await {
             return Ok(());
         }
-        Err(ReplyErr::NoAnswer { message: "this node is behind the leader".into(), submitted: false })
+        Err(ReplyErr::NoAnswer { message: "this node is behind the leader".into(), submitted: false, cause: None })
     }
 
     /// The leader, as far as this node knows.
