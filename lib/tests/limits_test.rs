@@ -667,3 +667,37 @@ async fn a_shutdown_refuses_new_calls_and_only_waits_for_running_ones() {
     assert!(began.elapsed() < Duration::from_secs(3), "it waited for a caller that does not read");
     assert_eq!(half_head.read(&mut [0]).await.unwrap_or(0), 0);
 }
+
+/// Blocks its thread like a decoder on a large message, until another call has been answered.
+struct SlowDecoder {
+    begun: tokio::sync::Notify,
+    answered: std::sync::Mutex<std::sync::mpsc::Receiver<()>>,
+}
+
+#[traitwire::async_trait]
+impl traitwire::Server for SlowDecoder {
+    async fn dispatch(&self, name: &str, _args: String) -> String {
+        if name == "large" {
+            self.begun.notify_one();
+            self.answered.lock().unwrap().recv_timeout(Duration::from_secs(60)).unwrap();
+            tokio::task::yield_now().await;
+        }
+        "true".to_owned()
+    }
+}
+
+#[tokio::test]
+async fn large_arguments_do_not_block_a_server_with_one_thread() {
+    let (answer, answered) = std::sync::mpsc::channel();
+    let server = Arc::new(SlowDecoder { begun: tokio::sync::Notify::new(), answered: answered.into() });
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = traitwire::RpcClient::new(format!("http://{}", listener.local_addr().unwrap()), 1);
+    tokio::spawn(traitwire::serve(listener, server.clone(), std::future::pending()));
+    let escaped = "\n".repeat(500_000);
+    let (large, ()) = tokio::join!(client.try_call("large", &escaped), async {
+        server.begun.notified().await;
+        assert_eq!(client.try_call("small", &()).await, Ok(true));
+        answer.send(()).unwrap();
+    });
+    assert_eq!(large, Ok(true));
+}

@@ -72,7 +72,6 @@ pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use context::ApplyContext;
 pub use error::{OpenError, RsmError};
 pub use freeze::Frozen;
-pub use large::LARGE_BYTES;
 pub use limits::{WAIT_MAX, time_for};
 pub(crate) use limits::{deadline, deadline_within};
 pub(crate) use replay::{check_state, replay, skip_head};
@@ -162,12 +161,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// # Errors
     /// See [`RsmHandle::submit`]. A command that [`RawStateMachine::check_command`] refuses is [`ReplyErr::Invalid`].
     pub async fn submit_raw(&self, command: &RawValue, ticket: Option<Ticket>) -> Result<Box<RawValue>, ReplyErr> {
-        let name = if command.get().len() < LARGE_BYTES {
-            M::check_command(command.get())?
-        } else {
-            let copy = command.to_owned();
-            Box::pin(self.check_large(move || M::check_command(copy.get()))).await??
-        };
+        let name = M::check_command(command.get())?;
         self.submit_checked(name, command, ticket).await
     }
 

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, Call, CallContext, Code, RpcError, RpcResult, RpcStream, Server, Version};
 use traitwire_raft::replicated::{Machine, Replicated};
-use traitwire_raft::rsm::{ApplyContext, LARGE_BYTES, RawStateMachine};
+use traitwire_raft::rsm::{ApplyContext, RawStateMachine};
 use traitwire_raft::services::rsm::{
     QueryArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer, SessionReply, StatusReply, SubmitArgs, SubmitReply,
 };
@@ -52,15 +52,6 @@ const WITHOUT_KEYS: [&str; 2] = ["member.list", "member.watch"];
 
 /// Finds out what a call of the caller `owner` needs.
 pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {
-    if call.arguments.len() < LARGE_BYTES {
-        return note(owner, call).await;
-    }
-    let (owner, call, runtime) = (owner.to_owned(), call.clone(), tokio::runtime::Handle::current());
-    let noted = tokio::task::spawn_blocking(move || runtime.block_on(note(&owner, &call))).await;
-    noted.map_err(|_| RpcError::internal("the rights of the call could not be checked").not_executed())?
-}
-
-async fn note(owner: &str, call: &Call) -> RpcResult<Needs> {
     let method = call.descriptor.map_or(&*call.method, |method| method.name);
     let arguments = call.arguments.clone();
     if WITHOUT_KEYS.contains(&method) {

@@ -63,6 +63,8 @@ struct Shared {
     unread_replies: Arc<Budget>,
     callers: Callers,
     long_batches: Arc<Semaphore>,
+    /// One permit for each thread that decodes large arguments: of clients, and of peers.
+    decoding_threads: [Arc<Semaphore>; 2],
     /// How many requests have arrived.
     requests: AtomicU64,
     since: Instant,
@@ -101,8 +103,8 @@ pub(super) struct ServerParts {
     pub(super) metrics: Option<Registry>,
 }
 
-/// How many long batches may run at the same time. They leave one core to quick calls.
-fn long_batches_max() -> usize {
+/// How many cores long work may take. It leaves one to quick calls.
+fn spare_cores() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| cores.get().saturating_sub(1).max(1))
 }
 
@@ -132,7 +134,8 @@ impl ServerState {
                 peer_bodies: Bodies::new(limits.total_peer_body_bytes, limits.body_bytes),
                 unread_replies: Budget::new(limits.unread_reply_bytes),
                 callers: Callers::default(),
-                long_batches: Arc::new(Semaphore::new(long_batches_max())),
+                long_batches: Arc::new(Semaphore::new(spare_cores())),
+                decoding_threads: [(); 2].map(|()| Arc::new(Semaphore::new(spare_cores()))),
                 requests: AtomicU64::new(0),
                 since: Instant::now(),
                 large_reply_ms: AtomicU64::new(0),

@@ -14,7 +14,7 @@ use traitwire::{
 use super::call::{LoggedCall, bytes_of, read_outcome};
 use super::{Consistency, Machine, Replicated};
 use crate::node::{Leader, LeaderClient, Node};
-use crate::rsm::{ApplyContext, LARGE_BYTES, NodeConfig, OpenError, RsmHandle};
+use crate::rsm::{ApplyContext, NodeConfig, OpenError, RsmHandle};
 use crate::services::raft::NodeId;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, SubmitArgs};
 
@@ -168,14 +168,9 @@ impl<R: Replicated> Server for ReplicaService<R> {
     async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
         let method = R::method(name).ok_or_else(|| unknown_method(&R::services(), name))?;
         // An invalid call gets its answer even if there is no leader.
-        let command = if args.len() < LARGE_BYTES {
-            checked_command::<R>(method, &args)?
-        } else {
-            let args = args.clone();
-            self.rsm.check_large(move || checked_command::<R>(method, &args)).await??
-        };
-        if let Some(command) = command {
-            return self.submit(method.name, &command).await;
+        R::check(method.name, text(&args)?)?;
+        if !method.is_read_only() {
+            return self.submit(method.name, &LoggedCall::write(method.name, &args)?).await;
         }
         let consistency = CallContext::current().map(|context| Consistency::from_headers(&context.headers));
         match consistency.transpose()?.unwrap_or_default() {
@@ -191,10 +186,4 @@ impl<R: Replicated> Server for ReplicaService<R> {
     fn services(&self) -> Vec<&'static ServiceDescriptor> {
         R::services()
     }
-}
-
-/// Checks the arguments of a call. Returns it as a command for the log, unless it is a query.
-fn checked_command<R: Replicated>(method: &MethodDescriptor, args: &Bytes) -> RpcResult<Option<Box<RawValue>>> {
-    R::check(method.name, text(args)?)?;
-    (!method.is_read_only()).then(|| LoggedCall::write(method.name, args)).transpose()
 }

@@ -1,8 +1,8 @@
-//! Messages that take long to read or write as JSON, such as values of several megabytes. The thread of a node would be
-//! late in everything else meanwhile, so another one checks large commands and writes large answers.
+//! Answers that take long to write as JSON, such as values of several megabytes. The thread of a node would be late in
+//! everything else meanwhile, so another one writes them.
 
 use std::hash::Hash;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -15,9 +15,9 @@ use traitwire::{RpcError, RpcResult};
 use super::{ApplyContext, RawStateMachine, RsmHandle, hash_of, stopping};
 use crate::services::rsm::ReplyErr;
 
-/// From this size on, a message is large: it should not be read or written on the thread of a node.
-pub const LARGE_BYTES: usize = 256 << 10;
-/// How long a large message waits for another thread.
+/// From this size on, an answer or a batch of entries is large.
+pub(super) const LARGE_BYTES: usize = 256 << 10;
+/// How long a large answer waits for another thread.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(500);
 /// How many queries with large answers are remembered.
 const REMEMBERED: usize = 256;
@@ -29,7 +29,7 @@ pub(crate) struct LargeAnswers {
     /// The hash of each, at the place that it chooses, with the size of the answer in its lowest bits.
     queries: [AtomicU64; REMEMBERED],
     has_any: AtomicBool,
-    /// Held during the work on a large message, so that few are in memory, and a core is left to the rest of the node.
+    /// Held while such an answer is written, so that few are in memory, and a core is left to the rest of the node.
     turns: Arc<Semaphore>,
 }
 
@@ -89,19 +89,6 @@ fn written(write: &mut Unwritten, buffer: String) -> RpcResult<String> {
 }
 
 impl<M: RawStateMachine> RsmHandle<M> {
-    /// Runs the check of a large message on another thread.
-    pub(crate) async fn check_large<T: Send + 'static>(
-        &self,
-        check: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, ReplyErr> {
-        let Some(turn) = self.large.turn().await else { return Ok(check()) };
-        match self.raft.with_disk(move || (check(), turn)).await {
-            Ok((checked, _turn)) => Ok(checked),
-            Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-            Err(_) => Err(ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None }),
-        }
-    }
-
     /// Answers `query` from the state of this node, at which `look` looks.
     pub(crate) async fn answer<E>(
         &self,

@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use super::callers::quota_exceeded;
 use super::{ServerState, shutting_down};
@@ -19,6 +22,9 @@ use crate::server::metrics::MeasuredCall;
 
 /// Of this many calls that may run at the same time, one is reserved for urgent methods.
 const CALLS_PER_URGENT: usize = 16;
+
+/// Arguments of this size can take milliseconds to decode.
+const LARGE_ARGUMENTS_BYTES: usize = 256 << 10;
 
 /// A call that the server has admitted or refused.
 pub(in crate::server) struct ServerCall {
@@ -85,6 +91,7 @@ impl ServerState {
         let has_room = calls.available_permits() > reserved;
         let permit = has_room.then(|| Arc::clone(calls).try_acquire_owned().ok()).flatten();
         match permit {
+            Some(permit) if blocks_runtime(&call) => self.begin_on_other_thread(call, (permit, own)),
             Some(permit) => self.shared.handler.run(call, (permit, own)),
             // The shutdown itself takes all permits.
             None if self.is_shutting_down() => refuse(shutting_down()),
@@ -95,6 +102,30 @@ impl ServerState {
         }
     }
 
+    /// Polls a handler on another thread until it waits for the first time. By then it has decoded and checked its
+    /// arguments, and so have the layers around it.
+    #[cold]
+    fn begin_on_other_thread(&self, call: Call, guard: impl Send + Sync + 'static) -> RunningHandler {
+        let state = self.clone();
+        RunningHandler::plain(async move {
+            // Peers do not wait behind clients.
+            let threads = &state.shared.decoding_threads[usize::from(state.is_for_peers(&call.method))];
+            // If the deadline passes first, the handler refuses to begin.
+            let permit = timeout(call.time_left().unwrap_or(Duration::MAX), Arc::clone(threads).acquire_owned()).await;
+            let method = call.descriptor;
+            let begun = spawn_blocking(move || {
+                let _permit = permit;
+                let mut handler = state.shared.handler.run(call, guard);
+                ((&mut handler).now_or_never(), handler)
+            });
+            match begun.await {
+                Ok((Some(result), _)) => result,
+                Ok((None, handler)) => handler.await,
+                Err(_) => Err(shutting_down().maybe_executed().for_method(method)),
+            }
+        })
+    }
+
     /// Runs a call whose arguments are positional, as a JSON array.
     pub(in crate::server) fn call_with_positional(&self, call: Call) -> ServerCall {
         let Some(method) = call.descriptor else { return self.call(call) };
@@ -103,4 +134,9 @@ impl ServerState {
             Err(error) => RunningHandler::failed(error.for_method(Some(method))).into(),
         }
     }
+}
+
+/// Whether decoding the arguments of a call would hold up everything else, because the runtime has only one thread.
+fn blocks_runtime(call: &Call) -> bool {
+    call.arguments.len() >= LARGE_ARGUMENTS_BYTES && Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread
 }
