@@ -57,6 +57,26 @@ pub(crate) struct Line<'a> {
     pub(crate) end: Option<End>,
 }
 
+impl<'a> Line<'a> {
+    /// Reads a line. An item is the last member of its line, so that only its own decoder needs to read it.
+    pub(crate) fn read(line: &'a [u8]) -> serde_json::Result<Self> {
+        std::str::from_utf8(line).ok().and_then(Self::recognize_item).map_or_else(|| serde_json::from_slice(line), Ok)
+    }
+
+    fn recognize_item(line: &'a str) -> Option<Self> {
+        let members = line.strip_prefix('{')?.strip_suffix("}\n")?;
+        let (id, rest) = match members.strip_prefix(r#""id":""#) {
+            Some(rest) => {
+                // An id with escapes needs the parser.
+                let (id, rest) = rest.split_at(rest.find(['"', '\\'])?);
+                (Some(id.into()), rest.strip_prefix("\",")?)
+            }
+            None => (None, members),
+        };
+        Some(Self { id, item: Some(rest.strip_prefix(r#""item":"#)?), end: None })
+    }
+}
+
 /// How a stream has ended.
 #[derive(Deserialize)]
 pub(crate) struct End {

@@ -56,7 +56,7 @@ impl Lines {
     async fn next(&mut self) -> RpcResult<Option<StreamItem>> {
         loop {
             let line = self.line().await?;
-            let Line { id, item, end } = serde_json::from_slice(&line).map_err(|error| {
+            let Line { id, item, end } = Line::read(&line).map_err(|error| {
                 RpcError::internal(format!("the server has sent an invalid line in a stream: {}", brief(error)))
             })?;
             match end {
