@@ -17,6 +17,10 @@ pub(crate) const CLOSING: &str = r#"{"jsonrpc":"2.0","method":"rpc.closing"}"#;
 /// The method that ends subscriptions, and calls whose callers have given up.
 pub(crate) const CANCEL: &str = "rpc.cancel";
 
+/// A stub's message with at least this many calls is a wave. The server answers it without waiting for the next one, so
+/// that both sides work at the same time. Fewer calls are not worth a system call of their own.
+pub(crate) const WAVE_CALLS_MIN: usize = 8;
+
 /// What is hashed together with the key of the client.
 const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 

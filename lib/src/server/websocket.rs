@@ -37,13 +37,13 @@ use tokio_websockets::{CloseCode, Message};
 
 use self::socket::Socket;
 use self::subscriptions::{Cancelled, News, Subscriptions};
-use super::batch::{self, UNREAD_BYTES_MAX};
+use super::batch;
 use super::budget::UNCOUNTED_BYTES;
 use super::connections::Connection;
 use super::replies::{RESULT_CHUNK_BYTES, Reply, ReplyWriter};
-use super::requests::{BatchItem, Envelope, RunningCall, items, single_item, start};
+use super::requests::{BatchItem, Envelope, RunningCall, single_item, start};
 use super::state::ServerState;
-use super::turns::{Turns, renew_budget};
+use super::turns::renew_budget;
 use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc::{self, ErrorObject, RequestId, is_array};
 use crate::websocket::{CANCEL, CLOSING};
@@ -52,9 +52,6 @@ pub(super) use self::handshake::{is_requested, upgrade};
 
 /// Replies to a stub are gathered up to this size before they are sent, unless there is a pause.
 const FLUSH_BYTES: usize = 16 << 10;
-
-/// How many calls a stub may send together, even if the limit for batches is lower: it does not know that.
-const STUB_CALLS_MAX: usize = 1_024;
 
 /// How many batches of a caller may be under way. Those of a stub are calls like any others.
 const BATCHES_MAX: usize = 16;
@@ -301,35 +298,7 @@ impl Session {
                 Err(error) => self.refuse(error),
             };
         }
-        let items = match items(text, self.state.limits().batch_calls.max(STUB_CALLS_MAX)) {
-            Ok(items) => items,
-            Err(error) => return self.refuse(error),
-        };
-        let mut turns = Turns::new(&self.state);
-        for item in items {
-            turns.add(item.bytes());
-            self.start(&body, item, full.as_ref())?;
-            turns.add(std::mem::take(&mut self.reply_bytes));
-            turns.end_if_due().await;
-            if self.socket.unsent_bytes() >= UNREAD_BYTES_MAX {
-                turns.pause();
-                self.until_sent().await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits until the caller has read what was sent. Calls that are under way go on meanwhile.
-    async fn until_sent(&mut self) -> Result<(), Disconnect> {
-        loop {
-            let Self { socket, calls, .. } = self;
-            let reply = tokio::select! {
-                biased;
-                sent = poll_fn(|context| socket.poll_sent(context)) => return sent,
-                Some(reply) = calls.next() => reply,
-            };
-            self.reply(reply)?;
-        }
+        self.start_all(&body, text, full.as_ref()).await
     }
 
     /// Counts a message among the request bodies of the server until the last call in it has ended.

@@ -1,14 +1,71 @@
 //! What stubs get that other callers do not; see [`STUB_PROTOCOL`](crate::websocket::STUB_PROTOCOL).
 
 use std::collections::HashSet;
+use std::future::poll_fn;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
 
 use super::{Disconnect, Session};
 use crate::error::{Code, RpcError};
 use crate::jsonrpc::RequestId;
+use crate::server::batch::UNREAD_BYTES_MAX;
 use crate::server::replies::{Reply, ReplyWriter};
-use crate::server::requests::RunningCall;
+use crate::server::requests::{RunningCall, items};
+use crate::server::turns::Turns;
+use crate::websocket::WAVE_CALLS_MIN;
+
+/// How many calls a stub may send together, even if the limit for batches is lower: it does not know that.
+const STUB_CALLS_MAX: usize = 1_024;
 
 impl Session {
+    /// Starts the calls in a message, whose bytes are `body`.
+    pub(super) async fn start_all(
+        &mut self,
+        body: &Bytes,
+        text: &str,
+        full: Option<&RpcError>,
+    ) -> Result<(), Disconnect> {
+        let items = match items(text, self.state.limits().batch_calls.max(STUB_CALLS_MAX)) {
+            Ok(items) => items,
+            Err(error) => return self.refuse(error),
+        };
+        let is_wave = items.left() >= WAVE_CALLS_MIN;
+        let mut turns = Turns::new(&self.state);
+        for item in items {
+            turns.add(item.bytes());
+            self.start(body, item, full)?;
+            turns.add(std::mem::take(&mut self.reply_bytes));
+            turns.end_if_due().await;
+            if self.socket.unsent_bytes() >= UNREAD_BYTES_MAX {
+                turns.pause();
+                self.until_sent().await?;
+            }
+        }
+        if is_wave {
+            self.send_replies_to_stub()?;
+            if !self.calls.is_empty() {
+                // The tasks that these calls wait for begin their work before the next wave is read.
+                turns.pause();
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the caller has read what was sent. Calls that are under way go on meanwhile.
+    async fn until_sent(&mut self) -> Result<(), Disconnect> {
+        loop {
+            let Self { socket, calls, .. } = self;
+            let reply = tokio::select! {
+                biased;
+                sent = poll_fn(|context| socket.poll_sent(context)) => return sent,
+                Some(reply) = calls.next() => reply,
+            };
+            self.reply(reply)?;
+        }
+    }
+
     /// Gives up calls whose callers no longer want a reply. Handlers that may change state run to their end anyway. As
     /// every request has a reply, these get an error.
     pub(super) fn cancel_calls(&mut self, ids: &HashSet<u64>) -> Result<bool, Disconnect> {

@@ -20,7 +20,7 @@ use crate::transport::coalesce::limits::CoalesceLimits;
 use crate::transport::interface::no_reply_in_time;
 use crate::transport::receive::check_reply_bytes;
 use crate::transport::table::{CallTable, HasCalls, PendingReply};
-use crate::websocket::CANCEL;
+use crate::websocket::{CANCEL, WAVE_CALLS_MIN};
 
 /// While this much waits to be sent, further calls go over HTTP.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
@@ -28,6 +28,9 @@ const QUEUED_BYTES_MAX: usize = 4 << 20;
 /// If a caller gives up after the server has been silent for this long, the connection may be dead. Further calls then
 /// go elsewhere: a broken link that works again helps new connections sooner than old ones.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+/// Calls travel in this many waves: one is at the server, one is at the client, and one is on its way.
+const WAVES: usize = 3;
 
 /// The calls of a connection.
 #[derive(Debug)]
@@ -86,7 +89,7 @@ impl Calls {
                  `CoalesceLimits::max_queued_calls`"
             ))));
         }
-        if state.queue.back().is_none_or(|last| last.is_full(self.limits.max_batch_calls)) {
+        if state.queue.back().is_none_or(|last| last.is_full(self.wave_calls(state))) {
             state.queue.push_back(Message::default());
         }
         let id = state.table.open(call.deadline, state.sent + state.queue.len() as u64 - 1);
@@ -94,6 +97,19 @@ impl Calls {
         state.next_deadline = earlier(state.next_deadline, call.deadline);
         wake_connection(guard);
         Some(Ok(PendingReply::new(self, id)))
+    }
+
+    /// How many calls a message takes: a part of those under way, so that the server works on one wave of calls while
+    /// the client works on another.
+    fn wave_calls(&self, state: &State) -> usize {
+        let least = self.limits.min_batch_calls.max(WAVE_CALLS_MIN);
+        state.table.len().div_ceil(WAVES).max(least).min(self.limits.max_batch_calls)
+    }
+
+    /// Whether the next message has begun and has room for more calls.
+    pub(super) fn is_filling(&self) -> bool {
+        let state = self.state();
+        state.queue.front().is_some_and(|next| !next.is_full(self.wave_calls(&state)))
     }
 
     /// What to do next. If that is to wait, `connection` is woken when there is something else.

@@ -116,6 +116,12 @@ impl Connection {
     }
 
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Event>> {
+        // The callers of replies that have arrived already may fill the next message.
+        if self.calls.is_filling()
+            && let Poll::Ready(event) = self.poll_message(context)
+        {
+            return Poll::Ready(event);
+        }
         let deadline = loop {
             if self.poll_sent(context)?.is_pending() {
                 break self.calls.next_deadline(context.waker());
@@ -137,6 +143,10 @@ impl Connection {
             // There may be something else to do now.
             context.waker().wake_by_ref();
         }
+        self.poll_message(context)
+    }
+
+    fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Event>> {
         loop {
             let message = match self.socket.poll_next_unpin(context) {
                 Poll::Pending => return Poll::Pending,

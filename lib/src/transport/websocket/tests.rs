@@ -198,3 +198,18 @@ async fn damaged_replies_cause_no_panic() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_return_together_leave_in_waves() {
+    let calls = Calls::new(CoalesceLimits::default());
+    let messages = || std::iter::from_fn(|| Some(sent(&calls)).filter(Value::is_array)).collect::<Vec<_>>();
+    let first: Vec<_> = (0..60).map(|_| begin(&calls, &call("a"))).collect();
+    messages().iter().for_each(|requests| answer(&calls, requests));
+    let mut second = Vec::new();
+    for reply in first {
+        reply.await.unwrap();
+        second.push(begin(&calls, &call("b")));
+    }
+    let sizes: Vec<_> = messages().iter().map(|requests| requests.as_array().unwrap().len()).collect();
+    assert_eq!(sizes, [20, 20, 20]);
+}
