@@ -23,7 +23,7 @@ const GATHER_TIME: Duration = Duration::from_millis(2);
 const GATHER_TIME_EACH: Duration = Duration::from_micros(100);
 
 /// The same for any number of watchers.
-const GATHER_TIME_MAX: Duration = Duration::from_millis(30);
+const GATHER_TIME_MAX: Duration = Duration::from_millis(15);
 
 /// How often a watcher without changes learns the current revision, so that it can continue from there.
 const PROGRESS_TIME: Duration = Duration::from_secs(10);

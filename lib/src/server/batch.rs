@@ -10,9 +10,6 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::future::poll_fn;
-use std::pin::Pin;
-use std::task::Poll;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -43,12 +40,13 @@ pub(super) const UNREAD_BYTES_MAX: usize = 1 << 20;
 /// knows how large its reply will be.
 const FRESH_CALLS_MAX: usize = 128;
 
-/// A long batch begins with this many fresh reads. If their replies are large, to make many and then find no room for
-/// them would waste much work. Each reply lets as many more be fresh.
-const FRESH_READS_FIRST: usize = 8;
+/// A batch of more calls than that begins with this many fresh reads: if their replies are large, to make many and then
+/// find no room for them would waste much work. Each reply multiplies the number by [`FRESH_READS_GROWTH`].
+const FRESH_READS_FIRST: usize = 2;
+const FRESH_READS_GROWTH: usize = 8;
 
-/// The same for any calls while large replies are expected. A server that makes large replies is slow in everything, so
-/// a call counts as slow later, too.
+/// A long batch begins with this many fresh calls while large replies are expected, and each reply adds as many. A
+/// server that makes large replies is slow in everything, so a call counts as slow later, too.
 const FRESH_CALLS_CAREFUL: usize = 1;
 const SLOW_AFTER_CAREFUL: Duration = Duration::from_millis(100);
 
@@ -164,7 +162,8 @@ struct Batch {
     running: FuturesUnordered<RunningCall>,
     /// How many running calls are slow. Others need not wait until the size of their replies is known.
     slow: usize,
-    is_long: bool,
+    /// The number of all calls.
+    calls: usize,
     /// Whether a read-only call has had to wait.
     has_reads: bool,
     /// How many calls have ended, and how often those under way have proved to be slow.
@@ -183,7 +182,7 @@ impl Batch {
             queue: VecDeque::new(),
             running: FuturesUnordered::new(),
             slow: 0,
-            is_long: calls > SHORT_BATCH_CALLS,
+            calls,
             has_reads: false,
             proven: 0,
             max_unread: UNREAD_BYTES_MAX,
@@ -196,22 +195,25 @@ impl Batch {
     fn may_start(&self) -> bool {
         let unread = self.replies.unread_bytes();
         let fresh = self.running.len().saturating_sub(self.slow);
-        let is_within = || {
-            let step = match () {
-                () if self.is_careful() => FRESH_CALLS_CAREFUL,
-                () if self.is_long && self.has_reads => FRESH_READS_FIRST,
-                () => FRESH_CALLS_MAX,
-            };
-            let expected = fresh.saturating_mul(self.replies.average_bytes());
-            fresh < step.saturating_mul(1 + self.proven).min(FRESH_CALLS_MAX)
-                && expected < UNREAD_BYTES_MAX.min(self.max_unread - unread)
-        };
+        let expected = fresh.saturating_mul(self.replies.average_bytes());
+        let is_within = || fresh < self.max_fresh() && expected < UNREAD_BYTES_MAX.min(self.max_unread - unread);
         (unread < self.max_unread && (fresh == 0 || is_within())) || self.replies.full().is_some()
+    }
+
+    fn max_fresh(&self) -> usize {
+        let allowed = if self.is_careful() {
+            FRESH_CALLS_CAREFUL.saturating_mul(1 + self.proven)
+        } else if self.has_reads && self.calls > FRESH_CALLS_MAX {
+            FRESH_READS_FIRST * FRESH_READS_GROWTH.pow(self.proven.min(2) as u32)
+        } else {
+            FRESH_CALLS_MAX
+        };
+        allowed.min(FRESH_CALLS_MAX)
     }
 
     /// Whether many large replies are expected.
     fn is_careful(&self) -> bool {
-        self.is_long && self.state.expects_large_replies()
+        self.calls > SHORT_BATCH_CALLS && self.state.expects_large_replies()
     }
 
     /// Starts a call, or refuses it if there is no room for its reply. Returns whether its caller expects a reply.
@@ -225,9 +227,9 @@ impl Batch {
             Ok(mut running) => {
                 let owes_reply = running.id.is_some();
                 // Most calls end the first time they are polled. Only the others are kept.
-                match poll_once(&mut running).await {
-                    Poll::Ready(reply) => self.write(reply),
-                    Poll::Pending => {
+                match (&mut running).now_or_never() {
+                    Some(reply) => self.write(reply),
+                    None => {
                         self.has_reads |= running.method.is_some_and(MethodDescriptor::is_read_only);
                         self.running.push(running);
                     }
@@ -374,9 +376,4 @@ impl Batch {
             }
         }
     }
-}
-
-/// Polls a call once.
-async fn poll_once(running: &mut RunningCall) -> Poll<Reply> {
-    poll_fn(|context| Poll::Ready(Pin::new(&mut *running).poll(context))).await
 }
