@@ -34,6 +34,8 @@ pub(crate) enum Attack {
     DeepJson,
     /// Numbers with a great many digits, or beyond what a number can be.
     HugeNumbers,
+    /// Puts of the largest size in which every character is escaped.
+    EscapedPuts,
     /// Batches of a thousand gets of 3 MB.
     ReplyFlood,
     /// Batches of 4,096 calls of `rpc.discover`.
@@ -91,6 +93,7 @@ impl Attack {
             Self::LongNames => text::long_names(targets).await,
             Self::LongIds => text::long_ids(targets).await,
             Self::DeepJson => text::deep_json(targets).await,
+            Self::EscapedPuts => text::escaped_puts(targets).await,
             Self::HugeNumbers => text::huge_numbers(targets).await,
             Self::CrossSite => text::cross_site(targets).await,
             Self::ReplyFlood => replies::reply_flood(targets).await,

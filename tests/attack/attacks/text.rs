@@ -118,6 +118,15 @@ pub(super) async fn huge_numbers(targets: Arc<Targets>) {
     send_all(targets, requests, EVERY).await;
 }
 
+/// They are refused in the end, after every node has read them from its log.
+pub(super) async fn escaped_puts(targets: Arc<Targets>) {
+    let put = |escaped: &str| {
+        let value = escaped.repeat(3_000_000 / escaped.len());
+        post("/put", &format!(r#"{{"key":"absent","value":"{value}","version":7}}"#))
+    };
+    send_all(targets, [r"\n", r#"\""#, r"\u0001", r"\ud83d\ude00"].map(put).into(), Duration::from_secs(2)).await;
+}
+
 /// Requests as a browser sends them for a page of another site, some of them under a name that leads to this machine.
 pub(super) async fn cross_site(targets: Arc<Targets>) {
     let put = format!(r#"{{"key":"{FORBIDDEN_KEY}","value":"written by a page","version":0}}"#);
