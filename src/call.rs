@@ -67,18 +67,19 @@ impl From<Failure<Infallible>> for KVError {
         match failure {
             Failure::Kv(error) => error,
             Failure::OtherVersion(_) => Self::Version,
-            // An earlier copy of the put has had no answer.
-            Failure::Invalid(error) if error.executed() == Executed::Unknown => Self::Maybe,
-            Failure::Invalid(error) => match error.code() {
-                // The lease has ended, or the lock is lost: somebody else has been at work.
-                Code::NotFound | Code::FailedPrecondition => Self::Version,
-                Code::PermissionDenied | Code::Unauthenticated => {
+            Failure::Invalid(error) => {
+                if matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated) {
                     log_denial(&error);
-                    Self::NoKey
                 }
-                // No server takes such a key, so that it does not exist.
-                _ => Self::NoKey,
-            },
+                match error.code() {
+                    // An earlier copy of the put has had no answer.
+                    _ if error.executed() == Executed::Unknown => Self::Maybe,
+                    // The lease has ended, or the lock is lost: somebody else has been at work.
+                    Code::NotFound | Code::FailedPrecondition => Self::Version,
+                    // The key is invalid, or hidden from this caller.
+                    _ => Self::NoKey,
+                }
+            }
             Failure::Missed(never) => match never {},
         }
     }
@@ -88,7 +89,7 @@ impl From<Failure<Infallible>> for KVError {
 fn log_denial(error: &RpcError) {
     static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(10));
     if let Some(suppressed) = THROTTLE.permit() {
-        tracing::warn!(suppressed, %error, "a denied call is reported as `NoKey`: use `try_get` or `try_put`");
+        tracing::warn!(suppressed, %error, "`KvClient` cannot report that a call was denied: use `try_get` or `try_put`");
     }
 }
 

@@ -230,10 +230,10 @@ impl Lock {
             let _forced = self.kv.put(&self.name, "", version).await;
         }
         match freed {
-            // `Maybe` means that a resent copy was refused. Only the holder writes the key while the lock is held, so
-            // it was the first copy that has changed it.
-            Ok(()) | Err(KVError::Maybe) => Released::Freed,
-            Err(KVError::Version | KVError::NoKey) => Released::Lost,
+            Ok(()) => Released::Freed,
+            // Only the holder writes the key while the lock is held. If it has changed, the first copy was applied.
+            Err(KVError::Maybe) if self.kv.get(&self.name).await.is_ok_and(|(_, now)| now > version) => Released::Freed,
+            Err(KVError::Maybe | KVError::Version | KVError::NoKey) => Released::Lost,
         }
     }
 

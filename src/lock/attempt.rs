@@ -78,14 +78,14 @@ impl Attempt {
         if !value.is_empty() {
             return Step::Occupied { value, version };
         }
-        self.pending = Some(version);
+        let is_repeated = self.pending.replace(version).is_some();
         match self.kv.put(&self.name, &self.value, version).await {
             Ok(()) => self.won(version + 1),
             Err(KVError::Maybe) if !rules::verifies_uncertain_acquisition() => self.won(version + 1),
             // The next look shows whether the put was applied.
-            Err(KVError::Maybe) => Step::Again,
-            // Somebody else was faster.
-            Err(KVError::Version | KVError::NoKey) => Step::Occupied { value, version },
+            Err(KVError::Maybe) if !is_repeated => Step::Again,
+            // Somebody else was faster, or the puts do not get through.
+            Err(KVError::Maybe | KVError::Version | KVError::NoKey) => Step::Occupied { value, version },
         }
     }
 
