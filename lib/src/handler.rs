@@ -200,15 +200,21 @@ impl RunningHandler {
         method: Option<&'static MethodDescriptor>,
         deadline: Option<Instant>,
     ) -> Self {
-        // A method without a descriptor may do anything, so it runs to its end.
-        let detaches = method.is_none_or(|method| method.detach);
-        Self { handler, errors: Errors::OfMethod(method), deadline, timer: None, detaches, runtime: None }
+        Self { handler, errors: Errors::OfMethod(method), deadline, timer: None, detaches: false, runtime: None }
+            .detached_like(method)
     }
 
     /// A future that has no deadline and is not detached.
     pub(crate) fn plain(reply: impl Future<Output = RpcResult<Bytes>> + Send + 'static) -> Self {
         let handler = Box::pin(reply);
         Self { handler, errors: Errors::Complete, deadline: None, timer: None, detaches: false, runtime: None }
+    }
+
+    /// Detaches a future like the handler of `method`.
+    pub(crate) fn detached_like(mut self, method: Option<&MethodDescriptor>) -> Self {
+        // A method without a descriptor may do anything, so it runs to its end.
+        self.detaches = method.is_none_or(|method| method.detach);
+        self
     }
 
     /// A call that has failed before its handler began.

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer, Serialize};
 use traitwire::log::Excerpt;
 use traitwire::{RpcError, RpcResult, Version};
 
@@ -85,7 +86,17 @@ impl Condition {
 /// They are refused before a command enters the log. The parser accepts them, because it also reads older logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct UnknownFields(BTreeMap<String, serde_json::Value>);
+pub struct UnknownFields(BTreeMap<String, Skipped>);
+
+/// Any value, which is not kept: it could take many times the memory of its text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Skipped;
+
+impl<'de> Deserialize<'de> for Skipped {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        IgnoredAny::deserialize(deserializer).map(|_| Self)
+    }
+}
 
 impl UnknownFields {
     pub(super) fn check(&self, advice: &str) -> RpcResult<()> {

@@ -106,13 +106,12 @@ impl ServerState {
     /// arguments, and so have the layers around it.
     #[cold]
     fn begin_on_other_thread(&self, call: Call, guard: impl Send + Sync + 'static) -> RunningHandler {
-        let state = self.clone();
+        let (state, method) = (self.clone(), call.descriptor);
         RunningHandler::plain(async move {
             // Peers do not wait behind clients.
             let threads = &state.shared.decoding_threads[usize::from(state.is_for_peers(&call.method))];
             // If the deadline passes first, the handler refuses to begin.
             let permit = timeout(call.time_left().unwrap_or(Duration::MAX), Arc::clone(threads).acquire_owned()).await;
-            let method = call.descriptor;
             let begun = spawn_blocking(move || {
                 let _permit = permit;
                 let mut handler = state.shared.handler.run(call, guard);
@@ -124,6 +123,7 @@ impl ServerState {
                 Err(_) => Err(shutting_down().maybe_executed().for_method(method)),
             }
         })
+        .detached_like(method)
     }
 
     /// Runs a call whose arguments are positional, as a JSON array.

@@ -29,6 +29,9 @@ const IDLE_TIME: Duration = Duration::from_secs(30);
 /// How long a server may take to confirm that a connection is closed.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
 
+/// How many messages are read in a row before calls are sent and deadlines are checked.
+const READ_AHEAD_MAX: usize = 3;
+
 /// What messages have besides their replies.
 const ENVELOPE_BYTES_MAX: usize = 1 << 20;
 
@@ -63,6 +66,8 @@ pub(super) struct Connection {
     calls: Arc<Calls>,
     /// Whether a message has not left completely.
     is_sending: bool,
+    /// How many messages were read in a row while calls waited to be sent.
+    read_ahead: usize,
     /// Goes off at the next deadline, and at `idle_check_at`.
     timer: Pin<Box<Sleep>>,
     /// When to see whether the connection is idle, and how many messages had been sent the last time.
@@ -81,7 +86,15 @@ impl Connection {
         let limits = Limits::default().max_payload_len(Some(max_reply_bytes.saturating_add(ENVELOPE_BYTES_MAX)));
         let socket = ClientBuilder::new().limits(limits).take_over(socket);
         let idle_check_at = Instant::now() + IDLE_TIME;
-        Self { socket, calls, is_sending: false, timer: Box::pin(sleep_until(idle_check_at)), idle_check_at, sent: 0 }
+        Self {
+            socket,
+            calls,
+            is_sending: false,
+            read_ahead: 0,
+            timer: Box::pin(sleep_until(idle_check_at)),
+            idle_check_at,
+            sent: 0,
+        }
     }
 
     /// Serves the calls until the connection ends.
@@ -117,11 +130,14 @@ impl Connection {
 
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Event>> {
         // The callers of replies that have arrived already may fill the next message.
-        if self.calls.is_filling()
+        if self.read_ahead < READ_AHEAD_MAX
+            && self.calls.is_filling()
             && let Poll::Ready(event) = self.poll_message(context)
         {
+            self.read_ahead += 1;
             return Poll::Ready(event);
         }
+        self.read_ahead = 0;
         let deadline = loop {
             if self.poll_sent(context)?.is_pending() {
                 break self.calls.next_deadline(context.waker());
