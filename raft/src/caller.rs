@@ -152,7 +152,7 @@ impl WatchPermit {
     async fn run(mut self, producer: impl Future<Output = RpcResult<()>>) -> RpcResult<()> {
         tokio::select! {
             biased;
-            // After this code a stub that resumes calls again, and so continues if it still has the rights.
+            // A stub reconnects after `unavailable`, and continues if it still has the rights.
             _ = self.0.changed() => Err(RpcError::unavailable("the rights of the caller have changed")),
             ended = producer => ended,
         }

@@ -40,8 +40,8 @@ pub(super) const UNREAD_BYTES_MAX: usize = 1 << 20;
 /// knows how large its reply will be.
 const FRESH_CALLS_MAX: usize = 128;
 
-/// A batch of more calls than that begins with this many fresh reads: if their replies are large, to make many and then
-/// find no room for them would waste much work. Each reply multiplies the number by [`FRESH_READS_GROWTH`].
+/// A batch with more than [`FRESH_CALLS_MAX`] calls starts only this many reads at first, in case their replies are
+/// large. Each reply multiplies the number by [`FRESH_READS_GROWTH`].
 const FRESH_READS_FIRST: usize = 2;
 const FRESH_READS_GROWTH: usize = 8;
 

@@ -53,7 +53,7 @@ fn is_path_segment(name: &str) -> bool {
 enum Admission {
     /// It is sent at once, in a request of its own.
     SendNow(Call, InflightBatch),
-    /// It is queued, and its reply arrives here. It needs a timer of its own for this deadline.
+    /// It is queued, and its reply arrives here. The deadline is set if the call needs its own timer.
     Queued(PendingReply<Batcher>, Option<Instant>),
 }
 

@@ -40,8 +40,8 @@ impl Sessions {
 
 /// A session.
 ///
-/// Invariant: no number is [`REPLIES_MAX`] or more ahead of the oldest unanswered one. The nodes keep all replies from
-/// that one on, and would have no room left to run it when it is sent again.
+/// Invariant: no number is [`REPLIES_MAX`] or more ahead of the oldest unanswered one. Otherwise later replies
+/// could fill the session, and the nodes would refuse the oldest command forever.
 pub struct Session {
     id: u64,
     numbers: Mutex<Numbers>,

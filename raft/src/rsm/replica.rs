@@ -151,7 +151,7 @@ impl<M: RawStateMachine> Replica<M> {
         if let Some(RunEntry { id, at, ticket, command }) = RunEntry::recognize(command) {
             let cx = ApplyContext::new(index, Duration::from_millis(self.clock.applied_ms().max(at)), id);
             let outcome = self.run_once(&cx, ticket.as_ref(), command);
-            // Otherwise the entry has more members, and needs the parser after all. The command has not run.
+            // A command that is not JSON has not run: its entry has more members, and needs the parser below.
             if matches!(outcome, Ok(CommandOutcome::Reply(_))) || serde_json::from_str::<&RawValue>(command).is_ok() {
                 self.clock.advance(at);
                 return Ok(Some((id, outcome?)));
