@@ -2,6 +2,7 @@
 
 mod condition;
 mod messages;
+mod parse;
 
 use std::collections::BTreeMap;
 
@@ -157,7 +158,7 @@ pub(crate) fn check_ttl(ttl_ms: &u64) -> RpcResult<()> {
 }
 
 pub(crate) fn check_txn(txn: &Txn) -> RpcResult<()> {
-    txn.unknown.check("a transaction has `if`, `then`, `else` and `fence`")?;
+    txn.unknown.check("a transaction has `if`, `then`, `else` and `fence`, and its conditions belong in `if`")?;
     let parts = usize::from(txn.fence.is_some()) + txn.conditions.len() + txn.then.len() + txn.otherwise.len();
     if parts > TXN_PARTS_MAX {
         let message = format!("a transaction has at most {TXN_PARTS_MAX} conditions and operations, not {parts}");

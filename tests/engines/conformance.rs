@@ -243,6 +243,8 @@ async fn guarded_transactions(kv: &ClusterKvClient) {
     }
     for invalid in [
         json!({ "fense": fence }),
+        json!({ "then": [{ "put": { "key": "g/k", "value": "", "version": 9 } }] }),
+        json!({ "else": [{ "delete": { "key": "g/k", "fence": fence } }] }),
         json!({ "if": [{ "key": "g/k", "verison": 9 }] }),
         json!({ "if": [{ "key": "g/k", "absent": true, "version": 2 }] }),
         json!({ "if": [{ "key": "g/k", "absent": true, "revision": 2 }] }),

@@ -184,7 +184,7 @@ impl Transaction {
         };
         let invalid = |why: &dyn fmt::Display| Failure::usage(format!("this is not a transaction: {why}"));
         let json = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
-        // This comes first, because it names the place. A server also ignores unknown fields of operations.
+        // This comes first, because it names the place.
         if let Some(violation) = violations(&json).first() {
             return Err(invalid(violation));
         }

@@ -99,6 +99,11 @@ impl<'de> Deserialize<'de> for Skipped {
 }
 
 impl UnknownFields {
+    /// Adds the unknown fields of a part of the message.
+    pub(super) fn add_nested(&mut self, part: &str, nested: Self) {
+        self.0.extend(nested.0.into_keys().map(|name| (format!("{part}.{name}"), Skipped)));
+    }
+
     pub(super) fn check(&self, advice: &str) -> RpcResult<()> {
         let Some(name) = self.0.keys().next() else { return Ok(()) };
         Err(RpcError::invalid_argument(format!("unknown field `{}`: {advice}", Excerpt(name))))
