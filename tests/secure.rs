@@ -14,6 +14,7 @@ use traitwire_kv::services::kv::KeyRange;
 use traitwire_kv::services::raft::{Raft as _, RaftStub, Sender, TimeoutNowArgs};
 use traitwire_kv::services::watch::{Changes, KvWatch, KvWatchStub};
 use traitwire_raft::client::ClusterTransport;
+use traitwire_raft::replicated::Consistency;
 
 use crate::common::credentials::Credentials;
 use crate::common::machines::Machines;
@@ -172,6 +173,19 @@ async fn callers_without_certificates_may_do_what_their_tokens_say() {
         (call("get", json!({ "key": "orders/1" })).await == Err(Code::Unauthenticated)).then_some(())
     })
     .await;
+}
+
+/// Calls that any node answers take another way through the client of a cluster than those for the leader.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_client_of_a_cluster_sends_its_token_with_watches_and_stale_reads() {
+    let secured = Secured::start().await;
+    let token = secured.add_token("ada", &["--write", "a/"]).await;
+    let connect = secured.credentials.connect_with_token(&token);
+    let kv = ClusterKvClient::connecting([secured.machines.url(1)], move |url| connect(url));
+    kv.try_put("a/1", "", 0, PATIENCE).await.unwrap();
+    let mut reports = soon(kv.watcher().watch(vec![KeyRange::with_prefix("a/")], None, true, false)).await.unwrap();
+    soon(reports.next()).await.unwrap().unwrap();
+    soon(kv.stub().with(Consistency::Stale.into()).get("a/1")).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -135,6 +135,11 @@ impl RpcClient {
         self.shared.client_id
     }
 
+    /// The headers that this client sends with every call of its own.
+    pub fn headers(&self) -> &HeaderMap {
+        &self.shared.headers
+    }
+
     /// Calls a method by name, once. Returns `None` on any failure; [`RpcClient::try_call`] says which.
     pub async fn call<A: Serialize, R: DeserializeOwned>(&self, method: &str, args: &A) -> Option<R> {
         self.try_call(method, args).await.ok()

@@ -33,8 +33,8 @@ const ETCD_PORT: u16 = 2379;
 /// The servers to call.
 #[derive(Args, Clone)]
 pub(super) struct Endpoints {
-    /// The URLs of one or more nodes, separated by commas. `kv` and `lock` also work with etcd, at etcd://HOST:PORT or
-    /// etcd://USER:PASSWORD@HOST:PORT.
+    /// The URLs of one or more nodes, separated by commas. `kv`, `lease` and `lock` also work with etcd, at
+    /// etcd://HOST:PORT or etcd://USER:PASSWORD@HOST:PORT.
     #[arg(
         long = "endpoints",
         value_name = "URL,…",

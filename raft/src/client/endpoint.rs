@@ -1,6 +1,7 @@
 //! One way to a node: the URL at which a client reaches it, and what the client knows of it.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -82,11 +83,11 @@ impl Endpoint {
         self.cluster_id.is_some()
     }
 
-    /// Sends a call of another client to the node.
+    /// Sends a call of another client to the node. It gets the headers of this endpoint that it lacks, such as a token
+    /// and the id of the cluster.
     pub(super) async fn forward(&self, mut call: Call) -> RpcResult<Bytes> {
-        if let Some(cluster_id) = self.cluster_id {
-            call.set_header(cluster_header::CLUSTER_ID.clone(), cluster_header::value(cluster_id));
-        }
+        let own = std::mem::replace(Arc::make_mut(&mut call.headers), self.client.headers().clone());
+        Arc::make_mut(&mut call.headers).extend(own);
         self.client.forward(call).await
     }
 
