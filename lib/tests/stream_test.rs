@@ -518,5 +518,5 @@ async fn whatever_a_server_sends_a_stream_ends() {
 async fn mocks_have_streams_too() {
     let journal = JournalMock::new().on_follow(|after| Ok(Box::pin(futures_util::stream::iter([Ok(entry(after))]))));
     assert_eq!(all(journal.follow(3).await.unwrap()).await, [Ok(entry(3))]);
-    assert_eq!(JournalServer::new(journal).services()[0].methods.iter().filter(|method| method.is_stream()).count(), 4);
+    assert_eq!(JournalServer::new(journal).services()[0].methods.iter().filter(|method| method.is_stream()).count(), 5);
 }

@@ -16,7 +16,7 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["kv", "txn"], &["a condition was not met"]),
     (&["lease"], &["Keys that were put with a lease"]),
     (&["lease", "grant"], &["kv put --lease"]),
-    (&["lease", "renew"], &["its whole time"]),
+    (&["lease", "renew"], &["its full duration"]),
     (&["lease", "revoke"], &["remove its keys"]),
     (&["lease", "list"], &["separated by tabs"]),
     (&["member"], &["--endpoints need not include the leader", "missing"]),

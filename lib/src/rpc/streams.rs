@@ -38,9 +38,16 @@ impl RpcClient {
     {
         let call = self.new_call(Cow::Owned(method.to_owned()), None, encode::untyped(args))?;
         let items = self.open(call).await?;
-        Ok(Box::pin(items.filter_map(async |item| match item {
-            Ok(StreamItem { json, .. }) => json.map(|json| decode_reply(&json)),
+        let decoded = items.filter_map(async |item| match item {
+            Ok(StreamItem { json, .. }) => json.map(|json| decode_reply::<R>(&json)),
             Err(error) => Some(Err(error)),
+        });
+        // An error is the last item.
+        Ok(Box::pin(stream::unfold(Some(decoded.boxed()), async |items| {
+            let mut items = items?;
+            let item = items.next().await?;
+            let rest = item.is_ok().then_some(items);
+            Some((item, rest))
         })))
     }
 
