@@ -89,7 +89,7 @@ impl From<Failure<Infallible>> for KVError {
 fn log_denial(error: &RpcError) {
     static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(10));
     if let Some(suppressed) = THROTTLE.permit() {
-        tracing::warn!(suppressed, %error, "`KvClient` cannot report that a call was denied: use `try_get` or `try_put`");
+        tracing::warn!(suppressed, %error, "`KvClient` cannot report this denial: use `try_get` or `try_put`");
     }
 }
 
