@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use traitwire::{Executed, KvClient, RpcResult, Version};
+use traitwire::{Code, Executed, KvClient, RpcResult, Version};
 
 use super::attempt::RETRY_PAUSE;
 use super::{FencingToken, Lease, Released};
@@ -54,11 +54,18 @@ impl Held {
 
     /// Whether the key is as this acquisition has written it. Waits for the answer.
     async fn is_kept(&self) -> bool {
+        let mut has_warned = false;
         loop {
             match self.look().await {
                 Ok(found) => return found.value == self.value,
-                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+                // The rights may come back in time. If not, this is the only hint why the lock was lost.
+                Err(error) if !has_warned && matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated) => {
+                    tracing::warn!(%error, "cannot confirm a lock");
+                    has_warned = true;
+                }
+                Err(_) => {}
             }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }

@@ -40,7 +40,7 @@ impl Sessions {
 
 /// A session.
 ///
-/// Invariant: no number is [`REPLIES_MAX`] or more ahead of the oldest unanswered one. Otherwise later replies
+/// Invariant: no number is `REPLIES_MAX` or more ahead of the oldest unanswered one. Otherwise later replies
 /// could fill the session, and the nodes would refuse the oldest command forever.
 pub struct Session {
     id: u64,
