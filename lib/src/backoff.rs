@@ -30,7 +30,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Delays of up to `initial` before the first retry and up to `max` before any. All of each delay is random ("full
+    /// Creates a backoff whose upper bound starts at `initial` and grows to `max`. Each delay is entirely random ("full
     /// jitter"); [`Backoff::jitter`] changes that.
     pub const fn new(initial: Duration, max: Duration) -> Self {
         Self { initial, max, jitter: 1.0 }

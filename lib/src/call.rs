@@ -117,8 +117,8 @@ impl Call {
         }
     }
 
-    /// Removes what belongs to the connection on which a server has received the call, before a client sends it on. Its
-    /// request has a length and a host of its own.
+    /// Removes the headers that belong to the incoming connection before a client forwards the call. The forwarded
+    /// request has its own length and host.
     pub(crate) fn remove_connection_headers(&mut self) {
         if !self.headers.keys().all(is_forwarded) {
             let headers = Arc::make_mut(&mut self.headers);

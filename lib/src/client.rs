@@ -27,8 +27,8 @@ pub enum KVError {
 /// [`KVError`] has no variant for a missing answer, so a call continues until there is one. Drop the call to stop it; a
 /// dropped put may still be applied.
 ///
-/// Nor has it a variant for a call that the server rejects, because its arguments are invalid or its caller lacks the
-/// right. The clients of `traitwire-kv` report these as [`KVError::NoKey`]. Their methods `try_get` and `try_put`
+/// Nor is there a variant for a call that the server rejects, because its arguments are invalid or its caller lacks the
+/// permission. The clients of `traitwire-kv` report these as [`KVError::NoKey`]. Their methods `try_get` and `try_put`
 /// return the actual error.
 ///
 /// Versions make puts safe to combine with gets: a put only succeeds if nobody has changed the key in the meantime.

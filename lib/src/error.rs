@@ -19,7 +19,7 @@ pub use self::internal::OrInternal;
 pub use self::service_error::ServiceError;
 pub use traitwire_schema::Code;
 
-/// What a method returns that has no error type of its own.
+/// The result of a method that has no error type of its own.
 pub type RpcResult<T> = Result<T, RpcError>;
 
 /// Whether a request that failed may have taken effect.

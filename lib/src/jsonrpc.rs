@@ -271,14 +271,14 @@ fn write_json<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
 /// The id of a request, as its reply repeats it.
 #[derive(Clone, Debug)]
 pub(crate) enum RequestId {
-    /// That of a stub, which wants to know the length of the result.
+    /// The id of a request from a stub, which expects the length of the result in the reply.
     Measured(u64),
     /// Any other, as JSON.
     Text(Box<str>),
 }
 
 impl RequestId {
-    /// That of a request; `None` for a notification.
+    /// The id of a request; `None` for a notification.
     pub(crate) fn from_request(request: &Request<'_>) -> Option<Self> {
         let id = request.id?;
         let measured = request.length.then(|| id.parse().ok()).flatten();
@@ -377,7 +377,7 @@ mod tests {
             prop_assert_eq!(results(&replies(&answers).unwrap()), results(&parsed));
         }
 
-        /// Damaged messages are never more than unreadable.
+        /// At worst, a damaged message fails to parse.
         #[test]
         fn damaged_messages_are_refused(at in any::<prop::sample::Index>(), with in any::<char>()) {
             let good = r#"[{"jsonrpc":"2.0","id":7,"timeout_ms":10,"method":"m","length":10,"params":{"a":"é"}}]"#;

@@ -13,8 +13,8 @@ use crate::error::RpcResult;
 ///
 /// A layer can change a call, answer it itself, or look at the reply. Its changes apply to everything inside it. On a
 /// server, the handler sees the changed method and arguments, and its [`CallContext`](crate::CallContext) has the
-/// changed headers and deadline. A layer can move the deadline forward, but not beyond the caller's: by then the caller
-/// has given up.
+/// changed headers and deadline. A layer can shorten the deadline, but not extend it past the caller's: by then the
+/// caller has given up.
 ///
 /// ```
 /// use traitwire::{Bytes, Call, Code, Layer, Next, RpcError, RpcResult};

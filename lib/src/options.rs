@@ -1,4 +1,4 @@
-//! Options of single calls.
+//! Per-call options.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use crate::call::{CLIENT_ID, Call, is_forwarded};
 use crate::retry::Retry;
 
-/// Options of single calls. They take precedence over what the client and the methods say.
+/// Per-call options. They take precedence over the settings of the client and the method.
 ///
 /// Every generated stub has the method `with`, which returns a stub for calls with these options. It shares everything
 /// else with the original, such as its connections, and is cheap to make.

@@ -40,8 +40,8 @@ impl Persister {
     /// Replaces the state with `data`, durably.
     ///
     /// # Panics
-    /// If the disk refuses. Nothing may build on a state that was not saved, and this signature cannot say that it was
-    /// not; [`Persister::try_save`] returns the error instead.
+    /// If the state cannot be written. The caller must not rely on an unsaved state, and this method cannot report the
+    /// failure; [`Persister::try_save`] returns the error instead.
     pub fn save(&self, data: &str) {
         if let Err(error) = self.try_save(data) {
             panic!("cannot save {}: {error}", self.path.display());
@@ -51,8 +51,8 @@ impl Persister {
     /// Replaces the state with `data`, durably.
     ///
     /// # Errors
-    /// If the disk refuses. The file then still holds the state before. Only if the last step fails, the sync of the
-    /// directory, may it hold either state after a crash.
+    /// If the state cannot be written. The file then still holds the previous state, unless only the final sync of the
+    /// directory failed: in that case, it may hold either state after a crash.
     pub fn try_save(&self, data: &str) -> io::Result<()> {
         let _saving = self.saving.lock();
         let directory = self.directory();

@@ -29,7 +29,7 @@ use crate::error::{Code, RpcError};
 pub struct Retry {
     /// How often a call is retried if its method does not declare a number. 2 by default.
     pub max_retries: u32,
-    /// The delays between attempts. Up to 10 ms at first and up to 500 ms at most by default.
+    /// The delays between attempts. By default, their upper bound starts at 10 ms and grows to 500 ms.
     pub backoff: Backoff,
 }
 
@@ -40,7 +40,7 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// No retries, except of methods that declare `retry = n`.
+    /// No retries, except for methods that declare `retry = n`.
     pub fn only_declared() -> Self {
         Self { max_retries: 0, ..Self::default() }
     }

@@ -62,7 +62,7 @@ struct Shared {
     extensions: Arc<Extensions>,
     /// How long a call may take if its method does not say.
     default_timeout: Duration,
-    /// What [`CallOptions`] say, whatever the method says.
+    /// Set by [`CallOptions`]; overrides what the method declares.
     timeout: Option<Duration>,
     retry: Option<Retry>,
     pipeline: Arc<Pipeline>,

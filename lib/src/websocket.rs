@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 
 /// The subprotocol of stubs. It is JSON-RPC, with these differences:
 ///
-/// - An array of requests is not a batch, but many calls in one message. Each reply is sent as soon as it is there,
-///   in an array with the others that are.
+/// - An array of requests is not a batch, but many calls in one message. Each reply is sent as soon as it is ready,
+///   in an array with any others that are ready by then.
 /// - The server announces with [`CLOSING`] that it will close the connection, and goes on answering until the client
 ///   has closed it.
 pub(crate) const STUB_PROTOCOL: &str = "traitwire.stub";

@@ -4,9 +4,9 @@
 /// A bug in the layer that runs state machines. For bugs in the algorithm, see [`core::Bug`](crate::core::Bug).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RsmBug {
-    /// The ids of entries are few, so that two commands that wait can have the same one.
+    /// Entry ids come from a small range, so two pending commands can have the same id.
     IdsCollide,
-    /// A node that stops leading tells those who wait that their commands are in no log.
+    /// A node that stops leading tells waiting callers that their commands are in no log.
     DeposedMeansNever,
     /// A read is answered from the state of any node that thinks it leads.
     ReadWithoutAsking,

@@ -74,8 +74,8 @@ impl RaftHandle {
         }
     }
 
-    /// Begins a new cluster with this membership, which must name this node as a voter. False, and nothing has changed,
-    /// when this node has a log, a term or a membership already, or has stopped.
+    /// Founds a cluster with this membership, which must name this node as a voter. Returns `false` and changes nothing
+    /// if this node already has a log, a term or a membership, or has stopped.
     pub async fn found(&self, membership: Membership) -> bool {
         self.inbox.request(|answer| Inbound::Found { membership, answer }).await.unwrap_or(false)
     }

@@ -7,7 +7,7 @@ use crate::services::raft::{Member, Membership, NodeId};
 /// The URLs of the command line. Each is valid until its id belongs to another node.
 ///
 /// The id of a removed node may be given to a new one at another place. An older URL of the command line must not hide
-/// the new node. Neither must one that the cluster also had before the node moved.
+/// the new node. Nor may it hide a node that has moved away from that URL.
 #[derive(Debug, Default)]
 pub(crate) struct OwnUrls {
     urls: BTreeMap<NodeId, String>,

@@ -143,8 +143,8 @@ impl SenderCheck {
         Ok(())
     }
 
-    /// Writes down that this node has promised something, before the reply is sent. An empty log beside that note was
-    /// lost.
+    /// Records that this node has made a promise, before the reply is sent. If the log is later found empty, this
+    /// record shows that it was lost.
     ///
     /// # Errors
     /// If that fails. The reply must not be sent then.

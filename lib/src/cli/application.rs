@@ -34,7 +34,7 @@ pub(super) fn sibling(name: &str) -> String {
     sibling_of(&program_name(), &arguments.collect::<Vec<_>>(), name)
 }
 
-/// The application decides where it has the schema commands, so this takes the words before the current one.
+/// The application decides where the schema commands are nested, so reuse the words before the current one.
 fn sibling_of(program: &str, arguments: &[String], name: &str) -> String {
     let current = arguments.iter().position(|argument| COMMANDS.contains(&argument.as_str()));
     let words = [program].into_iter().chain(arguments[..current.unwrap_or(0)].iter().map(String::as_str));

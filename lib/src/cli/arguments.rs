@@ -64,7 +64,7 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
     match Duration::try_from_secs_f64(seconds) {
         Ok(Duration::ZERO) => Err("the time must be greater than 0".to_owned()),
         Ok(time) => Ok(time),
-        // Too long to be represented is as good as without a bound.
+        // A duration that is too long to represent counts as unlimited.
         Err(_) if seconds >= 0.0 => Ok(Duration::MAX),
         Err(_) => Err(not_valid()),
     }

@@ -60,7 +60,7 @@ impl TokenFile {
     }
 }
 
-/// What a command calls servers with. Files that cannot be used are wrong usage.
+/// The HTTP client with which a command calls servers. Unusable files are reported as a usage error.
 #[derive(Clone, Debug, Default)]
 pub struct HttpClient {
     /// `None` if the arguments name no certificates.

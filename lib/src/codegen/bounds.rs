@@ -1,4 +1,4 @@
-//! What a type must be able to do to be a message, demanded in one place.
+//! The trait bounds that a message type must satisfy, stated in one place.
 //!
 //! Generated code names the types of its methods once, in implementations of [`Method`], and uses them only through the
 //! functions below. So a message that lacks a derive causes one error, at its name in the trait, instead of one in each

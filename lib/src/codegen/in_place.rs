@@ -134,8 +134,8 @@ fn with_arguments<M: InPlace<INDEX>, const INDEX: usize, T>(
     if let Some(arguments) = decode::in_place(json) {
         return Ok(call(arguments));
     }
-    // They are wrong, or written in an unusual way, such as `1.0` for an integer. Once they are written again, they can
-    // be read in place.
+    // The arguments are invalid, or use an unusual form such as `1.0` for an integer. In the latter case, encoding them
+    // again makes them readable in place.
     let arguments: M::Arguments = decode::arguments(method, json)?;
     let json = encode::typed(&arguments).map_err(|error| unencodable(method, "message", &error))?;
     match serde_json::from_str(&json) {

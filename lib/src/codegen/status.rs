@@ -1,4 +1,4 @@
-//! What the type of an error can do, found out where generated code knows the type.
+//! Detects which traits an error type implements, at the point where generated code knows the type.
 //!
 //! An error type of a method may convert into an [`RpcError`], implement [`ServiceError`] or implement `Display`.
 //! None of these is required, and a generic function in Rust cannot ask whether its parameter implements a trait. But

@@ -5,7 +5,7 @@ use super::{Code, RpcError};
 /// An error type of a service that chooses what untyped callers see: a code, a message, and whether
 /// the request may have taken effect.
 ///
-/// The code also decides about the HTTP status and about retries. Implement the trait with the derive of the same name.
+/// The code also determines the HTTP status and retry behaviour. Implement the trait with the derive of the same name.
 /// The message is the error's `Display` text or, if it has none, the doc comment of the variant:
 ///
 /// ```

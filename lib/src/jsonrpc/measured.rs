@@ -98,7 +98,7 @@ pub(super) fn reply(text: &str) -> Option<(ReplyObject<'_>, &str)> {
     Some((ReplyObject { id, result, error: None }, text.0))
 }
 
-/// How many bytes the successful reply has with which `bytes` begin, even if its end has not arrived.
+/// The length of the successful reply at the start of `bytes`, even if its end has not arrived yet.
 pub(super) fn reply_length(bytes: &[u8]) -> Option<usize> {
     const DIGITS_MAX: usize = 20;
     let longest = HEAD.len() + LENGTH.len() + RESULT.len() + 2 * DIGITS_MAX;

@@ -15,7 +15,7 @@ use crate::transport::Transport;
 #[cfg(feature = "client")]
 use crate::transport::{CoalesceLimits, HttpTransport, WebSocketTransport};
 
-/// How long a call may take if nothing else is said.
+/// The default timeout of a call.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Builds an [`RpcClient`].

@@ -18,7 +18,7 @@ use crate::layer::{Endpoint, Layer, Next};
 use crate::retry::{Retry, RetryBudget, max_attempts};
 use crate::transport::{Transport, with_timer};
 
-/// The way of every call of a client.
+/// The stages that every call of a client passes through.
 pub(super) struct Pipeline {
     retry: Retry,
     budget: RetryBudget,
@@ -54,7 +54,7 @@ impl Pipeline {
         Self { retry, budget: RetryBudget::default(), layers, endpoint: TransportEndpoint(transport) }
     }
 
-    /// The way of calls with these headers, if they have connections of their own.
+    /// The pipeline for calls with these headers, if they have connections of their own.
     pub(super) fn for_headers(&self, headers: &Arc<HeaderMap>) -> Option<Self> {
         let transport = self.endpoint.0.for_headers(headers)?;
         Some(Self::new(self.retry.clone(), self.layers.clone(), transport))

@@ -88,7 +88,7 @@ impl RpcClient {
 struct Continued<A> {
     client: RpcClient,
     method: &'static MethodDescriptor,
-    /// Those of the next call: the position of the last item is in them.
+    /// The arguments of the next call, which include the position of the last item.
     arguments: A,
     set_position: Option<SetPosition<A>>,
     /// `None` after the end.

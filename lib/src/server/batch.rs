@@ -53,7 +53,7 @@ const SLOW_AFTER_CAREFUL: Duration = Duration::from_millis(100);
 /// A batch of more calls is long.
 const SHORT_BATCH_CALLS: usize = 32;
 
-/// Starts a batch whose replies are one message, which they become after the last call has ended. If `full` is set, all
+/// Starts a batch whose replies are combined into one message after the last call has ended. If `full` is set, all
 /// calls fail with that error.
 pub(super) fn gather(
     state: &ServerState,

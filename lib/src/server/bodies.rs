@@ -83,7 +83,7 @@ impl Bodies {
     }
 
     /// Gives up bodies that have been arriving for too long, the oldest first, until `has_room`. Spares the body
-    /// `except`, for which the room is.
+    /// `except`, which needs the room.
     fn make_room(&self, mut has_room: impl FnMut() -> bool, except: Option<u64>) -> bool {
         let mut arriving = self.arriving();
         while !has_room() {

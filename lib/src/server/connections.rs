@@ -37,7 +37,7 @@ pub(super) struct Connection {
     since: Instant,
     /// When the last request arrived or the last response was sent, in microseconds after `since`.
     active_us: AtomicU64,
-    /// Since when the caller does not read what is written, in microseconds after `since`; 0 while it reads.
+    /// When the caller stopped reading, in microseconds after `since`; 0 while it reads.
     stalled_us: AtomicU64,
     /// The requests whose responses have not been sent completely.
     requests: AtomicUsize,

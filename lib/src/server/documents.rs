@@ -60,8 +60,8 @@ impl Documents {
         }
     }
 
-    /// The document at a path; `None` if there is none. To write one keeps a thread busy for a while, so it is not one
-    /// that serves other requests.
+    /// The document at a path; `None` if there is none. Generating a document takes a while, so it runs on a thread
+    /// that does not serve other requests.
     pub(super) async fn at(self: &Arc<Self>, path: &str) -> Option<Document> {
         if let Some(document) = self.written(path) {
             return Some(document);

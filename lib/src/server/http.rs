@@ -334,7 +334,7 @@ async fn accept_connections(listener: &impl Listener, state: &ServerState) {
                 }
                 None => log_refused("all connections are in use"),
             },
-            // Either the peer has gone already, or the process has no file descriptors left. Both pass.
+            // Either the peer has gone already, or the process has no file descriptors left. Both are temporary.
             Err(error) => {
                 log_refused(&error.to_string());
                 if !is_out_of_descriptors(&error) || !state.connections().make_room() {

@@ -52,8 +52,8 @@ settings! {
         concurrent_peer_calls: usize = 4_096,
         /// Streams that are open at the same time. 4,096.
         streams: usize = 4_096,
-        /// How much of the calls, streams, request bodies and unread replies above callers with the same IP address may
-        /// take, in percent. Callers on the machine of the server, such as a proxy, may take everything. 50.
+        /// The percentage of the above limits on calls, streams, request bodies and unread replies that one IP address
+        /// may use. Callers on the server's own machine, such as a proxy, are exempt. 50.
         percent_per_address: usize = 50,
         /// Open connections. Beyond that, those that have been idle longest are closed to make room. The number of
         /// files that the process may open can lower this limit: see

@@ -128,7 +128,7 @@ impl ReplyWriter {
         self.full.as_ref()
     }
 
-    /// Lets all further calls fail with this error.
+    /// Makes all further calls fail with this error.
     pub(super) fn refuse_all(&mut self, error: RpcError) {
         self.full = Some(error);
     }

@@ -56,8 +56,8 @@ const FLUSH_BYTES: usize = 16 << 10;
 /// How many batches of a caller may be under way. Those of a stub are calls like any others.
 const BATCHES_MAX: usize = 16;
 
-/// How often the server looks whether the caller has sent anything. If not, it asks for a sign of life, and closes the
-/// connection if there is none until the next time.
+/// How often the server checks whether the caller has sent anything. If not, it sends a ping, and closes the connection
+/// if nothing has arrived by the next check.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// How long a stub may take to close its connection after it was asked to, once its calls have ended.
@@ -89,7 +89,7 @@ struct Session {
 /// What happens next on a connection.
 enum Event {
     Message(Result<Option<Message>, Disconnect>),
-    /// Everything has left.
+    /// All output has been flushed.
     Sent(Result<(), Disconnect>),
     Replied(Reply),
     /// All calls of a batch have ended.
@@ -103,7 +103,7 @@ enum Event {
 enum Disconnect {
     /// The caller has closed it, or it has broken.
     Gone,
-    /// The caller is to learn why.
+    /// The server closes it and sends the caller the reason.
     Closed(CloseCode, &'static str),
 }
 

@@ -104,7 +104,7 @@ pub enum TlsError {
         /// The reason.
         error: io::Error,
     },
-    /// A file lacks what it is for.
+    /// A file does not have the expected content.
     #[error("{} contains no {what} in PEM format", path.display())]
     Missing {
         /// The file.
@@ -123,7 +123,7 @@ pub enum TlsError {
     /// The thread that looks for new files cannot be started.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
-    /// The files do not suffice.
+    /// A required file was not given.
     #[error("{0}")]
     Incomplete(&'static str),
 }

@@ -21,7 +21,7 @@ use crate::server::{ClientCertificate, ConnectionInfo, Listener};
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
 
 /// The greatest number of handshakes at the same time. Beyond that, connections wait, and handshakes that have taken
-/// longer than `STALLED_AFTER` are given up: callers in good faith need a few milliseconds.
+/// longer than `STALLED_AFTER` are given up: legitimate callers need a few milliseconds.
 const HANDSHAKES_MAX: usize = 512;
 const STALLED_AFTER: Duration = Duration::from_millis(250);
 
@@ -71,7 +71,7 @@ impl HandshakeThread {
 }
 
 impl Tls {
-    /// Lets the connections of `listener` speak TLS.
+    /// Wraps the connections of `listener` in TLS.
     ///
     /// # Errors
     /// If there is no certificate, or the thread for handshakes cannot be started.

@@ -102,7 +102,7 @@ impl HttpClient {
     /// Sends a call that wants a stream, and leaves the stream in its slot.
     pub(super) async fn open(&self, mut call: Call, max_item_bytes: usize) -> RpcResult<()> {
         call.set_header(header::ACCEPT, HeaderValue::from_static(lines::JSON_LINES));
-        // The deadline is for the beginning of the stream, and a server would end the whole stream by it.
+        // The deadline only covers opening the stream, but a server would apply it to the whole stream.
         let response = self.post(&call.method, call.arguments, &call.headers, None).await?;
         if !response.status().is_success() {
             return Err(error_from_response(response, max_item_bytes).await);

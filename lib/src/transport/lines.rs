@@ -71,7 +71,7 @@ impl Lines {
         }
     }
 
-    /// The next complete line. A stream ends with a line that says so: a body that ends before it was cut off.
+    /// The next complete line. A stream ends with a closing line, so a body without one was truncated.
     async fn line(&mut self) -> RpcResult<Bytes> {
         loop {
             let length = memchr::memchr(b'\n', &self.received[self.searched..]);

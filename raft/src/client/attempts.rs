@@ -90,8 +90,8 @@ pub struct Pause {
 }
 
 impl Pause {
-    /// Pauses between calls that consist of attempts with pauses of their own. Such a call has failed for want of time
-    /// if there was none for another pause.
+    /// Pauses between calls that retry internally, with pauses of their own. Such a call counts as timed out if too
+    /// little time was left for another pause.
     pub fn after_others() -> Self {
         Self { attempts: 0, least: PAUSE_MAX }
     }

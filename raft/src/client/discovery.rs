@@ -174,7 +174,7 @@ impl Discovery {
         self.read().any(self.now_ms()).clone()
     }
 
-    /// Calls another endpoint first than this one.
+    /// Switches from this endpoint to another one.
     pub(super) fn move_on(&self, from: &Arc<Endpoint>) {
         if self.write().move_on(from, self.now_ms()) {
             self.schedule.expire();
@@ -258,7 +258,7 @@ impl Discovery {
                             Ok(status) => return Some(Some(Server::Node(Box::new(status)))),
                             Err(error) => match error.code() {
                                 Code::Unimplemented => return Some(Some(Server::Alone)),
-                                // It only tells some callers.
+                                // The node reveals its identity only to some callers.
                                 Code::Unauthenticated | Code::PermissionDenied => return Some(None),
                                 _ => {}
                             },

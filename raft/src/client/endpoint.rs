@@ -70,7 +70,7 @@ impl Endpoint {
         }
     }
 
-    /// The same endpoint for calls that only nodes of this cluster take.
+    /// Binds the endpoint to a cluster, so that only nodes of that cluster accept its calls.
     pub(super) fn in_cluster(&self, cluster_id: ClusterId) -> Self {
         let options = CallOptions::new().header(cluster_header::CLUSTER_ID.clone(), cluster_header::value(cluster_id));
         let made = Self::new(self.client.with_own_connections(options), self.url.clone(), self.is_given);

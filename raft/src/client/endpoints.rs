@@ -157,8 +157,8 @@ impl Endpoints {
         fastrand::choice(usable).unwrap_or_else(|| self.current())
     }
 
-    /// Calls another endpoint first than `from`. Returns whether that is a change: another call may have made it
-    /// already.
+    /// Switches from the endpoint `from` to another one. Returns whether anything changed, since another call may have
+    /// switched already.
     pub(super) fn move_on(&mut self, from: &Arc<Endpoint>, now_ms: u64) -> bool {
         if !Arc::ptr_eq(self.current(), from) {
             return false;

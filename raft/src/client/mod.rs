@@ -1,6 +1,6 @@
 //! Clients of a cluster: they find the leader, follow it, and repeat calls until there is an answer.
 
-// Hidden: other clients of this project are built from these parts, and nobody else's.
+// Hidden, because these parts are only meant for the other clients in this project.
 #[doc(hidden)]
 pub mod attempts;
 mod discovery;

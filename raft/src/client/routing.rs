@@ -13,7 +13,7 @@ use super::session::{Session, Sessions};
 use crate::services::raft::{ClusterId, NodeId};
 use crate::services::rsm::{ReplyErr, Rsm as _, RsmStub};
 
-/// A node that has not answered within this time is given up for another one.
+/// If a node does not answer within this time, the client tries another one.
 const TRY_TIME: Duration = Duration::from_secs(1);
 
 /// How long a node forwards calls to a leader that the client cannot reach. Then the client looks for the leader again.

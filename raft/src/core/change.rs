@@ -1,4 +1,4 @@
-//! What a change makes of a membership. Nothing here depends on the state of a node.
+//! Computes the membership that results from a change. Nothing here depends on the state of a node.
 //!
 //! Every change of voters passes through a joint configuration (Raft, 6), which is left by [`Membership::left`].
 //!

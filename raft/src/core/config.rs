@@ -119,7 +119,7 @@ impl RaftConfig {
         self
     }
 
-    /// How often a leader that has nothing to send lets its followers hear of it; 50 ms by default.
+    /// How often an idle leader sends heartbeats to its followers; 50 ms by default.
     #[must_use]
     pub fn heartbeat(mut self, interval: Duration) -> Self {
         self.heartbeat = interval;

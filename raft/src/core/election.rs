@@ -80,7 +80,7 @@ impl Core {
         self.refuse_early();
         self.state = State::Candidate(campaign);
         self.restart_election_timer();
-        // The own vote is not counted yet: it waits for the disk, like the requests to the others.
+        // This node's own vote is not counted yet: it waits for the disk, like the requests to the others.
         self.node.hold_own_vote();
         for to in self.node.others() {
             self.request_vote(to);
@@ -140,8 +140,8 @@ impl Core {
         }
     }
 
-    /// The disk has this node's newest vote, which therefore becomes known only now. The election needs its time from
-    /// here on, however slow the disk is.
+    /// This node's newest vote is durable, so other nodes only learn of it now. The election timeout counts from this
+    /// point, however slow the disk is.
     pub(super) fn on_vote_durable(&mut self) {
         let is_candidate = self.role() == RaftRole::Candidate;
         let write_us = if is_candidate { self.node.vote_took_us() } else { 0 };

@@ -338,7 +338,7 @@ mod tests {
         check(Sender { cluster_id: None, ..sender() }, "cluster_id");
     }
 
-    /// A node with a new folder is another node: neither the one that it was nor its successor is answered for.
+    /// A node with a new folder is a different node: it answers for neither its predecessor nor its successor.
     #[test]
     fn a_message_for_another_incarnation_is_refused() {
         let (membership, none) = (membership(), Membership::default());

@@ -173,9 +173,9 @@ pub enum Input {
 /// Whether the disk has space for entries. Votes always have space, in a reserve that the storage keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskSpace {
-    /// It has.
+    /// There is space.
     Free,
-    /// It has not.
+    /// The disk is full.
     Full,
 }
 

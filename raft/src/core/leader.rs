@@ -236,7 +236,7 @@ impl Leadership {
     }
 }
 
-/// How long a leader goes on without a majority: no shorter than its followers may take to notice that they miss it.
+/// How long a leader continues without a majority: at least as long as its followers may take to notice its absence.
 pub(super) fn quorum_timeout_us(node: &Node) -> u64 {
     2 * node.election_timeout_us()
 }

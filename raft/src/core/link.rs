@@ -13,7 +13,7 @@ use crate::services::raft::{LinkDelay, NodeId};
 /// attempts.
 const ROUND_TRIP_MAX_US: u64 = 1_000_000;
 
-/// A measured round trip counts half after this long without another measurement, so that one slow period does not slow
+/// A measured round trip is halved after this long without another measurement, so that one slow period does not slow
 /// elections for long.
 const ROUND_TRIP_HALF_LIFE_US: u64 = 10_000_000;
 
@@ -40,7 +40,7 @@ const WINDOW_UNKNOWN: usize = 256 << 10;
 /// Fewer bytes reveal nothing about a link, because buffers absorb them.
 const TELLING_BYTES: usize = 32 << 10;
 
-/// The silence behind bytes in flight means nothing until it lasts this many times as long as they should take.
+/// With bytes in flight, silence only matters once it exceeds their expected transfer time by this factor.
 const BUSY_FACTOR: u64 = 4;
 
 /// The longest time for which a node is excused for being silent while much is in flight to it.
@@ -57,7 +57,7 @@ pub(super) struct Link {
     /// The round trip of messages without entries. It falls at once and rises slowly, so that neither a burst of slow
     /// replies nor a full disk slows elections.
     round_trip_us: u64,
-    /// The same for time limits, which should rather be too long: it rises at once and falls slowly.
+    /// The same for time limits, which should err on the long side: it rises at once and falls slowly.
     slowest_us: u64,
     measured_at: Time,
     /// How many messages in a row got no reply.
@@ -141,7 +141,7 @@ impl Link {
         half_life(self.round_trip_us, self.measured_at, now)
     }
 
-    /// How long a message may take with which this many bytes are in flight; 0 for one without entries.
+    /// The time limit for a message, given the bytes in flight (0 for a message without entries).
     pub(super) fn time_limit_us(&self, bytes_in_flight: usize) -> u64 {
         if bytes_in_flight == 0 {
             return self.small_limit_us();
@@ -245,7 +245,7 @@ impl Links {
     }
 }
 
-/// What a measurement counts for now.
+/// The value of a measurement, discounted for its age.
 fn half_life(us: u64, measured_at: Time, now: Time) -> u64 {
     let halvings = now.0.saturating_sub(measured_at.0) / ROUND_TRIP_HALF_LIFE_US;
     us >> halvings.min(63)

@@ -144,7 +144,7 @@ impl Node {
         self.persist_vote();
     }
 
-    /// No leader of this term is known any longer, and what the last one has announced does not excuse another one.
+    /// Forgets the leader of this term. Any silence that it announced does not apply to the next leader.
     pub(super) fn forget_leader(&mut self) {
         self.leader = None;
         self.links.on_leader_gone();

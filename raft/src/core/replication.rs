@@ -54,7 +54,7 @@ impl Leadership {
         }
     }
 
-    /// Lets all nodes hear of the leader, with whatever there is to send.
+    /// Sends every node a heartbeat, along with anything that is pending.
     pub(super) fn broadcast_heartbeat(&mut self, node: &mut Node) {
         let ids: Vec<_> = self.progress.keys().copied().collect();
         for id in ids {
@@ -148,7 +148,7 @@ impl Leadership {
         // flight.
         let bytes_ahead = self.progress_mut(to).inflight().bytes() + bytes;
         if node.busy_us(to, bytes) > 0 {
-            // A message that takes long is announced, or the node would take the silence for the end of its leader.
+            // A message that takes long is announced, or the node would mistake the silence for a failed leader.
             self.send_append(node, to, (prev_index, Vec::new()), bytes_ahead);
         }
         self.send_append(node, to, (prev_index, entries), bytes_ahead);
@@ -206,7 +206,7 @@ impl Leadership {
             AppendOutcome::OldTerm => {}
         }
         let moment = self.moment(node);
-        // The reply that commits the removal of a node is the last one that it is known for.
+        // The leader no longer tracks the node if this reply has committed its removal.
         if let Some(progress) = self.progress.get_mut(&from) {
             progress.on_not_taken(reply.round, moment);
         }

@@ -111,7 +111,7 @@ impl Rules {
         if self.has(Bug::AnswerAppendBeforeDurable) { 0 } else { newest_position }
     }
 
-    /// Up to where a heartbeat is acknowledged, which is answered at once: to the last entry that is durable already.
+    /// The index that the immediate reply to a heartbeat acknowledges: at most the last durable entry.
     pub(super) fn acknowledged_by_heartbeat(self, log: &Log, vouched_for: Index) -> Index {
         if self.has(Bug::AnswerHeartbeatBeforeDurable) {
             return vouched_for;
@@ -124,7 +124,7 @@ impl Rules {
         !self.has(Bug::AnswerInstallBeforeDurable)
     }
 
-    /// Up to where a leader counts its own log: as far as its own disk has it, like that of any other node.
+    /// How far a leader counts its own log: as far as its own disk has it, like that of any other node.
     pub(super) fn own_match(self, log: &Log) -> Index {
         if self.has(Bug::CountSelfBeforeDurable) { log.last_index() } else { log.durable_index() }
     }
@@ -150,18 +150,18 @@ impl Rules {
         first_new
     }
 
-    /// Up to where a follower may commit after a message: to the last entry that this message vouches for. What comes
+    /// How far a follower may commit after a message: to the last entry that this message vouches for. What comes
     /// after it may be from an earlier leader.
     pub(super) fn committable(self, log: &Log, vouched_for: Index) -> Index {
         if self.has(Bug::CommitByLastIndex) { log.last_index() } else { vouched_for }
     }
 
-    /// Up to where a follower has the leader's log: as far as its reply says, and not up to the next entry to send.
+    /// How far a follower's log matches the leader's: as far as its reply says, not up to the next entry to send.
     pub(super) fn matched(self, acknowledged: Index, next: Index) -> Index {
         if self.has(Bug::MatchFromNext) { next - 1 } else { acknowledged }
     }
 
-    /// Whether a reply of an earlier term is ignored. What a node had then, it may have lost since to another leader.
+    /// Whether a reply of an earlier term is ignored. Another leader may have overwritten the node's entries since.
     pub(super) fn ignore_reply(self, reply_term: Term, own_term: Term) -> bool {
         reply_term < own_term && !self.has(Bug::BelieveOldReplies)
     }
@@ -174,7 +174,7 @@ impl Rules {
 
 /// Commits and reads (Raft, 5.4.2 and 8; dissertation, 6.2 and 6.4).
 impl Rules {
-    /// Whether an entry that a majority has is committed by that. Only entries of the leader's own term are: an older
+    /// Whether an entry is committed once a majority has it. Only entries of the leader's own term are: an older
     /// one on a majority can still be overwritten (figure 8). It is committed together with the first newer one.
     pub(super) fn commits_by_counting(self, entry_term: Option<Term>, leader_term: Term) -> bool {
         entry_term == Some(leader_term) || self.has(Bug::CommitOldTermByCounting)
@@ -266,7 +266,7 @@ impl Rules {
         Cow::Borrowed(newest)
     }
 
-    /// Whether a membership goes when its entry is removed from the log.
+    /// Whether a membership is reverted when its entry is removed from the log.
     pub(super) fn truncation_undoes_membership(self) -> bool {
         !self.has(Bug::ForgetMembershipOnTruncate)
     }

@@ -206,8 +206,8 @@ impl Leadership {
     }
 }
 
-/// The other members of a membership that receive the log: those whose incarnation is known. Any node could answer for
-/// another one.
+/// The other members that receive the log: those whose incarnation is known. Without an incarnation, any node could
+/// answer in a member's place.
 fn members_to_replicate_to(node: &Node, membership: &Membership) -> impl Iterator<Item = NodeId> + use<> {
     let mut nodes = membership.nodes();
     nodes.retain(|id| *id != node.id() && membership.is_bound(*id));

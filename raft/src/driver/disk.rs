@@ -65,7 +65,7 @@ impl DiskWatch {
     }
 }
 
-/// The side of the driver.
+/// The driver's handle to the disk.
 pub(super) struct Disk {
     mode: WriterMode,
     sent: u64,

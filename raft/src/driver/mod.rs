@@ -1,7 +1,7 @@
-//! What gives the core its effects: one task owns it, and everything that happens to the node passes through that
-//! task's inbox.
+//! Carries out the effects of the core. One task owns the core, and everything that happens to the node passes through
+//! that task's inbox.
 //!
-//! `disk` is the thread that writes, `peers` are the ways to the other nodes, `changes` follows the membership.
+//! `disk` is the thread that writes, `peers` calls the other nodes, `changes` follows the membership.
 
 mod alarm;
 mod changes;

@@ -192,7 +192,7 @@ pub(super) fn log(write: impl FnOnce()) {
     }
 }
 
-/// Locks a mutex. A panic under these locks leaves nothing half done, so that a poisoned one is as good.
+/// Locks a mutex. A panic under these locks leaves nothing half done, so poisoning is ignored.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock()
 }

@@ -22,7 +22,7 @@ pub struct LeaderClient<M> {
     others: Arc<Others>,
 }
 
-/// The way to the leader.
+/// How to reach the leader.
 pub enum Leader<M> {
     /// This node leads.
     Local(Arc<RsmHandle<M>>),

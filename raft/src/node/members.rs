@@ -28,7 +28,7 @@ const RETRY_TIME: Duration = Duration::from_secs(3);
 
 /// How long a change may take, unless the caller sets an earlier deadline.
 const CHANGE_TIME: Duration = Duration::from_secs(30);
-/// The pause between two looks at the members for callers that watch them.
+/// How often the members are polled for callers that watch them.
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
 /// How long a list may take.
 const LIST_TIME: Duration = Duration::from_secs(2);
@@ -39,7 +39,7 @@ pub(super) struct MemberService<M> {
     pub(super) others: Arc<Others>,
 }
 
-/// The way to the leader.
+/// How to reach the leader.
 enum Leader {
     /// This node leads.
     Local,

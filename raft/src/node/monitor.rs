@@ -30,7 +30,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a leader asks the voters which commands they understand, while they may not know all of its own.
 const ASK_FOR_COMMANDS_EVERY: Duration = Duration::from_secs(1);
 
-/// How often the log says how late it is while no commands come. A new leader continues from there.
+/// How often the time is recorded in the log while no commands arrive. A new leader continues from that time.
 const NOTE_TIME_EVERY: Duration = Duration::from_secs(10);
 
 /// The task that watches a node.
@@ -101,7 +101,7 @@ impl<M: RawStateMachine> Monitor<M> {
                     tokio::spawn(commands::add_known(self.rsm.clone(), self.others.clone()));
                 }
             }
-            // Asking begins the clock of a new leader, so that it does not wait for the first command.
+            // Reading a new leader's clock starts it, so that it does not wait for the first command.
             let is_silent = self.rsm.time_since_last_entry().is_some_and(|time| time >= NOTE_TIME_EVERY);
             if is_silent && now >= self.notes_at {
                 self.notes_at = now + NOTE_TIME_EVERY;

@@ -1,4 +1,4 @@
-//! The HTTP server of a node: what it has beside the services.
+//! The HTTP server of a node: what it offers besides the services.
 
 use std::io;
 use std::sync::atomic::Ordering;

@@ -18,7 +18,7 @@ pub struct Machine<R: Replicated> {
 }
 
 impl<R: Replicated> Machine<R> {
-    /// A machine with this first state.
+    /// Creates a machine with this initial state.
     pub fn new(state: R::State) -> Self {
         Self { state }
     }
@@ -28,7 +28,7 @@ impl<R: Replicated> Machine<R> {
         &self.state
     }
 
-    /// Answers a query. One that panics has an answer, too: asking again would not help.
+    /// Answers a query. A panic is returned as the answer, because retrying would not help.
     pub(super) fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>> {
         // A query changes nothing, so that nothing is left half done.
         let answered = catch_unwind(AssertUnwindSafe(|| R::answer(&self.state, cx, method, arguments)));

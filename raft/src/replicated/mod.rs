@@ -57,9 +57,9 @@
 //! # What the methods may do
 //!
 //! Every node runs the same commands and must reach the same state and the same replies. Methods must therefore not
-//! depend on clocks, random numbers or the order of a hash map. What they need of that kind is in an [`ApplyContext`],
+//! depend on clocks, random numbers or the order of a hash map. Time and randomness come from an [`ApplyContext`],
 //! which a method can take as its first parameter, `cx: &ApplyContext`; its clients do not see that. A method that
-//! panics ends every node.
+//! panics stops every node.
 //!
 //! A method returns a value, or a `Result` with an error type of the service, as in any other service. A command that
 //! returns an error has run, and may have changed the state.
@@ -68,7 +68,7 @@
 //!
 //! An entry is a call: `{"counter.add":{"name":"visits","by":2}}`. Logs and snapshots outlive versions of a program, so
 //! a later version must still be able to read the arguments of its commands; `schema check` finds changes that prevent
-//! that. A node that cannot read an entry ends, and loses nothing. During a rolling upgrade, the leader refuses a new
+//! that. A node that cannot read an entry stops without data loss. During a rolling upgrade, the leader refuses a new
 //! command until every voter understands it.
 //!
 //! The state is saved as its JSON. A large one implements [`Snapshot`] itself.

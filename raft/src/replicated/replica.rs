@@ -40,7 +40,7 @@ impl<R: Replicated> fmt::Debug for Replica<R> {
 }
 
 impl<R: Replicated> Replica<R> {
-    /// Opens the node's data folder and starts the node with `state`, which is the first state of every node. Must be
+    /// Opens the node's data folder and starts the node with `state`, which is the initial state of every node. Must be
     /// called within a tokio runtime.
     ///
     /// # Errors

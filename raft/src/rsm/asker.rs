@@ -28,7 +28,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(10);
 /// How often a leader looks for a copy of its folder while nothing changes.
 const LEADER_LOOKS_EVERY: Duration = Duration::from_secs(10);
 
-/// The ways to nodes by their URLs, and what they have answered.
+/// Clients for other nodes by URL, and the answers of those nodes.
 pub(super) struct Asker {
     id: NodeId,
     http: Option<reqwest::Client>,
@@ -42,7 +42,7 @@ impl Asker {
         Self { id, http, stubs: BTreeMap::new(), heard: BTreeMap::new() }
     }
 
-    /// Asks the other nodes of a list which ones they are, all at the same time.
+    /// Asks the other nodes in a list to identify themselves, concurrently.
     pub(super) async fn ask(&mut self, urls: &BTreeMap<NodeId, String>, time: Duration) -> BTreeMap<NodeId, Answer> {
         let mut asked = JoinSet::new();
         let own_id = self.id;

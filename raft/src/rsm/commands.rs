@@ -53,7 +53,7 @@ impl KnownCommands {
 }
 
 impl<M: RawStateMachine> RsmHandle<M> {
-    /// Refuses a command that some voter may not know. It would end that voter's node.
+    /// Refuses a command that some voter may not know. Applying it would stop that voter.
     pub(super) async fn check_every_voter_knows(&self, name: &str) -> Result<(), ReplyErr> {
         if self.commands.has(name).is_none() {
             Box::pin(self.name_first_commands()).await?;
@@ -66,7 +66,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         Err(ReplyErr::NotYetKnown(message))
     }
 
-    /// Lets the log of a new cluster say which commands this version has. The nodes of a new cluster run the same
+    /// Records in the log of a new cluster which commands this version has. The nodes of a new cluster run the same
     /// version; from then on a leader with a newer one must ask them.
     ///
     /// # Errors
@@ -94,7 +94,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.commands.has_all(names)
     }
 
-    /// Lets the log say that every voter understands these commands.
+    /// Records in the log that every voter understands these commands.
     pub(crate) async fn know_commands(&self, names: &[&str]) -> Result<(), ReplyErr> {
         let names = names.iter().copied().map(str::to_owned).collect();
         self.act(entry_id(), None, Action::KnowCommands(names)).await.map(drop)
@@ -106,7 +106,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.log_time().map(|now| now.saturating_sub(Duration::from_millis(self.clock.applied_ms())))
     }
 
-    /// Adds an entry that only says how late it is.
+    /// Appends an entry that only records the current time.
     pub(crate) async fn note_time(&self) -> Result<(), ReplyErr> {
         self.know_commands(&[]).await
     }

@@ -30,7 +30,7 @@ pub(super) struct Comparison {
     tally: Tally,
     /// The index up to which this node has decided as the leader.
     settled: Index,
-    /// The last index at which another node had another digest than this one.
+    /// The last index at which another node's digest differed from this node's.
     contested: Arc<AtomicU64>,
     check: watch::Sender<Option<StateCheck>>,
 }

@@ -104,7 +104,7 @@ impl NodeConfig {
         self
     }
 
-    /// Lets all callers identify themselves by certificates, which name them as [`Caller`](crate::Caller) describes.
+    /// Makes callers identify themselves with certificates, which name them as [`Caller`](crate::Caller) describes.
     /// `http` presents this node's certificate to the others. Serve the node with a listener that speaks TLS.
     #[must_use]
     pub fn certificate(mut self, http: reqwest::Client) -> Self {

@@ -60,9 +60,9 @@ pub(super) enum Wait {
     Unreachable(Vec<String>),
     /// A member of another cluster calls this node, whose folder should not be empty then.
     Claimed { folder: PathBuf, claim: Claim },
-    /// This node will found the cluster.
+    /// The named node will found the cluster.
     Founder(String),
-    /// This node itself will, unless one of these can be reached by then.
+    /// This node will found it, unless one of these can be reached by then.
     Settling(Vec<String>),
     /// Several things keep the node waiting.
     Several(Vec<Wait>),

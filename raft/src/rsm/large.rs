@@ -1,5 +1,5 @@
-//! Answers that take long to write as JSON, such as values of several megabytes. The thread of a node would be late in
-//! everything else meanwhile, so another one writes them.
+//! Answers that are slow to encode as JSON, such as values of several megabytes. Encoding them on the node's thread
+//! would delay everything else, so another thread does it.
 
 use std::hash::Hash;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -26,7 +26,7 @@ const SIZE_BITS: u64 = 63;
 
 /// The queries whose last answers were large.
 pub(crate) struct LargeAnswers {
-    /// The hash of each, at the place that it chooses, with the size of the answer in its lowest bits.
+    /// The hash of each query, in the slot that the hash selects, with the size of the answer in its lowest bits.
     queries: [AtomicU64; REMEMBERED],
     has_any: AtomicBool,
     /// Held while such an answer is written, so that few are in memory, and a core is left to the rest of the node.
@@ -54,7 +54,7 @@ impl LargeAnswers {
         self.expected_bytes(query).is_some()
     }
 
-    /// At least the size of the last answer to this query, if it was large.
+    /// An upper bound on the size of the last answer to this query, if it was large.
     fn expected_bytes(&self, query: &impl Hash) -> Option<usize> {
         if !self.has_any.load(Ordering::Relaxed) {
             return None;
@@ -82,14 +82,14 @@ impl LargeAnswers {
     }
 }
 
-/// Writes an answer. A value that panics meanwhile has an answer, too: asking again would not help.
+/// Encodes an answer. A panic during encoding is returned as the answer, because retrying would not help.
 fn written(write: &mut Unwritten, buffer: String) -> RpcResult<String> {
     let written = catch_unwind(AssertUnwindSafe(|| write(buffer)));
     written.unwrap_or_else(|_| Err(RpcError::internal("the answer cannot be written: its serializer panicked")))
 }
 
 impl<M: RawStateMachine> RsmHandle<M> {
-    /// Answers `query` from the state of this node, at which `look` looks.
+    /// Answers `query` by calling `look` on the state of this node.
     pub(crate) async fn answer<E>(
         &self,
         query: &impl Hash,

@@ -78,7 +78,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         tokio::time::timeout_at(deadline(0), confirmed).await.map_err(late)?
     }
 
-    /// Whether this node has soon applied the log up to `index`, and nothing keeps it from taking part.
+    /// Waits briefly for this node to apply the log up to `index`. Returns whether it has, and can take part.
     pub(crate) async fn catches_up(&self, index: Index) -> bool {
         let caught_up = tokio::time::timeout(CATCH_UP_TIME, self.applied.reach(index)).await == Ok(true);
         caught_up && self.raft.problems().own().is_none()

@@ -50,7 +50,7 @@ pub(super) struct Replica<M> {
     pub(super) agreed: Index,
     pub(super) clock: LogClock,
     pub(super) commands: KnownCommands,
-    /// Entries that an operator lets all nodes pass over.
+    /// Entries that all nodes skip at an operator's request.
     skipped: BTreeSet<Index>,
     pub(super) panicked: Arc<OnceLock<PanickedCommand>>,
 }
@@ -91,7 +91,7 @@ pub(super) struct Head {
 }
 
 impl<M: RawStateMachine> Replica<M> {
-    /// The first state. The entries in `skipped` are passed over.
+    /// Creates the initial state. The entries in `skipped` are not applied.
     pub(super) fn new(machine: M, skipped: BTreeSet<Index>) -> Self {
         Self {
             machine,

@@ -333,7 +333,7 @@ impl<'de> Deserialize<'de> for Sessions {
 mod tests {
     use super::*;
 
-    /// Two are the same if what is replicated is: everything but the names, which follow from the rest, and places that
+    /// Equality compares the replicated state only. It ignores the names, which follow from the rest, and places that
     /// are out of date.
     impl PartialEq for Sessions {
         fn eq(&self, other: &Self) -> bool {
@@ -432,8 +432,8 @@ mod tests {
         assert_eq!(copy(&sessions), sessions);
     }
 
-    /// Whether it names itself or another client each time, and whether it uses what it opens: who opens many sessions
-    /// does not end those that others use.
+    /// A client that opens many sessions does not evict those that others use, even if it changes its name each time or
+    /// uses the sessions that it opens.
     #[test]
     fn a_flood_of_sessions_does_not_end_those_of_others() {
         for (owners, uses) in [(1, false), (1, true), (7, true), (u64::MAX, false)] {
@@ -486,7 +486,7 @@ mod tests {
         }
     }
 
-    /// A session is found by its random name, as long as it lives; one of before names by its index.
+    /// A live session is found by its random name, or by its index if it predates names.
     #[test]
     fn a_session_has_a_name() {
         let mut sessions = Sessions::default();
@@ -503,7 +503,7 @@ mod tests {
         assert_eq!(names.find(u64::MAX - 3), None);
     }
 
-    /// What a version wrote that had neither names nor owners.
+    /// A snapshot from a version that had neither names nor owners.
     #[test]
     fn sessions_of_before_are_read() {
         let text = r#"[[3,{"last_used":9,"answered_below":2,"replies":{"2":"\"ok\""}}]]"#;

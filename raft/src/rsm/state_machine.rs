@@ -74,7 +74,7 @@ pub trait StateMachine: Snapshot {
 
 /// How a state is saved and restored.
 ///
-/// States that implement serde's `Serialize` and `Deserialize` have it: their snapshot is their JSON, which is made
+/// States that implement serde's `Serialize` and `Deserialize` get this trait for free: their snapshot is JSON, made
 /// while commands wait. A large state implements this trait itself instead, so that commands continue while its
 /// snapshot is read.
 pub trait Snapshot: Send + 'static {
@@ -90,7 +90,7 @@ pub trait Snapshot: Send + 'static {
     /// Replaces the state by a snapshot, which may come from another node.
     ///
     /// # Errors
-    /// If the snapshot cannot be read, or is not one of this kind of state. The node ends then.
+    /// If the snapshot cannot be read, or holds a different kind of state. The node then stops.
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()>;
 
     /// Checks that [`Snapshot::restore`] will accept a snapshot that another node has sent, before it replaces the
@@ -163,7 +163,7 @@ pub trait RawStateMachine: Snapshot {
     /// may have taken effect.
     ///
     /// # Errors
-    /// If this program does not understand the command. The node ends then: the other nodes may run a version that
+    /// If this program does not understand the command. The node then stops: the other nodes may run a version that
     /// does, and this one would no longer be in the same state. A state machine that has already refused the command
     /// everywhere replies with an error of its own instead.
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput>;

@@ -206,7 +206,7 @@ impl Disk for RealDisk {
 }
 
 /// A locked file. A process that is just being started by this one holds a copy of its descriptor for a moment, and the
-/// copy would keep the lock: so it is given up, not only closed.
+/// copy would keep the lock. So the file is explicitly unlocked, not just closed.
 struct Locked(File);
 
 impl Drop for Locked {

@@ -102,7 +102,7 @@ impl std::fmt::Debug for IdentityFile {
 }
 
 impl IdentityFile {
-    /// The error for a folder that belongs to another node than the one that is started.
+    /// The error for a folder that belongs to a node other than the one being started.
     pub fn foreign(disk: &dyn Disk, what: String) -> StorageError {
         StorageError::Foreign { path: disk.path(FILE_NAME), what }
     }

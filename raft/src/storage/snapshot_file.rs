@@ -129,7 +129,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes it whole and durable, but for its name.
+    /// Completes the file and syncs it. Its name is not durable yet.
     pub(super) fn finish(&mut self) -> Result<(), StorageError> {
         let state_bytes = self.bytes();
         if !self.block.is_empty() {
@@ -166,7 +166,7 @@ fn header_crc(header: &[u8]) -> u32 {
     crc.finalize()
 }
 
-/// A snapshot that is whole.
+/// A complete snapshot.
 pub(super) struct Reader {
     pub(super) meta: SnapshotMeta,
     path: PathBuf,

@@ -333,7 +333,7 @@ fn is_snapshot(name: &str) -> bool {
     name.starts_with("snapshot-") && name.ends_with(".snap")
 }
 
-/// Locks a mutex. A panic under these locks leaves nothing half done, so that a poisoned one is as good.
+/// Locks a mutex. A panic under these locks leaves nothing half done, so poisoning is ignored.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock()
 }

@@ -43,7 +43,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Whether serde has buffered a list. What it makes of that list later is out of sight.
+    /// Whether serde has buffered a list. The wrapper cannot see how serde decodes that list later.
     pub(super) fn buffered_list(&self) -> bool {
         self.buffered_list.get()
     }

@@ -61,7 +61,7 @@ pub(super) fn tally<T: Serialize + ?Sized>(message: &T) -> u64 {
     tally.get()
 }
 
-/// Where a value is, as far as that decides whether its null would be read as `None`.
+/// The position of a value, which determines whether a null there would be read as `None`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Plain,

@@ -4,7 +4,7 @@
 /// names of the samples, and there are no units.
 pub(super) fn from_openmetrics(text: &str) -> String {
     let mut classic = String::with_capacity(text.len());
-    // The description comes before the type, which decides about the name.
+    // The description comes before the type, which determines the name.
     let mut help = None;
     for line in text.lines() {
         if let Some(described) = line.strip_prefix("# HELP ") {

@@ -1,4 +1,4 @@
-//! What callers with the same IP address may take of a server, so that they cannot starve all others.
+//! Quotas per IP address, which keep the callers at one address from starving all others.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -59,7 +59,7 @@ impl Callers {
         if let Some(quota) = quotas.get(&address).and_then(Weak::upgrade) {
             return Some(quota);
         }
-        // Callers that have gone leave an entry, which goes with the next new one.
+        // Callers that have disconnected leave stale entries, which are removed when the next one is added.
         quotas.retain(|_, quota| quota.strong_count() > 0);
         let quota = Arc::new(Quota::new(limits, unread_replies));
         quotas.insert(address, Arc::downgrade(&quota));

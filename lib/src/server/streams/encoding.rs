@@ -146,7 +146,7 @@ fn write_json(out: &mut Vec<u8>, value: &impl Serialize) {
     serde_json::to_writer(out, value).expect("texts and errors have a JSON form, and writing to a Vec cannot fail");
 }
 
-/// Writes JSON without line breaks. It can only have some between its values, where a space means the same.
+/// Writes JSON without line breaks. They can only occur between tokens, where a space means the same.
 fn write_on_one_line(out: &mut Vec<u8>, json: &[u8]) {
     let begin = out.len();
     out.extend_from_slice(json);

@@ -20,7 +20,7 @@ const CLOSE_MAX: Duration = Duration::from_millis(500);
 pub(super) struct Socket {
     inner: WebSocketStream<Incoming>,
     state: ServerState,
-    /// The bytes of messages since the last time when everything had left.
+    /// The bytes queued since the last complete flush.
     unsent_bytes: usize,
 }
 
@@ -62,7 +62,7 @@ impl Socket {
         Ok(self.inner.start_send_unpin(Message::ping(""))?)
     }
 
-    /// Waits until everything has left.
+    /// Waits until all output has been flushed.
     pub(super) fn poll_sent(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Disconnect>> {
         if self.unsent_bytes > 0 {
             ready!(self.inner.poll_flush_unpin(context))?;
@@ -95,7 +95,7 @@ impl Socket {
         let _gone = timeout(CLOSE_MAX, self.inner.close()).await;
     }
 
-    /// Closes the connection, after everything has left.
+    /// Flushes all output and closes the connection.
     pub(super) async fn close(&mut self, code: CloseCode, reason: &str) {
         // The caller may be gone already.
         let _gone = self.inner.send(Message::close(Some(code), reason)).await;

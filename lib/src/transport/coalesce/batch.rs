@@ -13,7 +13,7 @@ use crate::jsonrpc;
 /// An estimate of the bytes that a request has besides its method and arguments.
 const REQUEST_OVERHEAD_BYTES: usize = 128;
 
-/// How much earlier than that of its batch a call's deadline must be to be worth sending.
+/// A call's deadline is only sent if it precedes that of its batch by this much.
 const DEADLINE_SLACK: Duration = Duration::from_millis(5);
 
 /// A call that waits to be sent.
@@ -56,7 +56,7 @@ pub(in crate::transport) fn textual_trace(call: &Call) -> Option<&str> {
     call.headers.get(&TRACEPARENT).filter(|_| has_textual_trace(call)).and_then(|trace| trace.to_str().ok())
 }
 
-/// Whether the call has no trace, or such a one.
+/// Whether the call has either no trace or one that fits into JSON.
 fn has_textual_trace(call: &Call) -> bool {
     let mut values = call.headers.get_all(&TRACEPARENT).iter();
     values.next().is_none_or(|trace| trace.to_str().is_ok()) && values.next().is_none()

@@ -23,7 +23,7 @@ use crate::websocket::{CLOSING, STUB_PROTOCOL, accept_key};
 /// How long a server may take to accept a WebSocket.
 const OPEN_MAX: Duration = Duration::from_secs(10);
 
-/// A connection without calls is closed after one to two of these times.
+/// An idle connection is closed after one to two of these intervals.
 const IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// How long a server may take to confirm that a connection is closed.
@@ -32,7 +32,7 @@ const CLOSE_MAX: Duration = Duration::from_secs(1);
 /// How many messages are read in a row before calls are sent and deadlines are checked.
 const READ_AHEAD_MAX: usize = 3;
 
-/// What messages have besides their replies.
+/// The size allowed for a message in addition to its replies.
 const ENVELOPE_BYTES_MAX: usize = 1 << 20;
 
 /// Asks the server for a WebSocket. All calls on it have these headers.
@@ -64,7 +64,7 @@ pub(super) async fn open(client: &HttpClient, mut headers: HeaderMap) -> RpcResu
 pub(super) struct Connection {
     socket: WebSocketStream<Upgraded>,
     calls: Arc<Calls>,
-    /// Whether a message has not left completely.
+    /// Whether a message has yet to be flushed.
     is_sending: bool,
     /// How many messages were read in a row while calls waited to be sent.
     read_ahead: usize,
@@ -177,7 +177,7 @@ impl Connection {
         }
     }
 
-    /// Whether everything has left. The replies are read meanwhile: otherwise neither side might read.
+    /// Whether all output is flushed. The replies are read meanwhile: otherwise neither side might read.
     fn poll_sent(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<()>> {
         if self.is_sending {
             std::task::ready!(self.socket.poll_flush_unpin(context)).map_err(broken)?;

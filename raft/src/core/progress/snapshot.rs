@@ -56,7 +56,7 @@ impl Progress {
     pub(in super::super) fn on_piece(&mut self, round: Round, wanted: u64, now: Time) -> PieceOutcome {
         let ProgressState::Snapshot { offset, .. } = &mut self.state else { return PieceOutcome::Outdated };
         let is_awaited = self.waits_for == Wait::Reply(round);
-        // A reply that was given up can still show that the node has more by now, but nothing else.
+        // A reply to an abandoned request only matters if it shows that the node has received more.
         if !is_awaited && wanted <= *offset {
             return PieceOutcome::Outdated;
         }

@@ -41,7 +41,7 @@ impl<M: RawStateMachine> MemberService<M> {
         if matches!(changed, Err(MemberErr::InProgress(_)))
             && let Ok(Admission::IsMember(id)) = admission()
         {
-            // The same call was made at the same time, and has come first.
+            // An identical concurrent call got there first.
             return Ok(unchanged(id));
         }
         changed

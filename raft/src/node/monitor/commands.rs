@@ -1,4 +1,4 @@
-//! Lets the log say which commands every voter understands. Until it does, the leader refuses new ones, so that a
+//! Records in the log which commands every voter understands. Until then, the leader refuses new ones, so that a
 //! rolling upgrade stops no node.
 
 use std::collections::BTreeSet;

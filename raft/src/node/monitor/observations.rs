@@ -257,7 +257,7 @@ mod tests {
         lag.note(start, 100, 0);
         lag.note(start + secs(1), 5_000, 99);
         assert_eq!(lag.behind(start + secs(2), 99), secs(2));
-        // Under load it never has the newest entry, and is not behind all the same.
+        // Under load it never has the newest entry, yet it does not count as behind.
         lag.note(start + secs(3), 9_000, 4_000);
         assert_eq!((lag.behind(start + secs(4), 4_000), lag.behind(start + secs(4), 9_000)), (secs(1), secs(0)));
     }

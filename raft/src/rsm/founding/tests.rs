@@ -46,7 +46,7 @@ fn unreachable() -> Answer {
     Answer::Unreachable("connection refused".to_owned())
 }
 
-/// What `own` decides where the others answer this.
+/// What `own` decides, given these answers from the other nodes.
 fn decide_with<const N: usize>(own: &Own, answers: [(NodeId, Answer); N]) -> Decision {
     decide(own, &answers.into())
 }

@@ -16,12 +16,12 @@ use crate::{KnownMembership, PROTOCOL, ProblemKind};
 /// candidate at least every second election timeout. The rest is for members that are just starting too.
 const ELECTION_TIMEOUTS_BEFORE_FOUNDING: u32 = 5;
 
-/// A cluster is founded without missing nodes only after they have been missing for this long. One that is just
-/// starting may be about to found a cluster with the same nodes. In this time it has, and the next answers say so: to
-/// ask takes up to two seconds.
+/// A cluster is founded without missing nodes only after they have been missing for this long. A node that is just
+/// starting may be about to found a cluster with the same nodes. This delay lets it finish, and leaves time to find
+/// that out: asking takes up to two seconds.
 const SETTLE_TIME: Duration = Duration::from_secs(4);
 
-/// For how long after a node has founded a cluster alone it reports another one that takes the node for its own.
+/// How long after founding a cluster alone a node still reports other clusters that claim it as a member.
 const RIVAL_TIME: Duration = Duration::from_secs(600);
 
 impl Keeper {

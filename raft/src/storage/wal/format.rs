@@ -214,7 +214,7 @@ pub(super) fn u64_at(bytes: &[u8], offset: usize) -> u64 {
 pub(super) fn written_end(bytes: &[u8], from: usize) -> usize {
     const ZEROS: [u8; 4096] = [0; 4096];
     let mut rest = bytes.get(from..).unwrap_or_default();
-    // Whole blocks first: comparing memory is fast also where loops are not optimised.
+    // Whole blocks first: comparing memory is fast even when loops are not optimised.
     while let Some(before) = rest.strip_suffix(&ZEROS) {
         rest = before;
     }

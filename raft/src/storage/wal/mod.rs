@@ -150,7 +150,7 @@ impl fmt::Debug for Wal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Space {
     Free,
-    /// The disk has run full, and [`Storage::space`] has not reported it yet.
+    /// The disk has filled up, and [`Storage::space`] has not reported it yet.
     RanOut,
     /// The disk was still full at the last check.
     Full,

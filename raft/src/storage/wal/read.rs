@@ -148,7 +148,7 @@ fn frame(bytes: &[u8], position: FramePosition) -> Option<(&[u8], FramePosition)
     FrameHeader::decode(bytes).filter(|header| header.position == position)?.body(bytes)
 }
 
-/// Looks after the end of the stream for something that can only have been written once the missing frame was synced.
+/// Searches past the end of the stream for something that can only have been written once the missing frame was synced.
 /// Returns its segment and offset.
 fn proof(
     disk: &dyn Disk,

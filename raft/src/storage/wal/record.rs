@@ -121,7 +121,7 @@ pub(super) fn first(body: &[u8]) -> Option<Record<'_>> {
     Some(Record { kind, flag: header[1] != 0, index: u64_at(header, 8), term: u64_at(header, 16), payload })
 }
 
-/// The operations of a body; otherwise what is wrong with it, which no accident does to a body whose checksum is right.
+/// Decodes the operations in a body. If its checksum is correct, an error cannot be due to accidental damage.
 pub(super) fn decode(mut body: &[u8]) -> Result<Vec<Op>, String> {
     let mut ops: Vec<Op> = Vec::new();
     while !body.is_empty() {
