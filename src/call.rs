@@ -117,7 +117,7 @@ impl Calls {
         Self { stub, is_persistent: true, lease: None, fence: None }
     }
 
-    /// The same calls, with puts that need these. `None` keeps what they need already.
+    /// The same calls, with this lease and fence on every put. `None` keeps the current setting.
     pub(crate) fn with(&self, lease: Option<u64>, fence: Option<Fence>) -> Self {
         Self { lease: lease.or(self.lease), fence: fence.or_else(|| self.fence.clone()), ..self.clone() }
     }

@@ -1,4 +1,4 @@
-//! The store and the lock on etcd (3.4 or later) in place of nodes of one's own.
+//! The store and the lock on etcd (3.4 or later) in place of this project's nodes.
 //!
 //! [`EtcdTransport`] answers the calls of the store with requests to etcd's JSON gateway. So every client of the store
 //! works with etcd as well, and so does the lock.
@@ -10,7 +10,7 @@
 //! - Leases last for whole seconds, at least two with the usual settings of etcd.
 //! - Keys and values that are not UTF-8 text cannot be read. Lists and watches leave out such a key, and report such a
 //!   value as `None` with a version above 0.
-//! - Only calls that change something have a new revision, so that several reads can have the same.
+//! - Only calls that change something get a new revision, so several reads can report the same one.
 
 mod gateway;
 mod messages;
@@ -251,7 +251,7 @@ impl Etcd<'_> {
         let revoked: RpcResult<serde_json::Value> = self.call("lease/revoke", &json!({ "ID": Int(lease) })).await;
         match revoked {
             Ok(_) => Ok(true),
-            // Otherwise an earlier attempt may have revoked it, whose answer was lost.
+            // Otherwise an earlier attempt whose answer was lost may have revoked it.
             Err(error) if error.code() == Code::NotFound && error.executed() == Executed::No => Ok(false),
             Err(error) => Err(error),
         }
@@ -323,7 +323,7 @@ fn found(response: &Response) -> (u64, u64) {
     }
 }
 
-/// Why a write was refused that did not expect this version.
+/// The error for a write that did not expect the key to have this version.
 fn missed(version: u64) -> KVError {
     if version == 0 { KVError::NoKey } else { KVError::Version }
 }

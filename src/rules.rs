@@ -22,7 +22,7 @@ pub(crate) fn releases_with_one_put() -> bool {
     !has(ServiceBug::LockFreedByForce)
 }
 
-/// Whether a report ends only between revisions. A watcher resumes after a revision, and would miss its rest.
+/// Whether a report ends only between revisions. A watcher resumes after a revision, and would miss the rest of it.
 pub(crate) fn reports_whole_revisions() -> bool {
     !has(ServiceBug::ReportSplitsRevision)
 }

@@ -1,4 +1,4 @@
-//! The state of the key-value service: the keys, their order, the leases, and the latest changes for those who watch.
+//! The state of the key-value service: the keys, their order, the leases, and the latest changes for watchers.
 
 mod events;
 mod leases;
@@ -53,7 +53,7 @@ impl KvState {
         &self.store
     }
 
-    /// Whether the time of a lease is over at `time_ms` of the log, so that `lease.expire` has something to do.
+    /// Whether a lease has expired at `time_ms` of the log, so that `lease.expire` has something to do.
     pub fn has_due_lease(&self, time_ms: u64) -> bool {
         self.leases.first_due(time_ms).is_some()
     }
@@ -68,7 +68,7 @@ impl KvState {
         self.leases.has(lease) && self.leases.is_of(lease, Some(owner))
     }
 
-    /// Carries out a command, and reports its changes. The leases whose time is over end first, on every node alike.
+    /// Carries out a command, and reports its changes. Expired leases end first, on every node alike.
     fn command<T>(&mut self, cx: &ApplyContext, run: impl FnOnce(&mut Self) -> T) -> T {
         self.end_due_leases(cx);
         let done = run(self);
@@ -94,7 +94,7 @@ impl KvState {
         true
     }
 
-    /// A key, unless its lease is over and only the command that removes it is missing.
+    /// A key, unless its lease has expired and the key is only waiting to be removed.
     fn find(&self, cx: &ApplyContext, key: &str) -> Option<Found<'_>> {
         self.store.find(key).filter(|_| !self.leases.is_over(key, millis(cx)))
     }

@@ -101,7 +101,7 @@ impl Store {
         self.find(key).map(|found| (found.value, found.version))
     }
 
-    /// Returns all there is to know of `key`, or `None` if it does not exist.
+    /// Returns the value, version and revision of `key`, or `None` if it does not exist.
     pub fn find(&self, key: &str) -> Option<Found<'_>> {
         let (_, Record { head, value, .. }) = self.record(self.hash(key.as_bytes()), key)?;
         Some(Found { value: text(value), version: head.version, revision: head.revision })

@@ -22,13 +22,13 @@ const GATHER_TIME: Duration = Duration::from_millis(2);
 /// watchers need fewer and larger ones.
 const GATHER_TIME_EACH: Duration = Duration::from_micros(100);
 
-/// The same for any number of watchers.
+/// The upper limit of that time, however many watchers there are.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(15);
 
 /// How often a watcher without changes learns the current revision, so that it can continue from there.
 const PROGRESS_TIME: Duration = Duration::from_secs(10);
 
-/// A report of current keys ends with the key with which it reaches this size.
+/// A report of current keys ends with the key that brings it to this size.
 const INITIAL_BYTES: usize = 64 << 10;
 
 /// The search for the current keys lets the node do other work after this number of keys.

@@ -1,5 +1,5 @@
-//! Whether a value is valid by a schema, explained to the person who wrote the value: which field is wrong, why, and
-//! what was probably meant.
+//! Whether a value is valid against a schema, explained to the person who wrote the value: which field is wrong, why,
+//! and what was probably meant.
 
 mod alternatives;
 mod values;
@@ -176,7 +176,7 @@ impl<'a> Checker<'a> {
         verdict
     }
 
-    /// What the schemas say that `schema` refers to or combines.
+    /// The verdict of the schemas that `schema` refers to or combines.
     fn combined(&mut self, schema: &'a Schema, value: &Value, path: &str) -> Verdict<'a> {
         let mut verdict = Verdict::default();
         if let Some(name) = &schema.reference {

@@ -36,7 +36,7 @@ pub fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
         Parsed::Service(service) => expand::service(service),
         Parsed::TraitOnly(item, runtime) => expand::trait_only(item, runtime),
         Parsed::Implementation(item, runtime) => expand::implementation(item, runtime),
-        // The compiler has reported a mistake of syntax before it called the macro.
+        // The compiler has reported the syntax error before calling the macro.
         Parsed::Conditional(tokens) | Parsed::NotATrait(tokens) | Parsed::Malformed(tokens, _) => tokens.clone(),
     };
     let errors = diagnostics.into_compile_errors();

@@ -56,13 +56,13 @@ pub struct MethodDescriptor {
     pub idempotency: Idempotency,
     /// The default timeout of a call, in milliseconds.
     pub timeout_ms: Option<u64>,
-    /// How often a client repeats a failed call. With `None`, the client decides.
+    /// How many times a client repeats a failed call. With `None`, the client decides.
     pub retries: Option<u32>,
     /// After how many milliseconds without a reply a client sends a second copy. Only read-only methods have this.
     pub hedge_ms: Option<u64>,
     /// Whether the handler continues after its caller has disconnected.
     pub detach: bool,
-    /// Whether a server that has reached its limit of calls still accepts some of this method.
+    /// Whether a server that has reached its limit of calls still accepts some calls of this method.
     pub urgent: bool,
     /// Why the method is deprecated, and what replaces it.
     pub deprecated: Option<&'static str>,
@@ -102,7 +102,7 @@ impl ErrorDescriptor {
 pub struct StreamDescriptor {
     /// How a client continues after a broken connection; `None` if it cannot.
     pub resume: Option<Resume>,
-    /// The longest silence of the server, in milliseconds. If there is no item, it sends a sign of life.
+    /// The longest silence of the server, in milliseconds. If there is no item, it sends a heartbeat.
     pub heartbeat_ms: u64,
 }
 

@@ -6,7 +6,7 @@ use serde_json::{Map, Number, Value, json};
 
 use crate::schema::{Alternatives, Definitions, Edge, Exact, ROOT, Schema, Type};
 
-/// Up to this many references inside each other, optional fields are shown.
+/// Optional fields are shown up to this depth of nested references.
 const REFERENCES_MAX: usize = 4;
 
 /// Names of fields that say why a request was refused, and are null if it was not.

@@ -8,7 +8,7 @@
 //! - [`Contract`] is what two programs must agree on, [`diff`] compares two contracts and says which programs a change
 //!   breaks, and [`ContractLock`] remembers the contract that was approved last.
 //! - [`testing`] keeps exported documents and the contract up to date from a test in three lines.
-//! - [`check()`] explains why a JSON value is not valid by a schema, and [`example()`] makes a value that is:
+//! - [`check()`] explains why a JSON value is not valid against a schema, and [`example()`] makes a value that is:
 //!
 //! ```
 //! use serde_json::json;

@@ -81,7 +81,7 @@ pub(crate) fn references(schema: &Value) -> Vec<&str> {
     names
 }
 
-/// Replaces every reference to a definition in `schema` by what `target` makes of the definition's name.
+/// Replaces every reference to a definition in `schema` with the result of `target` for the definition's name.
 pub(crate) fn replace_references(schema: &mut Value, target: &dyn Fn(&str) -> String) {
     if let Some(Value::String(reference)) = schema.get_mut("$ref")
         && let Some(name) = reference.strip_prefix(DEFINITIONS)

@@ -144,10 +144,10 @@ impl Schema {
         self.reference.as_deref().filter(|_| *self == alias)
     }
 
-    /// This schema, or the definition that it is a mere name of.
+    /// This schema, or the definition that it is an alias of.
     pub(crate) fn resolved<'a>(&'a self, definitions: &'a Definitions) -> &'a Self {
         let mut schema = self;
-        // A name of a name of a name is a loop sooner or later.
+        // A chain of aliases that is longer than the number of definitions is a cycle.
         for _ in 0..=definitions.len() {
             let Some(definition) = schema.alias().and_then(|name| definitions.get(name)) else { break };
             schema = definition;

@@ -42,7 +42,7 @@ pub const fn join_services<const N: usize>(lists: &[&[&'static ServiceDescriptor
 /// Refuses to compile if one wire name reaches methods of two services, or one that another service has reserved.
 ///
 /// # Panics
-/// At compile time, naming the name and both services.
+/// At compile time, with a message that contains the name and both services.
 pub const fn assert_distinct_names(services: &[&'static ServiceDescriptor]) {
     let mut first = 0;
     while first < services.len() {

@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use crate::diff::{Report, Style};
 use crate::{BlessError, Catalogue, Contract, ContractLock};
 
-/// The command that mends what an assertion reports.
+/// The command that fixes what an assertion reports.
 const COMMAND: &str = "cargo run -- schema";
 
 /// Checks that `folder` contains the current documents of the services, as `schema export FOLDER` writes them, and no

@@ -61,8 +61,8 @@ impl Endpoints {
         Ok(())
     }
 
-    /// The same servers, once it is certain that they belong to one cluster. Nodes of others refuse the calls of its
-    /// clients.
+    /// The same servers, once it is certain that they belong to one cluster. Nodes of other clusters then refuse the
+    /// calls.
     pub(super) async fn in_one_cluster(&self) -> Result<Self, Failure> {
         self.refuse_etcd()?;
         if self.urls.len() == 1 {
@@ -95,7 +95,7 @@ impl Endpoints {
         ClusterKvClient::connecting(self.urls.iter().cloned(), connect)
     }
 
-    /// What documents are asked for with.
+    /// The HTTP client that fetches documents.
     pub(super) fn http(&self) -> &HttpClient {
         &self.http
     }

@@ -236,7 +236,7 @@ async fn transfer(
     Ok(summary)
 }
 
-/// A progress bar, or a counter if the length is unknown. It shows itself only on a terminal.
+/// A progress bar, or a counter if the length is unknown. It is shown only on a terminal.
 pub(super) fn progress(bytes: Option<u64>) -> ProgressBar {
     let (bar, template) = match bytes {
         Some(bytes) => (ProgressBar::new(bytes), "{bar:30} {bytes}/{total_bytes} {bytes_per_sec} {eta}"),

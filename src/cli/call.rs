@@ -73,7 +73,7 @@ enum Reply {
 impl Call {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let arguments = self.arguments()?;
-        // A deadline that is too far away to be represented is none.
+        // A deadline that is too far away to be represented counts as no deadline.
         let deadline = Instant::now().checked_add(self.timeout);
         let called = self.call(&arguments, deadline);
         let reply = match deadline {

@@ -73,7 +73,7 @@ impl Child {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(stderr)
-            // In a group of its own, the child does not get Ctrl-C from the terminal. This process stops it in order.
+            // In a group of its own, the child does not get Ctrl-C from the terminal. This process stops it gracefully.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()

@@ -24,7 +24,7 @@ const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
 /// A node that has run for this long is restarted with the first delay again.
 const STEADY_AFTER: Duration = Duration::from_secs(30);
 
-/// The folder for certificates in that of the data.
+/// The subfolder of the data folder that holds the certificates.
 const CERTIFICATES: &str = "certs";
 
 /// Run a cluster on this machine, for development.
@@ -185,7 +185,7 @@ fn admin() -> Caller {
     Caller::Admin("admin".to_owned())
 }
 
-/// A text as a single word of a shell.
+/// Quotes `text` as a single shell word.
 fn quoted(text: &str) -> String {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || "/._-".contains(character);
     if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }

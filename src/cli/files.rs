@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::failure::Failure;
 
-/// Replaces a file at once, so that no program reads a part of it.
+/// Replaces a file atomically, so that no program reads a partial file.
 pub(super) fn replace(path: &Path, mode: u32, text: &str) -> Result<(), Failure> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if !folder.is_dir() {

@@ -256,7 +256,7 @@ impl Loss {
     }
 }
 
-/// Waits until the lock is lost, or may be before the command could be stopped.
+/// Waits until the lock is lost, or could be lost before the command can be stopped.
 async fn lost(guard: &LockGuard) -> Loss {
     tokio::select! {
         loss = unconfirmed(async || guard.confirm().await) => loss,

@@ -291,7 +291,7 @@ impl Serve {
         Ok(Identity { id, cluster, join: Some(cluster_id) })
     }
 
-    /// Listens for those who only watch the node.
+    /// Listens for health checks and requests for metrics.
     async fn monitoring(&self) -> Result<Option<TcpListener>, Failure> {
         let Some(address) = &self.metrics_listen else { return Ok(None) };
         let listener = bind(address, &resolve(address).await?)?.listen(BACKLOG);

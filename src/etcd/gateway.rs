@@ -22,19 +22,19 @@ use super::messages::Int;
 /// How long it may take to open a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member that does not even acknowledge packets for this long, and then for a few probes, is gone. This matters for
-/// watches, which can be silent for long.
+/// watches, which can be silent for a long time.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// How many probes that are.
+/// The number of those probes.
 const KEEPALIVE_PROBES: u32 = 2;
 /// The greatest size of a reply. etcd itself limits values to 1.5 MiB.
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// Lets etcd end a watch whose member has no leader for long, and would miss changes.
+/// Lets etcd end a watch whose member has had no leader for some time, and would miss changes.
 const NEEDS_LEADER: (&str, &str) = ("grpc-metadata-hasleader", "true");
 
 /// How long a member may take to answer a first attempt, where another one could answer as well. Each further attempt
 /// has twice as long, because the request may simply take that long.
 const TRY_TIME: Duration = Duration::from_secs(1);
-/// How often that time is doubled at most.
+/// The maximum number of times that this limit is doubled.
 const DOUBLED_MAX: u32 = 5;
 /// The pause after the first failed attempt, which also doubles.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -47,7 +47,7 @@ pub(super) struct Gateway {
     client: RpcResult<Client>,
     urls: Vec<String>,
     user: Option<User>,
-    /// The place of the member that is asked first, or [`UNKNOWN`].
+    /// The index of the member that is asked first, or [`UNKNOWN`].
     preferred: AtomicUsize,
     /// Held by a call that looks for such a member, so that others wait for its result.
     finding: Mutex<()>,
@@ -57,7 +57,7 @@ pub(super) struct Gateway {
 struct User {
     name: String,
     password: String,
-    /// What etcd has given the user for a while.
+    /// The temporary token that etcd has issued to the user.
     token: traitwire::sync::Mutex<Option<String>>,
 }
 
@@ -131,7 +131,7 @@ impl Gateway {
         read(response).await
     }
 
-    /// Sends a request, and returns the beginning of the response and the place of the member that has sent it. Repeats
+    /// Sends a request, and returns the beginning of the response and the index of the member that has sent it. Repeats
     /// the request until the deadline if that is safe. An error claims that the request was not executed only if that
     /// holds for every attempt.
     pub(super) async fn open(
@@ -330,7 +330,7 @@ async fn refusal(mut response: Response) -> RpcError {
 pub(super) fn error_from(reply: &serde_json::Value) -> Option<RpcError> {
     let ErrorReply { code, message } = ErrorReply::deserialize(reply).ok()?;
     let (code, is_refused) = match code {
-        // This does not get better with time, like other exhausted resources.
+        // Unlike other exhausted resources, this error does not go away with time.
         8 if message.contains("larger than max") => (Code::InvalidArgument, true),
         1 => (Code::Canceled, false),
         3 => (Code::InvalidArgument, true),

@@ -120,7 +120,7 @@ pub(super) struct Span {
     pub(super) range_end: Bytes,
 }
 
-/// Stands for the first key at the beginning of a span, and for no end at its end.
+/// As the start of a span, this means the first key. As its end, it means no upper bound.
 const OPEN: &[u8] = b"\0";
 
 impl Span {
@@ -246,7 +246,7 @@ impl Compare {
     }
 }
 
-/// The comparison with a number. One that etcd's signed integers cannot hold is equal to none.
+/// The comparison with a number. One that etcd's signed integers cannot hold never matches.
 fn possible(number: u64) -> (&'static str, Int) {
     if i64::try_from(number).is_ok() { ("EQUAL", Int(number)) } else { ("LESS", Int(0)) }
 }
@@ -283,7 +283,7 @@ impl From<&Operation> for Request {
     fn from(operation: &Operation) -> Self {
         match operation {
             Operation::Get { key } => Self::Range(RangeRequest { span: Span::only(key), ..RangeRequest::default() }),
-            // The reply has no version, but that of the key before it.
+            // The reply contains only the key's previous version, not the new one.
             Operation::Put { key, value, lease } => Self::put(key, value, *lease, true),
             Operation::Delete { key } => Self::delete(key),
         }

@@ -70,7 +70,7 @@ impl KvWatch for Watching {
 struct Watch {
     gateway: Arc<Gateway>,
     ranges: Vec<KeyRange>,
-    /// Surrounds the ranges. If each had a watch of its own, their changes would not come in order.
+    /// Covers all ranges. If each had a watch of its own, their changes would not come in order.
     span: Span,
     /// Whether to report the values before the changes.
     previous: bool,
@@ -154,7 +154,7 @@ impl Watch {
 /// The reports of a watch, one in each line.
 struct Reports {
     response: Response,
-    /// The place of the member that sends them.
+    /// The index of the member that sends them.
     member: usize,
     read: Vec<u8>,
 }

@@ -17,7 +17,7 @@ use crate::services::watch::KvWatchServer;
 use crate::state::KvState;
 use crate::watch::{ReadState, Watching};
 
-/// How often a leader looks for leases whose time is over.
+/// How often a leader looks for expired leases.
 const LEASE_CHECK: Duration = Duration::from_millis(50);
 
 /// How long a node tries to reach the state of the leader before the caller had better ask another node.
@@ -92,7 +92,7 @@ pub fn with_watch(node: KvNode) -> KvNode {
     node.beside(KvWatchServer::new(watching))
 }
 
-/// The state of one node, for what is answered beside the log.
+/// The state of one node, for calls that bypass the log.
 #[derive(Debug)]
 pub struct NodeState {
     rsm: Arc<RsmHandle<KvMachine>>,
@@ -117,8 +117,8 @@ impl ReadState for NodeState {
     }
 }
 
-/// Submits `lease.expire` whenever this node leads and the time of a lease is over. Other commands end such a lease
-/// too, but there may be none.
+/// Submits `lease.expire` whenever this node leads and a lease has expired. Other commands end such a lease too, but
+/// there may be none.
 async fn end_leases(rsm: Weak<RsmHandle<KvMachine>>) {
     let expire = RawValue::from_string(r#"{"lease.expire":{}}"#.to_owned()).expect("a constant is valid JSON");
     loop {

@@ -28,7 +28,7 @@ use crate::watch::{ReadState, Watching};
 /// ```
 pub type SingleKvServer = KvServer<KvState>;
 
-/// How often leases are ended whose time is over.
+/// How often expired leases are removed.
 const LEASE_CHECK: Duration = Duration::from_millis(50);
 
 /// A store in memory with the service that reports changes. Must be called within a tokio runtime.

@@ -29,7 +29,7 @@ pub(super) struct Held {
 
 /// The key of a lock as it was read or reported.
 pub(super) struct Seen {
-    /// A revision at which it was so.
+    /// A revision at which the key had this state.
     pub(super) at: u64,
     /// The revision of its last change; 0 if the key does not exist.
     pub(super) revision: u64,
@@ -131,7 +131,7 @@ impl LockGuard {
         };
         tokio::select! {
             freed = freed => freed,
-            // Without an answer until then, the lock is no longer held either.
+            // If no answer has arrived by then, the lock is no longer held anyway.
             () = self.lost() => Released::Lost,
         }
     }

@@ -10,12 +10,12 @@ use traitwire::{Code, RpcResult};
 
 use crate::services::kv::KvStub;
 
-/// A lease is renewed after this part of its time. So a change of the leader is over before a holder must give up.
+/// A lease is renewed after this fraction of its TTL, so that a leader change ends before a holder must give up.
 ///
 /// The usual third is too late: `traitwire lock --ttl 10` begins to stop its command 4 s after the last renewal, which
 /// would leave 0.7 s for the next one.
 const RENEW_AFTER: f64 = 0.15;
-/// The holder relies on a lease only for this part of its time, since clocks may differ a little.
+/// The holder relies on a lease only for this fraction of its TTL, since clocks may differ a little.
 const RELIED_ON: f64 = 0.9;
 /// The pause before a renewal is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub struct Lease {
     id: u64,
     kv: KvStub,
-    /// Until when it certainly lasts.
+    /// The time until which the lease is certain to last.
     valid_until: watch::Receiver<Instant>,
     renewal: AbortHandle,
 }
@@ -60,7 +60,7 @@ impl Lease {
         }
     }
 
-    /// Renews it no more.
+    /// Stops renewing the lease.
     pub(super) fn let_end(&self) {
         self.renewal.abort();
     }

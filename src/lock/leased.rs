@@ -1,7 +1,7 @@
-//! A lock that becomes free when its holder dies, and that those who wait get in the order in which they came.
+//! A lock that becomes free when its holder dies. Waiters acquire it in order of arrival.
 //!
-//! All that an attempt writes has its lease. Once that is revoked, nothing is left of the attempt, and nothing of it
-//! can take effect later.
+//! Every key that an attempt writes is attached to its lease. Once that is revoked, nothing is left of the attempt, and
+//! nothing of it can take effect later.
 
 use std::time::Duration;
 

@@ -59,13 +59,13 @@ impl Waiter<'_> {
         }
     }
 
-    /// Waits until nobody is before this waiter. Returns the key of the lock, if it has seen it on the way.
+    /// Waits until nobody is ahead of this waiter. Returns the key of the lock, if it has seen it on the way.
     async fn wait_in_line(&self, line: &str, place: &str) -> Result<Option<Seen>, AcquireError> {
         let mut free = None;
         while let Some((last, revision)) = self.last_before(line, place).await? {
             let Some(left) = self.in_time(self.change_of(&last, revision)).await? else { continue };
             let lock = self.held.look().await.map_err(given_up)?;
-            // The last one has left the line with the lock, so nobody is before this waiter any more.
+            // The last one has left the line with the lock, so nobody is ahead of this waiter any more.
             if left.revision == lock.revision {
                 return Ok(Some(lock));
             }
@@ -95,7 +95,7 @@ impl Waiter<'_> {
         }
     }
 
-    /// Stands in line, once.
+    /// Joins the line, unless this waiter is already in it.
     async fn join(&self, place: &str) -> RpcResult<()> {
         let absent = Condition::version(place, 0);
         let wait = Operation::Put { key: place.to_owned(), value: String::new(), lease: Some(self.lease) };
@@ -108,7 +108,7 @@ impl Waiter<'_> {
         }
     }
 
-    /// The last of those who came before this waiter and still wait, and a revision at which that was so.
+    /// The waiter directly ahead of this one, and a revision at which it was still waiting.
     async fn last_before(&self, line: &str, place: &str) -> Result<Option<(String, u64)>, AcquireError> {
         let all = KeyRange::with_prefix(line);
         let mut range = Range { keys_only: true, limit: RANGE_KEYS_MAX, ..Range::new(all) };
@@ -162,7 +162,7 @@ impl Waiter<'_> {
 
 /// What the failure of a call means for an attempt.
 pub(super) fn given_up(error: RpcError) -> AcquireError {
-    // Without its lease, the attempt was not heard of for too long.
+    // A missing lease means that the store has not heard from this attempt for too long.
     let is_over = is_silence(&error) || error.code() == Code::NotFound;
     if is_over { AcquireError::NoAnswer } else { AcquireError::Refused(error) }
 }

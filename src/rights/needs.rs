@@ -27,7 +27,7 @@ pub(super) enum Access {
     Write,
     /// Uses a lease, which only makes sense for callers who may change some key.
     Lease,
-    /// Gives a key this lease, which must be one of the caller.
+    /// Gives a key this lease, which must belong to the caller.
     Attach(u64),
 }
 

@@ -1,5 +1,5 @@
-//! The latest changes, for those who watch. Each node keeps its own, within a bound. A watcher has no queue, only a
-//! position, so that a slow one costs nothing.
+//! The latest changes, for watchers. Each node keeps its own, within a bound. A watcher has no queue, only a position,
+//! so that a slow one costs nothing.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::services::watch::{Change, ChangeKind};
 /// The bytes of all changes that are kept. The oldest ones make room for new ones.
 pub const KEPT_BYTES_MAX: usize = 16 << 20;
 
-/// What a change takes besides its key and value.
+/// The memory that a change uses besides its key and value.
 const EVENT_BYTES: usize = size_of::<Event>() + 16;
 
 /// A page ends after the revision with which it reaches this size.
@@ -346,7 +346,7 @@ mod tests {
         }
         assert!(events.ring.lock().bytes <= KEPT_BYTES_MAX);
         assert_eq!(slow.next_page().unwrap_err().code(), Code::OutOfRange);
-        // Of what this one watches, nothing is gone.
+        // None of the changes that this watcher needs were dropped.
         assert_eq!(idle.next_page(), Ok(nothing_up_to(last)));
         let oldest = events.watch(View::default(), 1).unwrap_err().details()[0]["oldest"].as_u64().unwrap();
         let (watcher, mut changes) = (events.watch(View::default(), oldest).unwrap(), 0);

@@ -68,7 +68,7 @@ impl Leases {
         self.due.insert((due_ms, lease));
     }
 
-    /// Gives a lease without an owner to one.
+    /// Sets the owner of a lease that has none.
     pub(super) fn set_owner(&mut self, lease: u64, owner: &str) {
         if let Some(lease) = self.by_id.get_mut(&lease) {
             lease.owner = Some(owner.into());
@@ -76,7 +76,7 @@ impl Leases {
         }
     }
 
-    /// Lets a lease last for its whole time again, which is returned.
+    /// Renews a lease for its full time to live, and returns that time.
     pub(super) fn renew(&mut self, id: u64, now_ms: u64) -> Option<u64> {
         let lease = self.by_id.get_mut(&id)?;
         self.due.remove(&(lease.due_ms, id));
@@ -103,7 +103,7 @@ impl Leases {
         Some(lease.keys)
     }
 
-    /// A lease whose time is over.
+    /// An expired lease.
     pub(super) fn first_due(&self, now_ms: u64) -> Option<u64> {
         self.due.first().filter(|(due_ms, _)| *due_ms <= now_ms).map(|(_, lease)| *lease)
     }

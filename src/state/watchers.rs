@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use crate::services::kv::KeyRange;
 
-/// What a watcher has not looked at yet. Only used while the events are locked, but for `changed`.
+/// What a watcher has not looked at yet. Only used while the events are locked, except for `changed`.
 #[derive(Debug)]
 pub(super) struct Inbox {
     /// The revision of the first change that the watcher has not seen; 0 if there is none.

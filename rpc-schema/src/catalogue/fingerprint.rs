@@ -15,7 +15,7 @@ const EXPLANATIONS: [&str; 6] = ["$comment", "deprecated", "description", "examp
 const SETS: [&str; 3] = ["enum", "required", "type"];
 
 impl Catalogue {
-    /// The fingerprint, as hexadecimal digits. It depends on the contracts of all methods, but not on documentation and
+    /// The fingerprint, as hexadecimal digits. It depends on the contracts of all methods, but not on documentation or
     /// on the order of services, methods and aliases. It detects mistakes, not attacks.
     pub fn fingerprint(&self) -> String {
         format!("{:032x}", fnv1a_128(self.canonical().to_string().as_bytes()))

@@ -1,8 +1,8 @@
 //! Which types of different messages are the same type.
 //!
 //! Two types are the same if they have the same name and the same schemas, and refer to types that are the same. So
-//! types are sorted by name first. Then each group is split by schema until no group splits any more, because a group
-//! that splits can tell types apart that refer to it.
+//! types are grouped by name first. Then each group is split by schema until no group splits any more, because
+//! splitting one group can distinguish the types that refer to it.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,7 @@ fn agree(one: &[Option<Value>; 2], other: &[Option<Value>; 2]) -> bool {
     one.iter().zip(other).all(|(one, other)| one.is_none() || other.is_none() || one == other)
 }
 
-/// `schema` with references to what `target` makes of the numbers that they lead to.
+/// `schema` with the number in each reference mapped through `target`.
 pub(super) fn retargeted(mut schema: Value, target: &dyn Fn(usize) -> String) -> Value {
     replace_references(&mut schema, &|at| match at.parse() {
         Ok(at) => format!("{DEFINITIONS}{}", target(at)),

@@ -57,7 +57,7 @@ pub(super) fn merge(
     (types, by_method(messages))
 }
 
-/// Those of the types `both` whose two schemas differ, or refer to a type whose schemas differ.
+/// The types in `both` whose two schemas differ, or refer to a type whose schemas differ.
 fn differing<'a>(
     both: impl Iterator<Item = &'a String>,
     read: &JsonDefinitions,

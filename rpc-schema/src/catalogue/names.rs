@@ -19,7 +19,7 @@ enum Qualifier {
     Prefix,
     /// The type arguments of a generic type, as in `Page_of_string`.
     TypeArguments,
-    /// The method that has the type first, as in `GetItem`.
+    /// The first method that uses the type, as in `GetItem`.
     Method,
     /// Whether the type is in the arguments, the reply or the error of that method, as in `ReplyItem`.
     Role,
@@ -144,7 +144,7 @@ impl Namer<'_> {
         if let Some(number) = alias(schema) {
             return Some(self.places.get(number.parse::<usize>().ok()?)?[0].name.clone());
         }
-        // What may also be null counts as what it is otherwise.
+        // A nullable type is named after its non-null part.
         if let Some(first) = schema.get("anyOf").and_then(|schemas| schemas.get(0)) {
             return self.type_word(first);
         }

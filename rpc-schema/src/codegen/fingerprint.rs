@@ -52,7 +52,7 @@ fn method_facts(method: &Method, fact: &mut impl FnMut(&str, &dyn std::fmt::Disp
     fact("retry", &format_args!("{:?}", method.retries));
     fact("hedge", &format_args!("{:?}", method.hedge_ms));
     fact("detach", &method.detach);
-    // Without the word, a service has the fingerprint that it had before there was one.
+    // Written only if set, so that services without this option keep their earlier fingerprints.
     if method.urgent {
         fact("urgent", &true);
     }

@@ -1,5 +1,5 @@
 //! The model of an annotated trait, between parsing and expansion. It has tokens for what is emitted again, and plain
-//! values for what decides about the generated code.
+//! values for what controls the generated code.
 
 use proc_macro2::Span;
 use syn::ext::IdentExt;
@@ -65,9 +65,9 @@ pub struct Method {
     pub idempotency: Idempotency,
     /// The default timeout of a call.
     pub timeout_ms: Option<u64>,
-    /// How often a client repeats a failed call.
+    /// How many times a client repeats a failed call.
     pub retries: Option<u32>,
-    /// After which time a client sends a second copy of a call.
+    /// How long a client waits before it sends a second copy of a call.
     pub hedge_ms: Option<u64>,
     /// Whether the handler continues after its caller has disconnected.
     pub detach: bool,

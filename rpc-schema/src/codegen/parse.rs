@@ -37,7 +37,7 @@ pub(super) enum Parsed {
     Implementation(Box<ItemImpl>, Path),
     /// Tokens that are not an item, and why.
     Malformed(TokenStream, syn::Error),
-    /// Something else than a trait or an implementation of one.
+    /// Something other than a trait or an implementation of one.
     NotATrait(TokenStream),
 }
 

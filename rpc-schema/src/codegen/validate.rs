@@ -1,5 +1,5 @@
-//! Checks what no method shows alone: names that clash within the trait. A method that clashes is treated as broken, so
-//! that the generated code causes no second error.
+//! Checks for errors that involve several methods: names that clash within the trait. A method that clashes is treated
+//! as broken, so that the generated code causes no second error.
 
 use std::collections::BTreeSet;
 

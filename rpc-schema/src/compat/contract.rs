@@ -97,12 +97,12 @@ impl Contract {
         Self::with_schemas(catalogue, ordered)
     }
 
-    /// The contract with schemas that also explain.
+    /// The contract with schemas that keep their documentation.
     pub(crate) fn documented(catalogue: &Catalogue) -> Self {
         Self::with_schemas(catalogue, Value::clone)
     }
 
-    /// The contract with what `convert` makes of each schema.
+    /// The contract with `convert` applied to each schema.
     fn with_schemas(catalogue: &Catalogue, convert: fn(&Value) -> Value) -> Self {
         let services = catalogue.services().iter().map(|service| service_contract(catalogue, service, convert));
         let types = catalogue.types().iter().map(|(name, schema)| (name.clone(), convert(schema)));

@@ -1,4 +1,4 @@
-//! Schemas as components of OpenAPI and OpenRPC documents: what both need, and JSON Schema 2020-12 has otherwise.
+//! Schemas as components of OpenAPI and OpenRPC documents: where both differ from JSON Schema 2020-12.
 //!
 //! | 2020-12 | in both |
 //! |---|---|
@@ -18,7 +18,7 @@ use crate::Catalogue;
 use crate::references::{has_reference, is_data, replace_references, subschemas_mut};
 
 impl Catalogue {
-    /// All named types as components. `convert` is made of [`component`].
+    /// All named types as components. `convert` is built on [`component`].
     pub(super) fn component_schemas(&self, convert: fn(&Value) -> Value) -> Map<String, Value> {
         let mut schemas = self.types().iter().map(|(name, schema)| (name.clone(), convert(schema))).collect();
         prepare_variants(&mut schemas);

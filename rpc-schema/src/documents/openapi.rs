@@ -64,8 +64,8 @@ impl Catalogue {
         self.openapi_document(if has_streams { Version::V3_2 } else { Version::V3_1 })
     }
 
-    /// The OpenAPI document in version 3.1, for tools that do not read 3.2. It says that a reply is a stream, but not
-    /// of what.
+    /// The OpenAPI document in version 3.1, for tools that do not read 3.2. It says that a reply is a stream, but does
+    /// not describe the items.
     pub fn openapi_3_1(&self) -> Value {
         self.openapi_document(Version::V3_1)
     }

@@ -8,7 +8,7 @@ use crate::arguments::Fields;
 use crate::schema::{Count, Definitions, Piece, Schema, format_range, pieces, type_text};
 use crate::{Catalogue, Message};
 
-/// What there is to say of a schema.
+/// The parts of a schema that documents show.
 pub(crate) struct Outline<'a> {
     pub(crate) docs: &'a str,
     /// The named fields, in the order of declaration.

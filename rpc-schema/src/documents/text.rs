@@ -215,7 +215,7 @@ pub(crate) fn curl(base_url: &str, method: &MethodDescriptor, arguments: &Value)
     // This is how the shell accepts a quote inside of quotes.
     let body = arguments.to_string().replace('\'', r"'\''");
     let base_url = base_url.trim_end_matches('/');
-    // Without the option, curl keeps items back until it has many.
+    // Without the option, curl buffers the items.
     let unbuffered = if method.is_stream() { " -N" } else { "" };
     let method = method.name;
     format!("curl{unbuffered} -X POST '{base_url}/{method}' -H 'Content-Type: application/json' -d '{body}'")

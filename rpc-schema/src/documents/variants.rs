@@ -1,6 +1,6 @@
 //! The variants of enums, in a form from which generators of clients make good types.
 //!
-//! - Each variant has a title, by which a generator calls its type.
+//! - Each variant has a title, after which a generator names its type.
 //! - The fields of a variant are a component of their own: openapi-python-client drops objects inside of variants.
 //! - `anyOf` becomes `oneOf` if a value can only match one of its schemas: openapi-generator makes one struct with all
 //!   fields from an `anyOf`.

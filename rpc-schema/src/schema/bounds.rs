@@ -66,7 +66,7 @@ fn compare_ends(
     }
 }
 
-/// How the count of things changed that a schema allows.
+/// How the range of allowed counts changed.
 pub(crate) fn count_moved(old: Count, new: Count) -> Moved {
     let (old_max, new_max) = (old.max.unwrap_or(u64::MAX), new.max.unwrap_or(u64::MAX));
     Moved { narrowed: new.min > old.min || new_max < old_max, widened: new.min < old.min || new_max > old_max }

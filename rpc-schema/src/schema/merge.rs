@@ -7,11 +7,11 @@ use serde_json::{Number, Value, json};
 
 use super::{ArrayValidation, Count, Exact, NumberValidation, ObjectValidation, Schema, Type};
 
-/// What stands under keywords that are not understood, or of which two cannot be merged.
+/// The values of keywords that are not understood or cannot be merged.
 type Unsupported = BTreeMap<String, Value>;
 
 impl Schema {
-    /// Adds that `other` must hold too. Its `$ref` and its `allOf` are ignored: callers merge the parts one by one.
+    /// Adds the constraints of `other`. Its `$ref` and its `allOf` are ignored: callers merge the parts one by one.
     pub(crate) fn merge(&mut self, other: Self) {
         self.default = self.default.take().filter(|default| !default.is_null()).or(other.default);
         self.aliases.extend(other.aliases);
@@ -105,7 +105,7 @@ impl Count {
     }
 }
 
-/// What two sets have in common, of which an empty one allows everything. `None` if they have nothing in common.
+/// The intersection of two sets, where an empty set allows everything. `None` if they have nothing in common.
 fn intersection<T: Clone + PartialEq>(
     own: &[T],
     other: Vec<T>,
@@ -136,7 +136,7 @@ fn tighten(own: &mut Option<Number>, other: Option<Number>, is_tighter: fn(Order
     }
 }
 
-/// Merges what must be said in the same words: nobody can tell what two patterns allow together.
+/// Merges constraints that must be identical: two different patterns, for example, cannot be combined.
 fn same<T: PartialEq + Into<Value> + Clone>(
     own: &mut Option<T>,
     other: Option<T>,

@@ -83,7 +83,7 @@ impl Edge {
     fn whole(self, inwards: i128) -> Self {
         let (value, is_excluded) = match self.value {
             Exact::Integer(value) => (value, self.is_excluded),
-            // The conversion saturates: a bound beyond all integers is none.
+            // The conversion saturates: a bound outside the range of `i128` is clamped to it.
             Exact::Real(value) => ((if inwards > 0 { value.ceil() } else { value.floor() }) as i128, false),
         };
         Self::at(if is_excluded { value + inwards } else { value })

@@ -132,7 +132,7 @@ impl Shape {
         }
     }
 
-    /// Adds what a schema allows whose alternatives, if any, only bring fields.
+    /// Adds the values that a schema allows. Its alternatives, if any, only contribute fields.
     fn add_simple(&mut self, flat: Schema) {
         let types = flat.implied_types();
         if !flat.values.is_empty() {

@@ -9,7 +9,7 @@ pub struct Histogram {
     total: u64,
 }
 
-/// Each doubling of a latency is divided into 2 to this power buckets.
+/// The base-2 logarithm of the number of buckets for each doubling of the latency.
 const BUCKETS_LOG2: u32 = 7;
 
 impl Default for Histogram {

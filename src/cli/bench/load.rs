@@ -41,7 +41,7 @@ impl Load {
         mut round: impl AsyncFnMut(C, usize) -> Result<Figures, Failure>,
     ) -> Result<u8, Failure> {
         let rounds = u64::from(self.rounds) * self.concurrency.len() as u64 * cases.len() as u64;
-        // Shows itself only on a terminal.
+        // The bar is shown only on a terminal.
         let progress = ProgressBar::new(rounds)
             .with_style(ProgressStyle::with_template("{bar:30} {pos}/{len} {msg}").map_err(Failure::new)?);
         if !self.json {

@@ -65,7 +65,7 @@ impl Running {
         Ok(code.unwrap_or_else(|| status.signal().map_or(OWN_FAILURE, exit_code)))
     }
 
-    /// Forwards a signal. Stores the first one that asks to end in `first`.
+    /// Forwards a signal. Stores the first termination signal in `first`.
     pub(super) fn forward(&self, signal: Signal, first: &mut Option<i32>) {
         if signal.is_ending() && first.is_none() {
             *first = Some(signal.number);

@@ -65,7 +65,7 @@ impl Signals {
         }
     }
 
-    /// Waits for the next signal that asks to end, and returns its number.
+    /// Waits for the next termination signal, and returns its number.
     pub(super) async fn ending(&mut self) -> i32 {
         loop {
             let signal = self.next().await;

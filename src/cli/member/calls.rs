@@ -29,7 +29,7 @@ pub(super) struct Calls {
     endpoints: Endpoints,
     given: Vec<MembersStub>,
     learned: BTreeMap<String, MembersStub>,
-    /// The place of the node that answered last.
+    /// The index of the node that answered last.
     current: usize,
     /// How long a call may take altogether.
     limit: Duration,
@@ -58,7 +58,7 @@ impl Calls {
         self.given.iter().chain(self.learned.values()).cloned().collect()
     }
 
-    /// Makes a call that changes something to one node after the other until one answers.
+    /// Sends a change to each node in turn until one answers.
     pub(super) async fn call<T, F>(&mut self, call: impl Fn(MembersStub) -> F) -> Result<T, MemberErr>
     where
         F: Future<Output = Result<T, MemberErr>>,

@@ -1,4 +1,4 @@
-//! Stops a server: in order after the first request, and at once after a second one or if it takes too long.
+//! Stops a server: gracefully after the first request, and at once after a second one or if it takes too long.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use crate::cli::signals::Signals;
 
-/// How long a node may take to stop. It may hang, for example with its disk.
+/// How long a node may take to stop. It may hang, for example on disk I/O.
 const STOP_TIME: Duration = Duration::from_secs(10);
 
 /// Waits for the request to stop. After that, a second signal ends the process at once, and so does a stop that takes

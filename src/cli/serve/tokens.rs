@@ -55,7 +55,7 @@ impl TokenFile {
         let known = known.map_err(|error| Failure::usage(format!("--tokens: {}: {error}", path.display())))?;
         let known = Arc::new(RwLock::new(known));
         let watched = Arc::downgrade(&known);
-        // Reading may block, even for long if the disk hangs, and no task may wait for that.
+        // Reading may block, for a long time if the disk hangs, and no task may wait for that.
         let thread = std::thread::Builder::new().name("tokens".to_owned());
         thread.spawn(move || watch(&path, &watched, seen)).map_err(Failure::new)?;
         Ok(Self { known, unknown_log: LogThrottle::new(UNKNOWN_LOG_INTERVAL) })

@@ -62,7 +62,7 @@ impl Traces {
     }
 }
 
-/// Makes a span of each call, within the trace of its caller. The calls of other nodes are too many for that.
+/// Makes a span of each call, within the trace of its caller. Calls from other nodes are too frequent to trace.
 pub(super) struct TraceCalls(SdkTracer);
 
 #[traitwire::async_trait]
@@ -90,7 +90,7 @@ impl Layer for TraceCalls {
     }
 }
 
-/// The way to the collector, through the runtime of the node.
+/// The HTTP client for the collector, which uses the node's runtime.
 #[derive(Debug)]
 struct Collector {
     http: reqwest::Client,

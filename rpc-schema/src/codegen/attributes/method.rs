@@ -11,7 +11,7 @@ use crate::Idempotency;
 use crate::codegen::diagnostics::Diagnostics;
 use crate::codegen::model::{ResumeFields, Stream, WireName};
 
-/// The longest silence of a stream that does not say how long it is.
+/// The heartbeat interval of a stream that does not set one.
 const DEFAULT_HEARTBEAT_MS: u64 = 15_000;
 
 /// The options of a method.

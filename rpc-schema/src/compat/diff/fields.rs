@@ -216,7 +216,7 @@ impl MessageDiff<'_> {
 
     /// Compares what the keys of two maps must match.
     fn keys(&mut self, path: &str, old: Option<&str>, new: Option<&str>) {
-        /// What deriving writes for keys that are numbers without and with a sign, the tighter first.
+        /// The derived patterns for unsigned and signed integer keys, the stricter first.
         const NUMBERS: [&str; 2] = [r"^\d+$", r"^-?\d+$"];
         let (rule, moved) = match (old, new) {
             _ if old == new => return,

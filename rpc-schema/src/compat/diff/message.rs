@@ -14,7 +14,7 @@ use crate::schema::{Definitions, Schema, Type};
 /// How deep schemas are compared. Recursion through references ends by itself.
 const DEPTH_MAX: usize = 96;
 
-/// How many pairs of schemas are compared for one message, including trials of what may belong together.
+/// How many pairs of schemas are compared for one message, including trial comparisons of possible matches.
 const STEPS_MAX: usize = 100_000;
 
 /// The direction of a message.
@@ -77,7 +77,7 @@ pub(super) struct MessageDiff<'a> {
     gave_up: bool,
 }
 
-/// Two schemas, and what of them is compared.
+/// Two schemas, and which part of them is compared.
 type Pair = (Schema, Schema, Nulls);
 
 /// Whether null is compared like other values, or has been compared before.

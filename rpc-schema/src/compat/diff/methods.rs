@@ -206,7 +206,7 @@ impl Comparison<'_> {
             (None, None) => {}
             (Some(before), Some(after)) => {
                 let position = |names: &[String], name| names.iter().position(|other| other == name);
-                // Other rules report fields that are gone or new, which also moves those behind them.
+                // Other rules report fields that are gone or new, which also moves those after them.
                 let moves = |name| position(after, name).is_some_and(|after| position(before, name) != Some(after));
                 if before.iter().any(moves) {
                     let change = change(Effect::Warns, "arguments that are given by position stand elsewhere");

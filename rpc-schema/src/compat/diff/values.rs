@@ -8,7 +8,7 @@ use crate::schema::bounds::{Moved, Number, count_moved, range_text};
 use crate::schema::shape::{Object, Shape, Text, fixed_count, kind};
 use crate::schema::{ArrayValidation, Count, Schema, Type};
 
-/// The rules for values that are fewer, and for values that are more.
+/// The rules for allowing fewer values and for allowing more.
 type Rules = (Rule, Rule);
 const TYPE: Rules = (Rule::TypeNarrowed, Rule::TypeWidened);
 const BOUNDS: Rules = (Rule::BoundsTightened, Rule::BoundsLoosened);
@@ -157,8 +157,8 @@ impl MessageDiff<'_> {
         self.report(Change::new(rule, self.role.breaks(moved), path, what));
     }
 
-    /// Which of the old things is which of the new ones, if they have no names. Equal ones are left out; the others are
-    /// paired with the one with which they have most in common.
+    /// Matches old items to new ones when they have no names. Equal ones are left out; the others are paired with their
+    /// closest match.
     fn pairs<'t, T>(
         &mut self,
         (old, new): (&'t [T], &'t [T]),
@@ -219,7 +219,7 @@ impl MessageDiff<'_> {
         self.moved(path, BOUNDS, count_moved(old, new), what.each_ref().map(String::as_str), both);
     }
 
-    /// Compares a constraint that may be absent, and of which nobody can tell which of two is the stricter.
+    /// Compares an optional constraint whose values cannot be ordered by strictness.
     fn optional(&mut self, path: &str, name: &str, old: Option<String>, new: Option<String>) {
         let (rule, moved, how) = match (&old, &new) {
             _ if old == new => return,

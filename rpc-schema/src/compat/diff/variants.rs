@@ -159,7 +159,7 @@ impl MessageDiff<'_> {
         self.report(Change::new(Rule::VariantAdded, breaks, path, format!("{name} is new")).became(name));
     }
 
-    /// Reports that values that the enum does not list are no longer read.
+    /// Reports that the enum no longer accepts unlisted values.
     pub(super) fn no_longer_open(&mut self, path: &str) {
         let what = "values that it does not name are not read any more";
         let change = Change::new(Rule::VariantRemoved, Effect::Warns, path, what);

@@ -93,7 +93,7 @@ fn coloured(mut text: &str) -> String {
     out
 }
 
-/// Where the string ends that `text` begins with.
+/// The end of the string at the start of `text`.
 fn string_end(text: &str) -> usize {
     let mut is_escaped = false;
     for (index, letter) in text.char_indices().skip(1) {

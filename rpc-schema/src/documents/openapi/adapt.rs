@@ -85,7 +85,7 @@ fn join_strings(keywords: &mut Map<String, Value>) {
     }
 }
 
-/// The strings of which `schema` allows one, if that is all that it says.
+/// The strings that `schema` allows, if it is only a list of strings.
 fn strings(schema: &Value) -> Option<Vec<Value>> {
     let schema = schema.as_object().filter(|schema| schema.get("type") == Some(&json!("string")))?;
     let is_known = |keyword: &String| matches!(keyword.as_str(), "type" | "const" | "enum" | "description" | "title");

@@ -32,7 +32,7 @@ const KEYWORDS: [&str; 32] = [
 
 impl Catalogue {
     /// The OpenAPI document in version 3.0, for tools that do not read 3.1. It says the same as [`Catalogue::openapi`],
-    /// as far as 3.0 has words for it: tuples, for example, are lists.
+    /// as far as 3.0 can express it: tuples, for example, are lists.
     pub fn openapi_3_0(&self) -> Value {
         let mut document = self.openapi_3_1();
         document["openapi"] = json!(OPENAPI);
@@ -66,7 +66,7 @@ fn convert_types(keywords: &mut Map<String, Value>) {
     let mut types = match keywords.get("type") {
         Some(Value::Array(types)) => types.clone(),
         Some(only) if only == "null" => {
-            // 3.0 has no type without values. The `enum` leaves `null` alone.
+            // 3.0 has no type without values. The `enum` allows only `null`.
             keywords.insert("enum".to_owned(), json!([null]));
             vec![json!("object"), json!("null")]
         }

@@ -24,7 +24,7 @@ pub struct ConnectMethod {
     definitions: Arc<Definitions>,
 }
 
-/// Whose JSON a message is to become.
+/// The form of JSON that a message is translated into.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum To {
     Service,

@@ -59,7 +59,7 @@ fn both(mut read: Schema, mut written: Schema) -> Schema {
         (read, written) => read.or(written),
     };
     let alternatives = both_alternatives(&mut read.alternatives, &mut written.alternatives);
-    // What only explains may differ.
+    // The documentation may differ.
     written.description.clone_from(&read.description);
     (written.default, written.examples) = (read.default.clone(), read.examples.clone());
     (written.aliases, written.is_deprecated) = (read.aliases.clone(), read.is_deprecated);

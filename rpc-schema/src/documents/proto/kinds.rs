@@ -16,7 +16,7 @@ use super::names::is_json_name;
 use crate::schema::shape::{Number, Shape, flatten};
 use crate::schema::{Definitions, ObjectValidation, Schema, Type};
 
-/// How an object is called whose fields are not the same in all values, as with flattened maps and most enums.
+/// The term for an object whose fields vary from value to value, as with flattened maps and most enums.
 const VARYING: &str = "object whose fields vary";
 
 /// What a schema is in Protobuf, and what must be known about it to use that.
@@ -111,7 +111,7 @@ struct Core<'a> {
 impl<'a> Core<'a> {
     fn new(schema: &'a Schema, definitions: &'a Definitions) -> Self {
         let mut core = Self { schema, name: None, is_nullable: false };
-        // A type may be a name of itself.
+        // A type may be an alias of itself.
         let mut seen = BTreeSet::new();
         while seen.insert(std::ptr::from_ref(core.schema)) {
             let Schema { reference, alternatives, .. } = core.schema;

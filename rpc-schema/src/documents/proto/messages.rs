@@ -38,14 +38,14 @@ struct Open {
     depth: usize,
 }
 
-/// How a field stands in its message.
+/// Whether a field must be present in its message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
     /// It is always there.
     Required,
     /// It may be absent.
     Optional,
-    /// It is one of several, and being there is all that it may say.
+    /// It is one of several alternatives, and its presence may be its only information.
     Variant,
 }
 
@@ -83,7 +83,7 @@ impl<'a> Messages<'a> {
     }
 
     /// Adds the message `name` that a method exchanges, and returns its type. This is `name` if the JSON is an object
-    /// that a message can be.
+    /// that a message can represent.
     pub(super) fn add_exchanged(&mut self, name: &str, schema: &Schema) -> String {
         let described = Described::new(schema, self.definitions);
         let lost = match &described.kind {
