@@ -37,7 +37,7 @@ const NAMES_SHOWN_MAX: usize = 20;
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a server: wrap it in the server of its service, as in `GreeterServer::new(..)`",
-    label = "this implements a service at most"
+    label = "this does not implement `Server`"
 )]
 #[async_trait]
 pub trait Server: Send + Sync {

@@ -157,7 +157,7 @@ pub(crate) fn panic_error(what: &str, panic: &Box<dyn Any + Send>) -> RpcError {
     if let Some(suppressed) = THROTTLE.permit() {
         tracing::error!(suppressed, "{what} panicked: {}", Excerpt(panic_message(panic)));
     }
-    RpcError::internal(format!("{what} panicked; the log of the server says more"))
+    RpcError::internal(format!("{what} panicked; see the server's log"))
 }
 
 fn panic_message(panic: &Box<dyn Any + Send>) -> &str {

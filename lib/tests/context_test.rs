@@ -407,10 +407,7 @@ async fn errors_say_what_callers_may_know() {
     assert_eq!((described.response)(LibraryStub::LEND, &own), Some(shown));
     assert_eq!((described.response)(LibraryStub::LEND, &json!("NoPen")), None);
     let hidden = soon(library.read()).await.unwrap_err();
-    assert_eq!(
-        (hidden.code(), hidden.message()),
-        (Code::Internal, "an internal error; the log of the server says more")
-    );
+    assert_eq!((hidden.code(), hidden.message()), (Code::Internal, "an internal error; see the server's log"));
 }
 
 /// A single plain parameter is a field like any other, and may also be sent alone.

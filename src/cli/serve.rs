@@ -234,7 +234,7 @@ impl Serve {
             return Err(Failure::usage(message));
         }
         if self.metrics_listen.as_ref() == Some(&self.listen) {
-            return Err(Failure::usage("--metrics-listen must be another address than --listen"));
+            return Err(Failure::usage("--metrics-listen must differ from --listen"));
         }
         let Identity { id, cluster, join } = self.identity(tls).await?;
         if let Some(tls) = tls

@@ -163,7 +163,7 @@ async fn settings_are_checked_without_a_start() {
     for (more, code, reason) in [
         (&["--id", "2"][..], 1, "belongs to node 1"),
         (&["--listen", "0.0.0.0:7101"], 2, "other machines can reach"),
-        (&["--metrics-listen", "127.0.0.1:7101"], 2, "must be another address"),
+        (&["--metrics-listen", "127.0.0.1:7101"], 2, "must differ"),
         (&["--heartbeat", "150ms"], 2, "--heartbeat"),
         (&["--tokens", "tokens.json"], 2, "--cert"),
     ] {

@@ -58,5 +58,5 @@ fn hide(error: &dyn Error) -> RpcError {
     if let Some(suppressed) = THROTTLE.permit() {
         tracing::error!(suppressed, "a call failed: {}", brief(with_causes(error)));
     }
-    RpcError::internal("an internal error; the log of the server says more")
+    RpcError::internal("an internal error; see the server's log")
 }

@@ -56,7 +56,7 @@ pub enum RsmError {
     #[error(
         "up to index {index} the replies of this node's state machine differ from those of the nodes {agreed:?}, which \
          are a majority: its state cannot be trusted. Start it again: if it ends again, its snapshot is wrong, and it \
-         must be left out. The cluster goes on while most of its nodes do"
+         must be left out. The cluster needs only a majority of nodes"
     )]
     Diverged {
         /// The index at which the digests differ.
@@ -67,7 +67,7 @@ pub enum RsmError {
     /// This program does not understand a command that others have accepted.
     #[error(
         "the command at index {index} cannot be applied: {error}. Start a version of this program that understands it: \
-         the cluster goes on while most of its nodes do"
+         the cluster needs only a majority of nodes"
     )]
     Command {
         /// The index of the command.
@@ -78,7 +78,7 @@ pub enum RsmError {
     /// A snapshot cannot be restored.
     #[error(
         "snapshot {index} cannot be restored: {error}. Bring back its file as it was written, or leave this node out: \
-         the cluster goes on while most of its nodes do"
+         the cluster needs only a majority of nodes"
     )]
     Snapshot {
         /// The last index in the snapshot.
@@ -88,7 +88,7 @@ pub enum RsmError {
     },
     /// A command has panicked. Every node runs the same commands, so all of them stop.
     #[error(
-        "the command at index {index} has panicked: {command}. All nodes run it, and end. Start a version of this \
+        "the command at index {index} has panicked: {command}. It stops every node. Start a version of this \
          program in which it does not panic, or let every node skip it: `traitwire debug recover DIR \
          --skip-entry {index}`"
     )]

@@ -138,7 +138,7 @@ impl fmt::Display for Wait {
             ),
             Self::OtherCluster { own, others } => write!(
                 formatter,
-                "this node belongs to the cluster {own} and has nothing of its log, but {}: check the URLs in --peers; \
+                "this node belongs to the cluster {own} and has none of its log, but {}: check the URLs in --peers; \
                  to give it to another cluster, start it with an empty folder",
                 others.join(", ")
             ),
@@ -156,7 +156,7 @@ impl fmt::Display for Wait {
             ),
             Self::LogLost { cluster_id } => write!(
                 formatter,
-                "this node belongs to the cluster {cluster_id} and has nothing of its log, and no other node has data: \
+                "this node belongs to the cluster {cluster_id} and has none of its log, and no other node has data: \
                  bring back a data folder, or move the folders of all nodes away to found a new cluster"
             ),
         }

@@ -215,7 +215,7 @@ fn read(disk: &dyn Disk, persister: &Persister, identity: &Identity) -> Result<O
     let Envelope { format, crc32, state } = serde_json::from_str(&text).map_err(no_json)?;
     let foreign = |what| Err(StorageError::Foreign { path: disk.path(FILE_NAME), what });
     if crc32 != crc32fast::hash(state.get().as_bytes()) {
-        return Err(damaged(disk, 0, "the checksum is another one".to_owned()));
+        return Err(damaged(disk, 0, "the checksum does not match".to_owned()));
     }
     if format != FORMAT {
         return foreign(format!("written in format {format}, which this version does not know"));

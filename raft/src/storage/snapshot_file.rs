@@ -179,7 +179,7 @@ impl Reader {
     pub(super) fn open(disk: &dyn Disk, name: &str) -> Result<Self, StorageError> {
         let path = disk.path(name);
         let file = disk.open(name).map_err(StorageError::io(disk, name))?;
-        let no_header = || damaged(&path, 0, "the header is not whole");
+        let no_header = || damaged(&path, 0, "the header is damaged");
         let mut fixed = [0; HEADER_FIXED];
         let read = |buffer: &mut [u8]| match file.read_at(buffer, 0) {
             Ok(bytes) if bytes == buffer.len() => Ok(()),
@@ -237,7 +237,7 @@ impl Reader {
         let read = read.map_err(|error| StorageError::Io { path: self.path.clone(), error })?;
         let crc = buffer.split_off(bytes);
         if read < bytes + CRC_BYTES || crc != self.layout.crc(block, &buffer).to_le_bytes() {
-            return Err(damaged(&self.path, offset, "the checksum of this block is another one"));
+            return Err(damaged(&self.path, offset, "the checksum of this block does not match"));
         }
         Ok(buffer)
     }

@@ -37,6 +37,6 @@ fn end_after(time: Duration) {
         std::process::exit(1);
     };
     if let Err(error) = std::thread::Builder::new().name("stop-timer".to_owned()).spawn(end) {
-        tracing::warn!(%error, "cannot limit the time to stop");
+        tracing::warn!(%error, "cannot start the shutdown timer");
     }
 }

@@ -71,7 +71,7 @@ pub(super) fn walk(disk: &dyn Disk, owner: Option<&Identity>, visit: &mut dyn Vi
         return Err(damaged(disk, number, offset, what));
     }
     if tail.is_none() && first > 1 {
-        return Err(damaged(disk, first, 0, "the header is not whole".to_owned()));
+        return Err(damaged(disk, first, 0, "the header is damaged".to_owned()));
     }
     Ok(End { tail, unused: unread })
 }

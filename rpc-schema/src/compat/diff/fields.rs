@@ -59,7 +59,7 @@ impl MessageDiff<'_> {
                 self.schemas(path, before, after);
             }
         } else {
-            self.undecided(path, "another number of enums is flattened into it");
+            self.undecided(path, "the number of flattened enums has changed");
         }
     }
 

@@ -209,7 +209,7 @@ impl Comparison<'_> {
                 // Other rules report fields that are gone or new, which also moves those after them.
                 let moves = |name| position(after, name).is_some_and(|after| position(before, name) != Some(after));
                 if before.iter().any(moves) {
-                    let change = change(Effect::Warns, "arguments that are given by position stand elsewhere");
+                    let change = change(Effect::Warns, "positional arguments have moved");
                     self.report(subject, change.was(before.join(", ")).became(after.join(", ")));
                 }
             }
@@ -292,7 +292,7 @@ fn with_consequence(change: &Change, role: Role) -> String {
         Effect::Breaks(_) => return change.what.clone(),
         Effect::Undecided => "whether that breaks anything cannot be decided",
         Effect::Warns | Effect::Forbidden => match (change.rule, role) {
-            (Rule::FieldRemoved, Role::Request) => "what clients still say there is ignored",
+            (Rule::FieldRemoved, Role::Request) => "values that clients send are ignored",
             (Rule::FieldRemoved, Role::Response) => "clients that look for it do not find it",
             _ => return change.what.clone(),
         },

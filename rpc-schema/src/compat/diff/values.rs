@@ -100,7 +100,7 @@ impl MessageDiff<'_> {
             let what = ["the bounds of its value are tighter", "the bounds of its value are looser"];
             self.moved(path, BOUNDS, moved, what, (range_text(old.range), range_text(new.range)));
         } else if moved == Moved::default() {
-            let change = Change::new(Rule::FormatChanged, Effect::Warns, path, "the format is another");
+            let change = Change::new(Rule::FormatChanged, Effect::Warns, path, "the format has changed");
             self.report(change.was(old).became(new));
         } else {
             let what = ["fewer numbers are allowed", "more numbers are allowed"];
@@ -120,7 +120,7 @@ impl MessageDiff<'_> {
         };
         let (old, new) = (format(old), format(new));
         if old != new {
-            let change = Change::new(Rule::FormatChanged, Effect::Warns, path, "the format is another");
+            let change = Change::new(Rule::FormatChanged, Effect::Warns, path, "the format has changed");
             self.report(change.was(old).became(new));
         }
     }
@@ -135,7 +135,7 @@ impl MessageDiff<'_> {
                 (false, _) => format!("tuple of {}", array.prefix_items.len()),
             };
             let breaks = self.role.breaks(Moved { narrowed: true, widened: true });
-            let change = Change::new(Rule::StructureChanged, breaks, path, "its items are counted otherwise");
+            let change = Change::new(Rule::StructureChanged, breaks, path, "its number of items has changed");
             return self.report(change.was(text(old)).became(text(new)));
         }
         for (index, (before, after)) in old.prefix_items.iter().zip(&new.prefix_items).enumerate() {

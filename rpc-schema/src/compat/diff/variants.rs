@@ -161,7 +161,7 @@ impl MessageDiff<'_> {
 
     /// Reports that the enum no longer accepts unlisted values.
     pub(super) fn no_longer_open(&mut self, path: &str) {
-        let what = "values that it does not name are not read any more";
+        let what = "unknown values are no longer accepted";
         let change = Change::new(Rule::VariantRemoved, Effect::Warns, path, what);
         self.report(change.was("open enum").became("closed enum"));
     }
