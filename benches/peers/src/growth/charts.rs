@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn the_throughput_of_values_is_in_bytes() {
         let point = Point { sweep: Sweep::Values, ..Point::example("etcd", "put", 16, 2.0) };
-        assert_eq!(of(Sweep::Values, &[point])[1].lines[0].spots, [Spot { x: 16.0, y: 32.0, is_bad: false }]);
+        assert_eq!(for_sweep(Sweep::Values, &[point])[1].lines[0].spots, [Spot { x: 16.0, y: 32.0, is_bad: false }]);
     }
 
     #[test]
