@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use traitwire::codegen::Unwritten;
+use traitwire::sync::Mutex;
 use traitwire::{RpcError, RpcResult};
 
 use super::{ApplyContext, RawStateMachine, RsmHandle, hash_of, stopping};
@@ -19,6 +20,9 @@ use crate::services::rsm::ReplyErr;
 pub(super) const LARGE_BYTES: usize = 256 << 10;
 /// How long a large answer waits for another thread.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(500);
+/// After that wait, the thread of the node writes one such answer in this time. If it wrote all of them at once, an
+/// overload would delay its heartbeats.
+const INLINE_INTERVAL: Duration = Duration::from_millis(50);
 /// How many queries with large answers are remembered.
 const REMEMBERED: usize = 256;
 /// The bits of a remembered query that say how large its answer was: the number of bits of its size.
@@ -31,6 +35,8 @@ pub(crate) struct LargeAnswers {
     has_any: AtomicBool,
     /// Held while such an answer is written, so that few are in memory, and a core is left to the rest of the node.
     turns: Arc<Semaphore>,
+    /// When the thread of the node last took a large answer.
+    last_inline: Mutex<Option<Instant>>,
 }
 
 impl Default for LargeAnswers {
@@ -40,6 +46,7 @@ impl Default for LargeAnswers {
             queries: [const { AtomicU64::new(0) }; REMEMBERED],
             has_any: AtomicBool::new(false),
             turns: Arc::new(Semaphore::new(turns)),
+            last_inline: Mutex::default(),
         }
     }
 }
@@ -64,9 +71,22 @@ impl LargeAnswers {
         (found & !SIZE_BITS == query & !SIZE_BITS).then(|| 1 << (found & SIZE_BITS))
     }
 
-    /// Waits for a turn, but not for long. Without one, the thread of the node does the work.
+    /// Waits for a turn. Without one, the thread of the node does the work: the next turn may belong to a call that
+    /// nobody polls at the moment.
     async fn turn(&self) -> Option<OwnedSemaphorePermit> {
-        timeout(TURN_WAIT_MAX, self.turns.clone().acquire_owned()).await.ok()?.ok()
+        let mut turn = Box::pin(self.turns.clone().acquire_owned());
+        let mut wait = TURN_WAIT_MAX;
+        loop {
+            if let Ok(turn) = timeout(wait, &mut turn).await {
+                return turn.ok();
+            }
+            let mut last = self.last_inline.lock();
+            if last.is_none_or(|last| last.elapsed() >= INLINE_INTERVAL) {
+                *last = Some(Instant::now());
+                return None;
+            }
+            wait = INLINE_INTERVAL;
+        }
     }
 
     /// Notes the size of an answer.
@@ -122,6 +142,19 @@ impl<M: RawStateMachine> RsmHandle<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn answers_without_a_turn_are_not_all_written_at_once() {
+        let (large, began) = (LargeAnswers::default(), Instant::now());
+        large.turns.forget_permits(usize::MAX);
+        let waited = async || {
+            assert!(large.turn().await.is_none());
+            began.elapsed()
+        };
+        let mut times = <[_; 3]>::from(tokio::join!(waited(), waited(), waited()));
+        times.sort();
+        assert_eq!(times, [0, 1, 2].map(|before| TURN_WAIT_MAX + before * INLINE_INTERVAL));
+    }
 
     #[test]
     fn queries_with_large_answers_are_remembered() {
