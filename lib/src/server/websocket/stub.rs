@@ -30,7 +30,7 @@ impl Session {
             Ok(items) => items,
             Err(error) => return self.refuse(error),
         };
-        let is_wave = items.left() >= WAVE_CALLS_MIN;
+        let (is_wave, was_idle) = (items.left() >= WAVE_CALLS_MIN, self.calls.is_empty());
         let mut turns = Turns::new(&self.state);
         for item in items {
             turns.add(item.bytes());
@@ -44,8 +44,9 @@ impl Session {
         }
         if is_wave {
             self.send_replies_to_stub()?;
-            if !self.calls.is_empty() {
-                // The tasks that these calls wait for begin their work before the next wave is read.
+            if was_idle && !self.calls.is_empty() {
+                // The tasks that these calls wait for begin their work before the next wave is read. If they are
+                // at work already, one large round costs less than two small ones.
                 turns.pause();
                 tokio::task::yield_now().await;
             }
