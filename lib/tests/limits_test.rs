@@ -424,44 +424,39 @@ async fn calls_are_started_as_their_caller_reads() {
     assert_eq!(server.held.started.load(Ordering::SeqCst), 600);
 }
 
-/// The unread replies of all callers together are limited, and are dropped with their connections.
+/// Asks for 20 MB, more than the socket buffers of a connection hold, and reads only the status.
+async fn leave_reply_unread(address: &str, status: u16) -> TcpStream {
+    let mut stream = send(address, "blob", "{\"letters\":20000000}").await;
+    let mut begin = [0; 12];
+    stream.read_exact(&mut begin).await.unwrap();
+    assert_eq!(String::from_utf8_lossy(&begin), format!("HTTP/1.1 {status}"));
+    stream
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn unread_replies_are_limited_and_dropped() {
-    let limits = Limits::default().unread_reply_bytes(64 << 20).write_timeout(Duration::from_millis(500));
-    let server = start(limits).await;
-    // Each reply is larger than the socket buffers of a connection.
-    let large = "{\"letters\":20000000}";
-    let mut silent = Vec::new();
-    for _ in 0..8 {
-        silent.push(send(&server.address, "blob", large).await);
-    }
-    let mut refused = 0;
-    let mut unread = Vec::new();
-    for mut stream in silent {
-        let mut begin = [0; 12];
-        stream.read_exact(&mut begin).await.unwrap();
-        if &begin == b"HTTP/1.1 429" {
-            refused += 1;
-        } else {
-            unread.push(stream);
-        }
-    }
-    // Two replies fit into the three quarters of the budget that large ones may use. Their connections may have closed
-    // by now.
-    assert!(refused >= 1, "160 MB of replies were held");
+async fn unread_replies_of_all_callers_share_a_limit() {
+    // No timeout may make room meanwhile, however long it takes to encode the replies.
+    let server = start(Limits::default().unread_reply_bytes(64 << 20).write_timeout(Duration::from_secs(3600))).await;
+    // Two replies fit into the three quarters of the budget that large ones may use.
+    let _first = leave_reply_unread(&server.address, 200).await;
+    let _second = leave_reply_unread(&server.address, 200).await;
     assert_eq!(post(&server.address, "blob", "{\"letters\":50000}").await.0, 200);
-    // The server closes the connections of callers that do not read, which makes room.
-    for mut stream in unread {
-        let mut rest = Vec::new();
-        soon(async {
-            // Reads nothing for longer than the limit, and then what the system has buffered.
-            tokio::time::sleep(Duration::from_millis(700)).await;
-            while stream.read_buf(&mut rest).await.is_ok_and(|bytes| bytes > 0) {}
-        })
-        .await;
-        assert!(rest.len() < 20_000_000, "the reply was cut off");
-    }
-    assert_eq!(post(&server.address, "blob", large).await.0, 200);
+    leave_reply_unread(&server.address, 429).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_replies_are_dropped_with_their_connections() {
+    let server = start(Limits::default().unread_reply_bytes(32 << 20).write_timeout(Duration::from_millis(500))).await;
+    let mut silent = leave_reply_unread(&server.address, 200).await;
+    // Reading would keep the connection alive, so only a failed write can show that the server has closed it.
+    soon(async {
+        while silent.write_all(b"\r\n").await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    // The budget has room for only one such reply.
+    leave_reply_unread(&server.address, 200).await;
 }
 
 /// A body counts by its size, not by the number of its chunks.
