@@ -55,7 +55,7 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["cert", "ca"], &["ca.key"]),
     (&["cert", "node"], &["within a second"]),
     (&["cert", "client"], &["read and write all keys"]),
-    (&["cert", "revoke"], &["refuse new connections"]),
+    (&["cert", "revoke"], &["also on connections that are open"]),
     (&["backup"], &["acknowledged before it began", "temporary name"]),
     (&["restore"], &["new id", "traitwire serve"]),
     (&["debug"], &["Only `recover` changes"]),
