@@ -1,5 +1,6 @@
 //! Which node a call goes to, how, and what to do if it was the wrong one.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +52,8 @@ pub struct Tries {
     pause: Pause,
     /// The number of attempts that the current node has not answered.
     unanswered: usize,
+    /// The last node that this call has given up on. Its followers name it as their leader until they miss it too.
+    given_up: Option<NodeId>,
     /// The number of nodes in a row that have refused the call.
     refused: usize,
     /// Whether the next attempt goes to a node that is said to lead, and so needs no pause.
@@ -156,12 +159,14 @@ impl Router {
     }
 
     /// Awaits the answer to a call of `endpoint`. If that was not the right one to call, the next call goes elsewhere.
+    ///
+    /// `call` is borrowed, because each `async` function that takes a future by value keeps another copy of it.
     pub async fn call<T>(
         &self,
         endpoint: &Arc<Endpoint>,
         tries: &mut Tries,
         end: Option<Instant>,
-        call: impl Future<Output = Result<T, ReplyErr>>,
+        call: Pin<&mut impl Future<Output = Result<T, ReplyErr>>>,
     ) -> Result<T, ReplyErr> {
         let began = Instant::now();
         let soon = began + TRY_TIME + tries.more_time;
@@ -189,8 +194,9 @@ impl Router {
                 // A bad network also loses calls to the right node, which shows at once because the connection ends. A
                 // node that has used up all its time may hang.
                 tries.unanswered += 1;
-                if tries.unanswered >= TRIES_PER_NODE || Instant::now() >= soon {
-                    tries.unanswered = 0;
+                let failed_before = tries.given_up.is_some() && tries.given_up == endpoint.id();
+                if failed_before || tries.unanswered >= TRIES_PER_NODE || Instant::now() >= soon {
+                    (tries.unanswered, tries.given_up) = (0, endpoint.id());
                     self.discovery.move_on(endpoint);
                 }
             }
@@ -248,7 +254,7 @@ impl Router {
             return Ok(session.clone());
         }
         // If the reply is lost, a session stays open that nobody uses, which is harmless.
-        let reply = self.call(endpoint, tries, end, stub.open_session()).await.map_err(not_submitted)?;
+        let reply = self.call(endpoint, tries, end, pin!(stub.open_session())).await.map_err(not_submitted)?;
         let session = Session::new(reply.session);
         *current = Some(session.clone());
         Ok(session)

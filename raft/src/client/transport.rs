@@ -3,6 +3,7 @@
 //! The futures of rare steps are boxed, because every call would otherwise allocate and copy room for them.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
@@ -128,7 +129,7 @@ impl ClusterTransport {
         loop {
             self.router.settle(call.deadline).await?;
             let (endpoint, route) = self.route(call, options);
-            let asked = async {
+            let asked = pin!(async {
                 match route {
                     Route::Leader(stub) => match stub.query(QueryArgs { question: logged.to_owned() }).await {
                         Ok(reply) => Ok(Ok(bytes_of(reply.answer))),
@@ -137,7 +138,7 @@ impl ClusterTransport {
                     },
                     Route::Forwarded(client) => Box::pin(forward(&client, call)).await,
                 }
-            };
+            });
             match self.router.call(&endpoint, &mut tries, call.deadline, asked).await {
                 Ok(outcome) => return outcome,
                 Err(error) => {
@@ -154,7 +155,7 @@ impl ClusterTransport {
         loop {
             self.router.settle(call.deadline).await?;
             let endpoint = self.router.any();
-            let asked = async { judged(endpoint.forward(call.clone()).await) };
+            let asked = pin!(async { judged(endpoint.forward(call.clone()).await) });
             match self.router.call(&endpoint, &mut tries, call.deadline, asked).await {
                 Ok(outcome) => return outcome,
                 Err(error) => tries.pause(error.for_cluster().into(), call.deadline).await?,
@@ -179,8 +180,8 @@ impl ClusterTransport {
                     return Err(uncertain("its leader is out of reach"));
                 }
                 Route::Forwarded(client) => {
-                    let forwarded = Box::pin(forward(&client, call));
-                    match self.router.call(&endpoint, &mut tries, call.deadline, forwarded).await {
+                    let mut forwarded = Box::pin(forward(&client, call));
+                    match self.router.call(&endpoint, &mut tries, call.deadline, forwarded.as_mut()).await {
                         Err(error) if error.may_be_submitted() => {
                             return Err(RpcError::from(tries.reason(error, call.deadline)).maybe_executed());
                         }
@@ -203,7 +204,7 @@ impl ClusterTransport {
                     self.router.sessions.end(&ended.session).await;
                     Ok::<_, ReplyErr>(())
                 };
-                let forgotten = within(call.deadline, forget).await;
+                let forgotten = Box::pin(within(call.deadline, forget)).await;
                 if ended.maybe_executed {
                     return Err(uncertain("its session has ended"));
                 }
@@ -262,7 +263,7 @@ impl ClusterTransport {
         let again = (!rules::retries_with_same_ticket()).then(|| command.session.try_ticket()).flatten();
         let ticket = Some(**again.as_ref().unwrap_or(&command.ticket));
         let args = SubmitArgs { ticket, command: logged.to_owned() };
-        let asked = async { Ok(read_outcome(stub.submit(args).await?.reply)) };
+        let asked = pin!(async { Ok(read_outcome(stub.submit(args).await?.reply)) });
         let replied = self.router.call(endpoint, tries, deadline, asked).await;
         if let Err(error) = &replied {
             command.maybe_executed |= error.may_be_submitted();

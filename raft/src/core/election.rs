@@ -17,6 +17,9 @@ use super::leader::Leadership;
 use super::{Core, State};
 use crate::services::raft::{NodeId, Term, TimeoutNowArgs, TimeoutNowReply, VoteArgs, VoteReply};
 
+/// The factor by which [`Core::hasten_election`] shortens the remaining wait.
+const HASTE: u64 = 4;
+
 /// What a candidate or pre-candidate knows.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Campaign {
@@ -192,15 +195,31 @@ impl Core {
 
 /// Voting.
 impl Core {
-    /// Another node asks whether it would get this node's vote (Raft dissertation, 9.6). The answer changes
-    /// nothing here.
+    /// Another node asks whether it would get this node's vote (Raft dissertation, 9.6). The answer binds
+    /// this node to nothing.
     pub(super) fn on_pre_vote(&mut self, token: Token, args: &VoteArgs) {
         self.note_vote_request();
         // A pre-vote promises nothing: it changes neither term nor vote, and a node may grant it to several
         // candidates.
-        let granted = args.term > self.node.term && !self.has_live_leader() && self.is_up_to_date(args);
+        let needs_leader = args.term > self.node.term && !self.has_live_leader();
+        let granted = needs_leader && self.is_up_to_date(args);
+        if needs_leader && !granted {
+            self.hasten_election();
+        }
         let term = if granted { args.term } else { self.node.term };
         self.node.reply(token, Reply::PreVote(VoteReply { term, granted }));
+    }
+
+    /// Another node misses the leader too, but its log is too short to win this node's vote. That is common, because a
+    /// leader sends to a quorum first. So this node campaigns sooner. It keeps a part of its random wait, since others
+    /// may have been asked at the same moment.
+    fn hasten_election(&mut self) {
+        // Only the first attempt after a leader is hastened. Later ones need all their randomness, and a node that
+        // has voted must give its candidate time to win.
+        if self.node.leader.is_some() && self.leader_heard_at.take().is_some() {
+            let left_us = self.election_at.0.saturating_sub(self.node.now.0);
+            self.election_at = self.election_at.min(self.node.now.after_us(left_us / HASTE));
+        }
     }
 
     /// A candidate asks for this node's vote (Raft, figure 2, `RequestVote`).

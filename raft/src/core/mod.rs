@@ -100,7 +100,7 @@ pub struct Core {
     state: State,
     /// When this node campaigns if it does not lead. A busy leader postpones that: see [`Core::next_deadline`].
     election_at: Time,
-    /// When this node last heard of the leader of its term.
+    /// When this node last heard of the leader of its term, unless it has given up on that leader.
     leader_heard_at: Option<Time>,
     /// The snapshot that is being received, and how many bytes of it have arrived.
     receiving: Option<(SnapshotMeta, u64)>,

@@ -34,6 +34,23 @@ pub(super) fn a_campaign_without_a_winner_is_followed_by_another() {
     assert_eq!(node.step(Input::Timeout), Effects::default());
 }
 
+/// Beyond the paper: a pre-candidate with a shorter log hastens the campaign of a node that misses its leader too.
+#[test]
+fn a_candidate_that_cannot_win_hastens_a_better_one() {
+    let mut node = Node::new(3, 4, &[1, 1]);
+    node.ask(2, Request::Append(append(4, (2, 1), &[], 0)));
+    let hastens = |node: &mut Node, last| {
+        let before = node.core.next_deadline();
+        node.ask(3, Request::PreVote(candidate(5, last)));
+        node.core.next_deadline() < before
+    };
+    assert!(!hastens(&mut node, (1, 1)), "the leader is alive");
+    node.wait(ELECTION);
+    assert!(!hastens(&mut node, (2, 1)), "this candidate can win");
+    assert!(hastens(&mut node, (1, 1)));
+    assert!(!hastens(&mut node, (1, 1)), "a repeated request removes no more randomness");
+}
+
 /// 5.6: a leader that is busy with a long message may be silent for longer. That excuses neither a leader that was
 /// never heard before nor the next one.
 #[test]
