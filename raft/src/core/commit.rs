@@ -14,7 +14,7 @@ use super::log::entry_bytes;
 use super::node::Node;
 use super::progress::Progress;
 use super::{Core, State};
-use crate::services::raft::{Command, Entry, Payload};
+use crate::services::raft::{Command, Entry, Index, Payload};
 
 impl Core {
     /// Clients propose commands. Only a leader can accept them (Raft, 5.1); other nodes name the leader, so
@@ -62,17 +62,18 @@ impl Leadership {
         ProposalResult::Accepted { first, term }
     }
 
+    /// The highest index that a majority has if the leader's own disk has `own` (Raft, figure 2, last rule for
+    /// leaders).
+    pub(super) fn quorum_match(&self, node: &Node, own: Index) -> Index {
+        node.quorum_value(|id| if id == node.id() { own } else { self.progress.get(&id).map_or(0, Progress::matched) })
+    }
+
     /// Commits what a majority has on its disks, and does what that allows.
     pub(super) fn advance_commit(&mut self, node: &mut Node) {
         let rules = node.rules();
         // The leader's own disk counts like any other: it writes while the messages are on their way
         // (Raft dissertation, 10.2.1).
-        let own = rules.own_match(&node.log);
-        let matched = |id| {
-            if id == node.id() { own } else { self.progress.get(&id).map_or(0, Progress::matched) }
-        };
-        // The highest index that a majority has (Raft, figure 2, last rule for leaders).
-        let reached = node.quorum_value(matched);
+        let reached = self.quorum_match(node, rules.own_match(&node.log));
         if reached > node.commit && rules.commits_by_counting(node.log.term_at(reached), node.term) {
             self.uncommitted_bytes -= node.log.bytes(node.commit, reached);
             node.commit = reached;

@@ -99,6 +99,14 @@ impl Core {
         self.node.log.durable_index()
     }
 
+    /// Whether this node leads, and its own disk cannot commit anything before a follower has answered. Its host may
+    /// then put off [`Input::Durable`](super::Input::Durable) until the next message or deadline, and save a wake-up.
+    pub fn awaits_followers(&self) -> bool {
+        let State::Leader(leadership) = &self.state else { return false };
+        let (commit, last) = (self.node.commit, self.node.log.last_index());
+        commit < last && leadership.quorum_match(&self.node, last) <= commit
+    }
+
     /// The index before the first entry: that of the last compacted one.
     pub fn base_index(&self) -> Index {
         self.node.log.base_index()

@@ -124,6 +124,11 @@ impl Disk {
         self.sent - self.reports.borrow().batches < BATCHES_MAX
     }
 
+    /// Whether [`Disk::changed`] would return at once.
+    pub(super) fn has_changed(&self) -> bool {
+        self.reports.has_changed().unwrap_or(true)
+    }
+
     /// Waits for a new report.
     pub(super) async fn changed(&mut self) -> Report {
         let has_ended = self.reports.changed().await.is_err();
@@ -219,16 +224,21 @@ impl Writer {
             (durable, batches) = (next.position, batches + 1);
         }
         let began = Instant::now();
-        self.storage.sync()?;
-        self.metrics.synced(began.elapsed());
+        self.storage.sync_then(&mut || {
+            self.metrics.synced(began.elapsed());
+            self.reports.send_modify(|report| {
+                report.durable = durable;
+                report.batches += batches;
+            });
+        })?;
         self.needs_sentinel = true;
-        let space = self.storage.space();
-        self.reports.send_modify(|report| {
-            report.durable = durable;
-            report.space = space;
-            report.batches += batches;
-        });
+        self.report_space();
         Ok(())
+    }
+
+    fn report_space(&mut self) {
+        let space = self.storage.space();
+        self.reports.send_if_modified(|report| std::mem::replace(&mut report.space, space) != space);
     }
 
     fn rest(&mut self) -> Result<(), StorageError> {
@@ -237,8 +247,7 @@ impl Writer {
         if std::mem::take(&mut self.needs_sentinel) || is_full {
             self.storage.idle()?;
         }
-        let space = self.storage.space();
-        self.reports.send_if_modified(|report| std::mem::replace(&mut report.space, space) != space);
+        self.report_space();
         Ok(())
     }
 }

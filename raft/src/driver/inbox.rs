@@ -74,14 +74,24 @@ impl Inbox {
     }
 
     /// Sends a message. Returns false if the node has stopped.
-    pub(crate) async fn send(&self, message: Inbound) -> bool {
-        self.0.send(message).await.is_ok()
+    ///
+    /// An `async fn` would make every waiting put and get keep room for several copies of a message, which only a
+    /// full inbox needs.
+    pub(crate) fn send(&self, message: Inbound) -> impl Future<Output = bool> {
+        let sent = self.0.try_send(message).map_err(|refused| Box::pin(self.0.send(refused.into_inner())));
+        async move {
+            match sent {
+                Ok(()) => true,
+                Err(waiting) => waiting.await.is_ok(),
+            }
+        }
     }
 
     /// Sends a message and waits for its answer. Returns `None` if the node has stopped.
     pub(crate) async fn request<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Inbound) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        self.0.send(question(answer)).await.ok()?;
+        // A message that is not sent is dropped, which ends the wait for its answer.
+        self.send(question(answer)).await;
         answered.await.ok()
     }
 }

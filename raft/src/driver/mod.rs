@@ -179,6 +179,7 @@ impl Driver {
             self.carry_out();
             let apply_stream = self.apply_stream.clone();
             let has_room = self.disk.has_room();
+            let follows_disk = self.disk.has_changed() || !has_room || !self.core.awaits_followers();
             // If there is room although entries are left, a snapshot must reach the disk first, and waiting for room
             // would not end.
             let is_held_up = self.has_more_to_hand_out() && apply_stream.capacity() == 0;
@@ -187,7 +188,7 @@ impl Driver {
             tokio::select! {
                 // In this order: the disk reports at most once a batch, and each round checks the deadline.
                 biased;
-                report = self.disk.changed() => {
+                report = self.disk.changed(), if follows_disk => {
                     if let Some(error) = report.failed {
                         return Err(error);
                     }

@@ -61,6 +61,15 @@ pub trait Storage: Send {
     /// As [`Storage::append`]. A failed sync is never repeated, since the system may have dropped the data.
     fn sync(&mut self) -> Result<(), StorageError>;
 
+    /// Like [`Storage::sync`], but calls `durable` as soon as the operations are, before housekeeping such as the
+    /// allocation of files.
+    ///
+    /// # Errors
+    /// As [`Storage::sync`]. If only the housekeeping fails, `durable` has been called.
+    fn sync_then(&mut self, durable: &mut dyn FnMut()) -> Result<(), StorageError> {
+        self.sync().map(|()| durable())
+    }
+
     /// Tells the storage that nothing more will come for a while. It can then prove that the last batch was synced,
     /// which costs a sync unless it is proven already. Operations that were not synced yet are synced too.
     ///

@@ -241,3 +241,22 @@ pub(super) fn a_confirmed_read_waits_without_more_questions() {
     }
     assert_eq!(confirmed(&node.write()), [ReadResult::Ready(2)]);
 }
+
+/// Dissertation, 10.2.1: a leader writes while its followers do. Its disk matters once it would complete a majority.
+#[test]
+fn a_leader_needs_its_disk_only_to_complete_a_majority() {
+    for size in [3, 5, 7] {
+        let mut node = Node::new(size, 0, &[]);
+        assert!(!node.core.awaits_followers(), "a follower answers as soon as its disk has written");
+        node.lead();
+        node.step(Input::Propose(vec![crate::services::raft::Command::new(&1).unwrap()]));
+        let last = node.core.last_index();
+        for follower in 2..=size / 2 + 1 {
+            assert!(node.core.awaits_followers());
+            node.matched(follower, last);
+        }
+        assert!(!node.core.awaits_followers() && node.core.commit_index() < last);
+        node.write();
+        assert!(!node.core.awaits_followers() && node.core.commit_index() == last);
+    }
+}

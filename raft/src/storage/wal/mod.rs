@@ -162,8 +162,13 @@ impl Storage for Wal {
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
+        self.sync_then(&mut || {})
+    }
+
+    fn sync_then(&mut self, durable: &mut dyn FnMut()) -> Result<(), StorageError> {
         self.guarded(|wal| {
             wal.flush()?;
+            durable();
             wal.delete_obsolete_segments()?;
             wal.prepare_in_step()
         })
@@ -311,7 +316,8 @@ impl Wal {
     /// Allocates the next segment twice as fast as this one fills up. It is complete when this one is half full, and no
     /// sync has to wait for all of it.
     fn prepare_in_step(&mut self) -> Result<(), StorageError> {
-        if self.space == Space::Free { self.prepare(2 * self.active.offset) } else { Ok(()) }
+        let bytes = 2 * self.active.offset + self.allocator.head_start(self.identity.node);
+        if self.space == Space::Free { self.prepare(bytes) } else { Ok(()) }
     }
 
     /// Allocates this many bytes of the next segment. A full disk is not an error here, but noted.

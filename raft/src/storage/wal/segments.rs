@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::super::{Disk, DiskFile, StorageError, read_all};
 use super::format::{FRAME_BYTES_MIN, SegmentHeader, written_end};
-use crate::services::raft::Index;
+use crate::services::raft::{Index, NodeId};
 
 /// How to deal with a damaged folder.
 const ADVICE: &str = "Bring back the bytes that were written here, or leave this node out: the cluster goes on while \
@@ -14,6 +14,13 @@ const ADVICE: &str = "Bring back the bytes that were written here, or leave this
 
 /// A new segment is written in this many steps, each with a sync, so that none of them delays the log for long.
 const STEPS: u64 = 8;
+
+/// The number of consecutive node ids that take these steps at different moments.
+const PHASES: u64 = 5;
+
+/// The zeros of a new segment are written in pieces of this size. Linux caches a file in units as large as the writes
+/// that created them, and each later sync inspects the whole unit around its frame.
+static ZEROS: [u8; 32 << 10] = [0; _];
 
 /// The greatest number of obsolete segments that are kept for recycling: with the default settings, the log of a small
 /// state has this many between two snapshots. Each start of the node reads them like all others.
@@ -118,6 +125,12 @@ pub(super) struct SegmentAllocator {
 }
 
 impl SegmentAllocator {
+    /// How many bytes earlier than others a node takes each step. All nodes write the same entries, and would otherwise
+    /// pause at the same moment, which delays the majority.
+    pub(super) fn head_start(&self, node: NodeId) -> u64 {
+        node.saturating_sub(1) % PHASES * (self.segment_bytes / STEPS / PHASES)
+    }
+
     /// Creates the file, and makes its name durable.
     pub(super) fn create(&self, number: u64) -> Result<NextSegment, StorageError> {
         let name = file_name(number);
@@ -166,11 +179,13 @@ impl SegmentAllocator {
         let step = self.segment_bytes.div_ceil(STEPS);
         let mut write = || {
             while next_segment.prepared < bytes.min(self.segment_bytes) {
-                let count = step.min(self.segment_bytes - next_segment.prepared);
-                let zeros = vec![0; usize::try_from(count).map_err(|_| std::io::ErrorKind::OutOfMemory)?];
-                next_segment.file.write_at(&zeros, next_segment.prepared)?;
+                let end = self.segment_bytes.min(next_segment.prepared + step);
+                for offset in (next_segment.prepared..end).step_by(ZEROS.len()) {
+                    let count = (end - offset).min(ZEROS.len() as u64) as usize;
+                    next_segment.file.write_at(&ZEROS[..count], offset)?;
+                }
                 next_segment.file.sync()?;
-                next_segment.prepared += count;
+                next_segment.prepared = end;
             }
             Ok(())
         };
