@@ -10,7 +10,7 @@ mod connect;
 mod connection;
 mod connections;
 mod content;
-mod descriptors;
+pub(crate) mod descriptors;
 #[cfg(feature = "documents")]
 mod documents;
 #[cfg(not(feature = "documents"))]

@@ -598,6 +598,37 @@ async fn peers_have_room_of_their_own() {
     assert_eq!(results(&receive(&mut waiting).await.1, true), 3);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn only_recognized_peers_have_room_of_their_own() {
+    for is_peer in [false, true] {
+        let limits = Limits::default().concurrent_calls(3);
+        let server =
+            start_with(|it| it.limits(limits).reserve_for_peers("peer.").recognize_peers(move |_| is_peer)).await;
+        let _waiting = send(&server.address, "", &batch(3, "late", 1)).await;
+        server.all_began(3).await;
+        assert_eq!(post(&server.address, "peer.tell", "{\"letters\":\"\"}").await.0, if is_peer { 200 } else { 429 });
+        let replies = post_as_peer(&server.address, &json!([call("peer.tell", json!({ "letters": "a" }), 1)])).await;
+        assert_eq!(replies[0]["result"] == 1, is_peer, "{replies}");
+    }
+}
+
+/// A client keeps its idle connection, although it is the oldest, while callers whose calls fail displace each other.
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_do_not_displace_clients() {
+    let server = start(Limits::default().connections(8)).await;
+    let body = "{\"letters\":1}";
+    let mut client = send(&server.address, "blob", body).await;
+    assert_eq!(receive(&mut client).await.0, 200);
+    let mut strangers = Vec::new();
+    for (path, body) in [("blob", "[["), ("unknown", "{}"), ("", &batch(2, "unknown", 1))].repeat(10) {
+        let mut stranger = send(&server.address, path, body).await;
+        receive(&mut stranger).await;
+        strangers.push(stranger);
+    }
+    client.write_all((head("blob", body.len()) + body).as_bytes()).await.unwrap();
+    assert_eq!(receive(&mut client).await, (200, json!("x")));
+}
+
 /// When ordinary calls fill the server, urgent ones still have some room, which has a limit too.
 #[tokio::test(flavor = "multi_thread")]
 async fn urgent_calls_have_room_in_a_busy_server() {

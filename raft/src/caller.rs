@@ -1,5 +1,6 @@
 //! The callers of a node whose cluster checks them: what they are, and what they may call.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use tokio::sync::watch;
@@ -52,18 +53,23 @@ impl Caller {
     }
 
     /// The caller whom a layer has recognized, or else the owner of the certificate.
-    fn from_extensions(extensions: &Extensions, cluster: &str) -> Option<Self> {
+    fn from_extensions<'a>(extensions: &'a Extensions, cluster: &str) -> Option<Cow<'a, Self>> {
         if let Some(caller) = extensions.get::<Self>() {
-            return Some(caller.clone());
+            return Some(Cow::Borrowed(caller));
         }
         let uris = extensions.get::<ClientCertificate>()?.uris();
         let mut callers = uris.iter().filter_map(|uri| Self::from_uri(uri));
-        callers.find(|(of, _)| *of == cluster).map(|(_, caller)| caller)
+        callers.find(|(of, _)| *of == cluster).map(|(_, caller)| Cow::Owned(caller))
+    }
+
+    /// Whether a connection with these extensions belongs to a node of the cluster.
+    pub(crate) fn is_node(extensions: &Extensions, cluster: &str) -> bool {
+        matches!(Self::from_extensions(extensions, cluster).as_deref(), Some(Self::Node(_)))
     }
 
     /// The caller of the call that this task serves.
     pub(crate) fn current(cluster: &str) -> Option<Self> {
-        Self::from_extensions(&CallContext::current()?.extensions, cluster)
+        Self::from_extensions(&CallContext::current()?.extensions, cluster).map(Cow::into_owned)
     }
 
     fn may_call(&self, method: &str) -> bool {

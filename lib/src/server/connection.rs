@@ -35,7 +35,7 @@ pub(super) async fn serve_connection<S>(socket: S, info: ConnectionInfo, open: O
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let state = state.for_connection(&info.extensions);
+    let state = state.for_connection(&open.connection, &info.extensions);
     let address = info.local_address.map_or(LocalAddress::Other, Into::into);
     let extensions = Arc::new(info.extensions);
     let connection = Arc::clone(&open.connection);

@@ -19,8 +19,8 @@ const STALL_MAX: Duration = Duration::from_secs(1);
 /// proportion to all connections, so a flood of new ones must not cause a search for each.
 const EVICTED_PART: usize = 64;
 
-/// Up to this many connections of peers are never closed to make room. There is a bound because peers are not
-/// authenticated: anybody can claim to be one.
+/// Up to this many connections of peers are never closed to make room. There is a bound because anybody can claim
+/// to be a peer, unless the server checks that.
 const PROTECTED_PEERS_MAX: usize = 64;
 
 /// The open connections.
@@ -45,6 +45,8 @@ pub(super) struct Connection {
     is_receiving_body: AtomicBool,
     /// Whether a response has been sent.
     has_served: AtomicBool,
+    /// Whether a call has succeeded. If the server checks its callers, strangers cannot achieve that.
+    pub(super) has_succeeded: Arc<AtomicBool>,
     /// Whether a request of a peer has arrived.
     is_peer: AtomicBool,
     /// Whether a request was answered before its body was read.
@@ -150,8 +152,9 @@ impl Connections {
 fn evict(open: &mut HashMap<u64, Arc<Connection>>, count: usize) -> bool {
     let peers = open.values().filter(|one| one.is_peer.load(Ordering::Relaxed)).count();
     let protects_peers = peers <= PROTECTED_PEERS_MAX;
-    let mut candidates: Vec<_> =
-        open.iter().filter_map(|(id, one)| Some((one.eviction_rank(protects_peers)?, *id))).collect();
+    // Connections without a successful call go first, so that strangers displace each other and not the clients.
+    let rank = |one: &Connection| Some((one.has_succeeded.load(Ordering::Relaxed), one.eviction_rank(protects_peers)?));
+    let mut candidates: Vec<_> = open.iter().filter_map(|(id, one)| Some((rank(one)?, *id))).collect();
     if candidates.is_empty() {
         return false;
     }
@@ -187,6 +190,7 @@ impl Connection {
             requests: AtomicUsize::new(0),
             is_receiving_body: AtomicBool::new(false),
             has_served: AtomicBool::new(false),
+            has_succeeded: Arc::default(),
             is_peer: AtomicBool::new(false),
             has_unread_body: AtomicBool::new(false),
             is_quiet: AtomicBool::new(false),

@@ -21,7 +21,7 @@ pub fn raise_descriptor_limit() -> Option<u64> {
 }
 
 /// How many connections may be open if the rest of the process keeps `reserved` descriptors.
-pub(super) fn for_connections(reserved: usize) -> usize {
+pub(crate) fn for_connections(reserved: usize) -> usize {
     let Some(limit) = current() else { return usize::MAX };
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     limit.saturating_sub(reserved.min(limit / 2)).max(1)

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::Router;
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{Extensions, HeaderMap, HeaderValue, StatusCode};
 use serde::Serialize;
 use tokio::net::TcpListener;
 
@@ -100,6 +100,7 @@ impl HttpServer {
                 access: Access::default(),
                 request_checks: Vec::new(),
                 peer_prefixes: Vec::new(),
+                peer_check: None,
                 document_info: DocumentInfo::default(),
                 metrics: None,
             },
@@ -261,11 +262,21 @@ impl HttpServer {
     /// Their calls and their request bodies have separate limits ([`Limits::concurrent_peer_calls`],
     /// [`Limits::total_peer_body_bytes`]), and their connections are the last to be closed to make room. So clients
     /// cannot crowd out peers, however many there are. A batch belongs to a peer if it has the header
-    /// [`PEER`](crate::PEER), and may then call reserved methods only. This is not authentication: anybody can send
-    /// that header. A server that reserves no methods ignores it.
+    /// [`PEER`](crate::PEER), and may then call reserved methods only. Anybody can send that header: see
+    /// [`HttpServer::recognize_peers`]. A server that reserves no methods ignores it.
     #[must_use]
     pub fn reserve_for_peers(mut self, prefix: impl Into<String>) -> Self {
         self.parts.peer_prefixes.push(prefix.into());
+        self
+    }
+
+    /// Grants what [`HttpServer::reserve_for_peers`] reserves only to connections whose extensions pass `is_peer`, such
+    /// as those with a certain [`ClientCertificate`](crate::ClientCertificate). All others have the limits of clients.
+    ///
+    /// This refuses no call, which is the task of a [`Layer`]. It applies to [`HttpServer::serve`] only.
+    #[must_use]
+    pub fn recognize_peers(mut self, is_peer: impl Fn(&Extensions) -> bool + Send + Sync + 'static) -> Self {
+        self.parts.peer_check = Some(Box::new(is_peer));
         self
     }
 
@@ -324,8 +335,9 @@ impl fmt::Debug for HttpServer {
 /// Accepts connections without end, and serves each in a task of its own.
 async fn accept_connections(listener: &impl Listener, state: &ServerState) {
     let limits = state.limits();
-    let max_connections = limits.connections.min(descriptors::for_connections(limits.reserved_descriptors));
-    descriptors::preallocate(max_connections.saturating_add(limits.reserved_descriptors));
+    let (reserved, pending) = (limits.reserved_descriptors, listener.max_pending());
+    let max_connections = limits.connections.min(descriptors::for_connections(reserved).saturating_sub(pending).max(1));
+    descriptors::preallocate(max_connections.saturating_add(pending).saturating_add(reserved));
     loop {
         match listener.accept().await {
             Ok((socket, info)) => match state.connections().add(max_connections) {

@@ -47,6 +47,12 @@ pub trait Listener: Send + Sync {
     /// # Errors
     /// If a connection cannot be accepted at the moment. The server logs the error, pauses and tries again.
     fn accept(&self) -> impl Future<Output = io::Result<(Self::Connection, ConnectionInfo)>> + Send;
+
+    /// The most connections that the listener holds before it returns them, such as during handshakes. The server
+    /// leaves file descriptors for them.
+    fn max_pending(&self) -> usize {
+        0
+    }
 }
 
 /// What a [`Listener`] knows about a connection.

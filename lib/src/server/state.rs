@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use axum::body::Body;
-use http::{HeaderMap, Response};
+use http::{Extensions, HeaderMap, Response};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use traitwire_schema::{MethodDescriptor, Parameters};
@@ -44,6 +44,10 @@ pub(super) struct ServerState {
     only_monitoring: bool,
     /// What the caller of this connection may take. `None` if it may take everything.
     quota: Option<Arc<Quota>>,
+    /// Whether the caller of this connection may use what is reserved for peers.
+    may_be_peer: bool,
+    /// Set once a call of this connection has succeeded. `None` if an application owns the connection.
+    has_succeeded: Option<Arc<AtomicBool>>,
 }
 
 /// The endpoints for `GET` that a user adds, by path.
@@ -74,6 +78,7 @@ struct Shared {
     access: Access,
     request_checks: Vec<RequestCheck>,
     peer_prefixes: Vec<String>,
+    peer_check: Option<PeerCheck>,
     is_shutting_down: AtomicBool,
     shutdown_begun: Notify,
     documents: Arc<Documents>,
@@ -86,6 +91,9 @@ struct Shared {
 /// Accepts or refuses a request by its headers.
 pub(super) type RequestCheck = Box<dyn Fn(&HeaderMap) -> RpcResult<()> + Send + Sync>;
 
+/// Decides by the extensions of a connection whether it belongs to a peer.
+pub(super) type PeerCheck = Box<dyn Fn(&Extensions) -> bool + Send + Sync>;
+
 /// What a server is made of.
 pub(super) struct ServerParts {
     pub(super) server: Arc<dyn Server>,
@@ -97,6 +105,7 @@ pub(super) struct ServerParts {
     pub(super) request_checks: Vec<RequestCheck>,
     /// The prefixes of the methods that are reserved for peers.
     pub(super) peer_prefixes: Vec<String>,
+    pub(super) peer_check: Option<PeerCheck>,
     /// What the documents say about the server.
     pub(super) document_info: DocumentInfo,
     /// The metrics of the application, if `/metrics` is served.
@@ -122,6 +131,8 @@ impl ServerState {
         Self {
             only_monitoring: false,
             quota: None,
+            may_be_peer: true,
+            has_succeeded: None,
             shared: Arc::new(Shared {
                 documents: Arc::new(Documents::new(&handler.services(), parts.document_info)),
                 metrics: parts.metrics.map(|registry| Metrics::new(registry, &handler.services())),
@@ -143,6 +154,7 @@ impl ServerState {
                 access: parts.access,
                 request_checks: parts.request_checks,
                 peer_prefixes: parts.peer_prefixes,
+                peer_check: parts.peer_check,
                 is_shutting_down: AtomicBool::new(false),
                 shutdown_begun: Notify::new(),
                 positional: PositionalArguments::default(),
@@ -218,14 +230,14 @@ impl ServerState {
         })
     }
 
-    /// Whether any methods are reserved for peers. If not, peers are callers like any others.
+    /// Whether any methods are reserved for peers, and this caller may be one. If not, it is a caller like any other.
     pub(super) fn reserves_for_peers(&self) -> bool {
-        !self.shared.peer_prefixes.is_empty()
+        self.may_be_peer && !self.shared.peer_prefixes.is_empty()
     }
 
-    /// Whether a method is reserved for peers.
+    /// Whether a method is reserved for peers, and this caller may be one.
     pub(super) fn is_for_peers(&self, name: &str) -> bool {
-        self.shared.peer_prefixes.iter().any(|prefix| name.starts_with(prefix))
+        self.may_be_peer && self.shared.peer_prefixes.iter().any(|prefix| name.starts_with(prefix))
     }
 
     /// The bodies of requests, which those of peers do not share with others.

@@ -214,10 +214,10 @@ impl Session {
             biased;
             Some(reply) = calls.next() => Event::Replied(reply),
             Some(gathered) = batches.next() => Event::Gathered(gathered),
-            event = poll_fn(|context| match () {
-                () if is_sending => socket.poll_sent(context).map(Event::Sent),
-                () if is_reading => socket.poll_message(context).map(Event::Message),
-                () => Poll::Pending,
+            event = poll_fn(|context| match (is_sending, is_reading) {
+                (true, _) => socket.poll_sent(context).map(Event::Sent),
+                (false, true) => socket.poll_message(context).map(Event::Message),
+                (false, false) => Poll::Pending,
             }) => event,
             news = subscriptions.next(), if !is_sending => Event::News(news),
             () = state.shutdown_begun(), if !self.is_closing => Event::Shutdown,

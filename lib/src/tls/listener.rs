@@ -15,7 +15,7 @@ use tokio_rustls::TlsAcceptor;
 use super::connection::TlsConnection;
 use super::files::{Tls, TlsError, uris};
 use crate::log::{LogThrottle, brief};
-use crate::server::{ClientCertificate, ConnectionInfo, Listener};
+use crate::server::{ClientCertificate, ConnectionInfo, Listener, descriptors};
 
 /// How long a caller may take for its handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
@@ -24,6 +24,9 @@ const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
 /// longer than `STALLED_AFTER` are given up: legitimate callers need a few milliseconds.
 const HANDSHAKES_MAX: usize = 512;
 const STALLED_AFTER: Duration = Duration::from_millis(250);
+
+/// Handshakes take at most one in this many of the file descriptors of the process.
+const DESCRIPTORS_PER_HANDSHAKE: usize = 4;
 
 /// How often failed handshakes are logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,6 +38,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub struct TlsListener<L: Listener> {
     inner: L,
     tls: Tls,
+    max_handshakes: usize,
     /// Handshakes outlive a call of `accept`, so that cancelling it loses no connection and a slow caller delays no
     /// other.
     handshakes: Mutex<Handshakes<L::Connection>>,
@@ -81,18 +85,23 @@ impl Tls {
         }
         let thread = HandshakeThread::start().map_err(TlsError::Thread)?;
         let handshakes = Handshakes { thread, running: JoinSet::new(), oldest: VecDeque::new() };
-        Ok(TlsListener { inner: listener, tls: self.clone(), handshakes: Mutex::new(handshakes) })
+        let max_handshakes = (descriptors::for_connections(0) / DESCRIPTORS_PER_HANDSHAKE).clamp(1, HANDSHAKES_MAX);
+        Ok(TlsListener { inner: listener, tls: self.clone(), max_handshakes, handshakes: Mutex::new(handshakes) })
     }
 }
 
 impl<L: Listener> Listener for TlsListener<L> {
     type Connection = TlsConnection<L::Connection>;
 
+    fn max_pending(&self) -> usize {
+        self.max_handshakes + self.inner.max_pending()
+    }
+
     async fn accept(&self) -> io::Result<Accepted<L::Connection>> {
         static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);
         let mut handshakes = self.handshakes.lock().await;
         loop {
-            let full_until = handshakes.full_until();
+            let full_until = handshakes.full_until(self.max_handshakes);
             tokio::select! {
                 accepted = self.inner.accept(), if full_until.is_none() => match accepted {
                     Ok((socket, info)) => handshakes.begin(self.tls.clone(), socket, info),
@@ -123,9 +132,11 @@ impl<L: Listener> Listener for TlsListener<L> {
 
 impl<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static> Handshakes<S> {
     /// When the oldest handshake is given up to make room; `None` if there is room.
-    fn full_until(&mut self) -> Option<Instant> {
+    fn full_until(&mut self, max: usize) -> Option<Instant> {
         self.oldest.retain(|(_, handshake)| !handshake.is_finished());
-        self.oldest.front().map(|(stalled_at, _)| *stalled_at).filter(|_| self.oldest.len() >= HANDSHAKES_MAX)
+        // A handshake that has ended or was given up may hold its socket until it is joined.
+        let stalled_at = self.oldest.front().filter(|_| self.oldest.len() >= max).map(|(stalled_at, _)| *stalled_at);
+        (self.running.len() >= max).then(|| stalled_at.unwrap_or_else(|| Instant::now() + STALLED_AFTER))
     }
 
     fn give_up_oldest(&mut self) {

@@ -9,7 +9,7 @@ use traitwire::{AllowedHost, HttpServer, Listener, Probe, Services};
 
 use super::{Node, Parts, metrics, service};
 use crate::rsm::RawStateMachine;
-use crate::{RequireCaller, cluster_header};
+use crate::{Caller, RequireCaller, cluster_header};
 
 /// A disk that takes this long for one batch hangs: `/livez` fails.
 const DISK_HANGS_AFTER: Duration = Duration::from_secs(10);
@@ -34,7 +34,9 @@ impl<M: RawStateMachine> Node<M> {
         let mut server = HttpServer::new(services);
         let profile = self.0.rsm.raft().profile();
         if profile.http.is_some() {
-            server = server.layer(RequireCaller::new(&profile.cluster));
+            let cluster = profile.cluster.clone();
+            server =
+                server.layer(RequireCaller::new(&cluster)).recognize_peers(move |it| Caller::is_node(it, &cluster));
         }
         if let Some(identity) = profile.identity.clone() {
             server = server.check_requests(move |headers| cluster_header::check(headers, || identity.ids().1));

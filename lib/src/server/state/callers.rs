@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{ServerState, Shared};
 use crate::error::{RpcError, RpcResult};
 use crate::server::budget::{Budget, UNCOUNTED_BYTES};
+use crate::server::connections::Connection;
 use crate::server::limits::Limits;
 use crate::sync::Mutex;
 
@@ -82,9 +83,14 @@ pub(in crate::server) struct StreamPermit {
 
 impl ServerState {
     /// The same server for a connection with these extensions.
-    pub(in crate::server) fn for_connection(&self, extensions: &Extensions) -> Self {
-        let Shared { callers, limits, unread_replies, .. } = &*self.shared;
-        Self { quota: callers.quota(extensions, limits, unread_replies), ..self.clone() }
+    pub(in crate::server) fn for_connection(&self, connection: &Connection, extensions: &Extensions) -> Self {
+        let Shared { callers, limits, unread_replies, peer_check, .. } = &*self.shared;
+        Self {
+            quota: callers.quota(extensions, limits, unread_replies),
+            may_be_peer: peer_check.as_ref().is_none_or(|is_peer| is_peer(extensions)),
+            has_succeeded: Some(Arc::clone(&connection.has_succeeded)),
+            ..self.clone()
+        }
     }
 
     /// Counts a body that has arrived among those of its caller, until it is dropped.

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -30,12 +31,14 @@ const LARGE_ARGUMENTS_BYTES: usize = 256 << 10;
 pub(in crate::server) struct ServerCall {
     handler: RunningHandler,
     measured: Option<MeasuredCall>,
+    /// Where to note a success, if it would be the first of its connection.
+    first_success: Option<Arc<AtomicBool>>,
 }
 
 /// A call that does not count in the metrics.
 impl From<RunningHandler> for ServerCall {
     fn from(handler: RunningHandler) -> Self {
-        Self { handler, measured: None }
+        Self { handler, measured: None, first_success: None }
     }
 }
 
@@ -47,6 +50,9 @@ impl Future for ServerCall {
         if let Some(measured) = self.measured.take() {
             measured.end(&result);
         }
+        if let (Some(has_succeeded), Ok(_)) = (&self.first_success, &result) {
+            has_succeeded.store(true, Ordering::Relaxed);
+        }
         Poll::Ready(result)
     }
 }
@@ -55,7 +61,8 @@ impl ServerState {
     /// Runs a call within the limits. `call.descriptor` must be that of its method.
     pub(in crate::server) fn call(&self, call: Call) -> ServerCall {
         let measured = self.shared.metrics.as_ref().map(|metrics| metrics.begin(call.descriptor));
-        ServerCall { handler: self.admit(call), measured }
+        let first_success = self.has_succeeded.as_ref().filter(|it| !it.load(Ordering::Relaxed)).cloned();
+        ServerCall { handler: self.admit(call), measured, first_success }
     }
 
     fn admit(&self, mut call: Call) -> RunningHandler {
