@@ -58,7 +58,8 @@ impl Rights {
         if self.write.iter().any(String::is_empty) {
             return Ok(call.arguments.clone());
         }
-        let Needs { keys, arguments, is_known } = needs(name, call).await?;
+        // The futures are boxed, or every call would keep room for them until its reply.
+        let Needs { keys, arguments, is_known } = Box::pin(needs(name, call)).await?;
         if !is_known {
             return denied(&format!("call `{}`", Excerpt(&call.method)));
         }
@@ -71,7 +72,7 @@ impl Rights {
                 });
             }
             if let Access::Attach(lease) = *access
-                && !may_attach(node, name, lease).await?
+                && !Box::pin(may_attach(node, name, lease)).await?
             {
                 return Err(no_lease(lease));
             }

@@ -122,7 +122,8 @@ impl Handler {
         let layers = Arc::clone(&self.layers);
         let endpoint = ServerEndpoint { server: Arc::clone(&self.server), guard: Arc::new(guard), may_change_state };
         let running = async move {
-            let result = AssertUnwindSafe(Next::new(&layers, &endpoint).run(call)).catch_unwind().await;
+            let layered = async { Next::new(&layers, &endpoint).run(call).await };
+            let result = AssertUnwindSafe(layered).catch_unwind().await;
             drop(endpoint);
             result.unwrap_or_else(|panic| Err(panic_error("a layer", &panic)))
         };

@@ -64,11 +64,12 @@ impl<'a> Next<'a> {
     }
 
     /// Passes the call on and returns its reply. A layer that keeps a copy of `Next` can run a call again.
-    pub async fn run(self, mut call: Call) -> RpcResult<Bytes> {
+    pub fn run(self, mut call: Call) -> impl Future<Output = RpcResult<Bytes>> + Send + 'a {
+        // This is not an `async fn`, for which each layer would keep room for another copy of the call.
         self.endpoint.describe(&mut call);
         match self.layers.split_first() {
-            Some((layer, layers)) => layer.call(call, Next { layers, endpoint: self.endpoint }).await,
-            None => self.endpoint.finish(call).await,
+            Some((layer, layers)) => layer.call(call, Next { layers, endpoint: self.endpoint }),
+            None => self.endpoint.finish(call),
         }
     }
 }

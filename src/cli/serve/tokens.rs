@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch::Sender;
-use traitwire::http::{HeaderMap, header};
+use traitwire::http::{Extensions, HeaderMap, header};
 use traitwire::log::{Excerpt, LogThrottle};
-use traitwire::sync::RwLock;
+use traitwire::sync::{Mutex, RwLock};
 use traitwire::{Bytes, Call, Code, Layer, Next, RpcError, RpcResult};
 use traitwire_kv::kv_raft::raft::Caller;
 use traitwire_kv::rights::Rights;
@@ -34,7 +34,19 @@ pub(super) struct RecognizeTokens {
 pub(super) struct TokenFile {
     /// The tokens by their hashes.
     known: Arc<RwLock<Known>>,
+    last: Mutex<Option<LastCaller>>,
     unknown_log: LogThrottle,
+}
+
+/// What was found for the last call. Calls that arrive together share their headers and extensions, so the token is
+/// hashed and the extensions are copied only once for all of them.
+struct LastCaller {
+    headers: Weak<HeaderMap>,
+    extensions: Weak<Extensions>,
+    hash: Hash,
+    recognized: Weak<Recognized>,
+    /// The extensions with the caller in them.
+    extended: Arc<Extensions>,
 }
 
 type Known = HashMap<Hash, Arc<Recognized>>;
@@ -58,14 +70,35 @@ impl TokenFile {
         // Reading may block, for a long time if the disk hangs, and no task may wait for that.
         let thread = std::thread::Builder::new().name("tokens".to_owned());
         thread.spawn(move || watch(&path, &watched, seen)).map_err(Failure::new)?;
-        Ok(Self { known, unknown_log: LogThrottle::new(UNKNOWN_LOG_INTERVAL) })
+        Ok(Self { known, last: Mutex::default(), unknown_log: LogThrottle::new(UNKNOWN_LOG_INTERVAL) })
     }
 
-    fn find(&self, headers: &HeaderMap) -> RpcResult<Option<Arc<Recognized>>> {
+    /// Finds the caller by its token, and adds it to the extensions of the call. `None` if there is no token.
+    fn recognize(&self, call: &mut Call) -> RpcResult<Option<Arc<Recognized>>> {
+        let mut last = self.last.lock();
+        if let Some(last) = &*last
+            && is_same(&last.headers, &call.headers)
+            && is_same(&last.extensions, &call.extensions)
+            // The token may have been removed or changed since.
+            && let Some(recognized) = self.known.read().get(&last.hash).filter(|it| is_same(&last.recognized, it))
+        {
+            call.extensions = Arc::clone(&last.extended);
+            return Ok(Some(Arc::clone(recognized)));
+        }
+        let Some((hash, recognized)) = self.find(&call.headers)? else { return Ok(None) };
+        let (headers, extensions) = (Arc::downgrade(&call.headers), Arc::downgrade(&call.extensions));
+        call.set_extension(recognized.caller.clone());
+        let extended = Arc::clone(&call.extensions);
+        *last = Some(LastCaller { headers, extensions, hash, recognized: Arc::downgrade(&recognized), extended });
+        Ok(Some(recognized))
+    }
+
+    fn find(&self, headers: &HeaderMap) -> RpcResult<Option<(Hash, Arc<Recognized>)>> {
         let Some(authorization) = headers.get(header::AUTHORIZATION) else { return Ok(None) };
         let token = authorization.to_str().ok().and_then(|text| text.split_once(' '));
         let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-        let found = token.and_then(|(_, token)| self.known.read().get(&hash(token.trim())).cloned());
+        let hash = token.map(|(_, token)| hash(token.trim()));
+        let found = hash.and_then(|hash| Some((hash, self.known.read().get(&hash)?.clone())));
         if found.is_none()
             && let Some(suppressed) = self.unknown_log.permit()
         {
@@ -77,6 +110,12 @@ impl TokenFile {
         };
         found.map(Some).ok_or_else(unknown)
     }
+}
+
+/// Whether both point to the same value. A weak pointer keeps its address from being reused, and its value from being
+/// changed in place.
+fn is_same<T>(weak: &Weak<T>, strong: &Arc<T>) -> bool {
+    std::ptr::eq(weak.as_ptr(), Arc::as_ptr(strong))
 }
 
 fn read(text: &str) -> Result<Known, String> {
@@ -126,15 +165,48 @@ fn keep_unchanged(new: &mut Known, old: &Known) {
 #[traitwire::async_trait]
 impl Layer for RecognizeTokens {
     async fn call(&self, mut call: Call, next: Next<'_>) -> RpcResult<Bytes> {
-        if let Some(recognized) = self.tokens.find(&call.headers)? {
+        if let Some(recognized) = self.tokens.recognize(&mut call)? {
             if let Caller::Client(name) = &recognized.caller {
                 call.arguments = recognized.rights.check(name, &call, &*self.state).await?;
             }
-            call.set_extension(recognized.caller.clone());
             if call.wants_stream() {
                 call.set_extension(WatchPermit(recognized.watches.subscribe()));
             }
         }
         next.run(call).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_call_never_inherits_the_caller_of_the_one_before() {
+        let file =
+            TokenFile { known: Arc::default(), last: Mutex::default(), unknown_log: LogThrottle::new(CHECK_INTERVAL) };
+        let grant = |token: &str, caller: &Caller| {
+            let recognized = Recognized { caller: caller.clone(), rights: Rights::default(), watches: Sender::new(()) };
+            file.known.write().insert(hash(token), Arc::new(recognized))
+        };
+        let caller = |call: &Call| {
+            let mut call = call.clone();
+            file.recognize(&mut call).map(|_| call.extensions.get::<Caller>().cloned()).map_err(|error| error.code())
+        };
+        let (admin, client) = (Caller::Admin("ada".to_owned()), Caller::Client("bob".to_owned()));
+        grant("a", &admin);
+        grant("b", &client);
+        let mut call = Call::new("get", "{}");
+        for (token, expected) in [("Bearer b", &client), ("Bearer a", &admin)] {
+            call.set_header(header::AUTHORIZATION, token.parse().unwrap());
+            assert_eq!([caller(&call), caller(&call)], [Ok(Some(expected.clone())), Ok(Some(expected.clone()))]);
+            assert_eq!(caller(&Call::new("get", "{}")), Ok(None));
+        }
+        // A call that is still under way keeps the old rights alive.
+        let _old = grant("a", &client);
+        assert_eq!(caller(&call), Ok(Some(client)));
+        let _removed = file.known.write().remove(&hash("a"));
+        assert_eq!(caller(&call), Err(Code::Unauthenticated));
     }
 }
