@@ -37,7 +37,7 @@ pub(crate) use merge::WRITTEN;
 use crate::arguments::Fields;
 use crate::documents::text::pretty;
 use crate::example::{Heights, example_of, examples_of, heights};
-use crate::references::{JsonDefinitions, reachable, replace_references};
+use crate::references::{JsonDefinitions, reachable, with_references};
 use crate::schema::{DEFINITIONS, Definitions, ROOT, Schema};
 use crate::{DocumentInfo, MethodDescriptor, ServiceDescriptor};
 
@@ -223,11 +223,7 @@ impl Catalogue {
         let mut needed = reachable([schema], &self.types);
         needed.remove(name);
         let target = |other: &str| if other == name { ROOT.to_owned() } else { format!("{DEFINITIONS}{other}") };
-        let retargeted = |schema: &Value| {
-            let mut schema = schema.clone();
-            replace_references(&mut schema, &target);
-            schema
-        };
+        let retargeted = |schema: &Value| with_references(schema.clone(), &target);
         let mut document = json!({ "$schema": DIALECT, "title": title });
         let object = document.as_object_mut().expect("it was just made as an object");
         match retargeted(schema) {

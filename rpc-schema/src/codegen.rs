@@ -34,8 +34,8 @@ pub fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
     let parsed = parse::parse(attribute, item, &mut diagnostics);
     let items = match &parsed {
         Parsed::Service(service) => expand::service(service),
-        Parsed::TraitOnly(item, runtime) => expand::trait_only(item, runtime),
-        Parsed::Implementation(item, runtime) => expand::implementation(item, runtime),
+        Parsed::TraitOnly(item, runtime) => expand::with_async_trait(item, runtime),
+        Parsed::Implementation(item, runtime) => expand::with_async_trait(item, runtime),
         // The compiler has reported the syntax error before calling the macro.
         Parsed::Conditional(tokens) | Parsed::NotATrait(tokens) | Parsed::Malformed(tokens, _) => tokens.clone(),
     };

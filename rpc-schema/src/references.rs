@@ -75,20 +75,16 @@ pub(crate) fn target(schema: &Value) -> Option<&str> {
 
 /// The names of the definitions that `schema` refers to, at any depth.
 pub(crate) fn references(schema: &Value) -> Vec<&str> {
-    let reference = schema.get("$ref").and_then(Value::as_str);
-    let mut names: Vec<&str> = reference.and_then(|it| it.strip_prefix(DEFINITIONS)).into_iter().collect();
-    names.extend(subschemas(schema).into_iter().flat_map(references));
-    names
+    target(schema).into_iter().chain(subschemas(schema).into_iter().flat_map(references)).collect()
 }
 
-/// Replaces every reference to a definition in `schema` with the result of `target` for the definition's name.
-pub(crate) fn replace_references(schema: &mut Value, target: &dyn Fn(&str) -> String) {
-    if let Some(Value::String(reference)) = schema.get_mut("$ref")
-        && let Some(name) = reference.strip_prefix(DEFINITIONS)
-    {
-        *reference = target(name);
+/// `schema` with every reference to a definition replaced by the result of `target` for the definition's name.
+pub(crate) fn with_references(mut schema: Value, target: &dyn Fn(&str) -> String) -> Value {
+    if let Some(reference) = self::target(&schema).map(target) {
+        schema["$ref"] = Value::String(reference);
     }
-    subschemas_mut(schema).into_iter().for_each(|subschema| replace_references(subschema, target));
+    subschemas_mut(&mut schema).into_iter().for_each(|part| *part = with_references(part.take(), target));
+    schema
 }
 
 /// The names of the definitions that `schemas` need, directly or through others.

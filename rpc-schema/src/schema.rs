@@ -269,3 +269,14 @@ impl fmt::Display for Count {
         }
     }
 }
+
+/// Keeps the first of all equal items, wherever they are.
+pub(crate) fn dedup<T: PartialEq>(items: &mut Vec<T>) {
+    let mut kept: Vec<T> = Vec::with_capacity(items.len());
+    for item in items.drain(..) {
+        if !kept.contains(&item) {
+            kept.push(item);
+        }
+    }
+    *items = kept;
+}

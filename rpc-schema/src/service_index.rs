@@ -116,51 +116,27 @@ const fn is_same(a: &str, b: &str) -> bool {
 }
 
 const fn clash(first: &ServiceDescriptor, second: &ServiceDescriptor, name: &str, what: &str) -> ! {
-    let message = Message::new()
-        .with("the wire name `")
-        .with(name)
-        .with(what)
-        .with(first.name)
-        .with("` in ")
-        .with(first.file)
-        .with(" and `")
-        .with(second.name)
-        .with("` in ")
-        .with(second.file);
-    panic!("{}", message.text())
+    fail(&["the wire name `", name, what, first.name, "` in ", first.file, " and `", second.name, "` in ", second.file])
 }
 
 /// The bytes of the longest message of a compile error; longer ones are cut.
 const MESSAGE_BYTES_MAX: usize = 512;
 
-/// A text that is put together at compile time, where `format!` cannot run.
-struct Message {
-    bytes: [u8; MESSAGE_BYTES_MAX],
-    len: usize,
-}
-
-impl Message {
-    const fn new() -> Self {
-        Self { bytes: [0; MESSAGE_BYTES_MAX], len: 0 }
-    }
-
-    /// Appends a text, or nothing if it does not fit.
-    const fn with(mut self, text: &str) -> Self {
-        let text = text.as_bytes();
-        let mut i = 0;
-        while i < text.len() && self.len + text.len() - i <= MESSAGE_BYTES_MAX {
-            self.bytes[self.len] = text[i];
-            self.len += 1;
-            i += 1;
+/// Panics with a message that is put together at compile time, where `format!` cannot run.
+const fn fail(mut parts: &[&str]) -> ! {
+    let mut bytes = [0; MESSAGE_BYTES_MAX];
+    let mut len = 0;
+    while let [part, rest @ ..] = parts {
+        // A part that does not fit is left out.
+        if let Some((place, _)) = bytes.split_at_mut(len).1.split_at_mut_checked(part.len()) {
+            place.copy_from_slice(part.as_bytes());
+            len += part.len();
         }
-        self
+        parts = rest;
     }
-
-    const fn text(&self) -> &str {
-        match std::str::from_utf8(self.bytes.split_at(self.len).0) {
-            Ok(text) => text,
-            Err(_) => "two services claim one wire name",
-        }
+    match std::str::from_utf8(bytes.split_at(len).0) {
+        Ok(message) => panic!("{}", message),
+        Err(_) => panic!("two services claim one wire name"),
     }
 }
 

@@ -13,7 +13,7 @@ use schemars::generate::{Contract, SchemaSettings};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value};
 
-use crate::references::replace_references;
+use crate::references::with_references;
 use crate::schema::DEFINITIONS;
 use crate::{MethodDescriptor, SchemaOf, ServiceDescriptor};
 
@@ -103,7 +103,7 @@ pub(super) fn derive(roots: &[Root]) -> Derived {
 impl Derived {
     /// Adds a message under one contract, and returns its schema. The occurrences of this message begin at `first`.
     fn add(&mut self, index: usize, root: &Root, contract: usize, first: usize) -> Value {
-        let (mut schema, definitions) = run(root, &CONTRACTS[contract], &[]);
+        let (schema, definitions) = run(root, &CONTRACTS[contract], &[]);
         let real_names = real_names(root, &CONTRACTS[contract], &definitions);
         let mut occurrences: BTreeMap<String, usize> = BTreeMap::new();
         for local in definitions.keys() {
@@ -122,12 +122,10 @@ impl Derived {
             let name = decoded(name);
             occurrences.get(&name).map_or_else(|| format!("{DEFINITIONS}{name}"), |at| format!("{DEFINITIONS}{at}"))
         };
-        replace_references(&mut schema, &target);
-        for (local, mut definition) in definitions {
-            replace_references(&mut definition, &target);
-            self.occurrences[occurrences[&local]].forms[contract] = Some(definition);
+        for (local, definition) in definitions {
+            self.occurrences[occurrences[&local]].forms[contract] = Some(with_references(definition, &target));
         }
-        schema
+        with_references(schema, &target)
     }
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::derive::Occurrence;
-use crate::references::replace_references;
+use crate::references::with_references;
 use crate::schema::DEFINITIONS;
 
 /// The types of all messages.
@@ -67,11 +67,10 @@ fn agree(one: &[Option<Value>; 2], other: &[Option<Value>; 2]) -> bool {
 }
 
 /// `schema` with the number in each reference mapped through `target`.
-pub(super) fn retargeted(mut schema: Value, target: &dyn Fn(usize) -> String) -> Value {
-    replace_references(&mut schema, &|at| match at.parse() {
+pub(super) fn retargeted(schema: Value, target: &dyn Fn(usize) -> String) -> Value {
+    with_references(schema, &|at| match at.parse() {
         Ok(at) => format!("{DEFINITIONS}{}", target(at)),
         // A reference that a hand-written schema makes, and that leads nowhere.
         Err(_) => format!("{DEFINITIONS}{at}"),
-    });
-    schema
+    })
 }

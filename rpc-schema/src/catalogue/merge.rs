@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::derive::{Role, Root};
 use super::{Message, Messages};
-use crate::references::{JsonDefinitions, alias, reachable, references, replace_references};
+use crate::references::{JsonDefinitions, alias, reachable, references, with_references};
 use crate::schema::DEFINITIONS;
 
 /// The suffix of the written form of a type that has another form when it is read.
@@ -36,10 +36,7 @@ pub(super) fn merge(
     let written_name = |name: &str| {
         if differ.contains(name) { format!("{name}{WRITTEN}") } else { name.to_owned() }
     };
-    let retargeted = |mut schema: Value| {
-        replace_references(&mut schema, &|name| format!("{DEFINITIONS}{}", written_name(name)));
-        schema
-    };
+    let retargeted = |schema| with_references(schema, &|name| format!("{DEFINITIONS}{}", written_name(name)));
 
     let mut types: JsonDefinitions =
         read.definitions.into_iter().filter(|(name, _)| read_names.contains(name)).collect();
@@ -63,17 +60,11 @@ fn differing<'a>(
     read: &JsonDefinitions,
     written: &JsonDefinitions,
 ) -> BTreeSet<&'a str> {
-    let (mut differ, mut same): (BTreeSet<&str>, Vec<&str>) = (BTreeSet::new(), Vec::new());
-    for name in both.map(String::as_str) {
-        if read[name] == written[name] {
-            same.push(name);
-        } else {
-            differ.insert(name);
-        }
-    }
+    let (mut same, mut differ): (BTreeSet<&str>, _) =
+        both.map(String::as_str).partition(|it| read[*it] == written[*it]);
     loop {
         let refers_to_one = |name: &&str| references(&read[*name]).iter().any(|name| differ.contains(name));
-        let (more, rest): (Vec<&str>, Vec<&str>) = same.into_iter().partition(refers_to_one);
+        let (more, rest): (BTreeSet<&str>, _) = same.into_iter().partition(refers_to_one);
         if more.is_empty() {
             return differ;
         }
@@ -84,15 +75,11 @@ fn differing<'a>(
 
 /// Groups messages by method. The roots of a method are in the order of [`Role`].
 fn by_method<'a>(messages: impl Iterator<Item = (&'a Root, Message)>) -> BTreeMap<&'static str, Messages> {
-    let mut methods: BTreeMap<&'static str, Vec<Message>> = BTreeMap::new();
-    for (root, message) in messages {
-        methods.entry(root.method.name).or_default().push(message);
+    let mut methods = BTreeMap::new();
+    let mut messages = messages.peekable();
+    while let (Some((root, arguments)), Some((_, reply))) = (messages.next(), messages.next()) {
+        let error = messages.next_if(|(root, _)| root.role == Role::Error).map(|(_, error)| error);
+        methods.insert(root.method.name, Messages { arguments, reply, error });
     }
-    let group = |(name, messages): (&'static str, Vec<Message>)| {
-        let mut messages = messages.into_iter();
-        let arguments = messages.next().expect("every method has arguments");
-        let reply = messages.next().expect("every method has a reply");
-        (name, Messages { arguments, reply, error: messages.next() })
-    };
-    methods.into_iter().map(group).collect()
+    methods
 }

@@ -9,6 +9,7 @@ use super::derive::{Occurrence, Root};
 use super::identity::Types;
 use crate::documents::text::pascal;
 use crate::references::{alias, subschemas, subschemas_mut};
+use crate::schema::dedup;
 
 /// What distinguishes types with the same name, in the order in which it is tried.
 #[derive(Clone, Copy)]
@@ -127,13 +128,8 @@ impl Namer<'_> {
             return None;
         }
         let arguments = |index: usize| {
-            let mut words: Vec<String> = Vec::new();
-            for schemas in &found {
-                let word = self.type_word(schemas[index])?;
-                if !words.contains(&word) {
-                    words.push(word);
-                }
-            }
+            let mut words = found.iter().map(|schemas| self.type_word(schemas[index])).collect::<Option<Vec<_>>>()?;
+            dedup(&mut words);
             Some(words.join("_and_"))
         };
         (0..numbers.len()).map(arguments).collect()

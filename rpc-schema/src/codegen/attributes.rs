@@ -14,7 +14,7 @@ use quote::ToTokens;
 use syn::ext::IdentExt;
 use syn::parse::{ParseStream, Parser};
 use syn::punctuated::Punctuated;
-use syn::{Expr, ExprLit, Ident, Lit, LitStr, Token, parse_quote, token};
+use syn::{Attribute, Expr, ExprLit, Ident, Lit, LitStr, Token, parse_quote, token};
 
 use super::diagnostics::Diagnostics;
 use crate::nearest;
@@ -223,23 +223,9 @@ impl Setting {
 
 /// The settings in `tokens`. An option that is already in `seen` is reported and left out.
 fn settings(tokens: TokenStream, seen: &mut BTreeSet<String>, diagnostics: &mut Diagnostics) -> Vec<Setting> {
-    let parser = |input: ParseStream<'_>| {
-        let mut settings = Vec::new();
-        while !input.is_empty() {
-            settings.push(Setting::parse(input)?);
-            if !input.is_empty() {
-                input.parse::<Token![,]>()?;
-            }
-        }
-        Ok(settings)
-    };
-    let mut settings = match parser.parse2(tokens) {
-        Ok(settings) => settings,
-        Err(error) => {
-            diagnostics.push(error);
-            return Vec::new();
-        }
-    };
+    let parser = |input: ParseStream<'_>| input.parse_terminated(Setting::parse, Token![,]);
+    let parsed = parser.parse2(tokens).map_err(|error| diagnostics.push(error));
+    let mut settings = Vec::from_iter(parsed.unwrap_or_default());
     settings.retain(|setting| {
         let first = seen.insert(setting.name.to_string());
         if !first {
@@ -264,4 +250,11 @@ fn unknown(option: &Ident, attribute: &str, known: &[&str], diagnostics: &mut Di
         format!("known options are {}", all.join(", "))
     };
     diagnostics.report(option, format_args!("`#[{attribute}]` has no option `{name}`: {hint}"));
+}
+
+/// The text of `attribute`, if it is `#[name = "text"]`.
+pub(super) fn text_value(attribute: &Attribute, name: &str) -> Option<String> {
+    let meta = attribute.meta.require_name_value().ok().filter(|meta| meta.path.is_ident(name))?;
+    let Expr::Lit(ExprLit { lit: Lit::Str(text), .. }) = &meta.value else { return None };
+    Some(text.value())
 }

@@ -13,8 +13,8 @@ mod server;
 mod stub;
 
 use proc_macro2::TokenStream;
-use quote::quote;
-use syn::{ItemImpl, ItemTrait, Path};
+use quote::{ToTokens, quote};
+use syn::Path;
 
 use super::model::Service;
 
@@ -34,16 +34,8 @@ pub(super) fn service(service: &Service) -> TokenStream {
     quote! { #contract #for_arc #arguments #methods #descriptor #server #stub #mock }
 }
 
-/// An implementation of a service, in the form that the trait has.
-pub(super) fn implementation(item: &ItemImpl, runtime: &Path) -> TokenStream {
-    quote! {
-        #[#runtime::async_trait]
-        #item
-    }
-}
-
-/// A trait without any generated items.
-pub(super) fn trait_only(item: &ItemTrait, runtime: &Path) -> TokenStream {
+/// A trait without any generated items, or an implementation of a service in the form that the trait has.
+pub(super) fn with_async_trait(item: &impl ToTokens, runtime: &Path) -> TokenStream {
     quote! {
         #[#runtime::async_trait]
         #item

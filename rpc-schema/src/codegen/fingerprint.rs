@@ -86,38 +86,22 @@ fn joined(names: &[WireName]) -> String {
 
 /// Tokens as text, separated by single spaces. The spacing of `to_string` is not specified.
 pub(super) fn tokens_text(tokens: impl ToTokens) -> String {
-    let mut text = String::new();
-    write_tokens(tokens.to_token_stream(), &mut text);
-    text
+    words(tokens.to_token_stream()).join(" ")
 }
 
-fn write_tokens(tokens: TokenStream, text: &mut String) {
-    for token in tokens {
-        match token {
-            TokenTree::Ident(ident) => write_word(&ident.to_string(), text),
-            TokenTree::Punct(punct) => write_word(punct.as_char().encode_utf8(&mut [0; 4]), text),
-            TokenTree::Literal(literal) => write_word(&literal.to_string(), text),
-            TokenTree::Group(group) => {
-                let delimiters = match group.delimiter() {
-                    Delimiter::Parenthesis => Some(("(", ")")),
-                    Delimiter::Brace => Some(("{", "}")),
-                    Delimiter::Bracket => Some(("[", "]")),
-                    // Invisible delimiters come from `macro_rules!` and not from the source.
-                    Delimiter::None => None,
-                };
-                delimiters.inspect(|(open, _)| write_word(open, text));
-                write_tokens(group.stream(), text);
-                delimiters.inspect(|(_, close)| write_word(close, text));
-            }
-        }
-    }
-}
-
-fn write_word(word: &str, text: &mut String) {
-    if !text.is_empty() {
-        text.push(' ');
-    }
-    text.push_str(word);
+fn words(tokens: TokenStream) -> Vec<String> {
+    let of_token = |token: TokenTree| {
+        let TokenTree::Group(group) = &token else { return vec![token.to_string()] };
+        let (open, close) = match group.delimiter() {
+            Delimiter::Parenthesis => ("(", ")"),
+            Delimiter::Brace => ("{", "}"),
+            Delimiter::Bracket => ("[", "]"),
+            // Invisible delimiters come from `macro_rules!` and not from the source.
+            Delimiter::None => return words(group.stream()),
+        };
+        [vec![open.to_owned()], words(group.stream()), vec![close.to_owned()]].concat()
+    };
+    tokens.into_iter().flat_map(of_token).collect()
 }
 
 #[cfg(test)]

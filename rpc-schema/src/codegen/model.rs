@@ -1,7 +1,7 @@
 //! The model of an annotated trait, between parsing and expansion. It has tokens for what is emitted again, and plain
 //! values for what controls the generated code.
 
-use proc_macro2::Span;
+use proc_macro2::{Literal, Span};
 use syn::ext::IdentExt;
 use syn::punctuated::Punctuated;
 use syn::{Attribute, Expr, Ident, Path, Token, TraitItemFn, Type, TypeParamBound, Visibility};
@@ -48,7 +48,7 @@ pub struct Service {
 #[derive(Debug)]
 pub struct Method {
     /// The position among all methods of the trait, by which the generated code identifies the types of the method.
-    pub index: usize,
+    pub index: Literal,
     /// The method as it is written, without `#[rpc(..)]`.
     pub item: TraitItemFn,
     /// Its `#[cfg]`s, which go on everything generated for it.

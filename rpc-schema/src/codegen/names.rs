@@ -1,8 +1,8 @@
 //! Names: which are valid on the wire, and what generated items are called.
 
 use quote::format_ident;
-use syn::Ident;
 use syn::ext::IdentExt;
+use syn::{Ident, Path};
 
 /// The names of the items that are generated for a trait. They have the span of the trait's name, so that the compiler
 /// reports clashes there.
@@ -57,6 +57,16 @@ pub(super) fn arguments(service: &Ident, method: &Ident) -> Ident {
 /// The name of the method that sets a mock's answer: `on_get`.
 pub(super) fn mock_setter(method: &Ident) -> Ident {
     format_ident!("on_{}", method.unraw(), span = method.span())
+}
+
+/// The name of a variant without fields, which is what `Debug` writes.
+pub(super) fn variant(value: impl std::fmt::Debug) -> Ident {
+    format_ident!("{value:?}")
+}
+
+/// Whether the last segment of `path` is `name`. A macro cannot resolve paths, so this is how it recognizes an item.
+pub(super) fn is_named(path: &Path, name: &str) -> bool {
+    path.segments.last().is_some_and(|segment| segment.ident == name)
 }
 
 /// Why `name` is not a valid wire name, if it is not.

@@ -8,12 +8,13 @@ mod types;
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote};
-use syn::{Attribute, ImplItem, Item, ItemImpl, ItemTrait, Meta, Path, TraitItem, TypeParamBound, parse_quote};
+use syn::{Attribute, ImplItem, Item, ItemImpl, ItemTrait, Path, TraitItem, TypeParamBound, parse_quote};
 
-use super::attributes::{ServiceAttributes, conditional, is_rpc};
+use super::attributes::{ServiceAttributes, conditional, is_rpc, text_value};
 use super::cfg::cfgs;
 use super::diagnostics::Diagnostics;
 use super::model::{Names, Service};
+use super::names::is_named;
 use super::validate::validate;
 
 /// How the methods of a trait are written.
@@ -60,7 +61,7 @@ fn parse_implementation(attribute: TokenStream, mut item: ItemImpl, diagnostics:
     if attributes.describe_a_trait() {
         diagnostics.report(attribute, "the options of a service belong on its trait: write `#[service]` here");
     }
-    if let Some(at) = item.attrs.iter().position(is_async_trait) {
+    if let Some(at) = item.attrs.iter().position(|attribute| is_named(attribute.path(), "async_trait")) {
         diagnostics.report(item.attrs.remove(at), "`#[service]` implies `async_trait`: remove one of them");
     }
     for member in &mut item.items {
@@ -69,10 +70,6 @@ fn parse_implementation(attribute: TokenStream, mut item: ItemImpl, diagnostics:
         }
     }
     Parsed::Implementation(Box::new(item), attributes.runtime)
-}
-
-fn is_async_trait(attribute: &Attribute) -> bool {
-    attribute.path().segments.last().is_some_and(|segment| segment.ident == "async_trait")
 }
 
 fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Diagnostics) -> Parsed {
@@ -129,7 +126,7 @@ fn check_attributes(attributes: &mut Vec<Attribute>, diagnostics: &mut Diagnosti
         diagnostics.report_at(place, ON_METHOD);
     }
     attributes.retain(|attribute| {
-        let is_async_trait = is_async_trait(attribute);
+        let is_async_trait = is_named(attribute.path(), "async_trait");
         if is_rpc(attribute) {
             diagnostics.report(attribute, ON_METHOD);
         } else if is_async_trait {
@@ -198,14 +195,8 @@ fn check_supertraits(item: &mut ItemTrait, diagnostics: &mut Diagnostics) {
 
 /// The text of a doc comment, without the space after the slashes.
 pub(super) fn docs(attributes: &[Attribute]) -> String {
-    let mut lines = Vec::new();
-    for attribute in attributes {
-        if let Meta::NameValue(meta) = &attribute.meta
-            && meta.path.is_ident("doc")
-            && let syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(text), .. }) = &meta.value
-        {
-            lines.extend(text.value().split('\n').map(|line| line.strip_prefix(' ').unwrap_or(line).to_owned()));
-        }
-    }
+    let texts: Vec<String> = attributes.iter().filter_map(|attribute| text_value(attribute, "doc")).collect();
+    let lines = texts.iter().flat_map(|text| text.split('\n'));
+    let lines: Vec<&str> = lines.map(|line| line.strip_prefix(' ').unwrap_or(line)).collect();
     lines.join("\n").trim().to_owned()
 }

@@ -1,7 +1,7 @@
 //! Formats an expansion for people.
 
 use proc_macro2::TokenStream;
-use syn::{File, Item, ItemMacro};
+use syn::{File, Item};
 
 /// The macro prints the expansion of the trait with this name, or of all traits for `1`, to standard error. Cargo does
 /// not track the variable: touch the file to compile it again.
@@ -18,20 +18,13 @@ pub(super) fn print_if_asked(service: &str, expansion: &TokenStream) {
 /// The formatted source text of an expansion.
 pub fn pretty(expansion: &TokenStream) -> String {
     let Ok(file) = syn::parse2::<File>(expansion.clone()) else { return expansion.to_string() };
-    let mut text = String::new();
-    for item in file.items {
-        if !text.is_empty() {
-            text.push('\n');
-        }
-        text.push_str(&pretty_item(item));
-    }
-    text
+    file.items.into_iter().map(pretty_item).collect::<Vec<_>>().join("\n")
 }
 
 fn pretty_item(item: Item) -> String {
     match item {
         // `prettyplease` does not format the content of a macro.
-        Item::Macro(item) if is_if_testing(&item) => {
+        Item::Macro(item) if super::names::is_named(&item.mac.path, "if_testing") => {
             let path = item.mac.path;
             let content = pretty(&item.mac.tokens);
             let indented: String = content
@@ -42,8 +35,4 @@ fn pretty_item(item: Item) -> String {
         }
         item => prettyplease::unparse(&File { shebang: None, frontmatter: None, attrs: Vec::new(), items: vec![item] }),
     }
-}
-
-fn is_if_testing(item: &ItemMacro) -> bool {
-    item.mac.path.segments.last().is_some_and(|segment| segment.ident == "if_testing")
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use proc_macro2::{Ident, TokenStream};
-use quote::{format_ident, quote};
+use quote::quote;
 use syn::{Attribute, Data, DeriveInput, Field, Fields, LitStr, Path, parse_quote};
 
 use super::attributes::ErrorAttributes;
 use super::diagnostics::Diagnostics;
-use super::names::words;
+use super::names::{variant, words};
 use super::parse::docs;
 use crate::{Code, nearest};
 
@@ -122,16 +122,15 @@ fn expand(item: &DeriveInput, cases: &[Case<'_>]) -> TokenStream {
     let (impl_generics, type_generics, where_clause) = item.generics.split_for_impl();
     let mut seen = BTreeSet::new();
     let codes = cases.iter().filter_map(|case| match case.shown {
-        Shown::Code { code, .. } if seen.insert(code.as_str()) => Some(code_path(&runtime, code)),
+        Shown::Code { code, .. } if seen.insert(code.as_str()) => Some(variant(code)),
         _ => None,
     });
-    let codes: Vec<_> = codes.collect();
     let arms = cases.iter().map(|case| arm(&runtime, case));
     let from = cases.iter().filter_map(|case| from_inner(&runtime, item, case));
     quote! {
         #[automatically_derived]
         impl #impl_generics #runtime::ServiceError for #ident #type_generics #where_clause {
-            const CODES: &'static [#runtime::Code] = &[#(#codes),*];
+            const CODES: &'static [#runtime::Code] = &[#(#runtime::Code::#codes),*];
 
             fn to_rpc_error(&self) -> #runtime::RpcError {
                 #[allow(unused_imports)]
@@ -151,21 +150,14 @@ fn runtime(attributes: &[Attribute]) -> Path {
     ErrorAttributes::parse(attributes, &mut Diagnostics::default()).runtime.unwrap_or_else(|| parse_quote!(::traitwire))
 }
 
-fn code_path(runtime: &Path, code: Code) -> TokenStream {
-    // The names of the variants are those of `Debug`.
-    let variant = format_ident!("{code:?}");
-    quote! { #runtime::Code::#variant }
-}
-
 fn arm(runtime: &Path, case: &Case<'_>) -> TokenStream {
     let Case { path, text, .. } = case;
     match &case.shown {
         Shown::Code { code, not_executed } => {
-            let code = code_path(runtime, *code);
+            let code = variant(code);
             let promise = not_executed.then(|| quote! { .not_executed() });
-            quote! {
-                #path { .. } => #runtime::RpcError::new(#code, (&#runtime::codegen::Shown(self)).text(#text)) #promise,
-            }
+            let text = quote! { (&#runtime::codegen::Shown(self)).text(#text) };
+            quote! { #path { .. } => #runtime::RpcError::new(#runtime::Code::#code, #text) #promise, }
         }
         Shown::Inner(field) => {
             let member = member(field);

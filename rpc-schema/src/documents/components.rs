@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 
 use super::variants::{SCHEMAS, prepare_variants};
 use crate::Catalogue;
-use crate::references::{has_reference, is_data, replace_references, subschemas_mut};
+use crate::references::{has_reference, is_data, subschemas_mut, with_references};
 
 impl Catalogue {
     /// All named types as components. `convert` is built on [`component`].
@@ -28,8 +28,7 @@ impl Catalogue {
 
 /// `schema` as a component. `adapt` changes every schema in it, inner ones first.
 pub(super) fn component(schema: &Value, adapt: fn(&mut Map<String, Value>)) -> Value {
-    let mut schema = schema.clone();
-    replace_references(&mut schema, &|name| format!("{SCHEMAS}{name}"));
+    let mut schema = with_references(schema.clone(), &|name| format!("{SCHEMAS}{name}"));
     convert(&mut schema, adapt);
     schema
 }

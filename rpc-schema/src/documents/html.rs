@@ -9,17 +9,17 @@ mod prose;
 
 use std::collections::BTreeMap;
 
-use parts::{fields, json_block, type_anchor, type_html};
+use parts::{fields, json_block, type_html};
 use prose::{inline, prose};
 
 use crate::documents::errors::{ERROR_DOCS, code_note};
 use crate::documents::markdown::EXAMPLE_URL;
 use crate::documents::outline::Outline;
-use crate::documents::text::{curl, first_line, reply_title, stream_badge};
+use crate::documents::text::{curl, first_line, method_anchor, reply_title, stream_badge, type_anchor};
 use crate::example::error_field;
 use crate::references::references;
 use crate::schema::Piece;
-use crate::{Catalogue, Code, Idempotency, Message, MethodDescriptor, ServiceDescriptor};
+use crate::{Catalogue, Code, Compat, Idempotency, Message, MethodDescriptor, ServiceDescriptor};
 
 const SCRIPT: &str = include_str!("html/page.js");
 const STYLE: &str = include_str!("html/page.css");
@@ -127,7 +127,7 @@ impl Catalogue {
         } else {
             (None, methods)
         };
-        let compat = (compat_class(service), compat_text(service));
+        let compat = compat_badge(service);
         format!(
             "<section class=\"service\" id=\"service-{name}\" aria-labelledby=\"service-{name}-title\">\n\
              <div class=\"head\"><h2 id=\"service-{name}-title\">{name}</h2>{badges}</div>\n\
@@ -272,18 +272,11 @@ fn errors() -> String {
     )
 }
 
-fn compat_class(service: &ServiceDescriptor) -> &'static str {
+fn compat_badge(service: &ServiceDescriptor) -> (&'static str, String) {
     match service.compat {
-        crate::Compat::Full | crate::Compat::Backward => "compat",
-        crate::Compat::None => "loose",
-    }
-}
-
-fn compat_text(service: &ServiceDescriptor) -> String {
-    match service.compat {
-        crate::Compat::Full => "full compatibility".to_owned(),
-        crate::Compat::Backward => "backward compatible".to_owned(),
-        crate::Compat::None => "no compatibility promised".to_owned(),
+        Compat::Full => ("compat", "full compatibility".to_owned()),
+        Compat::Backward => ("compat", "backward compatible".to_owned()),
+        Compat::None => ("loose", "no compatibility promised".to_owned()),
     }
 }
 
@@ -296,7 +289,7 @@ fn method_badges(service: &ServiceDescriptor, method: &MethodDescriptor) -> Vec<
     }];
     badges.extend(method.deprecated.map(|_| ("deprecated", "deprecated".to_owned())));
     badges.extend(method.stream.map(|stream| ("plain", stream_badge(stream))));
-    badges.push((compat_class(service), compat_text(service)));
+    badges.push(compat_badge(service));
     badges.extend(method.timeout_ms.map(|ms| ("plain", format!("timeout {ms} ms"))));
     badges.extend(method.retries.map(|retries| ("plain", format!("retries {retries}"))));
     badges.extend(method.hedge_ms.map(|ms| ("plain", format!("hedged after {ms} ms"))));
@@ -309,22 +302,8 @@ fn badges(badges: &[(&str, String)]) -> String {
     format!("<ul class=\"badges\">{}</ul>", badges.iter().map(item).collect::<String>())
 }
 
-fn method_anchor(name: &str) -> String {
-    format!("method-{name}")
-}
-
 /// Escapes `text` for HTML elements and attributes.
 fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\'' => out.push_str("&#39;"),
-            letter => out.push(letter),
-        }
-    }
-    out
+    // The ampersand comes first, because the other replacements contain one.
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;").replace('\'', "&#39;")
 }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use crate::documents::errors::{ERROR_DOCS, code_note};
 use crate::documents::outline::Outline;
-use crate::documents::text::{badge_list, curl, first_line, pretty, reply_title};
+use crate::documents::text::{badge_list, curl, first_line, method_anchor, pretty, reply_title, type_anchor};
 use crate::schema::Piece;
 use crate::{Catalogue, Code, Message, ServiceDescriptor};
 
@@ -91,9 +91,8 @@ impl Catalogue {
             false => String::new(),
         };
         page.line(&format!("\n**{title}**{name}"));
-        if outline.fields.is_empty() && !name.is_empty() && outline.alternatives.is_empty() {
-            // The section of the type says it all.
-        } else {
+        // Otherwise, the section of the type says it all.
+        if name.is_empty() || !outline.fields.is_empty() || !outline.alternatives.is_empty() {
             page.outline(&outline);
         }
         page.line(&format!("\n```json\n{}\n```", pretty(&self.example(&message.document))));
@@ -133,14 +132,6 @@ impl Page {
             self.line(&format!("- {}{docs}", linked(&branch.pieces)));
         }
     }
-}
-
-fn method_anchor(name: &str) -> String {
-    format!("method-{name}")
-}
-
-fn type_anchor(name: &str) -> String {
-    format!("type-{name}")
 }
 
 /// A type in words, the names in it as links.

@@ -221,6 +221,16 @@ pub(crate) fn curl(base_url: &str, method: &MethodDescriptor, arguments: &Value)
     format!("curl{unbuffered} -X POST '{base_url}/{method}' -H 'Content-Type: application/json' -d '{body}'")
 }
 
+/// The anchor of a method, in HTML and in Markdown.
+pub(crate) fn method_anchor(name: &str) -> String {
+    format!("method-{name}")
+}
+
+/// The anchor of a type.
+pub(crate) fn type_anchor(name: &str) -> String {
+    format!("type-{name}")
+}
+
 /// `value` as indented JSON.
 pub(crate) fn pretty(value: &Value) -> String {
     format!("{value:#}")

@@ -122,26 +122,23 @@ impl Catalogue {
         let fields = self.fields(&messages.arguments);
         let may_be_left_out = fields.is_some_and(|fields| !fields.is_open && !fields.has_required());
         let default = if may_be_left_out { " = {}" } else { "" };
+        let (comment, read_only) = (comment_lines(&docs, "  "), method.is_read_only());
+        let signature = format!("{name}(args: {arguments}{default}, options?: CallOptions)");
+        let passed = format!("{}, args, facts, options", serde_json::Value::from(method.name));
         if let Some(stream) = method.stream {
             return format!(
-                "\n{}  {name}(args: {arguments}{default}, options?: CallOptions): AsyncIterable<{reply}> {{\n    \
-                 const facts = {{ readOnly: {}, resumes: {}, heartbeatMs: {} }};\n    \
-                 return this.transport.stream({}, args, facts, options) as AsyncIterable<{reply}>;\n  }}\n",
-                comment_lines(&docs, "  "),
-                method.is_read_only(),
+                "\n{comment}  {signature}: AsyncIterable<{reply}> {{\n    \
+                 const facts = {{ readOnly: {read_only}, resumes: {}, heartbeatMs: {} }};\n    \
+                 return this.transport.stream({passed}) as AsyncIterable<{reply}>;\n  }}\n",
                 stream.resume.is_some(),
                 stream.heartbeat_ms,
-                serde_json::Value::from(method.name),
             );
         }
         let timeout = method.timeout_ms.map(|ms| format!(", timeoutMs: {ms}")).unwrap_or_default();
         format!(
-            "\n{}  async {name}(args: {arguments}{default}, options?: CallOptions): Promise<{reply}> {{\n    \
-             const facts = {{ readOnly: {}{timeout} }};\n    \
-             return (await this.transport.call({}, args, facts, options)) as {reply};\n  }}\n",
-            comment_lines(&docs, "  "),
-            method.is_read_only(),
-            serde_json::Value::from(method.name),
+            "\n{comment}  async {signature}: Promise<{reply}> {{\n    \
+             const facts = {{ readOnly: {read_only}{timeout} }};\n    \
+             return (await this.transport.call({passed})) as {reply};\n  }}\n"
         )
     }
 

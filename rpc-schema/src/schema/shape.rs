@@ -6,7 +6,7 @@ use std::fmt;
 use serde_json::Value;
 
 pub(crate) use super::bounds::Number;
-use crate::schema::{ArrayValidation, Count, Definitions, ObjectValidation, Schema, StringValidation, Type};
+use crate::schema::{ArrayValidation, Count, Definitions, ObjectValidation, Schema, StringValidation, Type, dedup};
 
 /// How deep alternatives may be nested.
 const ALTERNATIVES_DEPTH_MAX: usize = 16;
@@ -94,11 +94,11 @@ pub(crate) fn flatten(schema: &Schema, definitions: &Definitions) -> Schema {
 impl Shape {
     /// What `schema` allows.
     pub(crate) fn new(schema: &Schema, definitions: &Definitions) -> Self {
-        Self::of_flat(flatten(schema, definitions), definitions)
+        Self::from_flat(flatten(schema, definitions), definitions)
     }
 
     /// What a schema without indirection allows.
-    pub(crate) fn of_flat(flat: Schema, definitions: &Definitions) -> Self {
+    pub(crate) fn from_flat(flat: Schema, definitions: &Definitions) -> Self {
         let mut shape = Self::default();
         shape.add(flat, definitions, ALTERNATIVES_DEPTH_MAX, &mut { ALTERNATIVES_MAX });
         shape.simplify();
@@ -210,16 +210,6 @@ pub(crate) fn kind(value: &Value) -> Type {
         Type::Integer => Type::Number,
         kind => kind,
     }
-}
-
-fn dedup<T: PartialEq>(items: &mut Vec<T>) {
-    let mut kept: Vec<T> = Vec::with_capacity(items.len());
-    for item in items.drain(..) {
-        if !kept.contains(&item) {
-            kept.push(item);
-        }
-    }
-    *items = kept;
 }
 
 /// How many items a list has, if that is fixed.

@@ -10,6 +10,7 @@ use super::{METHOD_OPTIONS, Setting, settings, unknown};
 use crate::Idempotency;
 use crate::codegen::diagnostics::Diagnostics;
 use crate::codegen::model::{ResumeFields, Stream, WireName};
+use crate::codegen::names::is_named;
 
 /// The heartbeat interval of a stream that does not set one.
 const DEFAULT_HEARTBEAT_MS: u64 = 15_000;
@@ -141,7 +142,7 @@ impl MethodAttributes {
 
 /// Whether this is `#[rpc]`, with any path.
 pub(crate) fn is_rpc(attribute: &Attribute) -> bool {
-    attribute.path().segments.last().is_some_and(|segment| segment.ident == "rpc")
+    is_named(attribute.path(), "rpc")
 }
 
 /// Reports and removes a `#[rpc]` in a `cfg_attr`, which neither the macro nor the source scan can evaluate.

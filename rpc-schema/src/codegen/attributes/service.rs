@@ -58,9 +58,7 @@ impl ServiceAttributes {
         }
         attributes
     }
-}
 
-impl ServiceAttributes {
     /// Whether there are options that only a trait can have.
     pub(crate) fn describe_a_trait(&self) -> bool {
         !self.prefix.is_empty()

@@ -11,6 +11,7 @@ use syn::{Ident, Type};
 
 use crate::codegen::fingerprint::tokens_text;
 use crate::codegen::model::{Method, Parameter, ParameterDefault, Service};
+use crate::codegen::names::is_named;
 
 /// The structs of all methods that need one.
 pub(super) fn all(service: &Service) -> TokenStream {
@@ -95,8 +96,7 @@ fn field(service: &Service, method: &Method, parameter: &Parameter, ty: &TokenSt
         }
     });
     // Servers of earlier versions may not know the field.
-    let is_option =
-        matches!(&parameter.ty, Type::Path(path) if path.path.segments.last().is_some_and(|it| it.ident == "Option"));
+    let is_option = matches!(&parameter.ty, Type::Path(path) if is_named(&path.path, "Option"));
     let skip = (default.is_some() && is_option)
         .then(|| quote! { #[serde(skip_serializing_if = "::core::option::Option::is_none")] });
     let schema = &parameter.schema;
@@ -123,7 +123,7 @@ pub(super) fn defaults(service: &Service) -> TokenStream {
 
 fn default_function(method: &Method, parameter: &Parameter) -> Ident {
     // By the number of the method: two names joined by `_` may be the same for different pairs.
-    format_ident!("default_{}_{}", method.index, parameter.ident.unraw())
+    format_ident!("default_{}_{}", method.index.to_string(), parameter.ident.unraw())
 }
 
 /// The type of a method's arguments: the message, or the struct with the types of its fields.

@@ -9,6 +9,7 @@ use quote::{ToTokens, quote};
 use syn::{Ident, ReturnType, TypeParamBound};
 
 use crate::codegen::model::{Method, Service};
+use crate::codegen::names::is_named;
 
 /// The trait as it is written, without `#[rpc]`.
 pub(super) fn contract(service: &Service) -> TokenStream {
@@ -157,8 +158,5 @@ pub(super) fn for_arc(service: &Service) -> TokenStream {
 }
 
 fn has_sync(service: &Service) -> bool {
-    service.supertraits.iter().any(|bound| match bound {
-        TypeParamBound::Trait(bound) => bound.path.segments.last().is_some_and(|segment| segment.ident == "Sync"),
-        _ => false,
-    })
+    service.supertraits.iter().any(|it| matches!(it, TypeParamBound::Trait(bound) if is_named(&bound.path, "Sync")))
 }

@@ -5,10 +5,10 @@ use quote::{quote, quote_spanned};
 use syn::LitInt;
 use syn::ext::IdentExt;
 
-use super::methods::turbofish;
+use super::methods::{error_probe, turbofish};
 use crate::codegen::fingerprint;
 use crate::codegen::model::{Method, Parameter, ResumeFields, Service, Stream, WireName};
-use crate::{Compat, Idempotency};
+use crate::codegen::names::variant;
 
 /// The static descriptor of the service.
 pub(super) fn service(service: &Service) -> TokenStream {
@@ -20,11 +20,7 @@ pub(super) fn service(service: &Service) -> TokenStream {
     let reserved = texts(&service.reserved);
     let (is_internal, is_replicated) = (service.is_internal, service.is_replicated);
     let fingerprint = LitInt::new(&format!("{:#018x}", fingerprint::fingerprint(service)), Span::call_site());
-    let compat = match service.compat {
-        Compat::Full => quote! { Full },
-        Compat::Backward => quote! { Backward },
-        Compat::None => quote! { None },
-    };
+    let compat = variant(service.compat);
     let item_docs = format!(" Describes the service [`{name}`]: its methods, their attributes and their schemas.");
     // With the span of the trait's name, these refer to the trait and not to the attribute.
     let file = quote_spanned! { ident.span() => ::core::file!() };
@@ -55,11 +51,7 @@ pub(super) fn method(service: &Service, method: &Method) -> TokenStream {
     let Method { cfgs, constant, docs, detach, urgent, .. } = method;
     let name = &method.wire_name.text;
     let aliases = texts(&method.aliases);
-    let idempotency = match method.idempotency {
-        Idempotency::None => quote! { None },
-        Idempotency::Idempotent => quote! { Idempotent },
-        Idempotency::ReadOnly => quote! { ReadOnly },
-    };
+    let idempotency = variant(method.idempotency);
     let timeout_ms = option(method.timeout_ms.map(Literal::u64_unsuffixed));
     let retries = option(method.retries.map(Literal::u32_unsuffixed));
     let hedge_ms = option(method.hedge_ms.map(Literal::u64_unsuffixed));
@@ -110,11 +102,7 @@ fn stream(service: &Service, method: &Method) -> TokenStream {
 
 /// Describes the method's own error. Its type decides what generated code can ask it for.
 fn error(service: &Service, method: &Method) -> TokenStream {
-    let (runtime, methods, types) = (&service.runtime, &service.names.methods, turbofish(service, method));
-    let index = Literal::usize_unsuffixed(method.index);
-    let probe = quote! {
-        (&#runtime::codegen::Probe::<<#methods as #runtime::codegen::Method<#index>>::Error>::new())
-    };
+    let (runtime, probe, types) = (&service.runtime, error_probe(service, method), turbofish(service, method));
     quote! {
         #runtime::codegen::ErrorDescriptor {
             schema: #runtime::codegen::error_schema #types,

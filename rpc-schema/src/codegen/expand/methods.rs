@@ -1,7 +1,7 @@
 //! The types of the methods. The runtime's trait `Method` requires here what a message must implement, and no other
 //! generated code does. A message without a derive is therefore a single error, on the name of its type.
 
-use proc_macro2::{Literal, TokenStream};
+use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
 
 use super::arguments;
@@ -24,46 +24,37 @@ pub(super) fn methods(service: &Service) -> TokenStream {
 }
 
 fn types(service: &Service, method: &Method) -> TokenStream {
-    let runtime = &service.runtime;
-    let methods = &service.names.methods;
-    let Method { cfgs, reply, .. } = method;
-    let index = Literal::usize_unsuffixed(method.index);
+    let (runtime, reply) = (&service.runtime, &method.reply);
     let arguments = arguments::ty(method);
-    let error = match &method.error {
-        Some(error) => error.to_token_stream(),
-        None => quote! { #runtime::RpcError },
+    let error = method.error.as_ref().map_or_else(|| quote! { #runtime::RpcError }, ToTokens::to_token_stream);
+    let types = quote! {
+        type Arguments = #arguments;
+        type Reply = #reply;
+        type Error = #error;
     };
-    let quiet = super::quiet();
-    let stream = method.stream.as_ref().map(|stream| self::stream(service, method, stream));
-    let in_place = service.is_replicated.then(|| {
-        let borrowed = arguments::borrowed(service, method);
+    let implementation = |name: TokenStream, items: TokenStream| {
+        let (methods, Method { cfgs, index, .. }, quiet) = (&service.names.methods, method, super::quiet());
         quote! {
             #(#cfgs)*
             #quiet
             #[automatically_derived]
-            impl #runtime::codegen::InPlace<#index> for #methods {
-                type Borrowed<'a> = #borrowed;
-            }
+            impl #runtime::codegen::#name<#index> for #methods { #items }
         }
-    });
-    quote! {
-        #(#cfgs)*
-        #quiet
-        #[automatically_derived]
-        impl #runtime::codegen::Method<#index> for #methods {
-            type Arguments = #arguments;
-            type Reply = #reply;
-            type Error = #error;
-        }
-        #stream
-        #in_place
+    };
+    let mut all = implementation(quote! { Method }, types);
+    if let Some(stream) = &method.stream {
+        all.extend(implementation(quote! { Streams }, position(service, stream)));
     }
+    if service.is_replicated {
+        let borrowed = arguments::borrowed(service, method);
+        all.extend(implementation(quote! { InPlace }, quote! { type Borrowed<'a> = #borrowed; }));
+    }
+    all
 }
 
 /// How the method's stream continues after a broken connection.
-fn stream(service: &Service, method: &Method, stream: &Stream) -> TokenStream {
-    let (runtime, methods, cfgs) = (&service.runtime, &service.names.methods, &method.cfgs);
-    let index = Literal::usize_unsuffixed(method.index);
+fn position(service: &Service, stream: &Stream) -> TokenStream {
+    let runtime = &service.runtime;
     let position = match &stream.resume {
         None => quote! { ::core::option::Option::None },
         Some(ResumeFields { argument, item }) => quote! {
@@ -73,22 +64,35 @@ fn stream(service: &Service, method: &Method, stream: &Stream) -> TokenStream {
             })
         },
     };
-    let quiet = super::quiet();
     quote! {
-        #(#cfgs)*
-        #quiet
-        #[automatically_derived]
-        impl #runtime::codegen::Streams<#index> for #methods {
-            fn position() -> ::core::option::Option<#runtime::codegen::Position<Self::Arguments, Self::Reply>> {
-                #position
-            }
+        fn position() -> ::core::option::Option<#runtime::codegen::Position<Self::Arguments, Self::Reply>> {
+            #position
         }
     }
 }
 
 /// The type arguments that select a method's types: `::<__KvMethods, 0>`.
 pub(super) fn turbofish(service: &Service, method: &Method) -> TokenStream {
-    let methods = &service.names.methods;
-    let index = Literal::usize_unsuffixed(method.index);
+    let (methods, index) = (&service.names.methods, &method.index);
     quote! { ::<#methods, #index> }
+}
+
+/// A value whose methods depend on the traits that the method's own error implements.
+pub(super) fn error_probe(service: &Service, method: &Method) -> TokenStream {
+    let (runtime, methods, index) = (&service.runtime, &service.names.methods, &method.index);
+    quote! { (&#runtime::codegen::Probe::<<#methods as #runtime::codegen::Method<#index>>::Error>::new()) }
+}
+
+/// The answer of a method with an error type of its own, which may choose the code of the error on the wire. `answer`
+/// finds that choice in the variable `status`.
+pub(super) fn with_status(service: &Service, method: &Method, answer: &TokenStream) -> TokenStream {
+    let (runtime, probe) = (&service.runtime, error_probe(service, method));
+    quote! {
+        {
+            #[allow(unused_imports)]
+            use #runtime::codegen::{HasStatus as _, NoStatus as _};
+            let status = #probe.status();
+            #answer
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! The items of a replicated service: its node, its server without a log, and its client. What does not depend on the
 //! methods is in `traitwire_raft::replicated`.
 
-use proc_macro2::{Literal, TokenStream};
+use proc_macro2::TokenStream;
 use quote::quote;
 
 use super::methods::turbofish;
@@ -145,7 +145,7 @@ fn value(method: &Method, parameter: &Parameter) -> TokenStream {
 
 fn run(service: &Service, method: &Method) -> TokenStream {
     let Service { ident: contract, runtime, .. } = service;
-    let (stub, methods) = (&service.names.stub, &service.names.methods);
+    let stub = &service.names.stub;
     let Method { cfgs, constant, .. } = method;
     let ident = method.ident();
     let names = method.wire_names().map(|name| &name.text);
@@ -162,8 +162,8 @@ fn run(service: &Service, method: &Method) -> TokenStream {
         call
     };
     let call = match is_query(method).then(|| checks(service, method)).filter(|checks| !checks.is_empty()) {
-        Some(checks) => quote! { { #checks #call } },
-        None => call,
+        Some(checks) => quote! { |arguments| { #checks #call } },
+        None => quote! { |arguments| #call },
     };
     let types = turbofish(service, method);
     let (plain, typed) = if is_query(method) {
@@ -172,19 +172,10 @@ fn run(service: &Service, method: &Method) -> TokenStream {
         (quote! { run }, quote! { run_typed })
     };
     let run = match &method.error {
-        None => quote! { #runtime::codegen::#plain #types(#stub::#constant, arguments, |arguments| #call) },
+        None => quote! { #runtime::codegen::#plain #types(#stub::#constant, arguments, #call) },
         Some(_) => {
-            let index = Literal::usize_unsuffixed(method.index);
-            quote! {
-                {
-                    #[allow(unused_imports)]
-                    use #runtime::codegen::{HasStatus as _, NoStatus as _};
-                    let status = (&#runtime::codegen::Probe::<
-                        <#methods as #runtime::codegen::Method<#index>>::Error,
-                    >::new()).status();
-                    #runtime::codegen::#typed #types(#stub::#constant, arguments, status, |arguments| #call)
-                }
-            }
+            let run = quote! { #runtime::codegen::#typed #types(#stub::#constant, arguments, status, #call) };
+            methods::with_status(service, method, &run)
         }
     };
     quote! {
@@ -219,53 +210,22 @@ fn nodes(service: &Service) -> TokenStream {
 
 /// The client. Its methods are those of the trait, but `async`, and they can fail.
 fn stub(service: &Service) -> TokenStream {
-    let Service { runtime, visibility, .. } = service;
-    let (name, stub) = (&service.names.service, &service.names.stub);
+    let (name, visibility) = (&service.names.service, &service.visibility);
     let docs = format!(" The client of [`{name}`]. Its methods are those of the trait, made as calls.");
-    let descriptors = service.methods.iter().map(|method| descriptor::method(service, method));
-    let methods = service.methods.iter().map(|method| stub_method(service, method));
-    let quiet = super::quiet();
-    quote! {
-        #[doc = #docs]
-        #quiet
-        #[derive(::core::clone::Clone, ::core::fmt::Debug)]
-        #visibility struct #stub {
-            client: #runtime::RpcClient,
+    let methods = service.methods.iter().map(|method| stub_method(service, method)).collect();
+    let cluster = quote! {
+        /// Calls a cluster, of which it needs the URL of one node. The client finds the leader, and a command takes
+        /// effect once, however often it has to be sent.
+        ///
+        /// # Panics
+        /// If there is no URL.
+        #visibility fn cluster<U: ::core::convert::Into<::std::string::String>>(
+            urls: impl ::core::iter::IntoIterator<Item = U>,
+        ) -> Self {
+            Self::new(::traitwire_raft::client::ClusterTransport::new(urls).into_client())
         }
-
-        #quiet
-        impl #stub {
-            #(#descriptors)*
-
-            /// Calls through `client`.
-            #visibility fn new(client: #runtime::RpcClient) -> Self {
-                Self { client }
-            }
-
-            /// Calls a cluster, of which it needs the URL of one node. The client finds the leader, and a command takes
-            /// effect once, however often it has to be sent.
-            ///
-            /// # Panics
-            /// If there is no URL.
-            #visibility fn cluster<U: ::core::convert::Into<::std::string::String>>(
-                urls: impl ::core::iter::IntoIterator<Item = U>,
-            ) -> Self {
-                Self::new(::traitwire_raft::client::ClusterTransport::new(urls).into_client())
-            }
-
-            /// The client that carries the calls.
-            #visibility fn client(&self) -> &#runtime::RpcClient {
-                &self.client
-            }
-
-            /// A stub for calls with `options`, such as a timeout or headers of their own.
-            #visibility fn with(&self, options: #runtime::CallOptions) -> Self {
-                Self::new(self.client.with(options))
-            }
-
-            #(#methods)*
-        }
-    }
+    };
+    super::stub::declaration(service, &docs, &cluster, &methods)
 }
 
 fn stub_method(service: &Service, method: &Method) -> TokenStream {
@@ -276,19 +236,14 @@ fn stub_method(service: &Service, method: &Method) -> TokenStream {
         let (ident, written) = (&parameter.ident, &parameter.written);
         quote! { #ident: #written }
     });
-    let values: Vec<_> = method
-        .parameters
-        .list
-        .iter()
-        .map(|parameter| {
-            let ident = &parameter.ident;
-            if is_borrowed(parameter) {
-                quote! { ::std::borrow::ToOwned::to_owned(#ident) }
-            } else {
-                quote! { #ident }
-            }
-        })
-        .collect();
+    let values = method.parameters.list.iter().map(|parameter| {
+        let ident = &parameter.ident;
+        if is_borrowed(parameter) {
+            quote! { ::std::borrow::ToOwned::to_owned(#ident) }
+        } else {
+            quote! { #ident }
+        }
+    });
     let arguments = match &method.parameters.arguments {
         None => quote! { #(#values)* },
         Some(arguments) => {

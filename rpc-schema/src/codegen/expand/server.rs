@@ -1,10 +1,10 @@
 //! The server adapter: it turns calls by name into calls of the trait.
 
-use proc_macro2::{Literal, TokenStream};
-use quote::quote;
+use proc_macro2::TokenStream;
+use quote::{format_ident, quote};
 
 use super::contract::future;
-use super::methods::turbofish;
+use super::methods::{turbofish, with_status};
 use crate::codegen::model::{Method, Service};
 
 /// The adapter with its constructors and the implementation of the runtime's `Server`.
@@ -90,36 +90,18 @@ fn arm(service: &Service, method: &Method) -> TokenStream {
         (Some(_), _) => quote! { |arguments| <T as #contract>::#ident(&*self.inner, #(arguments.#fields),*) },
     };
     let types = turbofish(service, method);
-    let answer = match (&method.error, &method.stream) {
-        (None, None) => quote! { #runtime::codegen::answer #types(#stub::#constant, arguments, #call).await },
-        (None, Some(_)) => {
-            quote! { #runtime::codegen::answer_with_stream #types(#stub::#constant, arguments, #call).await }
-        }
-        (Some(_), None) => answer_typed(service, method, &call, &quote! { answer_typed }),
-        (Some(_), Some(_)) => answer_typed(service, method, &call, &quote! { answer_with_stream_typed }),
+    let answer = if method.stream.is_some() { format_ident!("answer_with_stream") } else { format_ident!("answer") };
+    let answer = if method.error.is_some() {
+        let answer = format_ident!("{answer}_typed");
+        let answer = quote! { #runtime::codegen::#answer #types(#stub::#constant, arguments, status, #call).await };
+        with_status(service, method, &answer)
+    } else {
+        quote! { #runtime::codegen::#answer #types(#stub::#constant, arguments, #call).await }
     };
     quote! {
         #(#cfgs)*
         #(#names)|* => {
             #answer
-        }
-    }
-}
-
-/// The answer of a method with an error type of its own, which may choose the code of the error on the wire.
-fn answer_typed(service: &Service, method: &Method, call: &TokenStream, answer: &TokenStream) -> TokenStream {
-    let Service { runtime, .. } = service;
-    let (stub, methods, constant) = (&service.names.stub, &service.names.methods, &method.constant);
-    let index = Literal::usize_unsuffixed(method.index);
-    let types = turbofish(service, method);
-    quote! {
-        {
-            #[allow(unused_imports)]
-            use #runtime::codegen::{HasStatus as _, NoStatus as _};
-            let status = (&#runtime::codegen::Probe::<
-                <#methods as #runtime::codegen::Method<#index>>::Error,
-            >::new()).status();
-            #runtime::codegen::#answer #types(#stub::#constant, arguments, status, #call).await
         }
     }
 }

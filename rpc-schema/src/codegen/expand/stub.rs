@@ -12,8 +12,35 @@ pub(super) fn stub(service: &Service) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let (name, stub) = (&service.names.service, &service.names.stub);
     let docs = format!(" The client of [`{name}`]: it calls the methods on a server.");
-    let descriptors = service.methods.iter().map(|method| descriptor::method(service, method));
+    let declaration = declaration(service, &docs, &TokenStream::new(), &TokenStream::new());
     let implementation = contract::implementation(service, stub, |method| body(service, method));
+    let quiet = super::quiet();
+    quote! {
+        #declaration
+
+        #runtime::codegen::if_client! {
+            #quiet
+            impl #stub {
+                /// Calls the server at `url`, such as `http://127.0.0.1:7101`, with the default settings.
+                #visibility fn connect(url: impl ::core::convert::Into<::std::string::String>) -> Self {
+                    Self::new(#runtime::RpcClient::new(::core::convert::Into::into(url), 0))
+                }
+            }
+        }
+
+        #implementation
+    }
+}
+
+/// What the stubs of all services have, with further `constructors` and `methods`.
+pub(super) fn declaration(
+    service: &Service,
+    docs: &str,
+    constructors: &TokenStream,
+    methods: &TokenStream,
+) -> TokenStream {
+    let (Service { runtime, visibility, .. }, stub) = (service, &service.names.stub);
+    let descriptors = service.methods.iter().map(|method| descriptor::method(service, method));
     let quiet = super::quiet();
     quote! {
         #[doc = #docs]
@@ -32,6 +59,8 @@ pub(super) fn stub(service: &Service) -> TokenStream {
                 Self { client }
             }
 
+            #constructors
+
             /// The client that carries the calls.
             #visibility fn client(&self) -> &#runtime::RpcClient {
                 &self.client
@@ -41,19 +70,9 @@ pub(super) fn stub(service: &Service) -> TokenStream {
             #visibility fn with(&self, options: #runtime::CallOptions) -> Self {
                 Self::new(self.client.with(options))
             }
-        }
 
-        #runtime::codegen::if_client! {
-            #quiet
-            impl #stub {
-                /// Calls the server at `url`, such as `http://127.0.0.1:7101`, with the default settings.
-                #visibility fn connect(url: impl ::core::convert::Into<::std::string::String>) -> Self {
-                    Self::new(#runtime::RpcClient::new(::core::convert::Into::into(url), 0))
-                }
-            }
+            #methods
         }
-
-        #implementation
     }
 }
 

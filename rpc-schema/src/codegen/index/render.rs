@@ -1,7 +1,5 @@
 //! The service index as Rust source.
 
-use std::fmt::Write;
-
 use syn::{Attribute, parse_quote};
 
 use super::IndexedService;
@@ -16,13 +14,11 @@ pub(super) fn render(services: &[IndexedService], others: &[String]) -> String {
     };
     source.push_str(": &[&::traitwire::ServiceDescriptor] = &[\n");
     for indexed in services {
-        write(&mut source, format_args!("    // {}\n", indexed.place()));
-        write(&mut source, format_args!("    {}&{},\n", cfgs(indexed, " "), descriptor(indexed)));
+        source += &format!("    // {}\n", indexed.place());
+        source += &format!("    {}&{},\n", cfgs(indexed, " "), descriptor(indexed));
     }
     source.push_str("];\n");
-    for indexed in services {
-        assertion(indexed, &mut source);
-    }
+    source.extend(services.iter().map(assertion));
     source
 }
 
@@ -39,20 +35,17 @@ fn joined(others: &[String]) -> String {
     )
 }
 
-fn assertion(indexed: &IndexedService, source: &mut String) {
+fn assertion(indexed: &IndexedService) -> String {
     let descriptor = descriptor(indexed);
     let fingerprint = fingerprint::fingerprint(&indexed.service);
     let place = indexed.place();
     let name = &indexed.service.names.service;
-    write(
-        source,
-        format_args!(
-            "\n{}const _: () = ::core::assert!(\n    {descriptor}.fingerprint == {fingerprint:#018x},\n    \
-             \"the build script read another `{name}` at {} than the macro did\",\n);\n",
-            cfgs(indexed, "\n"),
-            place.escape_default(),
-        ),
-    );
+    format!(
+        "\n{}const _: () = ::core::assert!(\n    {descriptor}.fingerprint == {fingerprint:#018x},\n    \
+         \"the build script read another `{name}` at {} than the macro did\",\n);\n",
+        cfgs(indexed, "\n"),
+        place.escape_default(),
+    )
 }
 
 /// The conditions of the service, each followed by `separator`.
@@ -68,8 +61,4 @@ fn cfg_text(cfg: &Attribute) -> String {
 
 fn descriptor(indexed: &IndexedService) -> String {
     format!("{}::{}", indexed.module, indexed.service.names.descriptor)
-}
-
-fn write(source: &mut String, text: std::fmt::Arguments<'_>) {
-    source.write_fmt(text).expect("writing to a string cannot fail");
 }

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use proc_macro2::TokenStream;
 use quote::ToTokens;
 use syn::ext::IdentExt;
-use syn::{Attribute, Expr, ExprLit, Item, ItemMod, ItemTrait, Lit, Meta, Visibility};
+use syn::{Attribute, Item, ItemMod, ItemTrait, Meta, Visibility};
 
 use super::{IndexedService, ScanError, ServiceIndex};
-use crate::codegen::attributes::conditional;
+use crate::codegen::attributes::{conditional, text_value};
 use crate::codegen::cfg::cfgs;
+use crate::codegen::names::is_named;
 
 /// Scans `root` as the module `module`. Returns the services that can be read, and all errors.
 pub(super) fn scan(root: &Path, module: &str) -> (ServiceIndex, Vec<ScanError>) {
@@ -125,7 +126,9 @@ impl Scan {
             let message = "`#[service]` cannot be inside `cfg_attr`: put a `#[cfg]` on the trait";
             return self.error(file, place.start().line, message.to_owned());
         }
-        let Some(annotation) = item.attrs.iter().find(|attribute| is_service(attribute)) else { return };
+        let Some(annotation) = item.attrs.iter().find(|attribute| is_named(attribute.path(), "service")) else {
+            return;
+        };
         if matches!(item.vis, Visibility::Inherited) {
             let message = format!("`{}` is private, so the index cannot refer to it: make it `pub(crate)`", item.ident);
             return self.error(file, line, message);
@@ -137,7 +140,7 @@ impl Scan {
         let mut cfgs_of_all = module.cfgs.clone();
         cfgs_of_all.extend(cfgs(&item.attrs));
         let mut item = item.clone();
-        item.attrs.retain(|attribute| !is_service(attribute) && !attribute.path().is_ident("cfg"));
+        item.attrs.retain(|attribute| !is_named(attribute.path(), "service") && !attribute.path().is_ident("cfg"));
         if let Ok(service) = crate::codegen::parse(attribute, item.to_token_stream()) {
             self.index.services.push(IndexedService {
                 service,
@@ -154,19 +157,9 @@ impl Scan {
     }
 }
 
-fn is_service(attribute: &Attribute) -> bool {
-    attribute.path().segments.last().is_some_and(|segment| segment.ident == "service")
-}
-
 /// The value of `#[path = ".."]`.
 fn path_attribute(attributes: &[Attribute]) -> Option<String> {
-    attributes.iter().find_map(|attribute| match &attribute.meta {
-        Meta::NameValue(meta) if meta.path.is_ident("path") => match &meta.value {
-            Expr::Lit(ExprLit { lit: Lit::Str(path), .. }) => Some(path.value()),
-            _ => None,
-        },
-        _ => None,
-    })
+    attributes.iter().find_map(|attribute| text_value(attribute, "path"))
 }
 
 fn parent(file: &Path) -> PathBuf {

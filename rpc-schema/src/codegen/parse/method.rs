@@ -2,8 +2,8 @@
 
 use syn::ext::IdentExt;
 use syn::{
-    Attribute, Expr, ExprLit, FnArg, Ident, ImplItemFn, Lit, LitStr, Meta, PatType, Receiver, ReceiverKind, Safety,
-    Signature, TraitItemFn, Type, parse_quote,
+    Attribute, FnArg, Ident, ImplItemFn, LitStr, PatType, Receiver, ReceiverKind, Safety, Signature, TraitItemFn, Type,
+    parse_quote,
 };
 
 use super::output::{is_stream, output, plain_output, without_tonic};
@@ -11,7 +11,7 @@ use super::parameters::{is_message, parameters};
 use super::types::{Role, check_owned, owned};
 use super::{Style, docs};
 use crate::Idempotency;
-use crate::codegen::attributes::{MethodAttributes, is_rpc, reject_conditional};
+use crate::codegen::attributes::{MethodAttributes, is_rpc, reject_conditional, text_value};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::diagnostics::Diagnostics;
 use crate::codegen::model::{Method, ParameterList, WireName};
@@ -62,7 +62,7 @@ pub(super) fn parse(
         return None;
     }
     Some(Method {
-        index,
+        index: proc_macro2::Literal::usize_unsuffixed(index),
         cfgs: cfgs(&item.attrs),
         docs: docs(&item.attrs),
         constant: names::constant(&item.sig.ident),
@@ -141,25 +141,15 @@ fn deprecation(
 
 /// The text of `#[deprecated]`, `#[deprecated = ".."]` or `#[deprecated(note = "..")]`.
 fn deprecation_note(attribute: &Attribute) -> String {
-    let mut note = None;
-    match &attribute.meta {
-        Meta::NameValue(meta) => {
-            if let Expr::Lit(ExprLit { lit: Lit::Str(text), .. }) = &meta.value {
-                note = Some(text.value());
-            }
+    let mut note = text_value(attribute, "deprecated");
+    // The other two forms fail here, and the compiler reports syntax errors in its own attributes.
+    let _not_a_valid_list = attribute.parse_nested_meta(|meta| {
+        let text: LitStr = meta.value()?.parse()?;
+        if meta.path.is_ident("note") {
+            note = Some(text.value());
         }
-        Meta::List(_) => {
-            // The compiler reports syntax errors in its own attributes.
-            let _reported_by_the_compiler = attribute.parse_nested_meta(|meta| {
-                let text: LitStr = meta.value()?.parse()?;
-                if meta.path.is_ident("note") {
-                    note = Some(text.value());
-                }
-                Ok(())
-            });
-        }
-        Meta::Path(_) => {}
-    }
+        Ok(())
+    });
     note.unwrap_or_else(|| "deprecated".to_owned())
 }
 

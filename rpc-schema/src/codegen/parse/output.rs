@@ -1,9 +1,9 @@
 //! Tokens -> model: what a method returns.
 
 use proc_macro2::Span;
-use syn::{FnArg, GenericArgument, PatType, PathArguments, ReturnType, Signature, Type, parse_quote};
+use syn::{FnArg, PatType, ReturnType, Signature, Type, parse_quote};
 
-use super::types::{Role, check_owned, last_segment, stream_item, type_text};
+use super::types::{Role, check_owned, last_segment, segment_types, stream_item, type_text};
 use crate::codegen::diagnostics::Diagnostics;
 
 /// The reply or the items of its stream, and the error if the method has one of its own.
@@ -14,49 +14,31 @@ pub(super) fn output(signature: &Signature, diagnostics: &mut Diagnostics) -> Op
         return None;
     };
     let (name, types) = result_types(ty);
-    match (name.as_deref(), &types[..]) {
-        (Some("RpcResult"), [reply]) => {
+    let message = match (name.as_deref(), &types[..]) {
+        (Some("RpcResult"), [reply]) | (Some("Result"), [reply, _]) => {
             let reply = stream_item(reply).unwrap_or(reply);
             check_owned(reply, Role::Reply, diagnostics);
-            Some((reply.clone(), None))
-        }
-        (Some("Result"), [reply, error]) => {
-            let reply = stream_item(reply).unwrap_or(reply);
-            check_owned(reply, Role::Reply, diagnostics);
-            let own = last_segment(error).is_none_or(|segment| segment.ident != "RpcError");
-            if own {
+            let own = types.get(1).filter(|error| last_segment(error).is_none_or(|it| it.ident != "RpcError"));
+            if let Some(error) = own {
                 check_owned(error, Role::Error, diagnostics);
             }
-            Some((reply.clone(), own.then(|| error.clone())))
+            return Some((reply.clone(), own.cloned()));
         }
         (Some("Result"), [reply]) => {
             let reply = type_text(reply);
-            diagnostics.report(
-                ty,
-                format_args!("the error type is missing: write `RpcResult<{reply}>` or `Result<{reply}, YourError>`"),
-            );
-            None
+            format!("the error type is missing: write `RpcResult<{reply}>` or `Result<{reply}, YourError>`")
         }
         (Some("RpcResult"), _) => {
-            diagnostics
-                .report(ty, "`RpcResult` takes one type: for an error of your own, write `Result<T, YourError>`");
-            None
+            "`RpcResult` takes one type: for an error of your own, write `Result<T, YourError>`".to_owned()
         }
-        (Some(alias), _) if alias.ends_with("Result") => {
-            let message = format_args!(
-                "`#[service]` cannot see what the alias `{alias}` stands for: write `RpcResult<T>` or \
-                 `Result<T, YourError>`"
-            );
-            diagnostics.report(ty, message);
-            None
-        }
-        _ => {
-            let reply = type_text(ty);
-            diagnostics
-                .report(ty, format_args!("an RPC can always fail: return `RpcResult<{reply}>` instead of `{reply}`"));
-            None
-        }
-    }
+        (Some(alias), _) if alias.ends_with("Result") => format!(
+            "`#[service]` cannot see what the alias `{alias}` stands for: write `RpcResult<T>` or \
+             `Result<T, YourError>`"
+        ),
+        _ => format!("an RPC can always fail: return `RpcResult<{0}>` instead of `{0}`", type_text(ty)),
+    };
+    diagnostics.report(ty, message);
+    None
 }
 
 /// Whether the reply is a stream.
@@ -87,7 +69,7 @@ pub(super) fn without_tonic(signature: &Signature) -> Option<String> {
     Some(format!("async fn {}(&self{}) -> RpcResult<{reply}>", signature.ident, parameters.collect::<String>()))
 }
 
-/// The same for a method that need not fail, and whether it returns its reply alone.
+/// Like [`output`], for a method that need not fail. Also returns whether the method returns its reply alone.
 pub(super) fn plain_output(
     signature: &Signature,
     diagnostics: &mut Diagnostics,
@@ -107,13 +89,5 @@ pub(super) fn plain_output(
 /// The name and the type arguments of a type, if it is a path.
 fn result_types(ty: &Type) -> (Option<String>, Vec<Type>) {
     let Some(segment) = last_segment(ty) else { return (None, Vec::new()) };
-    let mut types = Vec::new();
-    if let PathArguments::AngleBracketed(arguments) = &segment.arguments {
-        for argument in &arguments.args {
-            if let GenericArgument::Type(ty) = argument {
-                types.push(ty.clone());
-            }
-        }
-    }
-    (Some(segment.ident.to_string()), types)
+    (Some(segment.ident.to_string()), segment_types(&segment.arguments).cloned().collect())
 }

@@ -237,7 +237,7 @@ fn first_type(arguments: &PathArguments) -> Option<&Type> {
     segment_types(arguments).next()
 }
 
-fn segment_types(arguments: &PathArguments) -> impl Iterator<Item = &Type> {
+pub(super) fn segment_types(arguments: &PathArguments) -> impl Iterator<Item = &Type> {
     let arguments = match arguments {
         PathArguments::AngleBracketed(arguments) => Some(&arguments.args),
         _ => None,

@@ -25,7 +25,7 @@ impl Field {
         // A default of null says no more than that the field may be absent.
         let default = flat.default.take().filter(|default| !default.is_null());
         let aliases = std::mem::take(&mut flat.aliases);
-        let shape = Shape::of_flat(flat, definitions);
+        let shape = Shape::from_flat(flat, definitions);
         Self { schema, shape, required: object.required.contains(name), default, aliases }
     }
 }

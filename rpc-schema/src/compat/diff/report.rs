@@ -5,6 +5,7 @@ use std::fmt::Write;
 use serde_json::{Value, json};
 
 use super::{Finding, Severity};
+use crate::schema::dedup;
 
 /// A report of findings in several formats.
 #[derive(Clone, Debug)]
@@ -40,12 +41,8 @@ impl<'a> Report<'a> {
     /// newline.
     pub fn text(&self, style: Style) -> String {
         let mut text = String::new();
-        let mut services: Vec<&str> = Vec::new();
-        for finding in self.findings {
-            if !services.contains(&finding.service.as_str()) {
-                services.push(&finding.service);
-            }
-        }
+        let mut services: Vec<&str> = self.findings.iter().map(|finding| finding.service.as_str()).collect();
+        dedup(&mut services);
         for service in services {
             text.push_str(&format!("{service}\n"));
             let mut findings: Vec<&Finding> =

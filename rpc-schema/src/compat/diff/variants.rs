@@ -98,7 +98,8 @@ impl MessageDiff<'_> {
         if !both || (old_taggings.is_empty() && new_taggings.is_empty()) {
             return false;
         }
-        let text = |taggings: &[Tagging]| taggings.first().map_or("without names".to_owned(), ToString::to_string);
+        let text =
+            |taggings: &[Tagging]| taggings.first().map_or("without names".to_owned(), |it| it.style.to_string());
         let both = (text(old_taggings), text(new_taggings));
         self.report_tagging(path, "its variants are tagged in another way".to_owned(), both);
         true
@@ -164,12 +165,6 @@ impl MessageDiff<'_> {
         let what = "unknown values are no longer accepted";
         let change = Change::new(Rule::VariantRemoved, Effect::Warns, path, what);
         self.report(change.was("open enum").became("closed enum"));
-    }
-}
-
-impl std::fmt::Display for Tagging {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.style.fmt(f)
     }
 }
 

@@ -5,13 +5,8 @@ use serde_json::Value;
 use super::escape;
 use super::prose::inline;
 use crate::documents::outline::{Field, Outline};
-use crate::documents::text::pretty;
+use crate::documents::text::{pretty, type_anchor};
 use crate::schema::Piece;
-
-/// The anchor of a type.
-pub(super) fn type_anchor(name: &str) -> String {
-    format!("type-{name}")
-}
 
 /// A type in words, the names in it as links.
 pub(super) fn type_html(pieces: &[Piece<'_>]) -> String {

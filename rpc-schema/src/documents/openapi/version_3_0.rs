@@ -17,6 +17,7 @@ use serde_json::{Map, Value, json};
 
 use crate::Catalogue;
 use crate::references::subschemas_mut;
+use crate::schema::dedup;
 
 /// The version of the OpenAPI specification that the document follows.
 const OPENAPI: &str = "3.0.4";
@@ -107,12 +108,8 @@ fn convert_items(keywords: &mut Map<String, Value>) {
     if let Some(Value::Array(first)) = keywords.shift_remove("prefixItems") {
         let is_closed = keywords.get("maxItems").and_then(Value::as_u64) == Some(first.len() as u64);
         let rest = keywords.shift_remove("items").or_else(|| (!is_closed).then(|| json!({})));
-        let mut items: Vec<Value> = Vec::new();
-        for schema in first.into_iter().chain(rest) {
-            if !items.contains(&schema) {
-                items.push(schema);
-            }
-        }
+        let mut items: Vec<Value> = first.into_iter().chain(rest).collect();
+        dedup(&mut items);
         let allows_all = items.contains(&json!({}));
         let items = match &items[..] {
             _ if allows_all => json!({}),

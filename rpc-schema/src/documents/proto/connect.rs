@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
-use super::kinds::{Described, Kind};
-use super::messages::{Place, is_plain};
+use super::kinds::{Described, Kind, Place};
+use super::messages::is_plain;
 use super::{forms, names};
 use crate::schema::{Definitions, Schema};
 use crate::{Catalogue, Contract, MethodDescriptor};
@@ -74,7 +74,7 @@ fn translate(values: Vec<&mut Value>, schema: &Schema, definitions: &Definitions
     let is_exact = match &described.kind {
         Kind::Any(_) => false,
         Kind::List(_) | Kind::Map(_) => place.is_some_and(|place| is_plain(schema, &described, place)),
-        Kind::Scalar(_) | Kind::Message(_) | Kind::Variants(_) => {
+        Kind::Scalar(_) | Kind::Message(_) => {
             !described.is_nullable || matches!(place, Some(Place::Required | Place::Optional))
         }
     };
@@ -92,36 +92,17 @@ fn translate(values: Vec<&mut Value>, schema: &Schema, definitions: &Definitions
             let all = values.into_iter().filter_map(Value::as_object_mut).flat_map(|map| map.values_mut());
             translate(all.collect(), &content, definitions, to, None);
         }
-        Kind::Message(object) => {
+        Kind::Message(fields) => {
             let mut objects: Vec<_> = values.into_iter().filter_map(Value::as_object_mut).collect();
-            for (name, schema) in &object.properties {
-                let is_required = object.is_required(name);
-                if is_required && to == To::Service {
-                    add_absent_field(&mut objects, name, schema, definitions);
+            for (name, schema, place) in fields {
+                if place == Place::Required && to == To::Service {
+                    add_absent_field(&mut objects, &name, &schema, definitions);
                 }
-                let place = if is_required { Place::Required } else { Place::Optional };
-                translate_field(&mut objects, name, schema, definitions, to, place);
-            }
-        }
-        Kind::Variants(variants) => {
-            let mut objects: Vec<_> = values.into_iter().filter_map(Value::as_object_mut).collect();
-            for (name, schema) in &variants {
-                translate_field(&mut objects, name, schema, definitions, to, Place::Variant);
+                let values = objects.iter_mut().filter_map(|object| object.get_mut(&name)).collect();
+                translate(values, &schema, definitions, to, Some(place));
             }
         }
     }
-}
-
-fn translate_field(
-    objects: &mut [&mut Map<String, Value>],
-    name: &str,
-    schema: &Schema,
-    definitions: &Definitions,
-    to: To,
-    place: Place,
-) {
-    let fields = objects.iter_mut().filter_map(|object| object.get_mut(name)).collect();
-    translate(fields, schema, definitions, to, Some(place));
 }
 
 fn translate_integer(value: &mut Value, to: To) {
@@ -155,6 +136,6 @@ fn zero(described: &Described) -> Option<Value> {
         Kind::Scalar(_) => Some(json!(0)),
         Kind::List(_) => Some(json!([])),
         Kind::Map(_) => Some(json!({})),
-        Kind::Message(_) | Kind::Variants(_) | Kind::Any(_) => None,
+        Kind::Message(_) | Kind::Any(_) => None,
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::catalogue::WRITTEN;
-use crate::references::replace_references;
+use crate::references::with_references;
 use crate::schema::{Alternatives, DEFINITIONS, Definitions, Schema};
 
 /// The types of a contract, with one schema for both forms of each.
@@ -30,9 +30,7 @@ pub(super) fn united(types: &BTreeMap<String, Value>) -> Definitions {
 
 /// A schema whose references lead to the types of [`united`].
 pub(super) fn parsed(schema: &Value) -> Schema {
-    let mut schema = schema.clone();
-    replace_references(&mut schema, &|name| format!("{DEFINITIONS}{}", base(name)));
-    Schema::parse(&schema)
+    Schema::parse(&with_references(schema.clone(), &|name| format!("{DEFINITIONS}{}", base(name))))
 }
 
 fn base(name: &str) -> &str {

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::names::is_json_name;
 use crate::schema::shape::{Number, Shape, flatten};
-use crate::schema::{Definitions, ObjectValidation, Schema, Type};
+use crate::schema::{Definitions, Schema, Type};
 
 /// The term for an object whose fields vary from value to value, as with flattened maps and most enums.
 const VARYING: &str = "object whose fields vary";
@@ -34,13 +34,22 @@ pub(super) struct Described {
 
 pub(super) enum Kind {
     Scalar(&'static str),
-    /// An object with these fields.
-    Message(ObjectValidation),
-    /// An object with one of these fields.
-    Variants(Vec<(String, Schema)>),
+    /// An object with these fields, or with one of them if they are variants.
+    Message(Vec<(String, Schema, Place)>),
     List(Schema),
     Map(Schema),
     Any(StandIn),
+}
+
+/// Whether a field must be present in its message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    /// It is always there.
+    Required,
+    /// It may be absent.
+    Optional,
+    /// It is one of several alternatives, and its presence may be its only information.
+    Variant,
 }
 
 /// A type for JSON that Protobuf has no exact type for.
@@ -72,7 +81,7 @@ impl Described {
     pub(super) fn new(schema: &Schema, definitions: &Definitions) -> Self {
         let core = Core::new(schema, definitions);
         let flat = flatten(core.schema, definitions);
-        let shape = Shape::of_flat(flat.clone(), definitions);
+        let shape = Shape::from_flat(flat.clone(), definitions);
         let described = Self {
             kind: Kind::Any(StandIn { json: Json::Value, lost: None }),
             is_nullable: core.is_nullable || shape.null || shape.any,
@@ -190,9 +199,10 @@ fn variants(schema: &Schema, definitions: &Definitions) -> Option<Kind> {
             is_deprecated: schema.is_deprecated || content.is_deprecated,
             ..content.clone()
         };
-        (is_variant && flat.object.is_required(name) && is_json_name(name)).then(|| (name.clone(), content))
+        (is_variant && flat.object.is_required(name) && is_json_name(name))
+            .then(|| (name.clone(), content, Place::Variant))
     };
-    group.schemas.iter().map(variant).collect::<Option<_>>().filter(|_| !schema.has_own_rules()).map(Kind::Variants)
+    group.schemas.iter().map(variant).collect::<Option<_>>().filter(|_| !schema.has_own_rules()).map(Kind::Message)
 }
 
 /// An object that has either named fields or the keys of a map.
@@ -200,7 +210,9 @@ fn object(flat: Schema) -> Option<Kind> {
     let object = flat.object;
     let is_simple = flat.alternatives.is_empty() && object.properties.iter().all(|(name, _)| is_json_name(name));
     if !is_simple || !object.is_open() {
-        return is_simple.then_some(Kind::Message(object));
+        let place = |name: &str| if object.is_required(name) { Place::Required } else { Place::Optional };
+        let fields = object.properties.iter().map(|(name, schema)| (name.clone(), schema.clone(), place(name)));
+        return is_simple.then(|| Kind::Message(fields.collect()));
     }
     let others = [object.additional_properties, object.unevaluated_properties].into_iter().flatten();
     let patterns = object.pattern_properties.into_iter().map(|(_, schema)| schema);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde_json::{Value, json};
 
 use super::ProtoGap;
-use super::kinds::{Described, Json, Kind};
+use super::kinds::{Described, Json, Kind, Place};
 use super::names::{Names, type_name};
 use crate::schema::{Definitions, Schema};
 
@@ -36,17 +36,6 @@ struct Open {
     described: Described,
     /// How many messages around it have no type of their own.
     depth: usize,
-}
-
-/// Whether a field must be present in its message.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
-    /// It is always there.
-    Required,
-    /// It may be absent.
-    Optional,
-    /// It is one of several alternatives, and its presence may be its only information.
-    Variant,
 }
 
 /// Collects the messages of a package.
@@ -90,12 +79,12 @@ impl<'a> Messages<'a> {
             Kind::Any(stand_in) => stand_in.lost.clone(),
             Kind::List(_) => Some("list".to_owned()),
             Kind::Map(values) if !values.is_anything() => Some("map".to_owned()),
-            Kind::Message(_) | Kind::Variants(_) if described.is_nullable => Some("object or null".to_owned()),
-            Kind::Scalar(_) | Kind::Map(_) | Kind::Message(_) | Kind::Variants(_) => None,
+            Kind::Message(_) if described.is_nullable => Some("object or null".to_owned()),
+            Kind::Scalar(_) | Kind::Map(_) | Kind::Message(_) => None,
         };
         let text = match &described.kind {
             _ if described.is_nullable => Json::Value.as_str(),
-            Kind::Message(_) | Kind::Variants(_) => {
+            Kind::Message(_) => {
                 self.open.push_back(Open { name: name.to_owned(), described, depth: 0 });
                 return name.to_owned();
             }
@@ -112,20 +101,9 @@ impl<'a> Messages<'a> {
     pub(super) fn finish(mut self) -> (Vec<Message>, Vec<ProtoGap>) {
         while let Some(Open { name, described, depth }) = self.open.pop_front() {
             self.depth = depth;
-            let (fields, is_oneof) = match described.kind {
-                Kind::Message(object) => {
-                    let field = |(field, schema): &(String, Schema)| {
-                        let place = if object.is_required(field) { Place::Required } else { Place::Optional };
-                        self.field(&name, field, schema, place)
-                    };
-                    (object.properties.iter().map(field).collect(), false)
-                }
-                Kind::Variants(variants) => {
-                    let field = |(field, schema): &(String, Schema)| self.field(&name, field, schema, Place::Variant);
-                    (variants.iter().map(field).collect(), true)
-                }
-                Kind::Scalar(_) | Kind::List(_) | Kind::Map(_) | Kind::Any(_) => (Vec::new(), false),
-            };
+            let Kind::Message(fields) = &described.kind else { unreachable!("only objects become messages") };
+            let is_oneof = fields.iter().any(|(_, _, place)| *place == Place::Variant);
+            let fields = fields.iter().map(|(field, schema, place)| self.field(&name, field, schema, *place)).collect();
             self.declared.push(Message { name, docs: described.description, fields, is_oneof });
         }
         (self.declared, self.gaps)
@@ -171,7 +149,7 @@ impl<'a> Messages<'a> {
                 self.stand_in(message, field, lost, Json::Struct)
             }
             Kind::Any(stand_in) => self.stand_in(message, field, stand_in.lost.clone(), stand_in.json),
-            Kind::Message(_) | Kind::Variants(_) => self.refer(message, field, described),
+            Kind::Message(_) => self.refer(message, field, described),
         }
     }
 
@@ -191,7 +169,7 @@ impl<'a> Messages<'a> {
                 self.stand_in(message, field, lost, Json::Struct)
             }
             Kind::Scalar(scalar) => (*scalar).to_owned(),
-            Kind::Message(_) | Kind::Variants(_) | Kind::Any(_) => self.refer(message, field, described),
+            Kind::Message(_) | Kind::Any(_) => self.refer(message, field, described),
         }
     }
 
@@ -254,7 +232,7 @@ fn wrapper(scalar: &str) -> &'static str {
 /// The documentation of a field, with what its type does not say.
 fn field_docs(schema: &Schema, described: &Described, place: Place) -> String {
     let mut docs = vec![schema.description.clone()];
-    if schema.description.is_empty() && !matches!(described.kind, Kind::Message(_) | Kind::Variants(_)) {
+    if schema.description.is_empty() && !matches!(described.kind, Kind::Message(_)) {
         docs = vec![described.description.clone()];
     }
     if !described.texts.is_empty() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::schema::{ArrayValidation, Edge, Exact, ObjectValidation, Schema, Type};
+use crate::schema::{ArrayValidation, Edge, Exact, ObjectValidation, Schema, Type, dedup};
 
 /// Lists of fixed length are tuples up to this number of elements.
 const TUPLE_MAX: usize = 8;
@@ -219,12 +219,9 @@ fn union(members: Vec<Text>) -> Text {
         // Unions of simple types are flattened, to find duplicates.
         let is_flat = !member.text.contains(|letter: char| "{}[]()<>\"&".contains(letter));
         let parts = if is_flat { member.text.split(" | ").collect() } else { vec![member.text.as_str()] };
-        for part in parts {
-            if !seen.iter().any(|known| known == part) {
-                seen.push(part.to_owned());
-            }
-        }
+        seen.extend(parts.into_iter().map(str::to_owned));
     }
+    dedup(&mut seen);
     match <[Text; 1]>::try_from(members) {
         Ok([only]) => only,
         Err(members) if members.is_empty() => Text::atomic("never"),
