@@ -62,7 +62,7 @@ impl Restore {
     fn restore(&self, file: impl Read, bytes: Option<u64>, name: &str) -> Result<u8, Failure> {
         let progress = progress(bytes);
         let mut backup = Reader::open(BufReader::new(progress.wrap_read(file)))
-            .map_err(|error| Failure::new(format!("{name}: the file is {error}")))?;
+            .map_err(|error| Failure::new(format!("{name}: {error}")))?;
         let header = backup.header().clone();
         let cluster = self.cluster.clone().unwrap_or_else(|| header.cluster.clone());
         let node = NewNode { id: self.id, cluster: cluster.clone() };

@@ -9,8 +9,8 @@ use crate::state::KvState;
 /// Checks the file of a backup or a snapshot of the store, and counts its keys.
 ///
 /// # Errors
-/// See [`ContentsError`].
-pub fn read_contents(path: &Path) -> Result<Contents<u64>, ContentsError> {
+/// See [`BackupError`].
+pub fn read_contents(path: &Path) -> Result<Contents<u64>, BackupError> {
     Contents::read(path, KvState::count_keys)
 }
 
@@ -23,7 +23,7 @@ mod tests {
     use crate::services::raft::Membership;
 
     /// Reads a backup that contains these bytes, with correct checksums.
-    fn read(state: &[u8]) -> Result<Contents<u64>, ContentsError> {
+    fn read(state: &[u8]) -> Result<Contents<u64>, BackupError> {
         let membership = Membership::from_voters([1]);
         let header = BackupHeader { cluster: "c".into(), revision: 7, term: 2, membership, node: 1, time_ms: 5 };
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -62,7 +62,7 @@ mod tests {
             state(HEAD, &longest),
         ] {
             let result = read(&bad);
-            assert!(matches!(result, Err(ContentsError::State(_))), "{} bytes: {result:?}", bad.len());
+            assert!(matches!(result, Err(BackupError::State(_))), "{} bytes: {result:?}", bad.len());
         }
     }
 }

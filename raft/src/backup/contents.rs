@@ -4,12 +4,13 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use super::file::{self, BackupFileError};
+use super::error::BackupError;
+use super::file;
 use super::reader::Reader;
 use crate::rsm;
 use crate::services::backup::BackupHeader;
 use crate::services::raft::SnapshotMeta;
-use crate::storage::{SnapshotView, StorageError};
+use crate::storage::SnapshotView;
 
 /// What a file is, and what it says of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,57 +33,37 @@ pub struct Contents<T> {
     pub state: T,
 }
 
-/// Why a file cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum ContentsError {
-    /// It is neither a backup nor a snapshot.
-    #[error("neither a backup nor a snapshot: it does not begin with the signature of either")]
-    NeitherKind,
-    /// It cannot be read at all.
-    #[error("cannot be read: {0}")]
-    Io(io::Error),
-    /// As a backup.
-    #[error(transparent)]
-    Backup(BackupFileError),
-    /// As a snapshot.
-    #[error(transparent)]
-    Snapshot(StorageError),
-    /// All checksums are right, but the state is not one of this state machine.
-    #[error("its checksums are right, but its state cannot be understood: {0}")]
-    State(io::Error),
-}
-
 impl<T> Contents<T> {
     /// Reads a file and checks all of it. `inspect` gets the state as
     /// [`Snapshot::snapshot`](crate::rsm::Snapshot::snapshot) wrote it.
     ///
     /// # Errors
-    /// See [`ContentsError`].
-    pub fn read(path: &Path, inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> Result<Self, ContentsError> {
-        let file = File::open(path).map_err(ContentsError::Io)?;
-        if !file.metadata().map_err(ContentsError::Io)?.is_file() {
-            return Err(ContentsError::Io(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")));
+    /// If the file cannot be read, is of another kind or is damaged, or if `inspect` fails.
+    pub fn read(path: &Path, inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> Result<Self, BackupError> {
+        let file = File::open(path).map_err(BackupError::Io)?;
+        if !file.metadata().map_err(BackupError::Io)?.is_file() {
+            return Err(BackupError::Io(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")));
         }
         let mut magic = Vec::new();
-        (&file).take(file::MAGIC.len() as u64).read_to_end(&mut magic).map_err(ContentsError::Io)?;
+        (&file).take(file::MAGIC.len() as u64).read_to_end(&mut magic).map_err(BackupError::Io)?;
         if magic.starts_with(b"TWSNAP") {
-            let mut view = SnapshotView::open(path).map_err(ContentsError::Snapshot)?;
+            let mut view = SnapshotView::open(path)?;
             let state = read_state(&mut view, inspect);
             if let Some(error) = view.failure() {
-                return Err(ContentsError::Snapshot(error));
+                return Err(BackupError::Storage(error));
             }
-            let (kind, state) = (Kind::Snapshot(view.meta().clone()), state.map_err(ContentsError::State)?);
+            let (kind, state) = (Kind::Snapshot(view.meta().clone()), state.map_err(BackupError::State)?);
             return Ok(Self { kind, state_bytes: view.offset(), state });
         }
         if magic.is_empty() || !file::MAGIC.starts_with(&magic) {
-            return Err(ContentsError::NeitherKind);
+            return Err(BackupError::NeitherKind);
         }
         let whole = io::Cursor::new(magic).chain(io::BufReader::new(file));
-        let mut reader = Reader::open(whole).map_err(ContentsError::Backup)?;
+        let mut reader = Reader::open(whole)?;
         let state = read_state(&mut reader, inspect);
         let kind = Kind::Backup(reader.header().clone());
-        let summary = reader.finish().map_err(ContentsError::Backup)?;
-        Ok(Self { kind, state_bytes: summary.state_bytes, state: state.map_err(ContentsError::State)? })
+        let summary = reader.finish()?;
+        Ok(Self { kind, state_bytes: summary.state_bytes, state: state.map_err(BackupError::State)? })
     }
 }
 
@@ -98,24 +79,25 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
+    use crate::storage::StorageError;
 
-    fn read(path: &Path) -> Result<Contents<()>, ContentsError> {
+    fn read(path: &Path) -> Result<Contents<()>, BackupError> {
         Contents::read(path, |_| Ok(()))
     }
 
     #[test]
     fn files_of_other_kinds_are_refused() {
         let folder = tempfile::tempdir().unwrap();
-        assert!(matches!(read(folder.path()), Err(ContentsError::Io(_))));
-        assert!(matches!(read(&folder.path().join("none")), Err(ContentsError::Io(_))));
+        assert!(matches!(read(folder.path()), Err(BackupError::Io(_))));
+        assert!(matches!(read(&folder.path().join("none")), Err(BackupError::Io(_))));
         let file = folder.path().join("file");
         for bytes in [&b""[..], b"T", b"TWLOG\0\r\n", b"other bytes than those of a backup"] {
             std::fs::write(&file, bytes).unwrap();
             let refused = read(&file).unwrap_err();
-            let is_cut_off = matches!(refused, ContentsError::Backup(BackupFileError::CutOff { offset: 1, .. }));
-            assert!(matches!(refused, ContentsError::NeitherKind) || bytes == b"T" && is_cut_off, "{refused}");
+            let is_cut_off = matches!(refused, BackupError::CutOff { offset: 1, .. });
+            assert!(matches!(refused, BackupError::NeitherKind) || bytes == b"T" && is_cut_off, "{refused}");
         }
         std::fs::write(&file, b"TWSNAP\r\nnot a whole header").unwrap();
-        assert!(matches!(read(&file), Err(ContentsError::Snapshot(StorageError::Damaged { .. }))));
+        assert!(matches!(read(&file), Err(BackupError::Storage(StorageError::Damaged { .. }))));
     }
 }

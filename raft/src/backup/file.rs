@@ -44,39 +44,6 @@ pub(super) const BLOCK_BYTES: usize = 64 << 10;
 pub(super) const BLOCK_HEAD: usize = 8;
 pub(super) const TRAILER_BYTES: usize = 20;
 
-/// Why a file is not an intact backup.
-#[derive(Debug, thiserror::Error)]
-pub enum BackupFileError {
-    /// The file cannot be read.
-    #[error("cannot be read: {0}")]
-    Io(io::Error),
-    /// The file is something else.
-    #[error("not a backup: it does not begin with the signature of a backup file")]
-    NotABackup,
-    /// A newer version has written the file.
-    #[error("written in version {version} of the format, which this program does not support: use a newer one")]
-    NewerFormat {
-        /// The version of the format.
-        version: u32,
-    },
-    /// The file differs from what was written.
-    #[error("damaged at byte {offset}: {what}")]
-    Damaged {
-        /// The beginning of the damaged part.
-        offset: u64,
-        /// The damage.
-        what: String,
-    },
-    /// The file ends too early.
-    #[error("cut off at byte {offset}: {what}")]
-    CutOff {
-        /// The length of the file.
-        offset: u64,
-        /// The missing part.
-        what: String,
-    },
-}
-
 /// The size and the checksum of a whole backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
@@ -224,6 +191,7 @@ mod tests {
 
     use super::super::reader::Reader;
     use super::*;
+    use crate::backup::BackupError;
     use crate::services::raft::Membership;
 
     fn header() -> BackupHeader {
@@ -239,7 +207,7 @@ mod tests {
         bytes
     }
 
-    fn read(file: &[u8]) -> Result<Vec<u8>, BackupFileError> {
+    fn read(file: &[u8]) -> Result<Vec<u8>, BackupError> {
         let mut reader = Reader::open(file)?;
         let mut state = Vec::new();
         match reader.read_to_end(&mut state) {
@@ -251,12 +219,12 @@ mod tests {
         }
     }
 
-    fn check(file: &[u8]) -> Result<Summary, BackupFileError> {
+    fn check(file: &[u8]) -> Result<Summary, BackupError> {
         Reader::open(file)?.finish()
     }
 
     /// Checks that both ways to read report the same error.
-    fn rejected(file: &[u8]) -> BackupFileError {
+    fn rejected(file: &[u8]) -> BackupError {
         let error = read(file).unwrap_err();
         assert_eq!(error.to_string(), check(file).unwrap_err().to_string());
         error
@@ -285,8 +253,8 @@ mod tests {
         let file = backup(&state(200), 200);
         for end in 0..file.len() {
             match rejected(&file[..end]) {
-                BackupFileError::NotABackup if end == 0 => {}
-                BackupFileError::CutOff { offset, .. } if offset == end as u64 => {}
+                BackupError::NotABackup if end == 0 => {}
+                BackupError::CutOff { offset, .. } if offset == end as u64 => {}
                 other => panic!("cut at {end}: {other}"),
             }
         }
@@ -301,14 +269,14 @@ mod tests {
                 let mut damaged = file.clone();
                 damaged[at] ^= 1 << bit;
                 match rejected(&damaged) {
-                    BackupFileError::NotABackup => assert!(at < MAGIC.len()),
-                    BackupFileError::Damaged { offset, .. } => {
+                    BackupError::NotABackup => assert!(at < MAGIC.len()),
+                    BackupError::Damaged { offset, .. } => {
                         let parts = [0, 16, text_end as u64, (file.len() - TRAILER_BYTES) as u64];
                         let begin = parts.iter().rev().find(|begin| **begin <= at as u64).unwrap();
                         assert_eq!(offset, *begin, "bit {bit} of byte {at}");
                     }
                     // A damaged length reaches beyond the end of the file.
-                    BackupFileError::CutOff { offset, .. } => {
+                    BackupError::CutOff { offset, .. } => {
                         let is_length = (16..20).contains(&at)
                             || (text_end..text_end + 4).contains(&at)
                             || (file.len() - TRAILER_BYTES..file.len() - TRAILER_BYTES + 4).contains(&at);
@@ -333,14 +301,14 @@ mod tests {
         };
         assert!(read(&built(&[0, 1, 2])).is_ok());
         for order in [&[0, 1][..], &[1, 2], &[0, 2, 1], &[0, 1, 1, 2], &[0, 1, 2, 2], &[]] {
-            let BackupFileError::Damaged { offset, .. } = rejected(&built(order)) else { panic!("{order:?}") };
+            let BackupError::Damaged { offset, .. } = rejected(&built(order)) else { panic!("{order:?}") };
             let right = order.iter().enumerate().take_while(|(place, number)| place == *number).count();
             assert_eq!(offset, (begin + right * block) as u64, "{order:?}");
         }
         let other = Writer::new(Vec::new(), &BackupHeader { node: 2, ..header() }).unwrap().finish().unwrap().0;
         let mixed = [&other[..other.len() - TRAILER_BYTES], blocks[0], tail].concat();
-        assert!(matches!(rejected(&mixed), BackupFileError::Damaged { .. }));
-        let BackupFileError::Damaged { offset, .. } = rejected(&[&file[..], b"x"].concat()) else { panic!() };
+        assert!(matches!(rejected(&mixed), BackupError::Damaged { .. }));
+        let BackupError::Damaged { offset, .. } = rejected(&[&file[..], b"x"].concat()) else { panic!() };
         assert_eq!(offset, file.len() as u64);
     }
 
@@ -350,7 +318,7 @@ mod tests {
         file[8] = 2;
         let crc = crc32fast::hash(&file[..12]);
         file[12..16].copy_from_slice(&crc.to_le_bytes());
-        assert!(matches!(rejected(&file), BackupFileError::NewerFormat { version: 2 }));
+        assert!(matches!(rejected(&file), BackupError::NewerFormat { version: 2 }));
     }
 
     proptest! {

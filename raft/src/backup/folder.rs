@@ -5,10 +5,10 @@
 
 use std::fs;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use super::file::BackupFileError;
+use super::error::BackupError;
 use super::reader::Reader;
 use crate::SnapshotReader;
 use crate::core::Op;
@@ -38,60 +38,27 @@ pub struct RestoredNode {
     pub snapshot: SnapshotMeta,
 }
 
-/// Why a backup was not restored. The folder is unchanged.
-#[derive(Debug, thiserror::Error)]
-pub enum RestoreError {
-    /// The folder is not empty.
-    #[error(
-        "{path} is not empty: it contains `{entry}`. Name an empty folder, or one that does not exist",
-        path = path.display()
-    )]
-    NotEmpty {
-        /// The folder.
-        path: PathBuf,
-        /// A file in the folder.
-        entry: String,
-    },
-    /// The backup cannot be read.
-    #[error("the file is {0}")]
-    Backup(BackupFileError),
-    /// All checksums are correct, but the state is not valid.
-    #[error("the checksums of the backup are correct, but its state is not valid: {0}")]
-    State(io::Error),
-    /// The folder cannot be created.
-    #[error("{path}: {error}", path = path.display())]
-    Folder {
-        /// The folder.
-        path: PathBuf,
-        /// The error of the system.
-        error: io::Error,
-    },
-    /// The folder cannot be written.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-}
-
 /// Restores a backup of a state machine `M` to a folder.
 ///
 /// # Errors
-/// See [`RestoreError`].
+/// If the backup is not intact, or if the folder is not empty or cannot be written. The folder is unchanged then.
 pub fn restore<M: RawStateMachine>(
     folder: &Path,
     backup: &mut Reader<impl Read>,
     node: &NewNode,
-) -> Result<RestoredNode, RestoreError> {
-    let failed = |error| RestoreError::Folder { path: folder.to_owned(), error };
+) -> Result<RestoredNode, BackupError> {
+    let failed = |error| StorageError::Io { path: folder.to_owned(), error };
     let is_new = match fs::read_dir(folder) {
         Ok(entries) => {
             check_empty(folder, entries).map_err(failed)??;
             false
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => true,
-        Err(error) => return Err(failed(error)),
+        Err(error) => return Err(failed(error).into()),
     };
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(folder).map_err(failed)?);
     let restored = restore_into::<M>(&disk, backup, node);
-    if restored.is_err() && !matches!(restored, Err(RestoreError::Storage(StorageError::InUse { .. }))) {
+    if restored.is_err() && !matches!(restored, Err(BackupError::Storage(StorageError::InUse { .. }))) {
         let _left_marked_as_unfinished = clear(&*disk);
         if is_new {
             let _not_ours_alone = fs::remove_dir(folder);
@@ -101,7 +68,7 @@ pub fn restore<M: RawStateMachine>(
 }
 
 /// Checks that a folder contains nothing except the files of an unfinished restore.
-fn check_empty(folder: &Path, entries: fs::ReadDir) -> io::Result<Result<(), RestoreError>> {
+fn check_empty(folder: &Path, entries: fs::ReadDir) -> io::Result<Result<(), BackupError>> {
     let mut names = Vec::new();
     for entry in entries {
         let name = entry?.file_name();
@@ -114,14 +81,14 @@ fn check_empty(folder: &Path, entries: fs::ReadDir) -> io::Result<Result<(), Res
         return Ok(Ok(()));
     }
     let entry = names[0].to_string_lossy().into_owned();
-    Ok(Err(RestoreError::NotEmpty { path: folder.to_owned(), entry }))
+    Ok(Err(BackupError::NotEmpty { path: folder.to_owned(), entry }))
 }
 
 fn restore_into<M: RawStateMachine>(
     disk: &Arc<dyn Disk>,
     backup: &mut Reader<impl Read>,
     node: &NewNode,
-) -> Result<RestoredNode, RestoreError> {
+) -> Result<RestoredNode, BackupError> {
     {
         let _lock = lock(&**disk)?;
         Unfinished::Restore.mark(&**disk)?;
@@ -136,10 +103,10 @@ fn restore_into<M: RawStateMachine>(
     let snapshot = SnapshotMeta { last_index, last_term, membership: membership(&identity).into() };
     let snapshots = opened.storage.snapshots();
     if let Err(error) = snapshots.save(&snapshot, backup) {
-        return Err(backup.failure().map_or(RestoreError::Storage(error), RestoreError::Backup));
+        return Err(backup.failure().unwrap_or(BackupError::Storage(error)));
     }
     let mut state = SnapshotReader::new(snapshots, snapshot.clone());
-    check_state::<M>(&mut state).map_err(RestoreError::State)?;
+    check_state::<M>(&mut state).map_err(BackupError::State)?;
     let term = Op::Vote { term: last_term, voted_for: None };
     begin(opened.storage, &[term, Op::Install { snapshot: snapshot.clone(), keep_suffix: false }], || {
         IdentityFile::create(disk.clone(), identity.clone())?;

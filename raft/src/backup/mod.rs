@@ -1,13 +1,15 @@
 //! Backups: the format of their files, how to restore them, and how to recover a cluster from one node's folder.
 
 mod contents;
+mod error;
 mod file;
 mod folder;
 mod reader;
 mod recover;
 
-pub use contents::{Contents, ContentsError, Kind};
-pub use file::{BackupFileError, Summary, Writer};
-pub use folder::{NewNode, RestoreError, RestoredNode, restore};
+pub use contents::{Contents, Kind};
+pub use error::BackupError;
+pub use file::{Summary, Writer};
+pub use folder::{NewNode, RestoredNode, restore};
 pub use reader::Reader;
-pub use recover::{RecoverError, Recovered, recover, skip_entry};
+pub use recover::{Recovered, recover, skip_entry};

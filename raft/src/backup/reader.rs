@@ -3,9 +3,10 @@
 use std::fmt;
 use std::io::{self, ErrorKind, Read};
 
+use super::error::BackupError;
 use super::file::{
-    BLOCK_BYTES, BLOCK_HEAD, BackupFileError, HEADER_FIXED, HEADER_TEXT_MAX, MAGIC, Summary, TRAILER_BYTES, VERSION,
-    checksum, header_crc,
+    BLOCK_BYTES, BLOCK_HEAD, HEADER_FIXED, HEADER_TEXT_MAX, MAGIC, Summary, TRAILER_BYTES, VERSION, checksum,
+    header_crc,
 };
 use crate::services::backup::BackupHeader;
 
@@ -47,7 +48,7 @@ pub struct Reader<R> {
     state_crc: crc32fast::Hasher,
     /// Set at the end of an intact backup.
     summary: Option<Summary>,
-    failed: Option<BackupFileError>,
+    failed: Option<BackupError>,
 }
 
 impl<R> fmt::Debug for Reader<R> {
@@ -61,32 +62,32 @@ impl<R: Read> Reader<R> {
     /// Reads and checks the header.
     ///
     /// # Errors
-    /// See [`BackupFileError`].
-    pub fn open(mut file: R) -> Result<Self, BackupFileError> {
+    /// If the file cannot be read, or is not an intact backup in a known format.
+    pub fn open(mut file: R) -> Result<Self, BackupError> {
         let mut fixed = [0; HEADER_FIXED];
-        let read = read_up_to(&mut file, &mut fixed).map_err(BackupFileError::Io)?;
-        let cut_off = |offset| BackupFileError::CutOff { offset, what: "the header is incomplete".into() };
+        let read = read_up_to(&mut file, &mut fixed).map_err(BackupError::Io)?;
+        let cut_off = |offset| BackupError::CutOff { offset, what: "the header is incomplete".into() };
         let common = read.min(MAGIC.len());
         if fixed[..common] != MAGIC[..common] || read == 0 {
-            return Err(BackupFileError::NotABackup);
+            return Err(BackupError::NotABackup);
         }
         if read < HEADER_FIXED {
             return Err(cut_off(read as u64));
         }
-        let damaged = |offset, what: &str| Err(BackupFileError::Damaged { offset, what: what.to_owned() });
+        let damaged = |offset, what: &str| Err(BackupError::Damaged { offset, what: what.to_owned() });
         if u32_at(&fixed, 12) != crc32fast::hash(&fixed[..12]) {
             return damaged(0, "the checksum of the first bytes is wrong");
         }
         let version = u32_at(&fixed, 8);
         if version != VERSION {
-            return Err(BackupFileError::NewerFormat { version });
+            return Err(BackupError::NewerFormat { version });
         }
         let text_bytes = u32_at(&fixed, 16) as usize;
         if text_bytes > HEADER_TEXT_MAX {
             return damaged(16, "the header is too long");
         }
         let mut text = vec![0; text_bytes];
-        let read = read_up_to(&mut file, &mut text).map_err(BackupFileError::Io)?;
+        let read = read_up_to(&mut file, &mut text).map_err(BackupError::Io)?;
         if read < text_bytes {
             return Err(cut_off((HEADER_FIXED + read) as u64));
         }
@@ -94,7 +95,7 @@ impl<R: Read> Reader<R> {
         if seed != u32_at(&fixed, 20) {
             return damaged(16, "the checksum of the header is wrong");
         }
-        let header = serde_json::from_slice(&text).map_err(|error| BackupFileError::Damaged {
+        let header = serde_json::from_slice(&text).map_err(|error| BackupError::Damaged {
             offset: HEADER_FIXED as u64,
             what: format!("the header is not valid: {error}"),
         })?;
@@ -126,8 +127,8 @@ impl<R: Read> Reader<R> {
     /// Reads and checks the rest of the backup.
     ///
     /// # Errors
-    /// See [`BackupFileError`].
-    pub fn finish(mut self) -> Result<Summary, BackupFileError> {
+    /// If the file cannot be read, or is not an intact backup in a known format.
+    pub fn finish(mut self) -> Result<Summary, BackupError> {
         loop {
             if let Some(failed) = self.failed {
                 return Err(failed);
@@ -142,12 +143,12 @@ impl<R: Read> Reader<R> {
     }
 
     /// Returns why reading has failed, if it has.
-    pub fn failure(&mut self) -> Option<BackupFileError> {
+    pub fn failure(&mut self) -> Option<BackupError> {
         self.failed.take()
     }
 
     /// Reads the next block, or the trailer.
-    fn next_block(&mut self) -> Result<(), BackupFileError> {
+    fn next_block(&mut self) -> Result<(), BackupError> {
         let at = self.offset;
         let mut head = [0; BLOCK_HEAD];
         self.fill(&mut head, "the trailer is missing")?;
@@ -155,7 +156,7 @@ impl<R: Read> Reader<R> {
         if length == 0 {
             return self.trailer(at, crc);
         }
-        let damaged = |what: &str| Err(BackupFileError::Damaged { offset: at, what: what.to_owned() });
+        let damaged = |what: &str| Err(BackupError::Damaged { offset: at, what: what.to_owned() });
         if length > BLOCK_BYTES {
             return damaged("the block is too long");
         }
@@ -176,12 +177,12 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    fn trailer(&mut self, at: u64, crc: u32) -> Result<(), BackupFileError> {
+    fn trailer(&mut self, at: u64, crc: u32) -> Result<(), BackupError> {
         let mut sums = [0; TRAILER_BYTES - BLOCK_HEAD];
         self.fill(&mut sums, "the trailer is incomplete")?;
         let state_crc = self.state_crc.clone().finalize();
         let state_bytes = u64::from_le_bytes(sums[..8].try_into().expect("8 bytes"));
-        let damaged = |offset, what: &str| Err(BackupFileError::Damaged { offset, what: what.to_owned() });
+        let damaged = |offset, what: &str| Err(BackupError::Damaged { offset, what: what.to_owned() });
         if crc != checksum(self.seed, self.blocks, [0; 4], &sums) {
             return damaged(at, "the checksum of the trailer is wrong");
         }
@@ -189,20 +190,20 @@ impl<R: Read> Reader<R> {
             return damaged(at, "the state differs from the one that was saved");
         }
         let end = self.offset;
-        if read_up_to(&mut self.file, &mut [0]).map_err(BackupFileError::Io)? > 0 {
+        if read_up_to(&mut self.file, &mut [0]).map_err(BackupError::Io)? > 0 {
             return damaged(end, "more bytes follow the end of the backup");
         }
         self.summary = Some(Summary { file_bytes: end, state_bytes, state_crc });
         Ok(())
     }
 
-    fn fill(&mut self, buffer: &mut [u8], missing: &str) -> Result<(), BackupFileError> {
-        let read = read_up_to(&mut self.file, buffer).map_err(BackupFileError::Io)?;
+    fn fill(&mut self, buffer: &mut [u8], missing: &str) -> Result<(), BackupError> {
+        let read = read_up_to(&mut self.file, buffer).map_err(BackupError::Io)?;
         self.offset += read as u64;
         if read == buffer.len() {
             return Ok(());
         }
-        Err(BackupFileError::CutOff { offset: self.offset, what: missing.to_owned() })
+        Err(BackupError::CutOff { offset: self.offset, what: missing.to_owned() })
     }
 }
 

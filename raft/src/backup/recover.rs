@@ -3,16 +3,16 @@
 //! Everything in the folder becomes a snapshot whose membership contains only this node. Meanwhile, a mark in the
 //! folder says that it is unfinished. After a crash, the recovery can be run again from any intermediate state.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
+use super::error::BackupError;
 use super::folder::{begin, cluster_id, founder, membership};
 use crate::core::Op;
-use crate::rsm::{RawStateMachine, RsmError, replay, runs_command};
+use crate::rsm::{RawStateMachine, replay, runs_command};
 use crate::services::raft::{ClusterId, Index, NodeId, Payload, SnapshotMeta, Term};
 use crate::storage::wal::{Wal, WalConfig, owner};
-use crate::storage::{Disk, IdentityFile, RealDisk, StorageError, Unfinished};
+use crate::storage::{Disk, Identity, IdentityFile, RealDisk, StorageError, Unfinished};
 
 /// The result of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,68 +37,13 @@ pub struct Recovered {
     pub snapshot: SnapshotMeta,
 }
 
-/// Why a folder was not recovered.
-#[derive(Debug, thiserror::Error)]
-pub enum RecoverError {
-    /// The folder contains no log.
-    #[error("{path} contains no log: give the data folder of a node", path = path.display())]
-    NoLog {
-        /// The folder.
-        path: PathBuf,
-    },
-    /// The log does not contain a command at this index.
-    #[error(
-        "{path}: there is no command at index {index}: the log has the entries {first} to {last}",
-        path = path.display()
-    )]
-    NoCommand {
-        /// The folder.
-        path: PathBuf,
-        /// The index.
-        index: Index,
-        /// The first entry of the log.
-        first: Index,
-        /// The last one.
-        last: Index,
-    },
-    /// The folder contains an unfinished restore.
-    #[error(
-        "{path}: a restore into this folder has not finished: run `traitwire restore` again, with the same folder",
-        path = path.display()
-    )]
-    UnfinishedRestore {
-        /// The folder.
-        path: PathBuf,
-    },
-    /// The state cannot be rebuilt from the snapshot and the log.
-    #[error(transparent)]
-    State(#[from] RsmError),
-    /// The folder cannot be created.
-    #[error("{path}: {error}", path = path.display())]
-    Folder {
-        /// The folder.
-        path: PathBuf,
-        /// The error of the system.
-        error: io::Error,
-    },
-    /// The folder cannot be read or written, or a running node uses it.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-}
-
 /// Makes a node skip the command at `index`, which it cannot apply, and returns the command. All nodes of the
 /// cluster must skip it, or their states will differ.
 ///
 /// # Errors
-/// See [`RecoverError`].
-pub fn skip_entry(folder: &Path, index: Index) -> Result<String, RecoverError> {
-    let no_log = || RecoverError::NoLog { path: folder.to_owned() };
-    if !folder.is_dir() {
-        return Err(no_log());
-    }
-    let owner = owner(&RealDisk::view(folder))?.ok_or_else(no_log)?;
-    let failed = |error| RecoverError::Folder { path: folder.to_owned(), error };
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(folder).map_err(failed)?);
+/// If the folder is in use or damaged, or has no command at `index`.
+pub fn skip_entry(folder: &Path, index: Index) -> Result<String, BackupError> {
+    let (disk, owner) = open_folder(folder)?;
     // The folder stays locked until the storage is dropped.
     let opened = Wal::open(disk.clone(), owner, WalConfig::default())?;
     let (base, entries) = (opened.restored.base_index, &opened.restored.entries);
@@ -109,9 +54,9 @@ pub fn skip_entry(folder: &Path, index: Index) -> Result<String, RecoverError> {
     });
     let Some(command) = command else {
         let (first, last) = (base + 1, base + entries.len() as u64);
-        return Err(RecoverError::NoCommand { path: folder.to_owned(), index, first, last });
+        return Err(BackupError::NoCommand { path: folder.to_owned(), index, first, last });
     };
-    let mut identity = IdentityFile::read(&*disk)?.ok_or_else(no_log)?;
+    let mut identity = IdentityFile::read(&*disk)?.ok_or_else(|| BackupError::NoLog { path: folder.to_owned() })?;
     identity.skipped.insert(index);
     IdentityFile::create(disk, identity)?;
     Ok(command.json().to_owned())
@@ -121,17 +66,11 @@ pub fn skip_entry(folder: &Path, index: Index) -> Result<String, RecoverError> {
 /// machine in its initial state.
 ///
 /// # Errors
-/// See [`RecoverError`].
-pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovered, RecoverError> {
-    let no_log = || RecoverError::NoLog { path: folder.to_owned() };
-    if !folder.is_dir() {
-        return Err(no_log());
-    }
-    let owner = owner(&RealDisk::view(folder))?.ok_or_else(no_log)?;
-    let failed = |error| RecoverError::Folder { path: folder.to_owned(), error };
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(folder).map_err(failed)?);
+/// If the folder is in use or damaged, has no log, or has a state that `machine` cannot rebuild.
+pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovered, BackupError> {
+    let (disk, owner) = open_folder(folder)?;
     if Unfinished::read(&*disk)? == Some(Unfinished::Restore) {
-        return Err(RecoverError::UnfinishedRestore { path: folder.to_owned() });
+        return Err(BackupError::UnfinishedRestore { path: folder.to_owned() });
     }
     let opened = Wal::open_unfinished(disk.clone(), owner.clone(), WalConfig::default())?;
     let restored = &opened.restored;
@@ -183,4 +122,16 @@ pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovere
         Unfinished::done(&*disk)
     })?;
     Ok(recovered)
+}
+
+/// Opens a folder that has a log, and returns the node that it belongs to.
+fn open_folder(folder: &Path) -> Result<(Arc<dyn Disk>, Identity), BackupError> {
+    let no_log = || BackupError::NoLog { path: folder.to_owned() };
+    if !folder.is_dir() {
+        return Err(no_log());
+    }
+    let owner = owner(&RealDisk::view(folder))?.ok_or_else(no_log)?;
+    let failed = |error| StorageError::Io { path: folder.to_owned(), error };
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(folder).map_err(failed)?);
+    Ok((disk, owner))
 }

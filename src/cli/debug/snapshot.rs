@@ -6,8 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use httpdate::fmt_http_date;
 use serde_json::json;
 use traitwire::log::Excerpt;
-use traitwire_kv::kv_raft::backup::{BackupFileError, Contents, ContentsError, Kind, read_contents};
-use traitwire_kv::kv_raft::raft::storage::StorageError;
+use traitwire_kv::kv_raft::backup::{Contents, Kind, read_contents};
 use traitwire_kv::services::raft::Membership;
 
 use crate::cli::failure::Failure;
@@ -34,7 +33,7 @@ impl Snapshot {
     pub(super) fn run(self) -> Result<u8, Failure> {
         let Contents { kind, state_bytes, state: keys } = read_contents(&self.file).map_err(|error| {
             let failure = Failure::new(format!("{}: {error}", self.file.display()));
-            match offset(&error) {
+            match error.offset() {
                 Some(offset) => failure.with("offset", offset),
                 None => failure,
             }
@@ -88,13 +87,4 @@ fn members(membership: &Membership) -> String {
         }
     });
     members.collect::<Vec<_>>().join(", ")
-}
-
-/// The place at which the file is damaged.
-fn offset(error: &ContentsError) -> Option<u64> {
-    match error {
-        ContentsError::Backup(BackupFileError::Damaged { offset, .. } | BackupFileError::CutOff { offset, .. })
-        | ContentsError::Snapshot(StorageError::Damaged { offset, .. }) => Some(*offset),
-        _ => None,
-    }
 }

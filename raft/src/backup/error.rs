@@ -1,0 +1,106 @@
+//! Why an operator's work on a backup or on a data folder has failed.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::rsm::RsmError;
+use crate::services::raft::Index;
+use crate::storage::StorageError;
+
+/// Why a backup cannot be read or restored, or why a data folder cannot be recovered.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The file cannot be read.
+    #[error("the file cannot be read: {0}")]
+    Io(io::Error),
+    /// The file is something else.
+    #[error("the file is not a backup: it does not begin with the signature of a backup file")]
+    NotABackup,
+    /// A newer version has written the file.
+    #[error("the file has version {version} of the format, which this program does not support: use a newer one")]
+    NewerFormat {
+        /// The version of the format.
+        version: u32,
+    },
+    /// The file differs from what was written.
+    #[error("the file is damaged at byte {offset}: {what}")]
+    Damaged {
+        /// The beginning of the damaged part.
+        offset: u64,
+        /// The damage.
+        what: String,
+    },
+    /// The file ends too early.
+    #[error("the file is cut off at byte {offset}: {what}")]
+    CutOff {
+        /// The length of the file.
+        offset: u64,
+        /// The missing part.
+        what: String,
+    },
+    /// The file is neither a backup nor a snapshot.
+    #[error("the file is neither a backup nor a snapshot: it does not begin with the signature of either")]
+    NeitherKind,
+    /// All checksums are correct, but the state is not valid.
+    #[error("the checksums of the file are correct, but its state is not valid: {0}")]
+    State(io::Error),
+    /// The folder for a restore is not empty.
+    #[error(
+        "{path} is not empty: it contains `{entry}`. Name an empty folder, or one that does not exist",
+        path = path.display()
+    )]
+    NotEmpty {
+        /// The folder.
+        path: PathBuf,
+        /// A file in the folder.
+        entry: String,
+    },
+    /// The folder contains no log.
+    #[error("{path} contains no log: give the data folder of a node", path = path.display())]
+    NoLog {
+        /// The folder.
+        path: PathBuf,
+    },
+    /// The log does not contain a command at this index.
+    #[error(
+        "{path}: there is no command at index {index}: the log has the entries {first} to {last}",
+        path = path.display()
+    )]
+    NoCommand {
+        /// The folder.
+        path: PathBuf,
+        /// The index.
+        index: Index,
+        /// The first entry of the log.
+        first: Index,
+        /// The last one.
+        last: Index,
+    },
+    /// The folder contains an unfinished restore.
+    #[error(
+        "{path}: a restore into this folder has not finished: run `traitwire restore` again, with the same folder",
+        path = path.display()
+    )]
+    UnfinishedRestore {
+        /// The folder.
+        path: PathBuf,
+    },
+    /// The state cannot be rebuilt from the snapshot and the log.
+    #[error(transparent)]
+    Replay(#[from] RsmError),
+    /// A folder or a snapshot cannot be read or written, or a running node uses the folder.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+impl BackupError {
+    /// The byte at which a file is damaged or cut off, if that is the error.
+    pub fn offset(&self) -> Option<u64> {
+        match self {
+            Self::Damaged { offset, .. }
+            | Self::CutOff { offset, .. }
+            | Self::Storage(StorageError::Damaged { offset, .. }) => Some(*offset),
+            _ => None,
+        }
+    }
+}
