@@ -29,7 +29,7 @@ use traitwire::{KVError, KvClient, RpcError, Version};
 use self::attempt::{Attempt, HELD_MARKER, RETRY_PAUSE, Step};
 pub use self::guard::LockGuard;
 pub use self::lease::Lease;
-pub use self::leased::{BreakError, LeasedLock};
+pub use self::leased::LeasedLock;
 use crate::rules;
 use crate::store::KEY_BYTES_MAX;
 
@@ -89,9 +89,9 @@ pub enum Released {
     Lost,
 }
 
-/// Why an attempt to acquire a [`Lock`] or a [`LeasedLock`] ended without the lock.
+/// Why a [`Lock`] or a [`LeasedLock`] was not acquired, or why [`LeasedLock::break_lock`] has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AcquireError {
+pub enum LockError {
     /// The caller stopped waiting. This attempt does not hold the lock.
     #[error("the wait for the lock was cancelled")]
     Cancelled,
@@ -101,7 +101,7 @@ pub enum AcquireError {
     /// The store did not answer in time. This attempt does not hold the lock.
     #[error("the store did not answer in time")]
     NoAnswer,
-    /// The store refuses the name or the time of the lock, or does not know leases.
+    /// The store refuses the caller, the name or the time of the lock, or does not know leases.
     #[error(transparent)]
     Refused(RpcError),
     /// The attempt has ended, but may still hold the lock, because the store did not answer in time.
@@ -174,13 +174,13 @@ impl Lock {
     /// take it later.
     ///
     /// # Errors
-    /// See [`AcquireError`].
-    pub async fn acquire_until(&self, cancelled: impl Future<Output = ()>) -> Result<FencingToken, AcquireError> {
+    /// See [`LockError`].
+    pub async fn acquire_until(&self, cancelled: impl Future<Output = ()>) -> Result<FencingToken, LockError> {
         let mut attempt = Attempt::new(self.kv.clone(), &self.name);
         let taken = async {
             loop {
                 let step = tokio::time::timeout(ANSWER_TIME, attempt.step()).await;
-                match step.map_err(|_| AcquireError::NoAnswer)? {
+                match step.map_err(|_| LockError::NoAnswer)? {
                     Step::Won(version) => return Ok(version),
                     Step::Again => {}
                     Step::Occupied { value, version } => {
@@ -194,11 +194,11 @@ impl Lock {
         };
         let outcome = tokio::select! {
             taken = taken => taken,
-            () = cancelled => Err(AcquireError::Cancelled),
+            () = cancelled => Err(LockError::Cancelled),
         };
         match outcome {
             Ok(version) => Ok(self.holds(&attempt, version)),
-            Err(_) if !attempt.withdraw().await => Err(AcquireError::Unsettled),
+            Err(_) if !attempt.withdraw().await => Err(LockError::Unsettled),
             Err(error) => Err(error),
         }
     }

@@ -7,7 +7,7 @@ use traitwire::stream::StreamExt;
 use traitwire::{CallOptions, Code, KVError, KvClient, RpcClient};
 use traitwire_checker::WatchRecord;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
-use traitwire_kv::lock::{AcquireError, Lease, LeasedLock, Released};
+use traitwire_kv::lock::{Lease, LeasedLock, LockError, Released};
 use traitwire_kv::services::kv::{KeyRange, Operation, Range, Txn};
 use traitwire_kv::services::watch::{KvWatch as _, KvWatchStub};
 
@@ -184,7 +184,7 @@ async fn those_who_wait_get_a_lock_in_the_order_in_which_they_came() {
     let left = soon(kv.stub().range(Range::new(KeyRange::with_prefix("lock")))).await.unwrap();
     assert_eq!(left.entries, []);
     let refused = soon(LeasedLock::new(kv, "lock", Duration::ZERO).acquire()).await.unwrap_err();
-    assert!(matches!(refused, AcquireError::Refused(_)), "{refused}");
+    assert!(matches!(refused, LockError::Refused(_)), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

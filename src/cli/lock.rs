@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use traitwire::log::Excerpt;
 use traitwire_kv::call::CallError;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
-use traitwire_kv::lock::{AcquireError, BreakError, Broken, LeasedLock, LockGuard, NotALock, Released};
+use traitwire_kv::lock::{Broken, LeasedLock, LockError, LockGuard, NotALock, Released};
 
 use self::command::{GRACE, OWN_FAILURE, Running, own_failure};
 use self::signals::Signals;
@@ -132,7 +132,7 @@ impl LockCommand {
         let name = Excerpt(&self.name);
         match (acquired, signalled) {
             (Ok(guard), _) => Ok(Ok(guard)),
-            (Err(AcquireError::Unsettled), signal) => {
+            (Err(LockError::Unsettled), signal) => {
                 note(format_args!(
                     "traitwire: stopped waiting for the lock `{name}` while the store did not answer; it may stay held \
                      for {:?}",
@@ -141,12 +141,12 @@ impl LockCommand {
                 signal.map(Err).ok_or_else(|| Failure::silent(OWN_FAILURE))
             }
             (Err(_), Some(signal)) => Ok(Err(signal)),
-            (Err(AcquireError::Busy), None) => Err(own_failure(match self.timeout.filter(|time| !time.is_zero()) {
+            (Err(LockError::Busy), None) => Err(own_failure(match self.timeout.filter(|time| !time.is_zero()) {
                 Some(time) => format!("the lock `{name}` did not become free within {time:?}"),
                 None => format!("the lock `{name}` is not free"),
             })),
-            (Err(AcquireError::NotALock(error)), None) => Err(own_failure(hint(&error))),
-            (Err(error @ (AcquireError::Cancelled | AcquireError::NoAnswer | AcquireError::Refused(_))), None) => {
+            (Err(LockError::NotALock(error)), None) => Err(own_failure(hint(&error))),
+            (Err(error @ (LockError::Cancelled | LockError::NoAnswer | LockError::Refused(_))), None) => {
                 Err(own_failure(format!("cannot wait for the lock `{name}`: {error}")))
             }
         }
@@ -224,8 +224,8 @@ impl LockCommand {
         match timeout(time, lock.break_lock()).await {
             Ok(Ok(Broken::WasHeld)) => note(format_args!("the lock `{name}` was held and is now free")),
             Ok(Ok(Broken::WasFree | Broken::NoKey)) => note(format_args!("nobody holds the lock `{name}`")),
-            Ok(Err(BreakError::NotALock(error))) => return Err(own_failure(hint(&error))),
-            Ok(Err(BreakError::Refused(error))) => return Err(own_failure(error)),
+            Ok(Err(LockError::NotALock(error))) => return Err(own_failure(hint(&error))),
+            Ok(Err(error)) => return Err(own_failure(error)),
             Err(_) => {
                 return Err(own_failure(format!("the lock `{name}` could not be freed within {time:?}")));
             }

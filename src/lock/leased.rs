@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use traitwire::{CallOptions, RpcError};
+use traitwire::CallOptions;
 
 use super::attempt::{HELD_MARKER, RETRY_PAUSE, WITHDRAW_TIME};
 use super::guard::{Held, LockGuard};
 use super::waiter::{Waiter, given_up, is_silence};
-use super::{ANSWER_TIME, AcquireError, Broken, KeyState, Lease, NotALock};
+use super::{ANSWER_TIME, Broken, KeyState, Lease, LockError, NotALock};
 use crate::kv_raft::client::ClusterKvClient;
 use crate::services::kv::{Condition, KeyEntry, KeyRange, Operation, Range, Txn};
 
@@ -58,17 +58,6 @@ pub struct LeasedLock {
     ttl: Duration,
 }
 
-/// Why [`LeasedLock::break_lock`] has failed. The lock is as it was.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BreakError {
-    /// The key has an ordinary value.
-    #[error(transparent)]
-    NotALock(#[from] NotALock),
-    /// The store refuses the call.
-    #[error(transparent)]
-    Refused(#[from] RpcError),
-}
-
 impl LeasedLock {
     /// Returns the lock `name`, which is the key of that name. A dead holder loses it after `ttl`.
     pub fn new(kv: ClusterKvClient, name: impl Into<String>, ttl: Duration) -> Self {
@@ -78,16 +67,16 @@ impl LeasedLock {
     /// Waits for the lock without a time limit.
     ///
     /// # Errors
-    /// See [`AcquireError`].
-    pub async fn acquire(&self) -> Result<LockGuard, AcquireError> {
+    /// See [`LockError`].
+    pub async fn acquire(&self) -> Result<LockGuard, LockError> {
         self.acquire_until(std::future::pending()).await
     }
 
     /// Takes the lock without waiting for others: [`acquire_within`](Self::acquire_within) a time of zero.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] if somebody else holds the lock or is ahead in line. See [`AcquireError`] for others.
-    pub async fn try_acquire(&self) -> Result<LockGuard, AcquireError> {
+    /// [`LockError::Busy`] if somebody else holds the lock or is ahead in line. See [`LockError`] for others.
+    pub async fn try_acquire(&self) -> Result<LockGuard, LockError> {
         self.acquire_within(Duration::ZERO).await
     }
 
@@ -97,33 +86,33 @@ impl LeasedLock {
     /// the attempt at most 15 s after `time`.
     ///
     /// # Errors
-    /// [`AcquireError::Busy`] if the lock did not become free in time. See [`AcquireError`] for others.
-    pub async fn acquire_within(&self, time: Duration) -> Result<LockGuard, AcquireError> {
+    /// [`LockError::Busy`] if the lock did not become free in time. See [`LockError`] for others.
+    pub async fn acquire_within(&self, time: Duration) -> Result<LockGuard, LockError> {
         self.acquire_within_or_until(time, std::future::pending()).await
     }
 
     /// Waits for the lock until `cancelled` completes.
     ///
     /// # Errors
-    /// See [`AcquireError`].
-    pub async fn acquire_until(&self, cancelled: impl Future<Output = ()>) -> Result<LockGuard, AcquireError> {
+    /// See [`LockError`].
+    pub async fn acquire_until(&self, cancelled: impl Future<Output = ()>) -> Result<LockGuard, LockError> {
         self.acquire_within_or_until(Duration::MAX, cancelled).await
     }
 
     /// Like [`acquire_within`](Self::acquire_within), but also gives up when `cancelled` completes.
     ///
     /// # Errors
-    /// See [`AcquireError`].
+    /// See [`LockError`].
     pub async fn acquire_within_or_until(
         &self,
         time: Duration,
         cancelled: impl Future<Output = ()>,
-    ) -> Result<LockGuard, AcquireError> {
+    ) -> Result<LockGuard, LockError> {
         let began = Instant::now();
         let stopped = async move {
             timeout(time.saturating_add(OVERTIME), cancelled)
                 .await
-                .map_or(AcquireError::NoAnswer, |()| AcquireError::Cancelled)
+                .map_or(LockError::NoAnswer, |()| LockError::Cancelled)
         };
         let mut stopped = std::pin::pin!(stopped);
         let kv = self.kv.stub().with(CallOptions::new().timeout(ANSWER_TIME));
@@ -138,11 +127,11 @@ impl LeasedLock {
         let taken = tokio::select! {
             taken = Box::pin(waiter.take()) => taken,
             error = stopped => Err(error),
-            () = lease.ends_within(Duration::ZERO) => Err(AcquireError::NoAnswer),
+            () = lease.ends_within(Duration::ZERO) => Err(LockError::NoAnswer),
         };
         match taken {
             Ok(token) => Ok(LockGuard::new(self.kv.clone(), lease, held, token)),
-            Err(error) => Err(if end(lease).await { error } else { AcquireError::Unsettled }),
+            Err(error) => Err(if end(lease).await { error } else { LockError::Unsettled }),
         }
     }
 
@@ -152,21 +141,21 @@ impl LeasedLock {
     /// Waits for the store without a time limit.
     ///
     /// # Errors
-    /// See [`BreakError`].
-    pub async fn break_lock(&self) -> Result<Broken, BreakError> {
+    /// [`LockError::NotALock`] or [`LockError::Refused`]. The lock is unchanged then.
+    pub async fn break_lock(&self) -> Result<Broken, LockError> {
         let mut target = None;
         loop {
             match self.try_break(&mut target).await {
-                Err(BreakError::Refused(error)) if is_silence(&error) => sleep(RETRY_PAUSE).await,
+                Err(LockError::Refused(error)) if is_silence(&error) => sleep(RETRY_PAUSE).await,
                 ended => return ended,
             }
         }
     }
 
     /// `target` is the acquisition to end, by the revision of the key. The one after it keeps the lock.
-    async fn try_break(&self, target: &mut Option<u64>) -> Result<Broken, BreakError> {
+    async fn try_break(&self, target: &mut Option<u64>) -> Result<Broken, LockError> {
         let kv = self.kv.stub();
-        let mut found = kv.range(Range::new(KeyRange::only(&self.name))).await?;
+        let mut found = kv.range(Range::new(KeyRange::only(&self.name))).await.map_err(LockError::Refused)?;
         let found = found.entries.pop();
         if target.is_some_and(|target| found.as_ref().is_none_or(|found| found.revision != target)) {
             // The answer to an earlier attempt was lost.
@@ -189,7 +178,8 @@ impl LeasedLock {
             None => Operation::Put { key, value: String::new(), lease: None },
         };
         // If the key has changed meanwhile, that acquisition has ended by itself.
-        kv.txn(Txn { conditions: vec![unchanged], then: vec![free], ..Txn::default() }).await?;
+        let txn = Txn { conditions: vec![unchanged], then: vec![free], ..Txn::default() };
+        kv.txn(txn).await.map_err(LockError::Refused)?;
         Ok(Broken::WasHeld)
     }
 }

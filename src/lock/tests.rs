@@ -180,7 +180,7 @@ async fn a_wait_that_is_given_up_leaves_the_lock_to_others() {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             } else {
                 let acquired = lock.acquire_until(kv.hangs.notified()).await;
-                assert_eq!(acquired, Err(AcquireError::Cancelled));
+                assert_eq!(acquired, Err(LockError::Cancelled));
             }
             kv.deliver_late("l");
             assert_eq!(kv.value("l"), "", "{before} writes, then {fates:?}, dropped: {is_dropped}");
@@ -209,7 +209,7 @@ async fn a_wait_for_a_store_that_is_gone_has_a_bound() {
     let kv = Scripted::new(&[]);
     kv.is_gone.store(true, std::sync::atomic::Ordering::Relaxed);
     let lock = Lock::new(kv.clone(), "l");
-    assert_eq!(lock.acquire_until(std::future::pending()).await, Err(AcquireError::NoAnswer));
+    assert_eq!(lock.acquire_until(std::future::pending()).await, Err(LockError::NoAnswer));
     assert!(began.elapsed() <= ANSWER_TIME + Duration::from_secs(1));
 
     let kv = Scripted::new(&[Fate::Hangs]);
@@ -219,7 +219,7 @@ async fn a_wait_for_a_store_that_is_gone_has_a_bound() {
         kv.is_gone.store(true, std::sync::atomic::Ordering::Relaxed);
     };
     let began = tokio::time::Instant::now();
-    assert_eq!(lock.acquire_until(cancelled).await, Err(AcquireError::Unsettled));
+    assert_eq!(lock.acquire_until(cancelled).await, Err(LockError::Unsettled));
     assert!(began.elapsed() <= Duration::from_secs(6));
 }
 
@@ -276,7 +276,7 @@ async fn ordinary_values_are_neither_broken_nor_waited_for() {
         let waited = tokio::time::timeout(Duration::from_secs(60), lock.acquire_until(std::future::pending()));
         // A lock of an earlier version is waited for: to take it would be worse.
         let refused = waited.await.ok().map(|result| result.unwrap_err());
-        assert_eq!(refused, (!older).then_some(AcquireError::NotALock(found)), "{value}");
+        assert_eq!(refused, (!older).then_some(LockError::NotALock(found)), "{value}");
         assert_eq!(kv.get("config").await, Ok((value, 1)));
     }
     let kv = Scripted::new(&[]);

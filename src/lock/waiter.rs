@@ -8,7 +8,7 @@ use traitwire::{Code, Executed, RpcError, RpcResult};
 
 use super::attempt::RETRY_PAUSE;
 use super::guard::{Held, Seen};
-use super::{AcquireError, FencingToken, KeyState, NotALock};
+use super::{FencingToken, KeyState, LockError, NotALock};
 use crate::kv_raft::client::ClusterKvClient;
 use crate::services::kv::{Condition, KeyRange, Operation, RANGE_KEYS_MAX, Range, Txn};
 use crate::services::watch::{Change, KvWatch as _};
@@ -24,15 +24,15 @@ pub(super) struct Waiter<'a> {
 }
 
 impl Waiter<'_> {
-    pub(super) async fn take(&self) -> Result<FencingToken, AcquireError> {
+    pub(super) async fn take(&self) -> Result<FencingToken, LockError> {
         let line = format!("{}/waiting/", self.held.name);
         let place = format!("{line}{}", self.lease);
         self.join(&place).await.map_err(given_up)?;
         let mut changed = match self.wait_in_line(&line, &place).await {
-            Err(AcquireError::Busy) => {
+            Err(LockError::Busy) => {
                 // The others may be in line for a key that is not a lock.
                 self.is_held(&self.held.look().await.map_err(given_up)?)?;
-                return Err(AcquireError::Busy);
+                return Err(LockError::Busy);
             }
             waited => waited?,
         };
@@ -60,7 +60,7 @@ impl Waiter<'_> {
     }
 
     /// Waits until nobody is ahead of this waiter. Returns the key of the lock, if it has seen it on the way.
-    async fn wait_in_line(&self, line: &str, place: &str) -> Result<Option<Seen>, AcquireError> {
+    async fn wait_in_line(&self, line: &str, place: &str) -> Result<Option<Seen>, LockError> {
         let mut free = None;
         while let Some((last, revision)) = self.last_before(line, place).await? {
             let Some(left) = self.in_time(self.change_of(&last, revision)).await? else { continue };
@@ -77,12 +77,12 @@ impl Waiter<'_> {
 
     /// Applies the time limit to a wait for somebody else. Other calls are exempt, so that a slow store does not make a
     /// free lock look busy.
-    async fn in_time<T>(&self, wait: impl Future<Output = T>) -> Result<T, AcquireError> {
+    async fn in_time<T>(&self, wait: impl Future<Output = T>) -> Result<T, LockError> {
         let left = self.time.saturating_sub(self.began.elapsed());
         if left.is_zero() {
-            return Err(AcquireError::Busy);
+            return Err(LockError::Busy);
         }
-        timeout(left, wait).await.map_err(|_| AcquireError::Busy)
+        timeout(left, wait).await.map_err(|_| LockError::Busy)
     }
 
     /// Whether somebody holds the lock. Fails if its key is not a lock.
@@ -109,7 +109,7 @@ impl Waiter<'_> {
     }
 
     /// The waiter directly ahead of this one, and a revision at which it was still waiting.
-    async fn last_before(&self, line: &str, place: &str) -> Result<Option<(String, u64)>, AcquireError> {
+    async fn last_before(&self, line: &str, place: &str) -> Result<Option<(String, u64)>, LockError> {
         let all = KeyRange::with_prefix(line);
         let mut range = Range { keys_only: true, limit: RANGE_KEYS_MAX, ..Range::new(all) };
         let (mut waiting, mut revision) = (Vec::new(), u64::MAX);
@@ -122,7 +122,7 @@ impl Waiter<'_> {
             waiting.extend(in_line.map(|entry| (entry.revision, entry.key)));
             if !page.more {
                 // The key is gone if the lease has ended.
-                let own = waiting.iter().find(|(_, key)| key == place).ok_or(AcquireError::NoAnswer)?.0;
+                let own = waiting.iter().find(|(_, key)| key == place).ok_or(LockError::NoAnswer)?.0;
                 let before = waiting.into_iter().filter(|(joined, _)| *joined < own).max();
                 return Ok(before.map(|(_, key)| (key, revision)));
             }
@@ -161,10 +161,10 @@ impl Waiter<'_> {
 }
 
 /// What the failure of a call means for an attempt.
-pub(super) fn given_up(error: RpcError) -> AcquireError {
+pub(super) fn given_up(error: RpcError) -> LockError {
     // A missing lease means that the store has not heard from this attempt for too long.
     let is_over = is_silence(&error) || error.code() == Code::NotFound;
-    if is_over { AcquireError::NoAnswer } else { AcquireError::Refused(error) }
+    if is_over { LockError::NoAnswer } else { LockError::Refused(error) }
 }
 
 /// Whether the store may answer the next call.

@@ -7,7 +7,7 @@ use traitwire::stream::StreamExt;
 use traitwire::{Code, Executed, KVError, KvClient, RpcError};
 use traitwire_kv::call::CallError;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
-use traitwire_kv::lock::{AcquireError, LeasedLock, Released};
+use traitwire_kv::lock::{LeasedLock, LockError, Released};
 use traitwire_kv::services::kv::{
     Condition, Fence, GetReply, KeyRange, Operation, OperationResult, PutReply, Range, Txn, TxnReply,
 };
@@ -313,7 +313,7 @@ async fn watches(kv: &ClusterKvClient) {
 async fn locks(kv: &ClusterKvClient) {
     let lock = LeasedLock::new(kv.clone(), "lock", Duration::from_secs(20));
     let guard = soon(lock.try_acquire()).await.unwrap();
-    assert_eq!(soon(lock.try_acquire()).await.unwrap_err(), AcquireError::Busy);
+    assert_eq!(soon(lock.try_acquire()).await.unwrap_err(), LockError::Busy);
     let (first, late) = (guard.token(), guard.kv());
     assert_eq!(soon(late.put("guarded", "first", 0)).await, Ok(()));
     let next = lock.clone();

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use traitwire::{Bytes, Call, InProcessTransport, KvClient, Layer, Next, RpcClient, RpcError, RpcResult};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_single::server::services;
-use traitwire_kv::lock::{AcquireError, LeasedLock, LockGuard, Released};
+use traitwire_kv::lock::{LeasedLock, LockError, LockGuard, Released};
 use traitwire_kv::services::kv::{KeyRange, Range};
 
 use crate::common::wait::soon;
@@ -49,7 +49,7 @@ fn slow_lock(calls_max: usize) -> (LeasedLock, ClusterKvClient, Arc<AtomicUsize>
 }
 
 /// Starts a waiter, and lets it join the line.
-async fn line_up(lock: &LeasedLock, time: Duration) -> JoinHandle<Result<LockGuard, AcquireError>> {
+async fn line_up(lock: &LeasedLock, time: Duration) -> JoinHandle<Result<LockGuard, LockError>> {
     let lock = lock.clone();
     let waiter = tokio::spawn(async move { lock.acquire_within(time).await });
     sleep(WAIT).await;
@@ -73,7 +73,7 @@ async fn an_ordinary_key_is_never_busy() {
     let tries = [lock.clone(), lock].map(|lock| tokio::spawn(async move { lock.try_acquire().await }));
     for tried in tries {
         let error = soon(tried).await.unwrap().unwrap_err();
-        assert!(matches!(error, AcquireError::NotALock(_)), "{error}");
+        assert!(matches!(error, LockError::NotALock(_)), "{error}");
     }
 }
 
@@ -84,7 +84,7 @@ async fn a_held_lock_is_busy_when_the_time_is_over() {
     for ahead in 0..2 {
         for time in [Duration::ZERO, 10 * WAIT] {
             let began = Instant::now();
-            assert_eq!(soon(lock.acquire_within(time)).await.unwrap_err(), AcquireError::Busy);
+            assert_eq!(soon(lock.acquire_within(time)).await.unwrap_err(), LockError::Busy);
             assert!((time..time + WAIT).contains(&began.elapsed()), "{:?}", began.elapsed());
         }
         let line = soon(kv.stub().range(Range::new(KeyRange::with_prefix("lock/waiting/")))).await.unwrap();
@@ -100,7 +100,7 @@ async fn a_waiter_that_gives_up_changes_nothing_for_the_others() {
     let first = line_up(&lock, TTL).await;
     let impatient = line_up(&lock, 3 * WAIT).await;
     let last = line_up(&lock, TTL).await;
-    assert_eq!(soon(impatient).await.unwrap().unwrap_err(), AcquireError::Busy);
+    assert_eq!(soon(impatient).await.unwrap().unwrap_err(), LockError::Busy);
     for waiter in [first, last] {
         sleep(WAIT).await;
         assert!(!waiter.is_finished());
@@ -149,7 +149,7 @@ async fn a_store_that_is_gone_ends_the_attempt() {
         let (lock, ..) = slow_lock(calls_max);
         let began = Instant::now();
         let error = soon(lock.try_acquire()).await.unwrap_err();
-        assert_eq!(error, if calls_max == 0 { AcquireError::NoAnswer } else { AcquireError::Unsettled });
+        assert_eq!(error, if calls_max == 0 { LockError::NoAnswer } else { LockError::Unsettled });
         assert!(began.elapsed() <= Duration::from_secs(15) + DELAY, "{:?}", began.elapsed());
     }
 }
