@@ -1,13 +1,17 @@
 //! The errors that end a node, and those of single commands and reads.
 
 use std::sync::Arc;
+use std::{fmt, io};
 
+use super::COMMAND_BYTES_MAX;
 use super::core::ClientRefusal;
+use super::services::raft::{Index, NodeId};
 use super::storage::StorageError;
-use super::{COMMAND_BYTES_MAX, RaftHandle};
 
 /// Why a node has stopped by itself. The content of its disk is unknown until it is opened again.
-#[derive(Clone, Debug, thiserror::Error)]
+///
+/// A node without a state machine only stops with `Disk`, `Copied` or `Panicked`.
+#[derive(Clone, thiserror::Error)]
 pub enum FatalError {
     /// Its disk has failed.
     #[error(transparent)]
@@ -24,6 +28,62 @@ pub enum FatalError {
     /// The node has panicked because an invariant was violated.
     #[error("the node has panicked")]
     Panicked,
+    /// The state of this node differs from that of a majority.
+    #[error(
+        "up to index {index} the replies of this node's state machine differ from those of the nodes {agreed:?}, which \
+         are a majority: its state cannot be trusted. Start it again: if it ends again, its snapshot is wrong, and it \
+         must be left out. The cluster needs only a majority of nodes"
+    )]
+    Diverged {
+        /// The index at which the digests differ.
+        index: Index,
+        /// The nodes that agree.
+        agreed: Vec<NodeId>,
+    },
+    /// This program does not understand a command that others have accepted.
+    #[error(
+        "the command at index {index} cannot be applied: {reason}. Start a version of this program that understands \
+         it: the cluster needs only a majority of nodes"
+    )]
+    Command {
+        /// The index of the command.
+        index: Index,
+        /// Why the state machine has refused it.
+        reason: String,
+    },
+    /// A snapshot cannot be restored.
+    #[error(
+        "snapshot {index} cannot be restored: {error}. Bring back its file as it was written, or leave this node out: \
+         the cluster needs only a majority of nodes"
+    )]
+    Snapshot {
+        /// The last index in the snapshot.
+        index: Index,
+        /// Why it cannot be restored.
+        error: Arc<io::Error>,
+    },
+    /// A command has panicked. Every node runs the same commands, so all of them stop.
+    #[error(
+        "the command at index {index} has panicked: {command}. It stops every node. Start a version of this \
+         program in which it does not panic, or let every node skip it: `traitwire debug recover DIR \
+         --skip-entry {index}`"
+    )]
+    CommandPanicked {
+        /// The index of the command.
+        index: Index,
+        /// The command, shortened.
+        command: String,
+    },
+    /// The state machine or the code around it has panicked.
+    #[error("the state machine has panicked")]
+    MachinePanicked,
+}
+
+/// Shows the message, because this is what users see if `main` returns the error.
+impl fmt::Debug for FatalError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
 }
 
 /// Why a command or a read was refused.
@@ -41,13 +101,4 @@ pub enum RaftError {
     /// The node has stopped, perhaps before it answered. A command may be in its log.
     #[error("the node has stopped")]
     Stopped,
-}
-
-impl RaftHandle {
-    /// Stops the node for a reason that forbids it to continue.
-    pub(crate) async fn end(&self, reason: FatalError) {
-        // Only the first reason counts.
-        let _ended_before = self.end_reason.set(reason);
-        self.stop().await;
-    }
 }

@@ -48,7 +48,7 @@ pub struct RaftHandle {
     pub(crate) status: watch::Receiver<Status>,
     ended: watch::Receiver<Option<Result<(), FatalError>>>,
     /// The reason if the node stops by itself.
-    pub(crate) end_reason: Arc<OnceLock<FatalError>>,
+    end_reason: Arc<OnceLock<FatalError>>,
     pub(crate) snapshots: SnapshotAccess,
     pub(crate) snapshot_check: Arc<OwnedCheck>,
     digests: Arc<Digests>,
@@ -329,6 +329,13 @@ impl RaftHandle {
     pub async fn stop(&self) {
         let _stopped_before = self.inbox.send(Inbound::Stop).await;
         let _result = self.join().await;
+    }
+
+    /// Stops the node for a reason that forbids it to continue.
+    pub(crate) async fn end(&self, reason: FatalError) {
+        // Only the first reason counts.
+        let _ended_before = self.end_reason.set(reason);
+        self.stop().await;
     }
 
     /// Waits until the node has ended.

@@ -66,11 +66,11 @@ use crate::core::{ClientRefusal, ProposalResult};
 use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, StateCheck, Ticket};
-use crate::{ApplyStream, RaftError, RaftHandle};
+use crate::{ApplyStream, FatalError, RaftError, RaftHandle};
 
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use context::ApplyContext;
-pub use error::{OpenError, RsmError};
+pub use error::OpenError;
 pub use freeze::Frozen;
 pub use limits::{WAIT_MAX, time_for};
 pub(crate) use limits::{deadline, deadline_within};
@@ -99,7 +99,7 @@ pub struct RsmHandle<M> {
     large: LargeAnswers,
     applied: Arc<Applied>,
     check: watch::Receiver<Option<StateCheck>>,
-    ended: watch::Receiver<Option<Result<(), Arc<RsmError>>>>,
+    ended: watch::Receiver<Option<Result<(), FatalError>>>,
 }
 
 impl<M> fmt::Debug for RsmHandle<M> {
@@ -139,8 +139,8 @@ impl<M: RawStateMachine> RsmHandle<M> {
                     waiting.close(&stopping());
                     node.stop().await;
                     Err(match panicked.get().cloned() {
-                        Some(PanickedCommand { index, command }) => RsmError::CommandPanicked { index, command },
-                        None => RsmError::Panicked,
+                        Some(PanickedCommand { index, command }) => FatalError::CommandPanicked { index, command },
+                        None => FatalError::MachinePanicked,
                     })
                 }
                 // The runtime is shutting down.
@@ -149,7 +149,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
             if let Err(error) = &result {
                 tracing::error!("the state machine has ended: {error}");
             }
-            ended_in.send_replace(Some(result.map_err(Arc::new)));
+            ended_in.send_replace(Some(result));
         });
         let session_key = (fastrand::u64(..), fastrand::u64(..));
         let large = LargeAnswers::default();
@@ -246,12 +246,12 @@ impl<M: RawStateMachine> RsmHandle<M> {
     ///
     /// # Errors
     /// If its disk has failed or its state has diverged.
-    pub async fn join(&self) -> Result<(), Arc<RsmError>> {
+    pub async fn join(&self) -> Result<(), FatalError> {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await {
             Ok(result) => result.clone().unwrap_or(Ok(())),
             // The task has ended without a result: it has panicked, or the runtime has stopped.
-            Err(_) => Err(Arc::new(RsmError::Panicked)),
+            Err(_) => Err(FatalError::MachinePanicked),
         }
     }
 

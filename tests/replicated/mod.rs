@@ -10,9 +10,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use traitwire::{Code, Executed, RpcClient, RpcError, RpcResult, Server, ServiceError};
+use traitwire_raft::FatalError;
 use traitwire_raft::backup::skip_entry;
 use traitwire_raft::replicated::Machine;
-use traitwire_raft::rsm::{NodeConfig, RawStateMachine, RsmError};
+use traitwire_raft::rsm::{NodeConfig, RawStateMachine};
 use traitwire_testkit::wait::soon;
 
 /// Accounts that never go below zero.
@@ -215,7 +216,7 @@ async fn a_command_that_panics_ends_the_node_until_it_is_passed_over() {
     let lost = soon(notes.write("")).await.unwrap_err();
     assert_eq!(lost.executed(), Executed::Unknown, "{lost}");
     let failed = soon(node.node().failed()).await;
-    let RsmError::CommandPanicked { index, command } = &*failed else { panic!("{failed}") };
+    let FatalError::CommandPanicked { index, command } = &failed else { panic!("{failed}") };
     assert_eq!(command, r#"{"notes.write":{"text":""}}"#);
     assert!(failed.to_string().contains(&format!("--skip-entry {index}")), "{failed}");
     node.stop().await;
@@ -253,7 +254,7 @@ async fn a_version_that_cannot_read_an_entry_ends_and_loses_nothing() {
 
     let node = NotesReplica::open(&config, Texts::default()).unwrap();
     let failed = soon(node.node().failed()).await;
-    let RsmError::Command { index, .. } = &*failed else { panic!("{failed}") };
+    let FatalError::Command { index, .. } = &failed else { panic!("{failed}") };
     let message = failed.to_string();
     assert!(message.contains(&format!("index {index}")) && message.contains("`notes.clear`"), "{message}");
     node.stop().await;

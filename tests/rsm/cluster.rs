@@ -11,12 +11,11 @@ use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 use traitwire::codegen::Unwritten;
 use traitwire::{RpcError, RpcResult};
+use traitwire_kv::kv_raft::raft::FatalError;
 use traitwire_kv::kv_raft::raft::core::{RaftConfig, RaftRole, Reply, Request};
 use traitwire_kv::kv_raft::raft::storage::Memory;
 use traitwire_kv::kv_raft::raft::{PROTOCOL, PeerTransport, RaftHandle, RaftService};
-use traitwire_kv::kv_raft::rsm::{
-    ApplyContext, InvalidInput, RawStateMachine, RsmConfig, RsmError, RsmHandle, Snapshot,
-};
+use traitwire_kv::kv_raft::rsm::{ApplyContext, InvalidInput, RawStateMachine, RsmConfig, RsmHandle, Snapshot};
 use traitwire_kv::services::raft::{Membership, NodeId, Raft as _, Sender};
 
 pub(crate) const CLUSTER: &str = "test";
@@ -173,7 +172,7 @@ impl Cluster {
     }
 
     /// Waits until a node has ended by itself.
-    pub(crate) async fn failure(&self, id: NodeId) -> Arc<RsmError> {
+    pub(crate) async fn failure(&self, id: NodeId) -> FatalError {
         let ended = tokio::time::timeout(PATIENCE, self.nodes[&id].join()).await;
         let failure = ended.unwrap_or_else(|_| panic!("node {id} goes on")).unwrap_err();
         // Nobody can speak to a process that has ended.

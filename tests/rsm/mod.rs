@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use cluster::{Cluster, Count, NODES, PATIENCE, number};
 use tokio::task::JoinSet;
-use traitwire_kv::kv_raft::rsm::{RsmConfig, RsmError, RsmHandle};
+use traitwire_kv::kv_raft::raft::FatalError;
+use traitwire_kv::kv_raft::rsm::{RsmConfig, RsmHandle};
 use traitwire_kv::services::rsm::{ReplyErr, Ticket};
 
 /// A thousand equal commands are submitted at once. Each takes effect once, and each gets a count of its own.
@@ -155,6 +156,6 @@ async fn a_node_that_goes_wrong_is_found_out() {
     }
     assert!(adding.join_all().await.into_iter().all(|is_ok| is_ok));
     let ended = tokio::time::timeout(PATIENCE, cluster.nodes[&wrong].join()).await.unwrap();
-    assert!(matches!(*ended.unwrap_err(), RsmError::Diverged { .. }));
+    assert!(matches!(ended.unwrap_err(), FatalError::Diverged { .. }));
     assert_eq!(leader.read(|count| count.count).await, Ok(10_001));
 }

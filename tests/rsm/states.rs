@@ -4,7 +4,8 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use traitwire_kv::kv_raft::rsm::{RsmConfig, RsmError};
+use traitwire_kv::kv_raft::raft::FatalError;
+use traitwire_kv::kv_raft::rsm::RsmConfig;
 use traitwire_kv::services::raft::{Command, NodeId};
 use traitwire_kv::services::rsm::{Agreement, ReplyErr};
 
@@ -44,7 +45,7 @@ async fn a_node_that_is_wrong_ends_and_the_majority_goes_on() {
         let uncertain = cluster.add_ones(MANY).await;
         for id in &wrong {
             let failure = cluster.failure(*id).await;
-            let RsmError::Diverged { agreed, .. } = &*failure else { panic!("{failure}") };
+            let FatalError::Diverged { agreed, .. } = &failure else { panic!("{failure}") };
             assert!(wrong.iter().all(|id| !agreed.contains(id)), "{agreed:?} are right, not {wrong:?}");
             assert_eq!(agreement(&cluster, *id), Some(Agreement::Differs));
         }
@@ -94,7 +95,7 @@ async fn a_wrong_state_is_not_sent_to_others() {
     assert!(cluster.nodes[&leader].raft().status().commit_index > 1_000);
     cluster.heal();
     let uncertain = cluster.add_ones(MANY).await;
-    assert!(matches!(*cluster.failure(leader).await, RsmError::Diverged { .. }));
+    assert!(matches!(cluster.failure(leader).await, FatalError::Diverged { .. }));
     let count = cluster.add(1).await;
     assert!((MANY + 1_002 - uncertain..=MANY + 1_002).contains(&count), "{count}");
 }
@@ -164,7 +165,7 @@ async fn a_snapshot_that_cannot_be_restored_ends_the_node() {
         cluster.stop_node(1).await;
         cluster.start_node(1, Count { fault: Some(Fault::Restore(kind)), ..Count::default() });
         let failure = cluster.failure(1).await;
-        assert!(matches!(&*failure, RsmError::Snapshot { error, .. } if error.kind() == kind), "{failure}");
+        assert!(matches!(&failure, FatalError::Snapshot { error, .. } if error.kind() == kind), "{failure}");
     }
 }
 
@@ -178,7 +179,7 @@ async fn a_panic_of_the_state_machine_ends_the_node() {
     let outcome = leader.submit_raw(&command, None).await;
     assert!(matches!(outcome, Err(ReplyErr::NoAnswer { submitted: true, .. })), "{outcome:?}");
     let failure = cluster.failure(leader.raft().id()).await;
-    assert!(matches!(&*failure, RsmError::CommandPanicked { command, .. } if command == "\"panic\""), "{failure}");
+    assert!(matches!(&failure, FatalError::CommandPanicked { command, .. } if command == "\"panic\""), "{failure}");
     assert!(leader.submit_raw(&number(1), None).await.is_err());
     assert!(leader.raft().inspect(|_| ()).await.is_none(), "the node underneath goes on");
 }
@@ -191,6 +192,6 @@ async fn a_panic_of_a_snapshot_ends_the_node() {
     cluster.stop_node(2).await;
     cluster.start_node(2, Count { fault: Some(Fault::Snapshot), ..Count::default() });
     cluster.add_ones(200).await;
-    assert!(matches!(*cluster.failure(2).await, RsmError::Panicked));
+    assert!(matches!(cluster.failure(2).await, FatalError::MachinePanicked));
     cluster.add(1).await;
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::rsm::RsmError;
+use crate::FatalError;
 use crate::services::raft::Index;
 use crate::storage::StorageError;
 
@@ -87,7 +87,7 @@ pub enum BackupError {
     },
     /// The state cannot be rebuilt from the snapshot and the log.
     #[error(transparent)]
-    Replay(#[from] RsmError),
+    Replay(#[from] FatalError),
     /// A folder or a snapshot cannot be read or written, or a running node uses the folder.
     #[error(transparent)]
     Storage(#[from] StorageError),

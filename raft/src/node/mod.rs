@@ -25,7 +25,8 @@ use self::members::MemberService;
 use self::monitor::{Lag, Monitor};
 use self::others::Others;
 use self::service::NodeService;
-use crate::rsm::{NodeConfig, OpenError, RawStateMachine, RsmError, RsmHandle};
+use crate::FatalError;
+use crate::rsm::{NodeConfig, OpenError, RawStateMachine, RsmHandle};
 use crate::services::backup::BackupServer;
 use crate::services::member::MembersServer;
 use crate::services::raft::NodeId;
@@ -175,7 +176,7 @@ impl<M: RawStateMachine> Node<M> {
 
     /// Waits until the node has failed, because its disk has failed or its state has diverged. A requested stop is not
     /// a failure.
-    pub async fn failed(&self) -> Arc<RsmError> {
+    pub async fn failed(&self) -> FatalError {
         match self.0.rsm.join().await {
             Err(error) => error,
             Ok(()) => std::future::pending().await,

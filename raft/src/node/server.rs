@@ -57,7 +57,7 @@ impl<M: RawStateMachine> Node<M> {
     /// leadership, and answers pending calls before it closes their connections.
     ///
     /// # Errors
-    /// The [`RsmError`](crate::rsm::RsmError) with which the node has failed.
+    /// The [`FatalError`](crate::FatalError) with which the node has failed.
     pub fn serve<L: Listener, S: Future<Output = ()> + Send>(
         &self,
         server: HttpServer,

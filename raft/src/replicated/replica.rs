@@ -69,7 +69,7 @@ impl<R: Replicated> Replica<R> {
     /// must reach the listener at the URL that they have for this node.
     ///
     /// # Errors
-    /// The [`RsmError`](crate::rsm::RsmError) with which the node has failed.
+    /// The [`FatalError`](crate::FatalError) with which the node has failed.
     pub fn serve<L: Listener, S: Future<Output = ()> + Send>(
         &self,
         listener: L,

@@ -14,11 +14,11 @@ use traitwire::sync::Mutex;
 
 use super::applied::Applied;
 use super::compare::Comparison;
-use super::error::RsmError;
 use super::large::LARGE_BYTES;
 use super::replica::Replica;
 use super::waiters::Waiters;
 use super::{RawStateMachine, RsmConfig, deposed, locked, stopping};
+use crate::FatalError;
 use crate::core::{Committed, RaftRole};
 use crate::services::raft::{self, Index, Payload, SnapshotMeta, StateDigest, Term};
 use crate::services::rsm::{Agreement, StateCheck};
@@ -76,7 +76,7 @@ impl<M: RawStateMachine> Applier<M> {
     }
 
     /// Applies entries until the node ends.
-    pub(super) async fn run(mut self, apply_stream: ApplyStream) -> Result<(), RsmError> {
+    pub(super) async fn run(mut self, apply_stream: ApplyStream) -> Result<(), FatalError> {
         let result = self.apply_all(apply_stream).await;
         self.waiters.close(&stopping());
         if let Some(saving) = &self.saving {
@@ -86,10 +86,10 @@ impl<M: RawStateMachine> Applier<M> {
             self.raft.stop().await;
         }
         result?;
-        self.raft.join().await.map_err(RsmError::Raft)
+        self.raft.join().await
     }
 
-    async fn apply_all(&mut self, mut apply_stream: ApplyStream) -> Result<(), RsmError> {
+    async fn apply_all(&mut self, mut apply_stream: ApplyStream) -> Result<(), FatalError> {
         let mut status = self.raft.watch();
         let digests = self.raft.digests().clone();
         loop {
@@ -119,7 +119,7 @@ impl<M: RawStateMachine> Applier<M> {
                 () = digests.heard() => self.judge().await,
                 saved = ended(&mut self.saving) => {
                     if saved.is_err_and(|error| error.is_panic()) {
-                        return Err(RsmError::Panicked);
+                        return Err(FatalError::MachinePanicked);
                     }
                     // The log may have grown enough for another snapshot meanwhile, and perhaps nothing more is written
                     // to it.
@@ -137,13 +137,13 @@ impl<M: RawStateMachine> Applier<M> {
         }
     }
 
-    fn apply(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), RsmError> {
+    fn apply(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
         let mut outcomes = Vec::with_capacity(entries.len());
         let (applied, reports, agreed) = {
             let mut replica = locked(&self.replica);
             for (index, entry) in (first..).zip(entries) {
                 let applied = replica.apply(index, entry).inspect_err(|error| {
-                    if let RsmError::Diverged { index, .. } = error {
+                    if let FatalError::Diverged { index, .. } = error {
                         self.comparison.note(*index, Agreement::Differs);
                     }
                 })?;
@@ -204,7 +204,7 @@ impl<M: RawStateMachine> Applier<M> {
         }));
     }
 
-    async fn restore(&mut self, meta: SnapshotMeta) -> Result<(), RsmError> {
+    async fn restore(&mut self, meta: SnapshotMeta) -> Result<(), FatalError> {
         let index = meta.last_index;
         let snapshot = self.raft.read_snapshot(meta);
         let superseded = snapshot.superseded();
@@ -222,7 +222,7 @@ impl<M: RawStateMachine> Applier<M> {
             }
             // The next batch contains the newer snapshot.
             Err(_) if superseded.get() => Ok(()),
-            Err(error) => Err(RsmError::Snapshot { index, error }),
+            Err(error) => Err(FatalError::Snapshot { index, error: error.into() }),
         }
     }
 }

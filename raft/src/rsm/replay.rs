@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::sync::Arc;
 
+use super::RawStateMachine;
 use super::replica::{self, Replica};
-use super::{RawStateMachine, RsmError};
+use crate::FatalError;
 use crate::SnapshotReader;
 use crate::core::Restored;
 use crate::services::raft::Index;
@@ -18,12 +19,12 @@ pub(crate) fn replay<M: RawStateMachine>(
     skipped: BTreeSet<Index>,
     restored: &Restored,
     snapshots: &Arc<dyn Snapshots>,
-) -> Result<Box<dyn Read + Send>, RsmError> {
+) -> Result<Box<dyn Read + Send>, FatalError> {
     let mut replica = Replica::new(machine, skipped);
     if let Some(meta) = &restored.snapshot {
         let index = meta.last_index;
         let reader = io::BufReader::new(SnapshotReader::new(snapshots.clone(), meta.clone()));
-        replica.restore(index, reader).map_err(|error| RsmError::Snapshot { index, error })?;
+        replica.restore(index, reader).map_err(|error| FatalError::Snapshot { index, error: error.into() })?;
     }
     for (index, entry) in (restored.base_index + 1..).zip(&restored.entries) {
         if index > replica.applied {

@@ -12,10 +12,10 @@ use traitwire::log::{Excerpt, LogThrottle};
 use super::commands::KnownCommands;
 use super::context::LogClock;
 use super::entry::{Action, Entry, RunEntry};
-use super::error::RsmError;
 use super::sessions::{Opening, SessionNames, Sessions, Verdict};
 use super::waiters::Outcome;
 use super::{ApplyContext, RawStateMachine};
+use crate::FatalError;
 use crate::rules;
 use crate::services::raft::{self, Command, Index, Payload, StateDigest};
 use crate::services::rsm::{ReplyErr, Ticket};
@@ -120,7 +120,7 @@ impl<M: RawStateMachine> Replica<M> {
         &mut self,
         index: Index,
         entry: &raft::Entry,
-    ) -> Result<Option<(u64, CommandOutcome)>, RsmError> {
+    ) -> Result<Option<(u64, CommandOutcome)>, FatalError> {
         let outcome = match &entry.payload {
             Payload::Command(command) if self.skipped.contains(&index) => {
                 tracing::warn!(index, "skipped a command at an operator's request: {}", Excerpt(command.json()));
@@ -147,7 +147,7 @@ impl<M: RawStateMachine> Replica<M> {
         Ok(outcome)
     }
 
-    fn apply_command(&mut self, index: Index, command: &Command) -> Result<Option<(u64, CommandOutcome)>, RsmError> {
+    fn apply_command(&mut self, index: Index, command: &Command) -> Result<Option<(u64, CommandOutcome)>, FatalError> {
         if let Some(RunEntry { id, at, ticket, command }) = RunEntry::recognize(command) {
             let cx = ApplyContext::new(index, Duration::from_millis(self.clock.applied_ms().max(at)), id);
             let outcome = self.run_once(&cx, ticket.as_ref(), command);
@@ -186,7 +186,7 @@ impl<M: RawStateMachine> Replica<M> {
                 if agreed.is_empty() {
                     self.answer_claim(index, own, differs);
                 } else if differs {
-                    return Err(RsmError::Diverged { index, agreed });
+                    return Err(FatalError::Diverged { index, agreed });
                 } else if own.is_some() {
                     self.agreed = self.agreed.max(index);
                 }
@@ -214,7 +214,7 @@ impl<M: RawStateMachine> Replica<M> {
         cx: &ApplyContext,
         ticket: Option<&Ticket>,
         command: &str,
-    ) -> Result<CommandOutcome, RsmError> {
+    ) -> Result<CommandOutcome, FatalError> {
         let Some(ticket) = ticket else { return self.run(cx, command).map(CommandOutcome::Reply) };
         Ok(match self.sessions.check(ticket, cx.revision(), command) {
             Verdict::Run => {
@@ -233,12 +233,12 @@ impl<M: RawStateMachine> Replica<M> {
         })
     }
 
-    fn run(&mut self, cx: &ApplyContext, command: &str) -> Result<String, RsmError> {
+    fn run(&mut self, cx: &ApplyContext, command: &str) -> Result<String, FatalError> {
         let index = cx.revision();
         let noted = PanicNote { index, command, panicked: &self.panicked };
         let reply = self.machine.apply_raw(cx, command);
         drop(noted);
-        let reply = reply.map_err(|error| RsmError::Command { index, error })?;
+        let reply = reply.map_err(|error| FatalError::Command { index, reason: error.0 })?;
         self.digest = extended(self.digest, reply.as_bytes());
         Ok(reply)
     }
