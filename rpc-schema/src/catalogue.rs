@@ -28,7 +28,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use conflict::wire_name_conflicts;
-pub use conflict::{CatalogueError, NameConflict};
 use derive::{Root, derive};
 use identity::{Types, retargeted};
 use merge::Schemas;
@@ -39,7 +38,7 @@ use crate::documents::text::pretty;
 use crate::example::{Heights, example_of, examples_of, heights};
 use crate::references::{JsonDefinitions, reachable, with_references};
 use crate::schema::{DEFINITIONS, Definitions, ROOT, Schema};
-use crate::{DocumentInfo, MethodDescriptor, ServiceDescriptor};
+use crate::{DocumentInfo, MethodDescriptor, SchemaError, ServiceDescriptor};
 
 /// The dialect of every type document.
 const DIALECT: &str = "https://json-schema.org/draft/2020-12/schema";
@@ -58,7 +57,7 @@ const DIALECT: &str = "https://json-schema.org/draft/2020-12/schema";
 /// for (path, text) in catalogue.files() {
 ///     println!("{path}: {} bytes", text.len());
 /// }
-/// # Ok::<(), traitwire_schema::CatalogueError>(())
+/// # Ok::<(), traitwire_schema::SchemaError>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct Catalogue {
@@ -101,10 +100,10 @@ impl Catalogue {
     /// # Errors
     /// Fails if two methods claim the same wire name, or if a wire name cannot be part of a URL. The error lists every
     /// conflict with its place and a remedy.
-    pub fn new(services: &[&'static ServiceDescriptor]) -> Result<Self, CatalogueError> {
+    pub fn new(services: &[&'static ServiceDescriptor]) -> Result<Self, SchemaError> {
         let conflicts = wire_name_conflicts(services);
         if !conflicts.is_empty() {
-            return Err(CatalogueError { conflicts });
+            return Err(SchemaError::Names(conflicts));
         }
         let (types, messages) = types_and_messages(services);
         let unnamed = messages.values().flat_map(Messages::iter).map(|message| (&message.document, &message.schema));
@@ -242,17 +241,17 @@ impl Catalogue {
 
 /// Functions that take `impl TryInto<Catalogue>` accept a list of services, or a catalogue with settings of its own.
 impl TryFrom<&[&'static ServiceDescriptor]> for Catalogue {
-    type Error = CatalogueError;
+    type Error = SchemaError;
 
-    fn try_from(services: &[&'static ServiceDescriptor]) -> Result<Self, CatalogueError> {
+    fn try_from(services: &[&'static ServiceDescriptor]) -> Result<Self, SchemaError> {
         Self::new(services)
     }
 }
 
 impl<const N: usize> TryFrom<&[&'static ServiceDescriptor; N]> for Catalogue {
-    type Error = CatalogueError;
+    type Error = SchemaError;
 
-    fn try_from(services: &[&'static ServiceDescriptor; N]) -> Result<Self, CatalogueError> {
+    fn try_from(services: &[&'static ServiceDescriptor; N]) -> Result<Self, SchemaError> {
         Self::new(services)
     }
 }

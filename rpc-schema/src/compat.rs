@@ -6,7 +6,7 @@ mod contract_lock;
 pub mod diff;
 mod field_numbers;
 
-pub use contract::{CONTRACT_FORMAT, Contract, ContractError, Exchange, MethodContract, ServiceContract};
+pub use contract::{CONTRACT_FORMAT, Contract, Exchange, MethodContract, ServiceContract};
 pub use contract_lock::{AcceptedBreak, Allowance, BlessError, CONTRACT_LOCK_FORMAT, ContractLock};
 pub use field_numbers::FieldNumbers;
 pub(crate) use field_numbers::MessageNumbers;

@@ -47,6 +47,7 @@ mod compat;
 mod descriptor;
 #[cfg(feature = "documents")]
 mod documents;
+mod error;
 #[cfg(feature = "documents")]
 mod example;
 mod nearest;
@@ -60,13 +61,13 @@ pub mod testing;
 
 pub use arguments::argument_fields;
 #[cfg(feature = "documents")]
-pub use catalogue::{Catalogue, CatalogueError, Message, Messages, NameConflict};
+pub use catalogue::{Catalogue, Message, Messages};
 pub use check::{SchemaTooComplex, SchemaViolation, ViolationKind, check};
 pub use code::Code;
 #[cfg(feature = "documents")]
 pub use compat::{
-    AcceptedBreak, Allowance, BlessError, CONTRACT_FORMAT, CONTRACT_LOCK_FORMAT, Contract, ContractError, ContractLock,
-    Exchange, FieldNumbers, MethodContract, ServiceContract, diff,
+    AcceptedBreak, Allowance, BlessError, CONTRACT_FORMAT, CONTRACT_LOCK_FORMAT, Contract, ContractLock, Exchange,
+    FieldNumbers, MethodContract, ServiceContract, diff,
 };
 pub use descriptor::{
     Compat, ErrorDescriptor, Idempotency, MethodDescriptor, Parameters, Resume, SchemaOf, ServiceDescriptor,
@@ -74,6 +75,7 @@ pub use descriptor::{
 };
 #[cfg(feature = "documents")]
 pub use documents::{ConnectMethod, DocumentInfo, ProtoGap, html_policy};
+pub use error::{NameConflict, SchemaError};
 #[cfg(feature = "documents")]
 pub use example::example;
 pub use nearest::nearest;

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use traitwire_schema::{
-    Catalogue, ErrorDescriptor, MethodDescriptor, NameConflict, SchemaOf, ServiceDescriptor, schema_of,
+    Catalogue, ErrorDescriptor, MethodDescriptor, NameConflict, SchemaError, SchemaOf, ServiceDescriptor, schema_of,
 };
 
 /// A key and how often it was written.
@@ -257,8 +257,8 @@ fn one_wire_name_is_for_one_method() {
         ..SERVICE
     };
     let error = Catalogue::new(&[&KV, &OTHER]).unwrap_err();
-    let taken: Vec<&str> = error
-        .conflicts()
+    let SchemaError::Names(conflicts) = &error else { panic!("{error}") };
+    let taken: Vec<&str> = conflicts
         .iter()
         .map(|conflict| match conflict {
             NameConflict::WireName { name, .. } => name.as_str(),
@@ -267,7 +267,7 @@ fn one_wire_name_is_for_one_method() {
         .collect();
     assert_eq!(taken, ["read", "fetch"]);
     expect![[r#"the wire name `read` is used twice, by method `get` of service `Kv` (src/services/service.rs:7) and by method `read` of service `Other` (src/services/service.rs:7): change the `name` of one, or the `prefix` of its service"#]]
-        .assert_eq(&error.conflicts()[0].to_string());
+        .assert_eq(&conflicts[0].to_string());
     assert!(Catalogue::new(&[&KV, &KV]).is_err());
     assert!(Catalogue::new(&[&KV]).is_ok());
 }

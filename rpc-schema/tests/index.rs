@@ -2,9 +2,10 @@
 #![allow(clippy::unwrap_used)]
 
 use expect_test::{Expect, expect};
-use traitwire_schema::codegen::index::{ScanError, ServiceIndex};
+use traitwire_schema::SchemaError;
+use traitwire_schema::codegen::index::ServiceIndex;
 
-fn scan(tree: &str) -> Result<ServiceIndex, Vec<ScanError>> {
+fn scan(tree: &str) -> Result<ServiceIndex, Vec<SchemaError>> {
     ServiceIndex::scan(format!("tests/fixtures/{tree}"), "crate::services")
 }
 

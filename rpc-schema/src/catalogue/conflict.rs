@@ -1,71 +1,8 @@
-//! Conflicts between the wire names of methods. Each message says what to change.
+//! Conflicts between the wire names of methods.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
-use crate::{MethodDescriptor, ServiceDescriptor};
-
-/// The conflicts that prevent a catalogue.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CatalogueError {
-    pub(super) conflicts: Vec<NameConflict>,
-}
-
-/// A wire name that is used twice or not valid.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NameConflict {
-    /// Two methods claim the same wire name, as a name, an alias or a reserved name.
-    WireName {
-        /// The wire name.
-        name: String,
-        /// The first method that claims it, such as ``method `get` of service `Kv` (src/services/kv.rs:12)``.
-        first: String,
-        /// The second method that claims it.
-        second: String,
-    },
-    /// A wire name that cannot be part of a URL and of a file name.
-    UnusableName {
-        /// The wire name.
-        name: String,
-        /// The place of the name.
-        place: String,
-    },
-}
-
-impl CatalogueError {
-    /// All conflicts.
-    pub fn conflicts(&self) -> &[NameConflict] {
-        &self.conflicts
-    }
-}
-
-impl fmt::Display for CatalogueError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, conflict) in self.conflicts.iter().enumerate() {
-            let newline = if index == 0 { "" } else { "\n" };
-            write!(f, "{newline}{conflict}")?;
-        }
-        Ok(())
-    }
-}
-
-impl std::error::Error for CatalogueError {}
-
-impl fmt::Display for NameConflict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::WireName { name, first, second } => write!(
-                f,
-                "the wire name `{name}` is used twice, by {first} and by {second}: \
-                 change the `name` of one, or the `prefix` of its service"
-            ),
-            Self::UnusableName { name, place } => write!(
-                f,
-                "the wire name `{name}` of {place} cannot be part of a URL: use letters, digits, `_`, `-` and `.`"
-            ),
-        }
-    }
-}
+use crate::{MethodDescriptor, NameConflict, ServiceDescriptor};
 
 /// The wire names of `services` that are used twice, reserved or not valid. A name belongs to the first method that
 /// claims it.

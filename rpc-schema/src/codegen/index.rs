@@ -28,13 +28,13 @@ mod collisions;
 mod render;
 mod scan;
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use syn::Attribute;
 
 use super::model::Service;
+use crate::SchemaError;
 
 /// A whole build script: scans `root`, which is the module `module`, and writes the index to `service_index.rs` in
 /// `OUT_DIR`. The index includes those of other crates, given by their paths, such as `traitwire_raft::index`.
@@ -85,23 +85,12 @@ struct IndexedService {
     line: usize,
 }
 
-/// An error in the services as a whole.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ScanError {
-    /// The path of the file, relative like that of the root.
-    pub file: PathBuf,
-    /// The line, counted from 1; 0 if the file cannot be read.
-    pub line: usize,
-    /// What is wrong.
-    pub message: String,
-}
-
 impl ServiceIndex {
     /// Scans `root`, a file or a directory with a `mod.rs`, which is the module `module`, such as `crate::services`.
     ///
     /// # Errors
     /// Fails with all errors: files that cannot be read or parsed, private services, and names that two services claim.
-    pub fn scan(root: impl AsRef<Path>, module: &str) -> Result<Self, Vec<ScanError>> {
+    pub fn scan(root: impl AsRef<Path>, module: &str) -> Result<Self, Vec<SchemaError>> {
         let root = root.as_ref();
         let file = if root.is_dir() { root.join("mod.rs") } else { root.to_owned() };
         let (index, mut errors) = scan::scan(&file, module);
@@ -140,11 +129,3 @@ impl IndexedService {
         format!("{}:{line}", self.file.display())
     }
 }
-
-impl fmt::Display for ScanError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}: {}", self.file.display(), self.line, self.message)
-    }
-}
-
-impl std::error::Error for ScanError {}

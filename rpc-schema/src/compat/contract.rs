@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::catalogue::fingerprint::ordered;
-use crate::{Catalogue, Compat, Idempotency, MethodDescriptor, Parameters, ServiceDescriptor};
+use crate::{Catalogue, Compat, Idempotency, MethodDescriptor, Parameters, SchemaError, ServiceDescriptor};
 
 /// The format of the contract documents that this version writes, and the only one that it reads.
 pub const CONTRACT_FORMAT: u32 = 1;
@@ -87,10 +87,6 @@ pub enum Exchange {
     Stream,
 }
 
-/// Why a document is not a valid contract or lock.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ContractError(String);
-
 impl Contract {
     /// The contract of all services of a catalogue.
     pub fn new(catalogue: &Catalogue) -> Self {
@@ -118,9 +114,10 @@ impl Contract {
     ///
     /// # Errors
     /// Fails if the document has another format, or is not a contract.
-    pub fn from_json(document: &Value) -> Result<Self, ContractError> {
+    pub fn from_json(document: &Value) -> Result<Self, SchemaError> {
         check_format(document, "contract", CONTRACT_FORMAT)?;
-        Self::deserialize(document).map_err(|error| ContractError(format!("it is not a valid contract: {error}")))
+        Self::deserialize(document)
+            .map_err(|error| SchemaError::Document(format!("it is not a valid contract: {error}")))
     }
 
     /// The service of this name.
@@ -174,26 +171,14 @@ impl Exchange {
     }
 }
 
-impl ContractError {
-    pub(crate) fn new(message: impl Into<String>) -> Self {
-        Self(message.into())
-    }
-}
-
-impl std::fmt::Display for ContractError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ContractError {}
-
 /// Fails unless `document` has this format, before its content is parsed.
-pub(crate) fn check_format(document: &Value, kind: &str, format: u32) -> Result<(), ContractError> {
+pub(crate) fn check_format(document: &Value, kind: &str, format: u32) -> Result<(), SchemaError> {
     match document.get("format").and_then(Value::as_u64) {
         Some(found) if found == u64::from(format) => Ok(()),
-        Some(found) => Err(ContractError(format!("the {kind} has format {found}; this program reads format {format}"))),
-        None => Err(ContractError(format!("it is not a {kind}: the number `format` is missing"))),
+        Some(found) => {
+            Err(SchemaError::Document(format!("the {kind} has format {found}; this program reads format {format}")))
+        }
+        None => Err(SchemaError::Document(format!("it is not a {kind}: the number `format` is missing"))),
     }
 }
 

@@ -9,9 +9,10 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::contract::{Contract, ContractError, check_format};
+use super::contract::{Contract, check_format};
 use super::diff::{Finding, History, Rule, Severity, compare};
 use super::field_numbers::FieldNumbers;
+use crate::SchemaError;
 use crate::documents::proto::{record_numbers, undocumented_files};
 
 /// The format of the lock files that this version writes, and the only one that it reads.
@@ -107,12 +108,12 @@ impl ContractLock {
     ///
     /// # Errors
     /// Fails if the document has another format, or is not a lock.
-    pub fn from_json(document: &Value) -> Result<Self, ContractError> {
+    pub fn from_json(document: &Value) -> Result<Self, SchemaError> {
         check_format(document, "lock", CONTRACT_LOCK_FORMAT)?;
         let contract = document.get("contract").unwrap_or(&Value::Null);
         Contract::from_json(contract)?;
         let lock = Self::deserialize(document);
-        let lock = lock.map_err(|error| ContractError::new(format!("it is not a valid lock: {error}")))?;
+        let lock = lock.map_err(|error| SchemaError::Document(format!("it is not a valid lock: {error}")))?;
         lock.field_numbers.check()?;
         Ok(lock)
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::contract::ContractError;
+use crate::SchemaError;
 
 /// The greatest number that Protobuf allows.
 const NUMBER_MAX: u32 = (1 << 29) - 1;
@@ -63,7 +63,7 @@ impl FieldNumbers {
     }
 
     /// Fails if Protobuf would reject a number, or if two fields have the same.
-    pub(crate) fn check(&self) -> Result<(), ContractError> {
+    pub(crate) fn check(&self) -> Result<(), SchemaError> {
         for (message, numbers) in &self.messages {
             let mut all: Vec<u32> = numbers.numbers().collect();
             all.sort_unstable();
@@ -74,7 +74,7 @@ impl FieldNumbers {
                 (None, Some(number)) => format!("{number} is not a valid number of a field"),
                 (None, None) => continue,
             };
-            return Err(ContractError::new(format!("it has wrong numbers for {message}: {problem}")));
+            return Err(SchemaError::Document(format!("it has wrong numbers for {message}: {problem}")));
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ const BEARER: &str = "bearer";
 ///     .bearer_security();
 /// let catalogue = Catalogue::new(&[&SHOP_SERVICE])?.with_info(info);
 /// assert_eq!(catalogue.openapi()["info"]["title"], "Corner shop");
-/// # Ok::<(), traitwire_schema::CatalogueError>(())
+/// # Ok::<(), traitwire_schema::SchemaError>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DocumentInfo {

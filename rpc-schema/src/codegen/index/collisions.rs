@@ -1,6 +1,7 @@
 //! Wire names that two services claim. The macro checks the names within one trait.
 
-use super::{IndexedService, ScanError};
+use super::IndexedService;
+use crate::SchemaError;
 use crate::codegen::cfg::are_exclusive;
 use crate::codegen::model::{Method, WireName};
 
@@ -12,7 +13,7 @@ struct Claim<'a> {
 }
 
 /// All names that two services claim, or that one claims and another has reserved.
-pub(super) fn check(services: &[IndexedService]) -> Vec<ScanError> {
+pub(super) fn check(services: &[IndexedService]) -> Vec<SchemaError> {
     let claims: Vec<Claim<'_>> = services.iter().flat_map(claims).collect();
     let mut errors = Vec::new();
     for (i, claim) in claims.iter().enumerate() {
@@ -62,7 +63,11 @@ impl Claim<'_> {
         self.name.span.start().line
     }
 
-    fn error(&self, what: &str) -> ScanError {
-        ScanError { file: self.indexed.file.clone(), line: self.line(), message: format!("{} {what}", self.named()) }
+    fn error(&self, what: &str) -> SchemaError {
+        SchemaError::Source {
+            file: self.indexed.file.clone(),
+            line: self.line(),
+            message: format!("{} {what}", self.named()),
+        }
     }
 }

@@ -7,13 +7,14 @@ use quote::ToTokens;
 use syn::ext::IdentExt;
 use syn::{Attribute, Item, ItemMod, ItemTrait, Meta, Visibility};
 
-use super::{IndexedService, ScanError, ServiceIndex};
+use super::{IndexedService, ServiceIndex};
+use crate::SchemaError;
 use crate::codegen::attributes::{conditional, text_value};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::names::is_named;
 
 /// Scans `root` as the module `module`. Returns the services that can be read, and all errors.
-pub(super) fn scan(root: &Path, module: &str) -> (ServiceIndex, Vec<ScanError>) {
+pub(super) fn scan(root: &Path, module: &str) -> (ServiceIndex, Vec<SchemaError>) {
     let mut scan = Scan {
         index: ServiceIndex { services: Vec::new(), files: Vec::new(), others: Vec::new() },
         errors: Vec::new(),
@@ -28,7 +29,7 @@ pub(super) fn scan(root: &Path, module: &str) -> (ServiceIndex, Vec<ScanError>) 
 
 struct Scan {
     index: ServiceIndex,
-    errors: Vec<ScanError>,
+    errors: Vec<SchemaError>,
     /// The files that are being read, outermost first, to detect cycles.
     open: Vec<PathBuf>,
 }
@@ -153,7 +154,7 @@ impl Scan {
     }
 
     fn error(&mut self, file: &Path, line: usize, message: String) {
-        self.errors.push(ScanError { file: file.to_owned(), line, message });
+        self.errors.push(SchemaError::Source { file: file.to_owned(), line, message });
     }
 }
 
