@@ -40,7 +40,6 @@ pub(super) struct Endpoints {
         value_name = "URL,…",
         value_delimiter = ',',
         env = "TRAITWIRE_ENDPOINTS",
-        hide_env_values = true,
         default_value = "http://127.0.0.1:7101",
         value_parser = EndpointParser
     )]

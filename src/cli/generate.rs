@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::{CommandFactory, Subcommand};
+use clap::Subcommand;
 use clap_complete::Shell;
 
-use super::Cli;
 use super::failure::Failure;
 use super::files::cannot_write;
 use super::output::print_bytes;
+use super::variables;
 
 /// Write completions for a shell, or man pages.
 ///
@@ -35,7 +35,7 @@ pub(super) enum Generate {
 
 impl Generate {
     pub(super) fn run(self) -> Result<u8, Failure> {
-        let mut command = Cli::command();
+        let mut command = variables::command();
         match self {
             Self::Completions { shell } => {
                 let mut script = Vec::new();

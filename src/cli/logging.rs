@@ -19,10 +19,10 @@ const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 #[derive(clap::Args, Clone, Copy, Default)]
 pub(super) struct LogOptions {
     /// Write each line of the log as text, or as a JSON object.
-    #[arg(long, value_enum, default_value_t, env = "TRAITWIRE_LOG_FORMAT", hide_env = true)]
+    #[arg(long, value_enum, default_value_t)]
     log_format: LogFormat,
     /// Log what is at least this important, instead of what RUST_LOG says.
-    #[arg(long, value_enum, env = "TRAITWIRE_LOG_LEVEL", hide_env = true)]
+    #[arg(long, value_enum)]
     log_level: Option<LogLevel>,
 }
 

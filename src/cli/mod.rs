@@ -22,6 +22,7 @@ mod serve;
 mod signals;
 mod status;
 mod token;
+mod variables;
 mod version;
 
 use std::process::ExitCode;
@@ -33,6 +34,11 @@ use traitwire_kv::index::SERVICES;
 use self::failure::Failure;
 
 /// A replicated key-value store and lock over JSON and HTTP
+///
+/// Every option has an environment variable, which the help of its command names: TRAITWIRE_KV_PUT_TIMEOUT is --timeout
+/// of `kv put`. Commands share only TRAITWIRE_ENDPOINTS, TRAITWIRE_CA, TRAITWIRE_CERT, TRAITWIRE_KEY,
+/// TRAITWIRE_TOKEN_FILE and TRAITWIRE_TOKENS. An option on the command line overrides its variable, and an empty
+/// variable is ignored. Flags take true or false.
 #[derive(Parser)]
 #[command(name = "traitwire", version)]
 struct Cli {
@@ -80,9 +86,8 @@ enum Command {
 /// Runs the command that the arguments name.
 pub(crate) fn run() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().collect();
-    let json = traitwire::cli::arguments::wants_json(&arguments);
-    let cli: Cli = match traitwire::cli::arguments::parse(&arguments) {
-        Ok(cli) => cli,
+    let (cli, json) = match variables::parse(&arguments) {
+        Ok(parsed) => parsed,
         Err(code) => return code,
     };
     logging::start(match &cli.command {

@@ -32,7 +32,7 @@ use traitwire_kv::watch::ReadState;
 use self::join::Joining;
 pub(super) use self::options::NodeOptions;
 use self::options::{listen_address, peer};
-use self::settings::{ClientAuth, check_writable, with_variables};
+use self::settings::{ClientAuth, check_writable};
 use self::stop::stop_requested;
 use self::tokens::{RecognizeTokens, TokenFile};
 use self::traces::Traces;
@@ -63,7 +63,6 @@ const RESOLVE_TIME: Duration = Duration::from_secs(10);
 /// Exit codes: 0 after a signal; 1 the data cannot be used, the address is taken, or the disk has failed; 2 wrong
 /// usage.
 #[derive(clap::Args)]
-#[command(mut_args = with_variables)]
 pub(super) struct Serve {
     /// The id of this node. An existing data folder contains it; otherwise the default is that of the certificate, or
     /// 1.

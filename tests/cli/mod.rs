@@ -4,6 +4,7 @@ mod json;
 mod lock;
 mod output;
 mod values;
+mod variables;
 
 use std::process::{Output, Stdio};
 

@@ -14,15 +14,18 @@ use crate::log::Excerpt;
 /// Parses the arguments of a program, the first of which is its name. If clap has printed a help text or a usage error
 /// instead, returns the exit code.
 pub fn parse<CommandLine: Parser>(arguments: &[OsString]) -> Result<CommandLine, ExitCode> {
-    CommandLine::try_parse_from(arguments).map_err(|message| {
-        if message.use_stderr() && wants_json(arguments) {
-            return report(Failure::usage(message.render().to_string().trim_end()), true);
-        }
-        match message.print() {
-            Err(error) if !message.use_stderr() => report(write_failure(&error), wants_json(arguments)),
-            _ => ExitCode::from(u8::try_from(message.exit_code()).unwrap_or(USAGE)),
-        }
-    })
+    CommandLine::try_parse_from(arguments).map_err(|message| print_usage(&message, wants_json(arguments)))
+}
+
+/// Prints a help text or a usage error, and returns the exit code.
+pub fn print_usage(message: &clap::Error, json: bool) -> ExitCode {
+    if message.use_stderr() && json {
+        return report(Failure::usage(message.render().to_string().trim_end()), true);
+    }
+    match message.print() {
+        Err(error) if !message.use_stderr() => report(write_failure(&error), json),
+        _ => ExitCode::from(u8::try_from(message.exit_code()).unwrap_or(USAGE)),
+    }
 }
 
 /// Whether the command prints JSON. Its failures are JSON too then, even if the arguments cannot be parsed.

@@ -21,11 +21,11 @@ pub(in crate::cli) struct NodeOptions {
     pub(super) snapshot_log_bytes: usize,
     /// Allow web pages of this origin to use the store, such as https://example.com. By default only the pages of the
     /// node itself are allowed. Can be repeated.
-    #[arg(long, value_name = "ORIGIN")]
+    #[arg(long, value_name = "ORIGIN,…", value_delimiter = ',')]
     allow_origin: Vec<AllowedOrigin>,
     /// Accept this host name in requests. By default, requests from web pages or to a loopback address must name an IP
     /// address, `localhost` or the host of a member. Can be repeated.
-    #[arg(long, value_name = "HOST")]
+    #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
     allow_host: Vec<AllowedHost>,
     /// How long a node waits for a sign of a leader before it starts an election. The actual time is random, between
     /// this and twice this, and longer if round trips to a majority are slow.

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use clap::Arg;
 use serde_json::json;
 use traitwire::Tls;
 use traitwire_kv::kv_raft::rsm::NodeConfig;
@@ -17,17 +16,6 @@ use crate::cli::output::print_line;
 pub(super) enum ClientAuth {
     Required,
     Optional,
-}
-
-/// Gives an option its environment variable.
-pub(super) fn with_variables(option: Arg) -> Arg {
-    match option.get_long() {
-        Some(long) if option.get_env().is_none() => {
-            let variable = format!("TRAITWIRE_{}", long.to_uppercase().replace('-', "_"));
-            option.env(variable).hide_env_values(true)
-        }
-        Some(_) | None => option,
-    }
 }
 
 /// Checks that this user can write to the data folder, or create it. Leaves nothing behind.

@@ -1,0 +1,141 @@
+//! The environment variables of options.
+//!
+//! A variable has the name of its command and its option, such as `TRAITWIRE_KV_PUT_TIMEOUT`, so it affects no other
+//! command. Those of `serve` leave out the command. An option that means the same everywhere, such as `--ca`, declares
+//! a shared variable itself.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::builder::BoolishValueParser;
+use clap::{Arg, ArgAction, Command, CommandFactory, FromArgMatches};
+use traitwire::cli::arguments::{print_usage, wants_json};
+
+use super::Cli;
+use super::output::note;
+
+const PREFIX: &str = "TRAITWIRE";
+
+/// The values with which a variable leaves a flag off. They are those of [`BoolishValueParser`].
+const OFF: [&str; 6] = ["false", "0", "no", "off", "n", "f"];
+
+/// The command line, with a variable for each option.
+pub(super) fn command() -> Command {
+    Cli::command().mut_subcommands(|command| add_variables(command, PREFIX))
+}
+
+/// Parses the arguments and the variables. Also returns whether failures are to be reported as JSON. If a help text or
+/// a usage error was printed instead, returns the exit code.
+pub(super) fn parse(arguments: &[OsString]) -> Result<(Cli, bool), ExitCode> {
+    let mut command = ignore_blank_variables(command());
+    let in_effect = in_effect(&command, arguments);
+    let json = wants_json(arguments) || in_effect.iter().any(|(option, _)| option == "--json");
+    let matches = command.try_get_matches_from_mut(arguments);
+    match matches.and_then(|matches| Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))) {
+        Ok(cli) => Ok((cli, json)),
+        Err(error) => {
+            let code = print_usage(&error, json);
+            if error.use_stderr() && !json {
+                name_variables(&error.to_string(), &in_effect);
+            }
+            Err(code)
+        }
+    }
+}
+
+fn add_variables(command: Command, parent: &str) -> Command {
+    let prefix = match command.get_name() {
+        "serve" => parent.to_owned(),
+        name => join(parent, name),
+    };
+    command.mut_args(|option| add_variable(option, &prefix)).mut_subcommands(|command| add_variables(command, &prefix))
+}
+
+fn add_variable(option: Arg, prefix: &str) -> Arg {
+    let Some(long) = option.get_long() else { return option };
+    let variable = option.get_env().map_or_else(|| join(prefix, long).into(), ToOwned::to_owned);
+    // A value may contain a password.
+    let option = option.env(variable).hide_env_values(true);
+    if is_flag(&option) { option.value_parser(BoolishValueParser::new()) } else { option }
+}
+
+fn join(prefix: &str, name: &str) -> String {
+    format!("{prefix}_{}", name.to_uppercase().replace(['-', '.'], "_"))
+}
+
+fn is_flag(option: &Arg) -> bool {
+    matches!(option.get_action(), ArgAction::SetTrue)
+}
+
+/// Ignores variables that are empty or leave a flag off. For clap their options would be present:
+/// `TRAITWIRE_INSECURE=false` would conflict with `--cert`, and an empty prefix would give a token all keys.
+fn ignore_blank_variables(command: Command) -> Command {
+    command.mut_subcommands(ignore_blank_variables).mut_args(|option| {
+        let Some(value) = option.get_env().and_then(std::env::var_os) else { return option };
+        let is_off = is_flag(&option) && OFF.iter().any(|off| value.eq_ignore_ascii_case(off));
+        if value.is_empty() || is_off { option.env(None) } else { option }
+    })
+}
+
+/// The options of the selected command that have their values from the environment, each with its variable.
+fn in_effect(mut command: &Command, arguments: &[OsString]) -> Vec<(String, OsString)> {
+    let own = arguments.iter().skip(1).take_while(|argument| *argument != "--");
+    for name in own.clone() {
+        command = command.find_subcommand(name).unwrap_or(command);
+    }
+    let from_environment = |option: &Arg| {
+        let (long, variable) = (format!("--{}", option.get_long()?), option.get_env()?);
+        let is_given = own.clone().any(|argument| argument.to_string_lossy().split('=').next() == Some(&long));
+        (!is_given && std::env::var_os(variable).is_some()).then(|| (long, variable.to_owned()))
+    };
+    command.get_arguments().filter_map(from_environment).collect()
+}
+
+/// Says where the options in a usage error come from, if the user has not typed them.
+fn name_variables(error: &str, in_effect: &[(String, OsString)]) {
+    let problem = error.split("Usage:").next().unwrap_or_default();
+    for (option, variable) in in_effect {
+        if problem.split([' ', '\'', '\n']).any(|word| word == option) {
+            note(format_args!("{option} is set by the environment variable {}.", variable.display()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    /// Collects the options that each variable sets.
+    fn collect(command: &Command, path: &str, options: &mut BTreeMap<String, Vec<String>>) {
+        for option in command.get_arguments().filter(|option| !option.is_positional()) {
+            let name = format!("{path}--{}", option.get_long().unwrap());
+            let variable = option.get_env().unwrap_or_else(|| panic!("`{name}` has no variable"));
+            assert!(option.is_hide_env_values_set(), "the help shows the value of `{name}`");
+            assert!(!option.is_hide_env_set(), "the help hides the variable of `{name}`");
+            options.entry(variable.display().to_string()).or_default().push(name);
+        }
+        for command in command.get_subcommands() {
+            collect(command, &format!("{path}{} ", command.get_name()), options);
+        }
+    }
+
+    #[test]
+    fn every_option_has_a_variable_and_only_the_documented_ones_are_shared() {
+        command().debug_assert();
+        let mut options = BTreeMap::new();
+        collect(&command(), "", &mut options);
+        assert_eq!(options["TRAITWIRE_DATA"], ["serve --data"]);
+        assert_eq!(options["TRAITWIRE_KV_PUT_TIMEOUT"], ["kv put --timeout"]);
+        assert!(!options.contains_key("TRAITWIRE_LOCK_TOKEN"), "`lock` sets this one for its command");
+        let is_portable = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
+        assert!(options.keys().all(|variable| variable.bytes().all(is_portable)), "{options:?}");
+
+        options.retain(|_, options| options.len() > 1);
+        let shared = ["CA", "CERT", "ENDPOINTS", "KEY", "TOKENS", "TOKEN_FILE"].map(|name| join(PREFIX, name));
+        assert!(options.keys().eq(&shared), "{options:?}");
+        let help = command().render_long_help().to_string();
+        assert!(shared.iter().all(|variable| help.contains(variable)), "{help}");
+    }
+}
