@@ -18,7 +18,6 @@ use traitwire_schema::MethodDescriptor;
 
 use self::pipeline::Pipeline;
 use crate::call::{Call, CallContext, deadline_after};
-use crate::codegen::FromFailedCall;
 use crate::error::{Executed, RpcError, RpcResult, embedded};
 use crate::json::decode;
 use crate::json::encode::{self, Unencodable};
@@ -171,7 +170,7 @@ impl RpcClient {
         R: DeserializeOwned,
         E: From<RpcError> + DeserializeOwned,
     {
-        self.invoke(method, args).await.map_err(into_typed_error)
+        self.invoke(method, args).await.map_err(|error| decode_typed_error(&error).unwrap_or_else(|| error.into()))
     }
 
     /// [`RpcClient::invoke`] for a server that decodes the arguments as the same type. They are freed before the wait.
@@ -245,11 +244,9 @@ fn decode_reply<R: DeserializeOwned>(reply: &[u8]) -> RpcResult<R> {
     })
 }
 
-/// The typed error inside `error`, or `error` itself if there is none that can be decoded.
+/// The typed error inside `error`, if there is one that can be decoded.
 #[cold]
-pub(crate) fn into_typed_error<E: FromFailedCall + DeserializeOwned>(error: RpcError) -> E {
-    match error.typed_error().map(|typed| embedded::decode(&error, || E::deserialize(typed))) {
-        Some(Ok(typed)) => typed,
-        Some(Err(_)) | None => E::from_failed_call(error),
-    }
+pub(crate) fn decode_typed_error<E: DeserializeOwned>(error: &RpcError) -> Option<E> {
+    let typed = error.typed_error()?;
+    embedded::decode(error, || E::deserialize(typed)).ok()
 }

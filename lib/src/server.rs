@@ -35,6 +35,7 @@ mod response;
 mod router;
 mod service;
 mod socket;
+mod source;
 mod state;
 mod streams;
 mod turns;

@@ -1,10 +1,10 @@
-//! The errors that end a node, and those of single commands and reads.
+//! The errors that end a node, and those of single commands, reads and changes of the membership.
 
 use std::sync::Arc;
 use std::{fmt, io};
 
 use super::COMMAND_BYTES_MAX;
-use super::core::ClientRefusal;
+use super::core::{ChangeRefusal, ClientRefusal};
 use super::services::raft::{Index, NodeId};
 use super::storage::StorageError;
 
@@ -101,4 +101,16 @@ pub enum RaftError {
     /// The node has stopped, perhaps before it answered. A command may be in its log.
     #[error("the node has stopped")]
     Stopped,
+}
+
+/// Why a change of the membership has no result.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ChangeError {
+    /// It was refused: nothing has changed.
+    #[error("refused: {0:?}")]
+    Refused(ChangeRefusal),
+    /// This node has lost the leadership, or has stopped, before the change was committed: it may or may not take
+    /// effect.
+    #[error("the leader has changed: the change may or may not take effect")]
+    Unknown,
 }

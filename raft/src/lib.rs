@@ -108,16 +108,16 @@ pub mod url;
 pub use caller::{Caller, RequireCaller, WatchPermit};
 pub use contacts::{Contacted, Contacts};
 pub use driver::Status;
-pub use error::{FatalError, RaftError};
-pub use membership::{ChangeError, KnownMembership};
+pub use error::{ChangeError, FatalError, RaftError};
+pub use membership::KnownMembership;
 pub use metrics::RaftMetrics;
 pub use problems::{ProblemKind, Problems};
 pub use profile::Profile;
-pub use raft::{ApplyStream, COMMAND_BYTES_MAX, RaftHandle};
+pub use raft::{ApplyStream, RaftHandle};
 pub use sender_check::SenderRejection;
 pub use service::RaftService;
 pub use snapshot_reader::{SnapshotReader, Superseded};
-pub use transport::{PROTOCOL, PeerTransport, RpcTransport};
+pub use transport::{COMMAND_BYTES_MAX, PROTOCOL, PeerTransport, RpcTransport};
 
 /// The annotated services of this crate. An application includes them in its own index: see
 /// [`ServiceIndex::with_index`](https://docs.rs/traitwire-schema).

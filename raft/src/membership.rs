@@ -1,12 +1,6 @@
-//! The members of the cluster, as the rest of a node follows them, and how they are changed.
+//! The members of the cluster, as the rest of a node follows them.
 
-use std::sync::Arc;
-
-use tokio::sync::watch;
-
-use super::RaftHandle;
-use super::core::{ChangeRefusal, ChangeResult, Core, MembershipChange};
-use super::driver::Inbound;
+use super::core::Core;
 use crate::services::raft::{ClusterId, Index, Member, Membership, NodeId};
 
 /// The newest membership in a node's log or snapshot.
@@ -45,48 +39,5 @@ impl KnownMembership {
     /// What is known of a node to which messages may be sent.
     pub fn addressee(&self, node: NodeId) -> Option<&Member> {
         self.membership.member(node).or_else(|| self.leaving.iter().find(|member| member.id == node))
-    }
-}
-
-/// Why a change of the membership has no result.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChangeError {
-    /// It was refused: nothing has changed.
-    #[error("refused: {0:?}")]
-    Refused(ChangeRefusal),
-    /// This node has lost the leadership, or has stopped, before the change was committed: it may or may not take
-    /// effect.
-    #[error("the leader has changed: the change may or may not take effect")]
-    Unknown,
-}
-
-impl RaftHandle {
-    /// Changes the membership if this node leads, and waits until the change is committed; see [`ChangeResult::Done`].
-    /// The caller bounds the wait.
-    ///
-    /// # Errors
-    /// See [`ChangeError`].
-    pub async fn change(&self, change: MembershipChange) -> Result<Index, ChangeError> {
-        match self.inbox.request(|answer| Inbound::Change { change, answer }).await {
-            Some(ChangeResult::Done(index)) => Ok(index),
-            Some(ChangeResult::Refused(refusal)) => Err(ChangeError::Refused(refusal)),
-            Some(ChangeResult::Unknown) | None => Err(ChangeError::Unknown),
-        }
-    }
-
-    /// Founds a cluster with this membership, which must name this node as a voter. Returns `false` and changes nothing
-    /// if this node already has a log, a term or a membership, or has stopped.
-    pub async fn found(&self, membership: Membership) -> bool {
-        self.inbox.request(|answer| Inbound::Found { membership, answer }).await.unwrap_or(false)
-    }
-
-    /// The members of the cluster, to read and to watch for changes.
-    pub fn membership(&self) -> watch::Receiver<Arc<KnownMembership>> {
-        self.membership.clone()
-    }
-
-    /// Whether no other node belongs to the cluster.
-    pub(crate) fn is_alone(&self) -> bool {
-        self.membership.borrow().membership.nodes().len() <= 1
     }
 }

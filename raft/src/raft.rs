@@ -10,21 +10,20 @@ use tokio::task::JoinError;
 use tokio::time::Instant;
 
 use crate::contacts::Contacts;
-use crate::core::{Committed, Core, ProposalResult, RaftConfig, RaftRole, ReadResult, Time};
+use crate::core::{
+    ChangeResult, Committed, Core, MembershipChange, ProposalResult, RaftConfig, RaftRole, ReadResult, Time,
+};
 use crate::digests::Digests;
 use crate::driver::{APPLY_BATCHES_MAX, DiskWatch, Driver, Inbound, Inbox, Parts, ProposalCallback, Status};
-use crate::error::{FatalError, RaftError};
+use crate::error::{ChangeError, FatalError, RaftError};
 use crate::membership::KnownMembership;
 use crate::metrics::RaftMetrics;
 use crate::problems::Problems;
 use crate::profile::Profile;
 use crate::service::{OwnedCheck, RaftService, ServiceParts};
-use crate::services::raft::{Command, Index, NodeId, Payload, RaftServer, Term};
+use crate::services::raft::{Command, Index, Membership, NodeId, Payload, RaftServer, Term};
 use crate::storage::{Opened, SnapshotAccess};
-use crate::transport::PeerTransport;
-
-/// The longest command, in bytes of JSON. With its envelope it fits into one message.
-pub const COMMAND_BYTES_MAX: usize = 3 << 20;
+use crate::transport::{COMMAND_BYTES_MAX, PeerTransport};
 
 /// The longest time in which a leader hands over the leadership.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -329,6 +328,35 @@ impl RaftHandle {
     pub async fn stop(&self) {
         let _stopped_before = self.inbox.send(Inbound::Stop).await;
         let _result = self.join().await;
+    }
+
+    /// Changes the membership if this node leads, and waits until the change is committed; see [`ChangeResult::Done`].
+    /// The caller bounds the wait.
+    ///
+    /// # Errors
+    /// See [`ChangeError`].
+    pub async fn change(&self, change: MembershipChange) -> Result<Index, ChangeError> {
+        match self.inbox.request(|answer| Inbound::Change { change, answer }).await {
+            Some(ChangeResult::Done(index)) => Ok(index),
+            Some(ChangeResult::Refused(refusal)) => Err(ChangeError::Refused(refusal)),
+            Some(ChangeResult::Unknown) | None => Err(ChangeError::Unknown),
+        }
+    }
+
+    /// Founds a cluster with this membership, which must name this node as a voter. Returns `false` and changes nothing
+    /// if this node already has a log, a term or a membership, or has stopped.
+    pub async fn found(&self, membership: Membership) -> bool {
+        self.inbox.request(|answer| Inbound::Found { membership, answer }).await.unwrap_or(false)
+    }
+
+    /// The members of the cluster, to read and to watch for changes.
+    pub fn membership(&self) -> watch::Receiver<Arc<KnownMembership>> {
+        self.membership.clone()
+    }
+
+    /// Whether no other node belongs to the cluster.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.membership.borrow().membership.nodes().len() <= 1
     }
 
     /// Stops the node for a reason that forbids it to continue.

@@ -18,8 +18,10 @@
 
 mod conflict;
 mod derive;
+mod field_numbers;
 pub(crate) mod fingerprint;
 mod identity;
+mod info;
 mod merge;
 mod names;
 
@@ -29,16 +31,19 @@ use serde_json::{Value, json};
 
 use conflict::wire_name_conflicts;
 use derive::{Root, derive};
+pub use field_numbers::FieldNumbers;
+pub(crate) use field_numbers::MessageNumbers;
 use identity::{Types, retargeted};
+pub use info::DocumentInfo;
 use merge::Schemas;
 pub(crate) use merge::WRITTEN;
+pub(crate) use names::pascal;
 
 use crate::arguments::Fields;
-use crate::documents::text::pretty;
 use crate::example::{Heights, example_of, examples_of, heights};
 use crate::references::{JsonDefinitions, reachable, with_references};
 use crate::schema::{DEFINITIONS, Definitions, ROOT, Schema};
-use crate::{DocumentInfo, MethodDescriptor, SchemaError, ServiceDescriptor};
+use crate::{MethodDescriptor, SchemaError, ServiceDescriptor};
 
 /// The dialect of every type document.
 const DIALECT: &str = "https://json-schema.org/draft/2020-12/schema";
@@ -193,30 +198,6 @@ impl Catalogue {
         self.type_document(&message.document).expect("every message has a document")
     }
 
-    /// All documents as files, for people and programs that have no server to ask: the path and the text of each. These
-    /// are `client.ts`, `docs.html`, `schema.md` and, as indented JSON, `index.json`, `openapi.json`,
-    /// `openapi-3.0.json`, `openapi-3.1.json`, `openrpc.json` and `types/Name.json`, and those of
-    /// [`Catalogue::proto_files`] below `proto/`.
-    pub fn files(&self) -> Vec<(String, String)> {
-        let file = |path: &str, document: &Value| (path.to_owned(), json_file(document));
-        let mut files = vec![
-            ("client.ts".to_owned(), self.typescript()),
-            ("docs.html".to_owned(), self.html()),
-            file("index.json", &self.index()),
-            file("openapi-3.0.json", &self.openapi_3_0()),
-            file("openapi-3.1.json", &self.openapi_3_1()),
-            file("openapi.json", &self.openapi()),
-            file("openrpc.json", &self.openrpc()),
-            ("schema.md".to_owned(), self.markdown()),
-        ];
-        files.extend(self.proto_files().into_iter().map(|(path, text)| (format!("proto/{path}"), text)));
-        files.extend(self.document_names().into_iter().map(|name| {
-            let document = self.type_document(name).expect("the name is one of the catalogue's");
-            file(&format!("types/{name}.json"), &document)
-        }));
-        files
-    }
-
     /// `schema` with the definitions that it refers to. References to its own `name` become `#`.
     fn document(&self, schema: &Value, name: &str, title: &str) -> Value {
         let mut needed = reachable([schema], &self.types);
@@ -283,9 +264,4 @@ fn types_and_messages(services: &[&'static ServiceDescriptor]) -> (JsonDefinitio
             .collect(),
     });
     merge::merge(&roots, read, written)
-}
-
-/// A JSON document as the text of a file.
-fn json_file(document: &Value) -> String {
-    format!("{}\n", pretty(document))
 }

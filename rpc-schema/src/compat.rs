@@ -1,12 +1,7 @@
-//! Compatibility: what two programs must agree on, what has changed between two versions of it, and what was agreed
-//! last.
+//! Compatibility: what two programs must agree on, and what has changed between two versions of it.
 
 mod contract;
-mod contract_lock;
 pub mod diff;
-mod field_numbers;
 
+pub(crate) use contract::check_format;
 pub use contract::{CONTRACT_FORMAT, Contract, Exchange, MethodContract, ServiceContract};
-pub use contract_lock::{AcceptedBreak, Allowance, BlessError, CONTRACT_LOCK_FORMAT, ContractLock};
-pub use field_numbers::FieldNumbers;
-pub(crate) use field_numbers::MessageNumbers;

@@ -1,28 +1,65 @@
 //! The documents that describe a catalogue: OpenAPI, OpenRPC and `.proto` files for programs, TypeScript for web
-//! clients, Markdown, HTML and plain text for people. Each file adds methods to [`Catalogue`](crate::Catalogue).
+//! clients, Markdown, HTML and plain text for people. Each file adds methods to [`Catalogue`].
 
 mod components;
 mod draft07;
 mod errors;
 mod html;
 mod index;
-mod info;
 mod markdown;
 mod openapi;
 mod openrpc;
 mod outline;
 pub(crate) mod proto;
-pub(crate) mod text;
+mod text;
 mod typescript;
 mod variants;
 
 use serde_json::{Value, json};
 
-use crate::StreamDescriptor;
+use crate::{Catalogue, StreamDescriptor};
 
 pub use html::html_policy;
-pub use info::DocumentInfo;
 pub use proto::{ConnectMethod, ProtoGap};
+
+impl Catalogue {
+    /// All documents as files, for people and programs that have no server to ask: the path and the text of each. These
+    /// are `client.ts`, `docs.html`, `schema.md` and, as indented JSON, `index.json`, `openapi.json`,
+    /// `openapi-3.0.json`, `openapi-3.1.json`, `openrpc.json` and `types/Name.json`, and those of
+    /// [`Catalogue::proto_files`] below `proto/`.
+    pub fn files(&self) -> Vec<(String, String)> {
+        let file = |path: &str, document: &Value| (path.to_owned(), text::pretty(document) + "\n");
+        let mut files = vec![
+            ("client.ts".to_owned(), self.typescript()),
+            ("docs.html".to_owned(), self.html()),
+            file("index.json", &self.index()),
+            file("openapi-3.0.json", &self.openapi_3_0()),
+            file("openapi-3.1.json", &self.openapi_3_1()),
+            file("openapi.json", &self.openapi()),
+            file("openrpc.json", &self.openrpc()),
+            ("schema.md".to_owned(), self.markdown()),
+        ];
+        files.extend(self.proto_files().into_iter().map(|(path, text)| (format!("proto/{path}"), text)));
+        files.extend(self.document_names().into_iter().map(|name| {
+            let document = self.type_document(name).expect("the name is one of the catalogue's");
+            file(&format!("types/{name}.json"), &document)
+        }));
+        files
+    }
+
+    /// The object `info` of OpenAPI and OpenRPC documents.
+    fn info_object(&self, description: Option<String>) -> Value {
+        let fingerprint = self.fingerprint();
+        // Some generators give the version to a package, which must have a semantic one.
+        let version = self.info.version.clone().unwrap_or_else(|| format!("0.0.0+{fingerprint}"));
+        without_nulls(json!({
+            "title": self.title(),
+            "version": version,
+            "description": description,
+            "x-fingerprint": fingerprint,
+        }))
+    }
+}
 
 /// How a method sends its stream.
 fn stream(stream: StreamDescriptor) -> Value {

@@ -44,6 +44,8 @@ mod code;
 pub mod codegen;
 #[cfg(feature = "documents")]
 mod compat;
+#[cfg(feature = "documents")]
+mod contract_lock;
 mod descriptor;
 #[cfg(feature = "documents")]
 mod documents;
@@ -61,20 +63,19 @@ pub mod testing;
 
 pub use arguments::argument_fields;
 #[cfg(feature = "documents")]
-pub use catalogue::{Catalogue, Message, Messages};
+pub use catalogue::{Catalogue, DocumentInfo, FieldNumbers, Message, Messages};
 pub use check::{SchemaTooComplex, SchemaViolation, ViolationKind, check};
 pub use code::Code;
 #[cfg(feature = "documents")]
-pub use compat::{
-    AcceptedBreak, Allowance, BlessError, CONTRACT_FORMAT, CONTRACT_LOCK_FORMAT, Contract, ContractLock, Exchange,
-    FieldNumbers, MethodContract, ServiceContract, diff,
-};
+pub use compat::{CONTRACT_FORMAT, Contract, Exchange, MethodContract, ServiceContract, diff};
+#[cfg(feature = "documents")]
+pub use contract_lock::{AcceptedBreak, Allowance, BlessError, CONTRACT_LOCK_FORMAT, ContractLock};
 pub use descriptor::{
     Compat, ErrorDescriptor, Idempotency, MethodDescriptor, Parameters, Resume, SchemaOf, ServiceDescriptor,
     StreamDescriptor, schema_of,
 };
 #[cfg(feature = "documents")]
-pub use documents::{ConnectMethod, DocumentInfo, ProtoGap, html_policy};
+pub use documents::{ConnectMethod, ProtoGap, html_policy};
 pub use error::{NameConflict, SchemaError};
 #[cfg(feature = "documents")]
 pub use example::example;

@@ -1,6 +1,7 @@
 //! House rules that a machine can check.
 #![allow(clippy::unwrap_used)]
 
+mod imports;
 mod language;
 
 use std::path::{Path, PathBuf};

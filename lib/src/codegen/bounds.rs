@@ -16,7 +16,7 @@ use traitwire_schema::{MethodDescriptor, schema_of};
 use super::respond::{ReplyFuture, respond, respond_typed, typed_error};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
-use crate::rpc::{RpcClient, into_typed_error};
+use crate::rpc::{RpcClient, decode_typed_error};
 
 /// What an `async` method of a trait returns when it is called through `dyn`.
 pub type BoxFuture<'a, Output> = Pin<Box<dyn Future<Output = Output> + Send + 'a>>;
@@ -132,4 +132,9 @@ pub fn ask_typed<'a, M: Method<INDEX>, const INDEX: usize>(
     arguments: M::Arguments,
 ) -> ReplyFuture<'a, M::Reply, M::Error> {
     Box::pin(client.invoke_message(method, arguments).map_err(into_typed_error))
+}
+
+/// The typed error inside `error`, or else the variant for failed calls.
+pub(super) fn into_typed_error<E: FromFailedCall + DeserializeOwned>(error: RpcError) -> E {
+    decode_typed_error(&error).unwrap_or_else(|| E::from_failed_call(error))
 }

@@ -10,14 +10,14 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use traitwire_schema::MethodDescriptor;
 
-use super::bounds::Method;
+use super::bounds::{Method, into_typed_error};
 use super::respond::{ReplyFuture, encode_reply, typed_error};
 use super::status::Status;
 use crate::call::{CallContext, LAST_EVENT_ID};
 use crate::error::{RpcError, RpcResult};
 use crate::handler::panic_error;
 use crate::json::decode;
-use crate::rpc::{RpcClient, into_typed_error};
+use crate::rpc::RpcClient;
 use crate::stream::{Items, RpcStream, StreamItem};
 
 /// A method whose reply is a stream of [`Method::Reply`]s.

@@ -20,8 +20,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::access::LocalAddress;
 use super::connections::{ActiveRequest, CloseRequest, Connection, OpenConnection};
 use super::listener::ConnectionInfo;
-use super::router::{self, RequestSource};
+use super::router;
 use super::socket::Socket;
+use super::source::RequestSource;
 use super::state::ServerState;
 
 /// How long a server that shuts down waits for a caller that does not read its reply.

@@ -8,7 +8,8 @@ use http_body_util::BodyExt;
 use tokio::sync::mpsc::{self, UnboundedSender};
 
 use super::access::LocalAddress;
-use super::router::{self, RequestSource};
+use super::router;
+use super::source::RequestSource;
 use super::state::ServerState;
 use crate::error::{RpcError, RpcResult};
 use crate::network::{BodyChunks, Network};

@@ -6,20 +6,20 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use http::request::Parts;
-use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
-use super::access::{self, LocalAddress};
+use super::access;
 use super::batch;
 use super::body;
 use super::budget::UNCOUNTED_BYTES;
 use super::connect::ConnectCall;
-use super::connections::Connection;
 use super::content;
 use super::replies::Answer;
 use super::requests::Envelope;
 use super::response::{Rejection, error_json, json};
+use super::source::RequestSource;
 use super::state::ServerState;
 use super::streams::{self, Encoding};
 use super::websocket;
@@ -31,31 +31,6 @@ use crate::log::Excerpt;
 /// The headers of a response that handlers cannot set, because they describe the body or the connection.
 const SERVER_HEADERS: [HeaderName; 4] =
     [header::CONNECTION, header::CONTENT_LENGTH, header::CONTENT_TYPE, header::TRANSFER_ENCODING];
-
-/// Where a request comes from.
-#[derive(Clone, Copy)]
-pub(super) struct RequestSource<'a> {
-    pub(super) address: LocalAddress,
-    /// `None` if an application owns the connection.
-    pub(super) connection: Option<&'a Arc<Connection>>,
-    /// The extensions of all calls of the connection.
-    pub(super) extensions: Option<&'a Arc<Extensions>>,
-}
-
-impl RequestSource<'_> {
-    /// The extensions of a request's calls: those of the connection, and those that an application has added.
-    pub(super) fn extensions(self, own: Extensions) -> Arc<Extensions> {
-        match self.extensions {
-            None => Arc::new(own),
-            Some(shared) if own.is_empty() => Arc::clone(shared),
-            Some(shared) => {
-                let mut all = (**shared).clone();
-                all.extend(own);
-                Arc::new(all)
-            }
-        }
-    }
-}
 
 /// Answers a request.
 pub(super) async fn respond(state: &ServerState, source: RequestSource<'_>, request: Request<Body>) -> Response<Body> {

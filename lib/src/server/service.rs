@@ -12,7 +12,8 @@ use http::{Request, Response};
 use tower_service::Service;
 
 use super::access::LocalAddress;
-use super::router::{self, RequestSource};
+use super::router;
+use super::source::RequestSource;
 use super::state::ServerState;
 
 /// An [`HttpServer`](crate::HttpServer) as a `tower::Service`, for applications that own the connections.

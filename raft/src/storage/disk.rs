@@ -6,8 +6,6 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use super::identity_file;
-
 /// One folder without subfolders.
 ///
 /// These are the guarantees after a crash. An implementation may lose everything else:
@@ -76,6 +74,10 @@ pub(super) const LOCK_NAME: &str = "lock";
 pub(super) const MARK_NAME: &str = "unfinished";
 /// The name of that mark before its content is complete.
 pub(super) const TEMPORARY_MARK_NAME: &str = "unfinished.tmp";
+/// The file that says which node a folder belongs to.
+pub(super) const IDENTITY_NAME: &str = "identity.json";
+/// The next version of that file while it is written.
+pub(super) const TEMPORARY_IDENTITY_NAME: &str = "identity.tmp";
 
 /// The permissions of a data folder and its files: only the owner has access.
 const FOLDER_MODE: u32 = 0o700;
@@ -228,10 +230,10 @@ fn is_data(name: &str) -> bool {
     let is = |begin, end| name.starts_with(begin) && name.ends_with(end);
     name == LOCK_NAME
         || name == "state.json"
-        || name == identity_file::FILE_NAME
+        || name == IDENTITY_NAME
         || name == MARK_NAME
         || name == TEMPORARY_MARK_NAME
-        || name == identity_file::TEMPORARY_NAME
+        || name == TEMPORARY_IDENTITY_NAME
         || name.starts_with(".saving-")
         || is("wal-", ".log")
         || is("snapshot-", ".snap")

@@ -11,13 +11,9 @@ use traitwire::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::disk::{IDENTITY_NAME, TEMPORARY_IDENTITY_NAME};
 use super::{Disk, StorageError};
 use crate::services::raft::{ClusterId, Incarnation, Index, NodeId};
-
-/// The name of the file.
-pub(super) const FILE_NAME: &str = "identity.json";
-/// The name of the next version while it is written.
-pub(super) const TEMPORARY_NAME: &str = "identity.tmp";
 
 const FORMAT: u32 = 1;
 
@@ -104,7 +100,7 @@ impl std::fmt::Debug for IdentityFile {
 impl IdentityFile {
     /// The error for a folder that belongs to a node other than the one being started.
     pub fn foreign(disk: &dyn Disk, what: String) -> StorageError {
-        StorageError::Foreign { path: disk.path(FILE_NAME), what }
+        StorageError::Foreign { path: disk.path(IDENTITY_NAME), what }
     }
 
     /// Reads the identity in a folder. `None` if there is no such file.
@@ -114,8 +110,8 @@ impl IdentityFile {
     /// - [`StorageError::Damaged`] if the file differs from what was written.
     /// - [`StorageError::Io`] if the disk fails.
     pub fn read(disk: &dyn Disk) -> Result<Option<NodeIdentity>, StorageError> {
-        let failed = |error| StorageError::io(disk, FILE_NAME)(error);
-        let file = match disk.open(FILE_NAME) {
+        let failed = |error| StorageError::io(disk, IDENTITY_NAME)(error);
+        let file = match disk.open(IDENTITY_NAME) {
             Ok(file) => file,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(failed(error)),
@@ -124,7 +120,7 @@ impl IdentityFile {
         if bytes > FILE_BYTES_MAX {
             return Err(damaged(disk, format!("{bytes} bytes are more than a node writes")));
         }
-        let text = super::read_all(disk, FILE_NAME)?;
+        let text = super::read_all(disk, IDENTITY_NAME)?;
         let parsed: Envelope = match serde_json::from_slice(&text) {
             Ok(parsed) => parsed,
             Err(error) => return Err(newer(disk, &text).unwrap_or_else(|| damaged(disk, error.to_string()))),
@@ -192,7 +188,7 @@ impl IdentityFile {
 }
 
 fn write(disk: &dyn Disk, identity: &NodeIdentity) -> Result<(), StorageError> {
-    let failed = |error| StorageError::io(disk, FILE_NAME)(error);
+    let failed = |error| StorageError::io(disk, IDENTITY_NAME)(error);
     let text = || {
         let identity = serde_json::value::to_raw_value(identity)?;
         let crc32 = crc32fast::hash(identity.get().as_bytes());
@@ -201,18 +197,18 @@ fn write(disk: &dyn Disk, identity: &NodeIdentity) -> Result<(), StorageError> {
     let mut text = text().map_err(|error| failed(error.into()))?;
     text.push(b'\n');
     let replace = || {
-        let file = disk.create(TEMPORARY_NAME)?;
+        let file = disk.create(TEMPORARY_IDENTITY_NAME)?;
         file.write_at(&text, 0)?;
         file.sync()?;
         drop(file);
-        disk.rename(TEMPORARY_NAME, FILE_NAME)?;
+        disk.rename(TEMPORARY_IDENTITY_NAME, IDENTITY_NAME)?;
         disk.sync_names()
     };
     replace().map_err(failed)
 }
 
 fn damaged(disk: &dyn Disk, what: String) -> StorageError {
-    StorageError::Damaged { path: disk.path(FILE_NAME), offset: 0, what, advice: ADVICE }
+    StorageError::Damaged { path: disk.path(IDENTITY_NAME), offset: 0, what, advice: ADVICE }
 }
 
 /// The error for a file of a newer format, which may have fields that this version does not know.
@@ -224,5 +220,5 @@ fn newer(disk: &dyn Disk, text: &[u8]) -> Option<StorageError> {
 
 fn foreign(disk: &dyn Disk, format: u32) -> StorageError {
     let what = format!("written in format {format}; this version of the program knows format {FORMAT} only");
-    StorageError::Foreign { path: disk.path(FILE_NAME), what }
+    StorageError::Foreign { path: disk.path(IDENTITY_NAME), what }
 }

@@ -7,7 +7,6 @@ use serde_json::Value;
 use super::conflict::{is_usable, is_usable_name};
 use super::derive::{Occurrence, Root};
 use super::identity::Types;
-use crate::documents::text::pascal;
 use crate::references::{alias, subschemas, subschemas_mut};
 use crate::schema::dedup;
 
@@ -182,4 +181,14 @@ fn differences<'a>(schemas: &[&'a Value], found: &mut Vec<Vec<&'a Value>>) -> bo
         }
     }
     true
+}
+
+/// A name in one word: `raft.append_entries.reply` as `RaftAppendEntriesReply`.
+pub(crate) fn pascal(name: &str) -> String {
+    name.split(|letter: char| !letter.is_ascii_alphanumeric()).map(capitalized).collect()
+}
+
+fn capitalized(word: &str) -> String {
+    let mut letters = word.chars();
+    letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
 }

@@ -240,13 +240,3 @@ pub(crate) fn pretty(value: &Value) -> String {
 pub(crate) fn first_line(docs: &str) -> &str {
     docs.lines().next().unwrap_or_default()
 }
-
-/// A name in one word: `raft.append_entries.reply` as `RaftAppendEntriesReply`.
-pub(crate) fn pascal(name: &str) -> String {
-    name.split(|letter: char| !letter.is_ascii_alphanumeric()).map(capitalized).collect()
-}
-
-fn capitalized(word: &str) -> String {
-    let mut letters = word.chars();
-    letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
-}

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-use super::text::pascal;
+use crate::catalogue::pascal;
 use crate::references::subschemas_mut;
 
 /// What references to the schemas of a document begin with.

@@ -14,7 +14,7 @@ use crate::error::RpcError;
 use crate::server::content::list_items;
 use crate::server::requests::Envelope;
 use crate::server::response::Rejection;
-use crate::server::router::RequestSource;
+use crate::server::source::RequestSource;
 use crate::server::state::ServerState;
 use crate::websocket::{STUB_PROTOCOL, accept_key};
 

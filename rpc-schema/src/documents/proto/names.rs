@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::catalogue::pascal;
 use crate::compat::{MethodContract, ServiceContract};
-use crate::documents::text::pascal;
 
 /// What the names of all packages begin with.
 const ROOT: &str = "traitwire";

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::messages::Message;
 use super::names::{self, Names, default_json_name, snake};
-use crate::compat::MessageNumbers;
+use crate::catalogue::MessageNumbers;
 
 /// Text that grows line by line.
 #[derive(Default)]

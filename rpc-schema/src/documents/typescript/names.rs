@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::documents::text::pascal;
+use crate::catalogue::pascal;
 
 /// Words of the language that cannot name a type.
 const KEYWORDS: &str = "\

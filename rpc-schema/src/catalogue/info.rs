@@ -2,8 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::documents::text::pascal;
-use crate::documents::without_nulls;
+use super::names::pascal;
 use crate::{Catalogue, FieldNumbers, ServiceDescriptor};
 
 /// The name of the security scheme in OpenAPI documents.
@@ -30,7 +29,7 @@ const BEARER: &str = "bearer";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DocumentInfo {
     title: Option<String>,
-    version: Option<String>,
+    pub(crate) version: Option<String>,
     description: Option<String>,
     servers: Vec<String>,
     has_bearer_security: bool,
@@ -90,12 +89,12 @@ impl DocumentInfo {
     }
 
     /// The URLs of the servers, as OpenAPI and OpenRPC describe them.
-    pub(super) fn servers(&self) -> Vec<Value> {
+    pub(crate) fn servers(&self) -> Vec<Value> {
         self.servers.iter().map(|url| json!({ "url": url })).collect()
     }
 
     /// The security that every call needs, and the definition of the scheme, for an OpenAPI document.
-    pub(super) fn security(&self) -> Option<(Value, Value)> {
+    pub(crate) fn security(&self) -> Option<(Value, Value)> {
         let scheme = json!({ BEARER: { "type": "http", "scheme": "bearer" } });
         self.has_bearer_security.then(|| (json!([{ BEARER: [] }]), scheme))
     }
@@ -117,7 +116,7 @@ impl Catalogue {
     }
 
     /// The numbers of fields that are known.
-    pub(super) fn field_numbers(&self) -> &FieldNumbers {
+    pub(crate) fn field_numbers(&self) -> &FieldNumbers {
         &self.info.field_numbers
     }
 
@@ -134,19 +133,6 @@ impl Catalogue {
     /// What the author says about the program.
     pub(crate) fn description(&self) -> Option<&str> {
         self.info.description.as_deref()
-    }
-
-    /// The object `info` of OpenAPI and OpenRPC documents.
-    pub(super) fn info_object(&self, description: Option<String>) -> Value {
-        let fingerprint = self.fingerprint();
-        // Some generators give the version to a package, which must have a semantic one.
-        let version = self.info.version.clone().unwrap_or_else(|| format!("0.0.0+{fingerprint}"));
-        without_nulls(json!({
-            "title": self.title(),
-            "version": version,
-            "description": description,
-            "x-fingerprint": fingerprint,
-        }))
     }
 
     /// The name of a service in documents. Versions of one trait have the same name, so they also show their prefixes.

@@ -9,10 +9,10 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::contract::{Contract, check_format};
-use super::diff::{Finding, History, Rule, Severity, compare};
-use super::field_numbers::FieldNumbers;
 use crate::SchemaError;
+use crate::catalogue::FieldNumbers;
+use crate::compat::{Contract, check_format};
+use crate::diff::{Finding, History, Rule, Severity, compare};
 use crate::documents::proto::{record_numbers, undocumented_files};
 
 /// The format of the lock files that this version writes, and the only one that it reads.
