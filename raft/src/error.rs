@@ -90,7 +90,7 @@ impl fmt::Debug for FatalError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RaftError {
     /// The node has refused it. It is in no log.
-    #[error("refused: {0:?}")]
+    #[error("refused: {0}")]
     Refused(ClientRefusal),
     /// The command is longer than [`COMMAND_BYTES_MAX`](super::COMMAND_BYTES_MAX). It is in no log.
     #[error("the command has {bytes} bytes; the limit is {COMMAND_BYTES_MAX}")]
@@ -107,7 +107,7 @@ pub enum RaftError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// It was refused: nothing has changed.
-    #[error("refused: {0:?}")]
+    #[error("refused: {0}")]
     Refused(ChangeRefusal),
     /// This node has lost the leadership, or has stopped, before the change was committed: it may or may not take
     /// effect.

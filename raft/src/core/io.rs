@@ -282,16 +282,20 @@ pub enum ReadResult {
 }
 
 /// Why a client's proposal or read was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientRefusal {
     /// This node does not lead. The leader, if it is known, does.
+    #[error("this node is not the leader{}", .0.map(|id| format!(": node {id} is")).unwrap_or_default())]
     NotLeader(Option<NodeId>),
     /// This node is handing its leadership over.
+    #[error("this node is handing its leadership over")]
     Transferring,
     /// Too much is pending: [`RaftConfig::uncommitted_bytes_max`](super::RaftConfig::uncommitted_bytes_max) or
     /// [`RaftConfig::reads_max`](super::RaftConfig::reads_max).
+    #[error("too many commands or reads are pending")]
     TooMuch,
     /// The disk is full.
+    #[error("the disk is full")]
     DiskFull,
 }
 

@@ -39,35 +39,45 @@ pub enum ChangeResult {
 }
 
 /// Why a change of the membership was refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeRefusal {
     /// This node does not lead. The leader, if it is known, does.
+    #[error("this node is not the leader{}", .0.map(|id| format!(": node {id} is")).unwrap_or_default())]
     NotLeader(Option<NodeId>),
     /// This leader has not yet committed an entry of its own term (Ongaro's note of 2015 on single-server changes). Try
     /// again soon.
+    #[error("the leader has not committed an entry of its term yet")]
     NotReady,
     /// Another change is in progress: the newest membership is joint or not committed, or a learner has yet to become a
     /// voter.
+    #[error("another change is in progress")]
     InProgress {
         /// The node that is being added, removed or promoted, if the change is about one node.
         node: Option<NodeId>,
     },
     /// There is no such member, or it is not a learner that could be promoted.
+    #[error("node {0} is not a member, or cannot be promoted")]
     NoMember(NodeId),
     /// This member already has the id, the incarnation or the URL.
+    #[error("node {0} already has this id, incarnation or URL")]
     Exists(NodeId),
     /// The cluster would have no voters.
+    #[error("the cluster would have no voters")]
     LastVoter,
     /// The cluster would have more than [`MEMBERS_MAX`](crate::core::MEMBERS_MAX) nodes, or a URL of more than
     /// [`URL_BYTES_MAX`](crate::core::URL_BYTES_MAX) bytes.
+    #[error("the cluster would have too many members, or a URL is too long")]
     TooLarge,
     /// Less than a majority of the remaining voters has answered recently.
+    #[error("the remaining voters have no majority: the nodes {missing:?} do not answer")]
     NoMajority {
         /// The voters that have not.
         missing: Vec<NodeId>,
     },
     /// This node is handing its leadership over.
+    #[error("this node is handing its leadership over")]
     Transferring,
     /// The disk is full.
+    #[error("the disk is full")]
     DiskFull,
 }
