@@ -180,7 +180,7 @@ pub use traitwire_schema::{
     Compat, Idempotency, MethodDescriptor, Parameters, Resume, ServiceDescriptor, StreamDescriptor, schema_of,
 };
 #[cfg(feature = "client")]
-pub use transport::{CoalesceLimits, HttpTransport};
+pub use transport::{CoalesceLimits, HttpClientSource, HttpTransport};
 #[cfg(feature = "testing")]
 pub use transport::{Faults, FaultyTransport};
 pub use transport::{InProcessTransport, Transport};

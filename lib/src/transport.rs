@@ -15,6 +15,8 @@ mod lines;
 #[cfg(feature = "client")]
 pub(crate) mod receive;
 #[cfg(feature = "client")]
+mod renewing;
+#[cfg(feature = "client")]
 mod table;
 #[cfg(feature = "client")]
 mod websocket;
@@ -28,5 +30,7 @@ pub use faulty::{Faults, FaultyTransport};
 pub use in_process::InProcessTransport;
 pub use interface::Transport;
 pub(crate) use interface::with_timer;
+#[cfg(feature = "client")]
+pub use renewing::HttpClientSource;
 #[cfg(feature = "client")]
 pub(crate) use websocket::WebSocketTransport;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use traitwire::HttpClientSource;
 use traitwire::http::HeaderValue;
 
 use super::storage::IdentityFile;
@@ -29,7 +30,7 @@ pub struct Profile {
     pub run: Option<RunId>,
     /// Presents the certificate of this node to the others, if the cluster uses certificates; see
     /// [`NodeConfig::certificate`](crate::rsm::NodeConfig::certificate).
-    pub http: Option<reqwest::Client>,
+    pub http: Option<HttpClientSource>,
 }
 
 impl Profile {

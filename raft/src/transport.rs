@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use traitwire::http::{HeaderName, HeaderValue};
 use traitwire::sync::{Mutex, RwLock};
-use traitwire::{CoalesceLimits, PEER, Retry, RpcClient, RpcClientBuilder, RpcError, RpcResult};
+use traitwire::{CoalesceLimits, HttpClientSource, PEER, Retry, RpcClient, RpcClientBuilder, RpcError, RpcResult};
 
 use super::core::{Reply, Request};
 use super::own_urls::OwnUrls;
@@ -139,7 +139,7 @@ impl RpcTransport {
 }
 
 /// The settings of the clients with which the node `from` calls others. Its callers decide which calls to repeat.
-pub(crate) fn node_client(http: Option<&reqwest::Client>, from: NodeId, url: &str) -> RpcClientBuilder {
+pub(crate) fn node_client(http: Option<&HttpClientSource>, from: NodeId, url: &str) -> RpcClientBuilder {
     let client_id = usize::try_from(from).unwrap_or(usize::MAX);
     let client = RpcClient::builder(url).client_id(client_id).retry(Retry::only_declared());
     match http {

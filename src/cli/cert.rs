@@ -1,6 +1,6 @@
 //! `traitwire cert`: creates the certificates with which nodes, operators and clients identify themselves.
 
-mod revoked;
+mod authority;
 
 use std::fs::DirBuilder;
 use std::net::IpAddr;
@@ -10,12 +10,13 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256, SanType,
 };
 use serde_json::json;
 use traitwire_kv::kv_raft::raft::Caller;
 
+use self::authority::Authority;
 use super::arguments::DEFAULT_CLUSTER;
 use super::failure::Failure;
 use super::files::{cannot_write, replace};
@@ -106,10 +107,10 @@ pub(super) struct Client {
 /// Revoke a certificate whose key may be known to others.
 ///
 /// Adds it to the list of revoked certificates in `ca.pem`. Copy that file to all nodes: within a second they refuse
-/// the certificate, also on connections that are open.
+/// the certificate, also on connections that are open. They also stop sending to a node that has it.
 ///
-/// Exit codes: 0 revoked; 1 there is no authority or no such certificate, or the folder cannot be written; 2 wrong
-/// usage.
+/// Exit codes: 0 revoked; 1 there is no authority, it has not issued the certificate, or the folder cannot be written;
+/// 2 wrong usage.
 #[derive(Args)]
 pub(super) struct Revoke {
     /// The certificate, such as `traitwire-certs/ada.pem`.
@@ -148,7 +149,7 @@ impl Cert {
                 (common, files)
             }
             Self::Revoke(Revoke { certificate, common }) => {
-                let list = revoked::add(&common.dir, &certificate)?;
+                let list = Authority::read(&common.dir)?.revoke(&certificate)?;
                 if common.json {
                     print_line(json!({ "revoked": certificate, "list": list }))?;
                 } else {
@@ -205,6 +206,9 @@ pub(super) fn create_authority(folder: &Path, cluster: &str, days: u32) -> Resul
     }
     DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| cannot_write(folder, &error))?;
     let mut params = params(format!("traitwire cluster {cluster}"), days);
+    // A list of revoked certificates applies to all authorities with the name of its issuer. If a successor had the
+    // same name, all its certificates would be refused, because it has not signed the list.
+    params.distinguished_name.push(DnType::OrganizationalUnitName, format!("{:016x}", fastrand::u64(..)));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(Failure::new)?;
@@ -221,7 +225,7 @@ pub(super) fn create(
     hosts: &[String],
     days: u32,
 ) -> Result<Files, Failure> {
-    let issuer = issuer(folder)?;
+    let issuer = Authority::read(folder)?.issuer;
     let mut params = params(caller.to_string(), days);
     let uri = caller.uri(cluster).try_into().map_err(Failure::new)?;
     params.subject_alt_names.push(SanType::URI(uri));
@@ -242,18 +246,6 @@ pub(super) fn create(
     let files = Files::of_caller(folder, caller);
     write(&files, &certificate.pem(), &key)?;
     Ok(files)
-}
-
-/// The authority in a folder, for signing.
-fn issuer(folder: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
-    let authority = Files::of_authority(folder);
-    let read = |path: &Path| {
-        let cannot = |error| Failure::new(format!("{}: {error}; create it with `traitwire cert ca`", path.display()));
-        std::fs::read_to_string(path).map_err(cannot)
-    };
-    let unusable = |error: rcgen::Error| Failure::new(format!("the authority in {}: {error}", folder.display()));
-    let key = KeyPair::from_pem(&read(&authority.key)?).map_err(unusable)?;
-    Issuer::from_ca_cert_pem(&read(&authority.certificate)?, key).map_err(unusable)
 }
 
 fn params(name: String, days: u32) -> CertificateParams {

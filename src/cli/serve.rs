@@ -248,7 +248,7 @@ impl Serve {
             .election_timeout(self.options.election_timeout)
             .heartbeat(self.options.heartbeat);
         (config.peers, config.bootstrap, config.join) = (peers, self.bootstrap, join);
-        config.http = tls.map(Tls::http_client);
+        config.http = tls.map(Tls::renewing_http_client);
         config.check().map_err(|error| {
             let argument = match &error {
                 ConfigError::Time { name: "heartbeat", .. } | ConfigError::Heartbeat { .. } => "--heartbeat",

@@ -88,8 +88,13 @@ impl Credentials {
 
     /// What the caller with the certificate of this name needs, or one without a certificate.
     pub(crate) fn tls(&self, name: Option<&str>) -> Tls {
+        self.tls_trusting(name, self.file("ca.pem"))
+    }
+
+    /// The same with another file of authorities.
+    pub(crate) fn tls_trusting(&self, name: Option<&str>, authorities: PathBuf) -> Tls {
         let file = |kind: &str| name.map(|name| self.file(&format!("{name}.{kind}")));
-        let (certificate, key, authorities) = (file("pem"), file("key"), Some(self.file("ca.pem")));
+        let (certificate, key, authorities) = (file("pem"), file("key"), Some(authorities));
         Tls::open(TlsFiles { certificate, key, authorities, requires_certificates: false }).unwrap()
     }
 

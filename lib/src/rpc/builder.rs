@@ -13,7 +13,7 @@ use crate::layer::Layer;
 use crate::retry::Retry;
 use crate::transport::Transport;
 #[cfg(feature = "client")]
-use crate::transport::{CoalesceLimits, HttpTransport, WebSocketTransport};
+use crate::transport::{CoalesceLimits, HttpClientSource, HttpTransport, WebSocketTransport};
 
 /// The default timeout of a call.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ enum Target {
     #[cfg(feature = "client")]
     Http {
         url: String,
-        client: Option<reqwest::Client>,
+        client: Option<HttpClientSource>,
         limits: CoalesceLimits,
         websockets: usize,
     },
@@ -129,11 +129,11 @@ impl RpcClientBuilder {
         self
     }
 
-    /// Sends HTTP requests with `client`, which brings settings of its own, such as proxies, timeouts and TLS.
+    /// Sends HTTP requests with a [`reqwest::Client`] that has settings of its own, such as proxies, timeouts and TLS.
     #[cfg(feature = "client")]
-    pub fn http_client(mut self, http: reqwest::Client) -> Self {
+    pub fn http_client(mut self, http: impl Into<HttpClientSource>) -> Self {
         if let Target::Http { client, .. } = &mut self.target {
-            *client = Some(http);
+            *client = Some(http.into());
         }
         self
     }
@@ -153,15 +153,15 @@ impl RpcClientBuilder {
         let transport: Arc<dyn Transport> = match self.target {
             Target::Transport(transport) => transport,
             #[cfg(feature = "client")]
-            Target::Http { url, client, limits, websockets } => {
-                let http = match client {
-                    None => HttpTransport::new(&url, limits),
-                    Some(client) => HttpTransport::with_client(&url, client, limits),
+            Target::Http { url, client: None, limits, websockets } => {
+                with_websockets(HttpTransport::new(&url, limits), Arc::clone(&headers), websockets)
+            }
+            #[cfg(feature = "client")]
+            Target::Http { url, client: Some(source), limits, websockets } => {
+                let connect = move |client, headers| {
+                    with_websockets(HttpTransport::with_client(&url, client, limits.clone()), headers, websockets)
                 };
-                match websockets {
-                    0 => Arc::new(http),
-                    count => Arc::new(WebSocketTransport::new(http, Arc::clone(&headers), count)),
-                }
+                source.transport(Arc::clone(&headers), Arc::new(connect))
             }
         };
         RpcClient {
@@ -175,6 +175,14 @@ impl RpcClientBuilder {
                 pipeline: Arc::new(Pipeline::new(self.retry, self.layers, transport)),
             }),
         }
+    }
+}
+
+#[cfg(feature = "client")]
+fn with_websockets(http: HttpTransport, headers: Arc<HeaderMap>, count: usize) -> Arc<dyn Transport> {
+    match count {
+        0 => Arc::new(http),
+        count => Arc::new(WebSocketTransport::new(http, headers, count)),
     }
 }
 

@@ -10,6 +10,8 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_platform_verifier::Verifier;
 
 use super::files::{Tls, provider};
+use crate::sync::Mutex;
+use crate::transport::HttpClientSource;
 use crate::transport::http_client::http_settings;
 
 impl Tls {
@@ -18,6 +20,20 @@ impl Tls {
     pub fn http_client(&self) -> reqwest::Client {
         let client = http_settings().tls_backend_preconfigured(client_config(Some(self)));
         client.build().expect("the settings of the client are constant")
+    }
+
+    /// The same for programs that run for long: when the files change, later calls use new connections. So they present
+    /// a renewed certificate before the old one is refused, and no longer reach a server whose certificate is revoked.
+    pub fn renewing_http_client(&self) -> HttpClientSource {
+        let (tls, in_use) = (self.clone(), Mutex::new((self.current(), Arc::new(self.http_client()))));
+        HttpClientSource::renewing(move || {
+            let (certificates, client) = &mut *in_use.lock();
+            let current = tls.current();
+            if !Arc::ptr_eq(certificates, &current) {
+                (*certificates, *client) = (current, Arc::new(tls.http_client()));
+            }
+            Arc::clone(client)
+        })
     }
 }
 

@@ -5,12 +5,17 @@ use std::io::{Error, ErrorKind, IoSlice, Result};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use rustls::pki_types::UnixTime;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
 use super::files::{Certificates, Tls};
+use crate::log::LogThrottle;
+
+/// Limits the reports about connections that were ended: one caller may have many.
+static ENDED_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(1));
 
 /// A connection of a [`TlsListener`](crate::TlsListener).
 ///
@@ -41,6 +46,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
             let checked = verifier.verify_client_cert(certificate, intermediates, UnixTime::now());
             checked.map_err(|error| {
                 let message = format!("the certificate of the caller is no longer accepted: {error}");
+                if let Some(suppressed) = ENDED_LOG.permit() {
+                    tracing::warn!(suppressed, "ended a connection: {message}");
+                }
                 Error::new(ErrorKind::PermissionDenied, message)
             })?;
         }

@@ -80,7 +80,7 @@ pub struct TlsFiles {
 /// let listener = tls.listener(tokio::net::TcpListener::bind("0.0.0.0:7101").await?)?;
 /// tokio::spawn(HttpServer::new(ClockServer::new(Fixed)).serve(listener, std::future::pending()));
 ///
-/// let client = RpcClient::builder("https://node-1.example:7101").http_client(tls.http_client()).build();
+/// let client = RpcClient::builder("https://node-1.example:7101").http_client(tls.renewing_http_client()).build();
 /// assert_eq!(ClockStub::new(client).now().await?, 12);
 /// # Ok(())
 /// # }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 
-use traitwire::RpcClient;
 use traitwire::sync::{Mutex, RwLock};
+use traitwire::{HttpClientSource, RpcClient};
 
 use crate::own_urls::OwnUrls;
 use crate::services::member::MembersStub;
@@ -15,7 +15,7 @@ use crate::transport::node_client;
 /// The other nodes, as the membership names them.
 pub(super) struct Others {
     id: NodeId,
-    http: Option<reqwest::Client>,
+    http: Option<HttpClientSource>,
     /// URLs from the command line, which take precedence over those in the membership.
     own_urls: Mutex<OwnUrls>,
     nodes: RwLock<BTreeMap<NodeId, Other>>,
@@ -37,7 +37,7 @@ impl Other {
 
 impl Others {
     /// The nodes at these URLs. The list may include node `id` itself.
-    pub(super) fn with_urls(id: NodeId, urls: &BTreeMap<NodeId, String>, http: Option<reqwest::Client>) -> Self {
+    pub(super) fn with_urls(id: NodeId, urls: &BTreeMap<NodeId, String>, http: Option<HttpClientSource>) -> Self {
         let others = urls.iter().filter(|(peer, _)| **peer != id);
         let nodes = others.map(|(peer, url)| (*peer, connect(http.as_ref(), id, url))).collect();
         Self { id, http, own_urls: Mutex::new(OwnUrls::new(urls)), nodes: RwLock::new(nodes) }
@@ -99,7 +99,7 @@ impl Others {
     }
 }
 
-fn connect(http: Option<&reqwest::Client>, from: NodeId, url: &str) -> Other {
+fn connect(http: Option<&HttpClientSource>, from: NodeId, url: &str) -> Other {
     Other::new(Some(url.to_owned()), node_client(http, from, url).build())
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use traitwire::http::HeaderValue;
-use traitwire::{Code, PEER};
+use traitwire::{Code, HttpClientSource, PEER};
 
 use super::founding::Answer;
 use crate::Status;
@@ -31,14 +31,14 @@ const LEADER_LOOKS_EVERY: Duration = Duration::from_secs(10);
 /// Clients for other nodes by URL, and the answers of those nodes.
 pub(super) struct Asker {
     id: NodeId,
-    http: Option<reqwest::Client>,
+    http: Option<HttpClientSource>,
     stubs: BTreeMap<String, (RaftStub, MembersStub)>,
     /// What the other nodes have answered last, and when.
     heard: BTreeMap<NodeId, (Instant, IdentifyReply)>,
 }
 
 impl Asker {
-    pub(super) fn new(id: NodeId, http: Option<reqwest::Client>) -> Self {
+    pub(super) fn new(id: NodeId, http: Option<HttpClientSource>) -> Self {
         Self { id, http, stubs: BTreeMap::new(), heard: BTreeMap::new() }
     }
 

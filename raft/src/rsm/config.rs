@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use traitwire::HttpClientSource;
 use traitwire::http::HeaderValue;
 
 use crate::services::raft::{ClusterId, NodeId};
@@ -49,7 +50,7 @@ pub struct NodeConfig {
     /// See [`NodeConfig::heartbeat`].
     pub heartbeat: Duration,
     /// See [`NodeConfig::certificate`].
-    pub http: Option<reqwest::Client>,
+    pub http: Option<HttpClientSource>,
 }
 
 /// The settings of an [`RsmHandle`](super::RsmHandle).
@@ -105,10 +106,11 @@ impl NodeConfig {
     }
 
     /// Makes callers identify themselves with certificates, which name them as [`Caller`](crate::Caller) describes.
-    /// `http` presents this node's certificate to the others. Serve the node with a listener that speaks TLS.
+    /// `http` presents this node's certificate to the others. With `Tls::renewing_http_client`, the node stops sending
+    /// to a peer once its certificate is revoked. Serve the node with a listener that speaks TLS.
     #[must_use]
-    pub fn certificate(mut self, http: reqwest::Client) -> Self {
-        self.http = Some(http);
+    pub fn certificate(mut self, http: impl Into<HttpClientSource>) -> Self {
+        self.http = Some(http.into());
         self
     }
 

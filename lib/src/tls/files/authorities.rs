@@ -30,7 +30,9 @@ pub(super) fn authorities(file: File<'_>) -> Result<Authorities<'_>, TlsError> {
         roots.add(authority).map_err(|error| unusable(path, &error))?;
     }
     let revoked: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(pem).collect();
-    let revoked = revoked.map_err(|error| unusable(path, &error))?;
+    let mut revoked = revoked.map_err(|error| unusable(path, &error))?;
+    // webpki consults only the first list of an authority, and a list that was appended is the newer one.
+    revoked.reverse();
     Ok(Authorities { path, roots: Arc::new(roots), revoked, expire })
 }
 

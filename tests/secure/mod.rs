@@ -1,5 +1,7 @@
 //! A cluster with certificates: which calls they allow, and how they are renewed while clients write.
 
+mod revocation;
+
 use std::path::Path;
 use std::process::Output;
 use std::sync::Arc;
@@ -8,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::StreamExt;
 use serde_json::json;
 use tokio::process::Command;
-use traitwire::{Code, RpcClient};
+use traitwire::{Code, HttpClientSource, RpcClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
-use traitwire_kv::services::kv::KeyRange;
+use traitwire_kv::services::kv::{KeyRange, KvStub};
 use traitwire_kv::services::raft::{Raft as _, RaftStub, Sender, TimeoutNowArgs};
 use traitwire_kv::services::watch::{Changes, KvWatch, KvWatchStub};
 use traitwire_raft::client::ClusterTransport;
@@ -29,13 +31,16 @@ pub(crate) struct Secured {
 impl Secured {
     pub(crate) async fn start() -> Self {
         let mut secured = Self { machines: Machines::secured(3), credentials: Credentials::create(3).await };
-        let peers = secured.machines.peers([1, 2, 3]);
         for id in 1..=3 {
-            let files = secured.credentials.arguments(id);
-            let files: Vec<_> = files.iter().map(|argument| argument.to_str().unwrap()).collect();
-            secured.machines.start_with_peers(id, &peers, &files).await;
+            secured.start_node(id, &[]).await;
         }
         secured
+    }
+
+    async fn start_node(&mut self, id: u64, more: &[&str]) {
+        let (peers, files) = (self.machines.peers(self.machines.ids()), self.credentials.arguments(id));
+        let files: Vec<_> = files.iter().map(|argument| argument.to_str().unwrap()).collect();
+        self.machines.start_with_peers(id, &peers, &[&files, more].concat()).await;
     }
 
     /// Adds a token with these rights, and waits until all nodes know it.
@@ -57,8 +62,8 @@ impl Secured {
     }
 
     /// A client with the certificate of this name.
-    fn http(&self, name: &str) -> reqwest::Client {
-        self.credentials.tls(Some(name)).http_client()
+    fn http(&self, name: &str) -> HttpClientSource {
+        self.credentials.tls(Some(name)).renewing_http_client()
     }
 
     fn rpc(&self, name: &str) -> RpcClient {
@@ -223,7 +228,11 @@ async fn a_watch_ends_with_its_token_and_not_before() {
 /// new one, and then the old one goes.
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_and_their_authority_are_renewed_under_load() {
-    let mut secured = Secured::start().await;
+    let mut secured = Secured { machines: Machines::secured(3), credentials: Credentials::create(3).await };
+    for id in 1..=3 {
+        // An election on a busy machine would fail calls that are not repeated.
+        secured.start_node(id, &["--election-timeout", "2s"]).await;
+    }
     secured.credentials.cert(&["client", "ada"]).await;
     let is_done = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..4)
@@ -240,8 +249,18 @@ async fn certificates_and_their_authority_are_renewed_under_load() {
         })
         .collect();
 
+    // These clients repeat nothing, and two of the nodes forward their calls.
+    secured.kv("ada").try_put("first", "x", 0, PATIENCE).await.unwrap();
+    let is_renewed = Arc::new(AtomicBool::new(false));
+    let tls = secured.credentials.tls(Some("ada"));
+    let first_expiry = tls.expires();
+    let plain_writers = [1, 2, 3].map(|id| {
+        let client = RpcClient::builder(secured.machines.url(id)).http_client(tls.renewing_http_client()).websockets(1);
+        tokio::spawn(write_until(is_renewed.clone(), KvStub::new(client.build()), format!("plain-{id}")))
+    });
+
     let new = Credentials::create(3).await;
-    new.cert(&["client", "ada"]).await;
+    new.cert(&["client", "ada", "--days", "30"]).await;
     let ca = secured.credentials.file("ca.pem");
     let read = |path: &Path| std::fs::read_to_string(path).unwrap();
     let new_ca = read(&new.file("ca.pem"));
@@ -254,8 +273,13 @@ async fn certificates_and_their_authority_are_renewed_under_load() {
         }
     }
     in_use(&secured, 2).await;
+    until(PATIENCE, "the new certificate of the client", async || (tls.expires() != first_expiry).then_some(())).await;
     std::fs::write(&ca, new_ca).unwrap();
     in_use(&secured, 3).await;
+    is_renewed.store(true, Ordering::Relaxed);
+    for writer in plain_writers {
+        writer.await.unwrap();
+    }
 
     // All connections to a node that has restarted are new.
     secured.machines.crash_and_restart(2).await;
@@ -264,6 +288,12 @@ async fn certificates_and_their_authority_are_renewed_under_load() {
     is_done.store(true, Ordering::Relaxed);
     for writer in writers {
         assert!(writer.await.unwrap() > 0);
+    }
+}
+
+async fn write_until(is_done: Arc<AtomicBool>, kv: KvStub, key: String) {
+    for version in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+        kv.put(key.as_str(), "x", version, None, None).await.unwrap();
     }
 }
 

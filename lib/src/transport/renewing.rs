@@ -1,0 +1,102 @@
+//! HTTP clients that are replaced while a program runs, and the transport that follows them.
+
+use std::fmt;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::HeaderMap;
+use reqwest::Client;
+
+use super::interface::Transport;
+use crate::call::Call;
+use crate::error::RpcResult;
+use crate::sync::Mutex;
+
+/// Returns the HTTP client for the next call.
+type Latest = Arc<dyn Fn() -> Arc<Client> + Send + Sync>;
+
+/// Makes a transport over an HTTP client, for calls with the given headers. The transport keeps deadlines.
+type Connect = Arc<dyn Fn(Client, Arc<HeaderMap>) -> Arc<dyn Transport> + Send + Sync>;
+
+/// Provides the HTTP client for [`RpcClientBuilder::http_client`](crate::RpcClientBuilder::http_client). A
+/// [`reqwest::Client`] converts into a source that never changes.
+#[derive(Clone)]
+pub struct HttpClientSource(Source);
+
+#[derive(Clone)]
+enum Source {
+    Fixed(Client),
+    Renewing(Latest),
+}
+
+impl HttpClientSource {
+    /// A source that asks `latest` before each call. Once that returns another `Arc`, calls use new connections. Calls
+    /// and streams that are under way finish on the old ones.
+    pub fn renewing(latest: impl Fn() -> Arc<Client> + Send + Sync + 'static) -> Self {
+        Self(Source::Renewing(Arc::new(latest)))
+    }
+
+    /// A transport over the clients of this source.
+    pub(crate) fn transport(self, headers: Arc<HeaderMap>, connect: Connect) -> Arc<dyn Transport> {
+        match self.0 {
+            Source::Fixed(client) => connect(client, headers),
+            Source::Renewing(latest) => Arc::new(RenewingTransport::new(latest, connect, headers)),
+        }
+    }
+}
+
+impl From<Client> for HttpClientSource {
+    fn from(client: Client) -> Self {
+        Self(Source::Fixed(client))
+    }
+}
+
+impl fmt::Debug for HttpClientSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HttpClientSource").finish_non_exhaustive()
+    }
+}
+
+/// Sends each call with the latest HTTP client.
+struct RenewingTransport {
+    latest: Latest,
+    connect: Connect,
+    headers: Arc<HeaderMap>,
+    /// The client of the last call, and the transport over it.
+    in_use: Mutex<(Arc<Client>, Arc<dyn Transport>)>,
+}
+
+impl RenewingTransport {
+    fn new(latest: Latest, connect: Connect, headers: Arc<HeaderMap>) -> Self {
+        let client = latest();
+        let transport = connect(Client::clone(&client), Arc::clone(&headers));
+        Self { latest, connect, headers, in_use: Mutex::new((client, transport)) }
+    }
+
+    fn current(&self) -> Arc<dyn Transport> {
+        let (client, transport) = &mut *self.in_use.lock();
+        let latest = (self.latest)();
+        if !Arc::ptr_eq(client, &latest) {
+            *transport = (self.connect)(Client::clone(&latest), Arc::clone(&self.headers));
+            *client = latest;
+        }
+        Arc::clone(transport)
+    }
+}
+
+#[async_trait]
+impl Transport for RenewingTransport {
+    async fn send(&self, call: Call) -> RpcResult<Bytes> {
+        // Each call holds its transport, so one that was replaced closes its connections after the last reply.
+        self.current().send(call).await
+    }
+
+    fn keeps_deadlines(&self) -> bool {
+        true
+    }
+
+    fn for_headers(&self, headers: &Arc<HeaderMap>) -> Option<Arc<dyn Transport>> {
+        Some(Arc::new(Self::new(Arc::clone(&self.latest), Arc::clone(&self.connect), Arc::clone(headers))))
+    }
+}

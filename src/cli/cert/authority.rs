@@ -1,0 +1,117 @@
+//! The authority in a folder, and its list of revoked certificates (RFC 5280, section 5). Both are in one file, which
+//! also has other authorities and their lists while the authority is being replaced.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use rcgen::{CertificateRevocationListParams, Issuer, KeyIdMethod, KeyPair, RevokedCertParams, SerialNumber};
+use x509_parser::parse_x509_crl;
+use x509_parser::pem::parse_x509_pem;
+
+use super::{AUTHORITY_DAYS, DAY, Files};
+use crate::cli::failure::Failure;
+use crate::cli::files::replace;
+
+/// What each block of a PEM file begins with.
+const BEGIN: &str = "-----BEGIN ";
+
+/// The authority whose key is in a folder.
+pub(super) struct Authority {
+    pub(super) issuer: Issuer<'static, KeyPair>,
+    /// Its name in DER, by which certificates and lists refer to it.
+    name: Vec<u8>,
+    path: PathBuf,
+    /// All PEM blocks of its file.
+    blocks: Vec<String>,
+}
+
+impl Authority {
+    pub(super) fn read(folder: &Path) -> Result<Self, Failure> {
+        let files = Files::of_authority(folder);
+        let read = |path: &Path| {
+            let cannot = |error| unusable(path, format!("{error}; create it with `traitwire cert ca`"));
+            std::fs::read_to_string(path).map_err(cannot)
+        };
+        let key = KeyPair::from_pem(&read(&files.key)?).map_err(|error| unusable(&files.key, error))?;
+        let path = files.certificate;
+        let text = read(&path)?;
+        let blocks: Vec<_> = text.split(BEGIN).skip(1).map(|rest| format!("{BEGIN}{}\n", rest.trim_end())).collect();
+        let Some((block, name)) = blocks.iter().find_map(|block| Some((block, subject_with_key(block, &key)?))) else {
+            let key = files.key.display();
+            return Err(unusable(&path, format!("it has no certificate for {key}: use both files of one authority")));
+        };
+        let issuer = Issuer::from_ca_cert_pem(block, key).map_err(|error| unusable(&path, error))?;
+        Ok(Self { issuer, name, path, blocks })
+    }
+
+    /// Adds a certificate to the list, and returns the file with the list.
+    pub(super) fn revoke(self, certificate: &Path) -> Result<PathBuf, Failure> {
+        let mut serials = vec![self.serial(certificate)?];
+        let mut kept = String::new();
+        for block in &self.blocks {
+            match self.revoked_serials(block) {
+                Some(earlier) => serials.extend(earlier),
+                None => kept.push_str(block),
+            }
+        }
+        serials.sort();
+        serials.dedup();
+        let now = SystemTime::now();
+        let list = CertificateRevocationListParams {
+            this_update: now.into(),
+            next_update: (now + DAY * AUTHORITY_DAYS).into(),
+            crl_number: SerialNumber::from(now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()),
+            issuing_distribution_point: None,
+            revoked_certs: serials.into_iter().map(|serial| revocation(serial, now)).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        let list = list.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(Failure::new)?;
+        replace(&self.path, 0o644, &format!("{kept}{list}"))?;
+        Ok(self.path)
+    }
+
+    /// The serial number of a certificate. Fails if the list of this authority would have no effect on it.
+    fn serial(&self, path: &Path) -> Result<Vec<u8>, Failure> {
+        let bytes = std::fs::read(path).map_err(|error| unusable(path, error))?;
+        let missing = || unusable(path, "there is no certificate in PEM format");
+        let (_, pem) = parse_x509_pem(&bytes).map_err(|_| missing())?;
+        let certificate = pem.parse_x509().map_err(|_| missing())?;
+        if certificate.is_ca() {
+            return Err(unusable(path, "an authority cannot be revoked: replace it"));
+        }
+        if certificate.issuer().as_raw() != self.name {
+            return Err(unusable(path, "another authority has issued it: name the folder of that one with --dir"));
+        }
+        Ok(certificate.raw_serial().to_vec())
+    }
+
+    /// The serial numbers in a block, if it is a list of this authority.
+    fn revoked_serials(&self, block: &str) -> Option<Vec<Vec<u8>>> {
+        let (_, pem) = parse_x509_pem(block.as_bytes()).ok()?;
+        let (_, list) = parse_x509_crl(&pem.contents).ok()?;
+        let serials = list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec());
+        (list.issuer().as_raw() == self.name).then(|| serials.collect())
+    }
+}
+
+/// The name in a block, if it is a certificate for this key.
+fn subject_with_key(block: &str, key: &KeyPair) -> Option<Vec<u8>> {
+    let (_, pem) = parse_x509_pem(block.as_bytes()).ok()?;
+    let certificate = pem.parse_x509().ok()?;
+    let has_key = certificate.public_key().subject_public_key.data == key.public_key_raw();
+    has_key.then(|| certificate.subject().as_raw().to_vec())
+}
+
+fn revocation(serial: Vec<u8>, time: SystemTime) -> RevokedCertParams {
+    RevokedCertParams {
+        serial_number: SerialNumber::from(serial),
+        revocation_time: time.into(),
+        reason_code: None,
+        invalidity_date: None,
+    }
+}
+
+fn unusable(path: &Path, problem: impl Display) -> Failure {
+    Failure::new(format!("{}: {problem}", path.display()))
+}
