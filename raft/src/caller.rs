@@ -2,9 +2,11 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::time::Duration;
 
 use tokio::sync::watch;
 use traitwire::http::Extensions;
+use traitwire::log::{Excerpt, LogThrottle};
 use traitwire::stream::{self, ItemSender, RpcStream};
 use traitwire::{Bytes, Call, CallContext, ClientCertificate, Code, Layer, Next, RpcError, RpcResult};
 
@@ -109,8 +111,22 @@ impl RequireCaller {
         Self { cluster: cluster.into() }
     }
 
+    fn log_unknown(&self, call: &Call) {
+        static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(1));
+        let Some(suppressed) = THROTTLE.permit() else { return };
+        match call.extensions.get::<ClientCertificate>() {
+            Some(certificate) => {
+                let (uris, cluster) = (certificate.uris().join(", "), &self.cluster);
+                let uris = Excerpt(&uris);
+                tracing::warn!(suppressed, "refused a call: `{uris}` is not a caller of the cluster `{cluster}`");
+            }
+            None => tracing::warn!(suppressed, "refused a call: the caller has no certificate and no token"),
+        }
+    }
+
     fn check(&self, call: &Call) -> RpcResult<()> {
         let Some(caller) = Caller::from_extensions(&call.extensions, &self.cluster) else {
+            self.log_unknown(call);
             let message = format!(
                 "a certificate of the cluster `{}` is needed, or a token if this node accepts them: see `traitwire \
                  cert` and `traitwire token`",

@@ -4,6 +4,7 @@ mod console;
 mod join;
 mod metrics;
 mod options;
+mod security;
 mod settings;
 mod stop;
 mod tokens;
@@ -32,7 +33,8 @@ use traitwire_kv::watch::ReadState;
 use self::join::Joining;
 pub(super) use self::options::NodeOptions;
 use self::options::{listen_address, peer};
-use self::settings::{ClientAuth, check_writable};
+use self::security::{ClientAuth, RequireToken};
+use self::settings::check_writable;
 use self::stop::stop_requested;
 use self::tokens::{RecognizeTokens, TokenFile};
 use self::traces::Traces;
@@ -101,9 +103,9 @@ pub(super) struct Serve {
     stop_with_stdin: bool,
     #[command(flatten)]
     certificates: CertificateFiles,
-    /// Whether a connection needs a certificate: `required`, or `optional` with --tokens. With `optional`, anybody can
-    /// read health checks, metrics, the status and documents; calls still need a certificate or a token.
-    #[arg(long, value_enum)]
+    /// Whether clients identify themselves by certificates; nodes always do. The default is `required`, or `optional`
+    /// with --tokens. Unless it is `required`, anybody can read health checks, metrics, the status and documents.
+    #[arg(long, value_enum, requires = "cert_file")]
     client_auth: Option<ClientAuth>,
     /// Accept the tokens in this file, which `traitwire token` writes, from callers without a certificate.
     #[arg(long, value_name = "FILE", requires = "cert_file")]
@@ -173,6 +175,9 @@ impl Serve {
             let info = DocumentInfo::new().version(env!("CARGO_PKG_VERSION")).bearer_security();
             server = server.outer_layer(RecognizeTokens { tokens, state }).document_info(info);
         }
+        if self.client_auth() == ClientAuth::None {
+            server = server.outer_layer(RequireToken);
+        }
         let traces = Traces::start(config.id)?;
         if let Some(traces) = &traces {
             server = server.outer_layer(traces.layer());
@@ -190,30 +195,6 @@ impl Serve {
         }
         tracing::info!(id = config.id, "stopped");
         Ok(0)
-    }
-
-    /// The certificates of the node, if there are any.
-    fn tls(&self) -> Result<Option<Tls>, Failure> {
-        let CertificateFiles { cert, ca, .. } = &self.certificates;
-        if cert.is_some() != ca.is_some() {
-            return Err(Failure::usage("--cert, --key and --ca are needed together: see `traitwire cert`"));
-        }
-        self.certificates.open(self.client_auth() == ClientAuth::Required).map_err(Failure::usage)
-    }
-
-    fn client_auth(&self) -> ClientAuth {
-        let default = if self.tokens.is_some() { ClientAuth::Optional } else { ClientAuth::Required };
-        self.client_auth.unwrap_or(default)
-    }
-
-    /// Refuses to serve other machines without certificates, unless that is wanted.
-    fn check_exposure(&self, addresses: &[SocketAddr], has_certificates: bool) -> Result<(), Failure> {
-        let exposed = addresses.iter().find(|address| !address.ip().is_loopback());
-        let Some(address) = exposed.filter(|_| !has_certificates && !self.insecure) else { return Ok(()) };
-        Err(Failure::usage(format_args!(
-            "other machines can reach {address}, and anybody there could read and change everything: add --cert, --key \
-             and --ca (see `traitwire cert`), or --insecure on a network that you trust"
-        )))
     }
 
     /// The settings of the node. Fails if the arguments contradict each other.
@@ -240,7 +221,12 @@ impl Serve {
             && !tls.uris().contains(&Caller::Node(id).uri(&cluster))
         {
             let (names, node) = (tls.uris().join(", "), Caller::Node(id).uri(&cluster));
-            return Err(Failure::usage(format!("--cert: the certificate is for {names}, and this node is {node}")));
+            let file = self.certificates.cert.clone().unwrap_or_default();
+            return Err(Failure::usage(format_args!(
+                "--cert: {} is for {names}, and this node is {node}; create its certificate with `traitwire cert node \
+                 {id} --cluster {cluster}`",
+                file.display()
+            )));
         }
         let rsm = RsmConfig { snapshot_log_bytes: self.options.snapshot_log_bytes };
         let mut config = NodeConfig::new(cluster, id, &self.data)

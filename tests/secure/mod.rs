@@ -1,6 +1,7 @@
 //! A cluster with certificates: which calls they allow, and how they are renewed while clients write.
 
 mod revocation;
+mod settings;
 
 use std::path::Path;
 use std::process::Output;

@@ -11,7 +11,7 @@ use rustls::pki_types::UnixTime;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
-use super::files::{Certificates, Tls};
+use super::files::{Certificates, Tls, has_expired};
 use crate::log::LogThrottle;
 
 /// Limits the reports about connections that were ended: one caller may have many.
@@ -54,6 +54,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
         }
         self.accepted_by = current;
         Ok(())
+    }
+}
+
+/// Refuses a caller whose certificate has expired. rustls does not check that when it resumes a session, and each
+/// resumed session can be resumed again.
+pub(super) fn refuse_expired<S>(stream: TlsStream<S>) -> Result<TlsStream<S>> {
+    match stream.get_ref().1.peer_certificates() {
+        Some([certificate, ..]) if has_expired(certificate) => {
+            Err(Error::new(ErrorKind::PermissionDenied, "the certificate of a resumed session has expired"))
+        }
+        Some(_) | None => Ok(stream),
     }
 }
 

@@ -1,11 +1,12 @@
 //! The PEM files of a program, and what TLS needs of them.
 
 mod authorities;
+mod reload;
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, Weak};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 
 use rustls::ServerConfig;
@@ -19,18 +20,7 @@ use rustls::sign::CertifiedKey;
 use webpki::EndEntityCert;
 
 use self::authorities::{Authorities, authorities, expiry, problem};
-use crate::log::LogThrottle;
 use crate::sync::RwLock;
-
-/// How often the files are read again.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A certificate that expires within this time is reported, at most once in `EXPIRY_LOG_INTERVAL`.
-const EXPIRES_SOON: Duration = Duration::from_secs(14 * DAY_SECS);
-const EXPIRY_LOG_INTERVAL: Duration = Duration::from_secs(DAY_SECS);
-/// How often files that cannot be read are reported.
-const UNREADABLE_LOG_INTERVAL: Duration = Duration::from_secs(60);
-const DAY_SECS: u64 = 24 * 60 * 60;
 
 /// The PEM files that a program uses for TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -90,7 +80,15 @@ pub struct Tls(Arc<Shared>);
 
 struct Shared {
     files: TlsFiles,
+    purpose: Purpose,
     current: RwLock<Arc<Certificates>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Any,
+    /// See [`Tls::open_peer`].
+    Peer,
 }
 
 /// Why TLS cannot be used with certain files.
@@ -167,13 +165,29 @@ impl Tls {
     /// # Errors
     /// If a file cannot be used or a certificate has expired. The error names the file.
     pub fn open(files: TlsFiles) -> Result<Self, TlsError> {
+        Self::open_for(Purpose::Any, files)
+    }
+
+    /// Reads the files of a program whose peers have the same authorities, such as a node of a cluster. A certificate
+    /// that the peers would refuse is not taken into use, neither now nor when the files change.
+    ///
+    /// # Errors
+    /// As for [`Tls::open`], and if the authorities do not accept the certificate.
+    pub fn open_peer(files: TlsFiles) -> Result<Self, TlsError> {
+        Self::open_for(Purpose::Peer, files)
+    }
+
+    fn open_for(purpose: Purpose, files: TlsFiles) -> Result<Self, TlsError> {
         let seen = Contents::read(&files)?;
-        let current = RwLock::new(Arc::new(Certificates::new(&files, &seen)?));
-        let shared = Arc::new(Shared { files, current });
+        let current = Certificates::new(&files, &seen)?;
+        if purpose == Purpose::Peer {
+            current.check_own(&files)?;
+        }
+        let shared = Arc::new(Shared { files, purpose, current: RwLock::new(Arc::new(current)) });
         let watched = Arc::downgrade(&shared);
         // Reading may block, even for long if the disk hangs, and no task may wait for that.
         let thread = std::thread::Builder::new().name("certificates".to_owned());
-        thread.spawn(move || watch(&watched, seen)).map_err(TlsError::Thread)?;
+        thread.spawn(move || reload::watch(&watched, seen)).map_err(TlsError::Thread)?;
         Ok(Self(shared))
     }
 
@@ -200,62 +214,6 @@ impl Tls {
 
 fn system_time(time: UnixTime) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(time.as_secs())
-}
-
-/// Reads the files again and again, as long as somebody uses them. `seen` is what they contained last, whether or not
-/// it could be used.
-fn watch(shared: &Weak<Shared>, mut seen: Contents) {
-    let [own_log, authority_log] = [EXPIRY_LOG_INTERVAL; 2].map(LogThrottle::new);
-    let unreadable_log = LogThrottle::new(UNREADABLE_LOG_INTERVAL);
-    let mut is_readable = true;
-    loop {
-        std::thread::sleep(CHECK_INTERVAL);
-        let Some(shared) = shared.upgrade() else { return };
-        match Contents::read(&shared.files) {
-            Ok(contents) if contents == seen => is_readable = true,
-            Ok(contents) => {
-                match Certificates::new(&shared.files, &contents) {
-                    Ok(new) if new.uris() != shared.current.read().uris() => {
-                        tracing::error!("the new certificate names another program, so the old one stays in use");
-                    }
-                    Ok(new) => {
-                        *shared.current.write() = Arc::new(new);
-                        tracing::info!("the files for TLS have changed, and are in use");
-                    }
-                    Err(error) => {
-                        tracing::error!("the files for TLS have changed, but the old ones stay in use: {error}");
-                    }
-                }
-                seen = contents;
-            }
-            // They may be about to be replaced.
-            Err(error) if std::mem::take(&mut is_readable) => {
-                tracing::debug!("the old certificates stay in use: {error}");
-            }
-            Err(error) => {
-                if let Some(suppressed) = unreadable_log.permit() {
-                    tracing::error!(suppressed, "the old certificates stay in use until the next start: {error}");
-                }
-            }
-        }
-        let Certificates { expires, authorities_expire, .. } = **shared.current.read();
-        if let Some(days) = days_left(expires)
-            && own_log.permit().is_some()
-        {
-            tracing::warn!(days, "the certificate of this program expires soon: replace its file");
-        }
-        if let Some(days) = days_left(authorities_expire)
-            && authority_log.permit().is_some()
-        {
-            tracing::warn!(days, "an authority expires soon, and with it all certificates that it has signed");
-        }
-    }
-}
-
-/// How many days are left, if that is worth a warning.
-fn days_left(expires: Option<UnixTime>) -> Option<u64> {
-    let left = expires?.as_secs().saturating_sub(UnixTime::now().as_secs());
-    (left < EXPIRES_SOON.as_secs()).then_some(left / DAY_SECS)
 }
 
 impl fmt::Debug for Tls {
@@ -307,7 +265,22 @@ impl Certificates {
     }
 
     fn uris(&self) -> Vec<String> {
-        self.own.as_ref().and_then(|own| own.cert.first()).map(uris).unwrap_or_default()
+        self.chain().first().map(uris).unwrap_or_default()
+    }
+
+    fn chain(&self) -> &[CertificateDer<'static>] {
+        self.own.as_ref().map_or(&[], |own| &own.cert)
+    }
+
+    /// Checks the program's certificate as that of a caller.
+    fn check_own(&self, files: &TlsFiles) -> Result<(), TlsError> {
+        let (Some(path), Some(authorities), Some(verifier), [own, intermediates @ ..]) =
+            (&files.certificate, &files.authorities, &self.callers, self.chain())
+        else {
+            return Err(TlsError::Incomplete("a peer needs a certificate, its key and authorities"));
+        };
+        let refused = |error| unusable(path, &format!("{} does not accept it ({error})", authorities.display()));
+        verifier.verify_client_cert(own, intermediates, UnixTime::now()).map(drop).map_err(refused)
     }
 }
 
@@ -339,6 +312,13 @@ fn certified_key(chain: Vec<CertificateDer<'static>>, (path, pem): File<'_>) -> 
         rustls::Error::InconsistentKeys(_) => unusable(path, &"it is not the key of the certificate"),
         error => unusable(path, &error),
     })
+}
+
+/// Whether a certificate has expired.
+#[cfg(feature = "server")]
+pub(super) fn has_expired(certificate: &CertificateDer<'_>) -> bool {
+    let expires = EndEntityCert::try_from(certificate).ok().and_then(|parsed| expiry(&parsed));
+    expires.is_some_and(|time| time < UnixTime::now())
 }
 
 /// When a certificate expires. Fails if it has expired already, or is not valid yet.

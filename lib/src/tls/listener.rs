@@ -12,7 +12,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::connection::TlsConnection;
+use super::connection::{TlsConnection, refuse_expired};
 use super::files::{Tls, TlsError, uris};
 use crate::log::{LogThrottle, brief};
 use crate::server::{ClientCertificate, ConnectionInfo, Listener, descriptors};
@@ -164,7 +164,7 @@ where
         Ok(Err(error)) if error.to_string().contains("InvalidContentType") => {
             Err(io::Error::other("the caller does not speak TLS: it needs an https:// URL"))
         }
-        Ok(accepted) => accepted,
+        Ok(accepted) => accepted.and_then(refuse_expired),
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake takes too long")),
     };
     let caller = info.extensions.get::<ConnectInfo<SocketAddr>>();

@@ -11,13 +11,6 @@ use super::Serve;
 use crate::cli::failure::Failure;
 use crate::cli::output::print_line;
 
-/// Whether a connection needs a certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum ClientAuth {
-    Required,
-    Optional,
-}
-
 /// Checks that this user can write to the data folder, or create it. Leaves nothing behind.
 pub(super) fn check_writable(data: &Path) -> Result<(), Failure> {
     let existing = data.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(Path::new("."));

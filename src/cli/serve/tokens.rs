@@ -64,7 +64,9 @@ impl TokenFile {
     pub(super) fn open(path: PathBuf) -> Result<Self, Failure> {
         let seen = std::fs::read_to_string(&path).map_err(|error| error.to_string());
         let known = seen.clone().and_then(|text| read(&text));
-        let known = known.map_err(|error| Failure::usage(format!("--tokens: {}: {error}", path.display())))?;
+        let remedy = "name a readable file that `traitwire token add` has written";
+        let known =
+            known.map_err(|error| Failure::usage(format!("--tokens: {}: {error}; {remedy}", path.display())))?;
         let known = Arc::new(RwLock::new(known));
         let watched = Arc::downgrade(&known);
         // Reading may block, for a long time if the disk hangs, and no task may wait for that.

@@ -1,0 +1,84 @@
+//! The thread that takes changed files into use, and warns before certificates expire.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use rustls::pki_types::UnixTime;
+
+use super::{Certificates, Contents, Purpose, Shared, TlsError};
+use crate::log::LogThrottle;
+
+/// How often the files are read again.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A certificate that expires within this time is reported, at most once in `EXPIRY_LOG_INTERVAL`.
+const EXPIRES_SOON: Duration = Duration::from_secs(14 * DAY_SECS);
+const EXPIRY_LOG_INTERVAL: Duration = Duration::from_secs(DAY_SECS);
+/// How often files that cannot be read are reported.
+const UNREADABLE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+const DAY_SECS: u64 = 24 * 60 * 60;
+
+/// Reads the files again and again, as long as somebody uses them. `seen` is what they contained last, whether or not
+/// it could be used.
+pub(super) fn watch(shared: &Weak<Shared>, mut seen: Contents) {
+    let [own_log, authority_log] = [EXPIRY_LOG_INTERVAL; 2].map(LogThrottle::new);
+    let unreadable_log = LogThrottle::new(UNREADABLE_LOG_INTERVAL);
+    let mut is_readable = true;
+    loop {
+        std::thread::sleep(CHECK_INTERVAL);
+        let Some(shared) = shared.upgrade() else { return };
+        match Contents::read(&shared.files) {
+            Ok(contents) if contents == seen => is_readable = true,
+            Ok(contents) => {
+                match load(&shared, &contents) {
+                    Ok(new) if new.uris() != shared.current.read().uris() => {
+                        tracing::error!("the new certificate names another program, so the old one stays in use");
+                    }
+                    Ok(new) => {
+                        *shared.current.write() = Arc::new(new);
+                        tracing::info!("the files for TLS have changed, and are in use");
+                    }
+                    Err(error) => {
+                        tracing::error!("the files for TLS have changed, but the old ones stay in use: {error}");
+                    }
+                }
+                seen = contents;
+            }
+            // They may be about to be replaced.
+            Err(error) if std::mem::take(&mut is_readable) => {
+                tracing::debug!("the old certificates stay in use: {error}");
+            }
+            Err(error) => {
+                if let Some(suppressed) = unreadable_log.permit() {
+                    tracing::error!(suppressed, "the old certificates stay in use until the next start: {error}");
+                }
+            }
+        }
+        let Certificates { expires, authorities_expire, .. } = **shared.current.read();
+        if let Some(days) = days_left(expires)
+            && own_log.permit().is_some()
+        {
+            tracing::warn!(days, "the certificate of this program expires soon: replace its file");
+        }
+        if let Some(days) = days_left(authorities_expire)
+            && authority_log.permit().is_some()
+        {
+            tracing::warn!(days, "an authority expires soon, and with it all certificates that it has signed");
+        }
+    }
+}
+
+/// How many days are left, if that is worth a warning.
+fn days_left(expires: Option<UnixTime>) -> Option<u64> {
+    let left = expires?.as_secs().saturating_sub(UnixTime::now().as_secs());
+    (left < EXPIRES_SOON.as_secs()).then_some(left / DAY_SECS)
+}
+
+fn load(shared: &Shared, contents: &Contents) -> Result<Certificates, TlsError> {
+    let new = Certificates::new(&shared.files, contents)?;
+    // New authorities count even if they refuse the certificate in use: their lists may revoke others too.
+    if shared.purpose == Purpose::Peer && new.chain() != shared.current.read().chain() {
+        new.check_own(&shared.files)?;
+    }
+    Ok(new)
+}

@@ -1,0 +1,88 @@
+//! The options that secure a node, and files that it cannot use.
+
+use serde_json::{Value, json};
+use traitwire::http::{HeaderValue, header};
+use traitwire::{Code, Executed, RpcClient};
+use traitwire_kv::kv_raft::client::ClusterKvClient;
+use traitwire_kv::services::kv::KvStub;
+
+use super::Secured;
+use crate::common::credentials::Credentials;
+use crate::common::machines::Machines;
+use crate::common::wait::{PATIENCE, until};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_client_auth_only_tokens_and_nodes_get_in() {
+    let mut secured = Secured { machines: Machines::secured(3), credentials: Credentials::create(3).await };
+    let token = secured.credentials.token(&["add", "root", "--admin"]).await;
+    secured.credentials.cert(&["client", "ada"]).await;
+    secured.credentials.cert(&["client", "grace", "--admin"]).await;
+    secured.credentials.cert(&["node", "9", "--host", "127.0.0.1", "--cluster", "other"]).await;
+    for id in 1..=3 {
+        secured.start_node(id, &["--client-auth", "none"]).await;
+    }
+    let clients = [1, 2, 3].map(|id| secured.rpc_with_token(id, &token));
+    ClusterKvClient::with_clients(clients.clone()).try_put("colour", "blue", 0, PATIENCE).await.unwrap();
+    for kv in clients.map(KvStub::new) {
+        until(PATIENCE, "an answer through each node", async || kv.get("colour").await.ok()).await;
+    }
+
+    for (certificate, token, method, refusal) in [
+        (None, None, "lease.revoke", Some(Code::Unauthenticated)),
+        (Some("ada"), None, "lease.revoke", Some(Code::Unauthenticated)),
+        (Some("grace"), None, "lease.revoke", Some(Code::Unauthenticated)),
+        (Some("grace"), Some("guessed"), "lease.revoke", Some(Code::Unauthenticated)),
+        (Some("node-9"), None, "lease.revoke", Some(Code::Unauthenticated)),
+        (Some("ada"), Some(&token), "lease.revoke", None),
+        (None, Some(&token), "raft.timeout_now", Some(Code::PermissionDenied)),
+    ] {
+        let http = secured.credentials.tls(certificate).http_client();
+        let mut client = RpcClient::builder(secured.machines.url(1)).http_client(http);
+        if let Some(token) = token {
+            client = client.header(header::AUTHORIZATION, HeaderValue::try_from(format!("Bearer {token}")).unwrap());
+        }
+        let error = client.build().try_call::<_, Value>(method, &json!({ "lease": 1 })).await.err();
+        let found = error.map(|error| (error.code(), error.executed()));
+        assert_eq!(found, refusal.map(|code| (code, Executed::No)), "{certificate:?} {token:?} {method}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_start_names_the_file_the_problem_and_the_remedy() {
+    let (machines, own, other) = (Machines::secured(1), Credentials::create(2).await, Credentials::create(1).await);
+    std::fs::copy(other.file("ca.pem"), own.file("other.pem")).unwrap();
+    std::fs::write(own.file("text.txt"), "text").unwrap();
+    let valid = "--id 1 --ca ca.pem --cert node-1.pem --key node-1.key --tokens tokens.json";
+    for (part, replacement, expected) in [
+        ("ca.pem", "gone.pem", ["gone.pem", "No such file", "this user can read"]),
+        ("ca.pem", "text.txt", ["text.txt", "no certificate", "traitwire cert ca"]),
+        ("ca.pem", "other.pem", ["node-1.pem", "other.pem does not accept it", "traitwire cert node"]),
+        ("node-1.key", "node-2.key", ["node-2.key", "not the key", "traitwire cert node"]),
+        ("node-1", "node-2", ["node-2.pem", "node/2", "traitwire cert node 1"]),
+        ("tokens.json", "text.txt", ["text.txt", "line 1", "traitwire token add"]),
+        ("--tokens tokens.json", "--client-auth none", ["--client-auth", "tokens only", "add --tokens"]),
+        (valid, "--client-auth required", ["--client-auth", "not provided", "--cert"]),
+    ] {
+        let located = |word: &str| if word.contains('.') { own.file(word) } else { word.into() };
+        let arguments: Vec<_> = valid.replace(part, replacement).split(' ').map(located).collect();
+        let arguments: Vec<_> = arguments.iter().map(|argument| argument.to_str().unwrap()).collect();
+        let (code, said) = machines.fails_to_start(1, &arguments).await;
+        assert!(code == 2 && expected.iter().all(|part| said.contains(part)), "{replacement}: {code} {said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_node_keeps_its_files_if_the_new_ones_are_unusable() {
+    let mut secured = Secured { machines: Machines::secured(1), credentials: Credentials::create(1).await };
+    let token = secured.credentials.token(&["add", "root", "--admin"]).await;
+    secured.start_node(1, &[]).await;
+    let other = Credentials::create(1).await;
+    for file in ["node-1.pem", "node-1.key"] {
+        std::fs::copy(other.file(file), secured.credentials.file(file)).unwrap();
+    }
+    std::fs::write(secured.credentials.file("tokens.json"), "{").unwrap();
+    secured.machines.process(1).logged(&["stay in use", "node-1.pem", "does not accept it"]).await;
+    secured.machines.process(1).logged(&["stay in use", "tokens.json"]).await;
+    let kv = ClusterKvClient::with_clients([secured.rpc_with_token(1, &token)]);
+    kv.try_put("colour", "blue", 0, PATIENCE).await.unwrap();
+}
