@@ -19,9 +19,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::process::{ChildStdin, Command};
 use tokio::time::{Instant, timeout, timeout_at};
-use traitwire_kv::kv_raft::raft::Caller;
 
-use super::cert::Files;
+use super::credentials::Credentials;
 use super::failure::Failure;
 
 /// How long a server may take to start.
@@ -210,8 +209,7 @@ pub(super) struct Nodes {
     data: PathBuf,
     /// Further arguments of each node.
     arguments: Vec<OsString>,
-    /// The folder with the certificates of the nodes.
-    certificates: Option<PathBuf>,
+    credentials: Option<Credentials>,
     urls: BTreeMap<u64, String>,
     running: BTreeMap<u64, Child>,
 }
@@ -222,14 +220,14 @@ impl Nodes {
         ports: &[u16],
         data: &Path,
         arguments: Vec<OsString>,
-        certificates: Option<PathBuf>,
+        credentials: Option<Credentials>,
     ) -> Result<Self, Failure> {
-        let scheme = if certificates.is_some() { "https" } else { "http" };
+        let scheme = if credentials.is_some() { "https" } else { "http" };
         let urls: BTreeMap<u64, String> =
             (1..).zip(ports).map(|(id, port)| (id, format!("{scheme}://127.0.0.1:{port}"))).collect();
         let peers: Vec<_> = urls.iter().map(|(id, url)| format!("{id}={url}")).collect();
         let (peers, data, running) = (peers.join(","), data.to_owned(), BTreeMap::new());
-        let mut nodes = Self { peers, data, arguments, certificates, urls, running };
+        let mut nodes = Self { peers, data, arguments, credentials, urls, running };
         for id in nodes.urls.keys().copied().collect::<Vec<_>>() {
             let child = nodes.start_node(id).await;
             nodes.add(id, child.map_err(|error| Failure::new(format!("node {id}: {error}")))?);
@@ -265,11 +263,8 @@ impl Nodes {
             self.data.join(format!("node-{id}")).into(),
         ];
         arguments.extend(self.arguments.iter().cloned());
-        if let Some(folder) = &self.certificates {
-            let (ca, own) = (Files::of_authority(folder), Files::of_caller(folder, &Caller::Node(id)));
-            for (option, file) in [("--ca", ca.certificate), ("--cert", own.certificate), ("--key", own.key)] {
-                arguments.extend([option.into(), file.into()]);
-            }
+        if let Some(credentials) = &self.credentials {
+            arguments.extend(credentials.arguments(id));
         }
         let log = self.log(id);
         async move { Child::start(arguments, Some(log)).await }

@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use traitwire_kv::kv_raft::raft::Caller;
 
-use super::arguments::DEFAULT_CLUSTER;
-use super::cert;
 use super::child::{Child, ExitedNode, Nodes};
+use super::credentials::Credentials;
 use super::failure::Failure;
-use super::output::{note, print_line};
+use super::output::{note, print_text};
 use super::serve::NodeOptions;
 use super::signals::{Signals, stdin_closed};
 
@@ -24,7 +22,7 @@ const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
 /// A node that has run for this long is restarted with the first delay again.
 const STEADY_AFTER: Duration = Duration::from_secs(30);
 
-/// The subfolder of the data folder that holds the certificates.
+/// The subfolder of the data folder that holds the certificates and the tokens.
 const CERTIFICATES: &str = "certs";
 
 /// Run a cluster on this machine, for development.
@@ -49,8 +47,8 @@ pub(super) struct Cluster {
     /// The port of the first node. The other nodes use the ports after it.
     #[arg(long, default_value_t = 7101, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
-    /// Create certificates in DIR/certs, and let the nodes and their clients identify themselves by them. The exports
-    /// that the command prints let `traitwire` in. Later starts need not repeat this option.
+    /// Use TLS, and require a certificate or a token for every call. Creates both for an admin in DIR/certs, and prints
+    /// how to use them. Later starts need not repeat this option.
     #[arg(long)]
     secure: bool,
     /// Do not restart nodes that have ended.
@@ -68,24 +66,22 @@ impl Cluster {
         let ports = self.ports()?;
         let mut signals = Signals::new().map_err(Failure::new)?;
         let closed = stdin_closed(self.stop_with_stdin).map_err(Failure::new)?;
+        let folder = self.data.join(CERTIFICATES);
         // A cluster that had certificates goes on with them.
-        let is_secure = self.secure || self.data.join(CERTIFICATES).exists();
-        let certificates = is_secure.then(|| self.create_certificates()).transpose()?;
+        let is_secure = self.secure || folder.exists();
+        let credentials = is_secure.then(|| Credentials::create(&folder, self.nodes)).transpose()?;
         let mut nodes = tokio::select! {
-            nodes = Nodes::start(&ports, &self.data, self.node.arguments(), certificates.clone()) => nodes?,
+            nodes = Nodes::start(&ports, &self.data, self.node.arguments(), credentials.clone()) => nodes?,
             signal = signals.next() => return Ok(signal.exit_code()),
         };
-        // The cluster runs even if nobody reads this line.
-        let _unread = print_line(format_args!("export TRAITWIRE_ENDPOINTS={}", nodes.endpoints()));
-        if let Some(folder) = certificates {
-            let (ca, own) = (cert::Files::of_authority(&folder), cert::Files::of_caller(&folder, &admin()));
-            for (variable, file) in [("CA", ca.certificate), ("CERT", own.certificate), ("KEY", own.key)] {
-                let path = quoted(&file.display().to_string());
-                let _unread = print_line(format_args!("export TRAITWIRE_{variable}={path}"));
-            }
-        }
+        let exports = credentials.as_ref().map(Credentials::exports).unwrap_or_default();
+        // The cluster runs even if nobody reads these lines.
+        let _unread = print_text(format_args!("export TRAITWIRE_ENDPOINTS={}\n{exports}", nodes.endpoints()));
         for (id, child) in nodes.running() {
             note(started(&nodes, id, child));
+        }
+        if let Some((credentials, url)) = credentials.zip(nodes.urls().next()) {
+            note(credentials.instructions(&url));
         }
         tokio::select! {
             down = self.supervise(&mut nodes) => return Err(down),
@@ -97,20 +93,6 @@ impl Cluster {
             // Dropping the nodes kills them.
             signal = signals.next() => Ok(signal.exit_code()),
         }
-    }
-
-    /// Creates the certificates of all nodes and of an admin, and the authority at the first start. Returns their
-    /// folder.
-    fn create_certificates(&self) -> Result<PathBuf, Failure> {
-        let folder = self.data.join(CERTIFICATES);
-        if !cert::Files::of_authority(&folder).certificate.exists() {
-            cert::create_authority(&folder, DEFAULT_CLUSTER, cert::AUTHORITY_DAYS)?;
-        }
-        for id in 1..=self.nodes {
-            cert::create(&folder, DEFAULT_CLUSTER, &Caller::Node(id), &["127.0.0.1".to_owned()], cert::DAYS)?;
-        }
-        cert::create(&folder, DEFAULT_CLUSTER, &admin(), &[], cert::DAYS)?;
-        std::path::absolute(&folder).map_err(Failure::new)
     }
 
     fn ports(&self) -> Result<Vec<u16>, Failure> {
@@ -178,17 +160,6 @@ impl Restarts {
             (id, start.await)
         });
     }
-}
-
-/// The caller whose certificate a secured cluster prints.
-fn admin() -> Caller {
-    Caller::Admin("admin".to_owned())
-}
-
-/// Quotes `text` as a single shell word.
-fn quoted(text: &str) -> String {
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "/._-".contains(character);
-    if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 fn started(nodes: &Nodes, id: u64, child: &Child) -> String {

@@ -9,6 +9,7 @@ mod call;
 mod cert;
 mod child;
 mod cluster;
+mod credentials;
 mod debug;
 mod demo;
 mod files;

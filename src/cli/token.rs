@@ -178,6 +178,13 @@ impl Tokens {
         Self::parse(&text).map_err(|error| unusable(&error))
     }
 
+    fn read_or_default(path: &Path) -> Result<Self, Failure> {
+        match std::fs::metadata(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            Ok(_) | Err(_) => Self::read(path),
+        }
+    }
+
     fn write(&self, path: &Path) -> Result<(), Failure> {
         let text = serde_json::to_string_pretty(self).map_err(Failure::new)?;
         // Hashes of random tokens tell nobody anything, and the node may run as another user.
@@ -216,21 +223,37 @@ impl Token {
 impl Add {
     fn run(self) -> Result<(), Failure> {
         let Self { name, read, write, admin, file, json } = self;
-        let mut tokens = match std::fs::metadata(&file.path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Tokens::default(),
-            Ok(_) | Err(_) => Tokens::read(&file.path)?,
-        };
+        let mut tokens = Tokens::read_or_default(&file.path)?;
         if tokens.tokens.iter().any(|entry| entry.name == name) {
             let path = file.path.display();
             return Err(Failure::new(format!("{path} has a token for `{name}`: remove it first")));
         }
-        let mut secret = [0; SECRET_BYTES];
-        rand::fill(&mut secret).map_err(|_| Failure::new("the system has no random numbers"))?;
-        let token = format!("{PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(secret));
+        let token = generate()?;
         tokens.tokens.push(Entry { name: name.clone(), sha256: to_hex(&hash(&token)), admin, read, write });
         tokens.write(&file.path)?;
         if json { print_line(json!({ "name": name, "token": token })) } else { print_line(token) }
     }
+}
+
+/// Makes sure that `secret` contains a token that `file` knows. Otherwise the admin `name` gets a new one.
+pub(super) fn ensure_admin(file: &Path, name: &str, secret: &Path) -> Result<(), Failure> {
+    let mut tokens = Tokens::read_or_default(file)?;
+    let is_known = |token: String| tokens.tokens.iter().any(|entry| entry.sha256 == to_hex(&hash(token.trim())));
+    if std::fs::read_to_string(secret).is_ok_and(is_known) {
+        return Ok(());
+    }
+    let token = generate()?;
+    replace(secret, 0o600, &format!("{token}\n"))?;
+    tokens.tokens.retain(|entry| entry.name != name);
+    let (name, sha256) = (name.to_owned(), to_hex(&hash(&token)));
+    tokens.tokens.push(Entry { name, sha256, admin: true, read: Vec::new(), write: Vec::new() });
+    tokens.write(file)
+}
+
+fn generate() -> Result<String, Failure> {
+    let mut secret = [0; SECRET_BYTES];
+    rand::fill(&mut secret).map_err(|_| Failure::new("the system has no random numbers"))?;
+    Ok(format!("{PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(secret)))
 }
 
 #[cfg(test)]

@@ -9,6 +9,8 @@ use traitwire_kv::services::kv::KvStub;
 use super::Secured;
 use crate::common::credentials::Credentials;
 use crate::common::machines::Machines;
+use crate::common::process::free_ports;
+use crate::common::script::run_script;
 use crate::common::wait::{PATIENCE, until};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,4 +87,35 @@ async fn a_running_node_keeps_its_files_if_the_new_ones_are_unusable() {
     secured.machines.process(1).logged(&["stay in use", "tokens.json"]).await;
     let kv = ClusterKvClient::with_clients([secured.rpc_with_token(1, &token)]);
     kv.try_put("colour", "blue", 0, PATIENCE).await.unwrap();
+}
+
+/// The variables of `serve` do not reach the nodes, and the tokens outlast a restart.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_local_cluster_prints_commands_that_work() {
+    let script = r#"
+        set -eux; trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
+        export TRAITWIRE_CLUSTER_DATA="ada's data" TRAITWIRE_MEMORY=true TRAITWIRE_LOG_LEVEL=wrong
+        traitwire cluster --secure > exports 2> notes &
+        until grep -qs console notes; do kill -0 $!; sleep 0.05; done
+        . ./exports
+        until traitwire status; do sleep 0.05; done
+        grep '^  ' notes | bash -e
+        cp -p "ada's data/certs/admin.token" .
+        ls -l admin.token
+        if grep -f admin.token exports notes; then exit 1; fi
+        kill $! && wait $!
+
+        traitwire cluster &
+        unset TRAITWIRE_CERT TRAITWIRE_KEY
+        until traitwire status --token-file admin.token; do kill -0 $!; sleep 0.05; done
+        traitwire kv put orders/1 tea --token-file shop.token
+        traitwire kv get colour --json --token-file shop.token || true
+        traitwire kv get colour --json || true
+        kill $! && wait $!
+    "#;
+    let (port, folder) = (free_ports(3), tempfile::tempdir().unwrap());
+    let (out, _) = run_script(&format!("export TRAITWIRE_CLUSTER_PORT={port}{script}"), folder.path(), port).await;
+    for expected in [r#""value":"blue""#, "-rw-------", "permission_denied", "unauthenticated"] {
+        assert!(out.contains(expected), "{expected}: {out}");
+    }
 }

@@ -1,0 +1,81 @@
+//! The certificates and the tokens of a secured cluster on this machine.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use traitwire_kv::kv_raft::raft::Caller;
+
+use super::arguments::DEFAULT_CLUSTER;
+use super::cert::{self, Files};
+use super::failure::Failure;
+use super::token;
+
+/// The caller that gets a certificate and a token.
+const ADMIN: &str = "admin";
+/// The file with the token of that caller.
+const ADMIN_TOKEN: &str = "admin.token";
+/// The file with the hashes of all tokens.
+const TOKENS: &str = "tokens.json";
+
+/// A folder with everything that the nodes and an admin need.
+#[derive(Clone)]
+pub(super) struct Credentials {
+    folder: PathBuf,
+}
+
+impl Credentials {
+    /// Creates or renews the certificates. The authority and the tokens of an earlier start are kept.
+    pub(super) fn create(folder: &Path, nodes: u64) -> Result<Self, Failure> {
+        let folder = std::path::absolute(folder).map_err(Failure::new)?;
+        if !Files::of_authority(&folder).certificate.exists() {
+            cert::create_authority(&folder, DEFAULT_CLUSTER, cert::AUTHORITY_DAYS)?;
+        }
+        let hosts = ["127.0.0.1", "localhost"].map(str::to_owned);
+        for id in 1..=nodes {
+            cert::create(&folder, DEFAULT_CLUSTER, &Caller::Node(id), &hosts, cert::DAYS)?;
+        }
+        cert::create(&folder, DEFAULT_CLUSTER, &Caller::Admin(ADMIN.to_owned()), &[], cert::DAYS)?;
+        token::ensure_admin(&folder.join(TOKENS), ADMIN, &folder.join(ADMIN_TOKEN))?;
+        Ok(Self { folder })
+    }
+
+    /// The arguments of `serve` for a node.
+    pub(super) fn arguments(&self, id: u64) -> Vec<OsString> {
+        let files = self.files(&Caller::Node(id)).into_iter();
+        files.flat_map(|(option, file)| [format!("--{option}").into(), file.into()]).collect()
+    }
+
+    /// The lines for a shell with which commands run as the admin. They leave out its token, which would take
+    /// precedence over any `--cert`.
+    pub(super) fn exports(&self) -> String {
+        let files = self.files(&Caller::Admin(ADMIN.to_owned()));
+        files.map(|(option, file)| format!("export TRAITWIRE_{}={}\n", option.to_uppercase(), quoted(&file))).concat()
+    }
+
+    /// How to use the node at `url`. The text may end up in a log, so it names only the file of the token.
+    pub(super) fn instructions(&self, url: &str) -> String {
+        let token = quoted(&self.folder.join(ADMIN_TOKEN));
+        [
+            "Every call needs a certificate or a token. In a shell with the exports, you are an admin:",
+            "  traitwire kv put colour blue",
+            &format!(r#"  curl --cacert "$TRAITWIRE_CA" --oauth2-bearer "$(cat {token})" -d '{{}}' {url}/range"#),
+            "Create a token with fewer rights, for --token-file:",
+            "  (umask 077; traitwire token add shop --write orders/ > shop.token)",
+            &format!("The console at {url}/ asks for a token, such as the one in {token}."),
+        ]
+        .join("\n")
+    }
+
+    /// The files of a caller, by the names of their options.
+    fn files(&self, caller: &Caller) -> [(&'static str, PathBuf); 4] {
+        let (ca, own) = (Files::of_authority(&self.folder), Files::of_caller(&self.folder, caller));
+        [("tokens", self.folder.join(TOKENS)), ("ca", ca.certificate), ("cert", own.certificate), ("key", own.key)]
+    }
+}
+
+/// Quotes a path as a single shell word.
+fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "/._-".contains(character);
+    if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
