@@ -1,5 +1,5 @@
 # docker build --file packaging/Dockerfile --tag traitwire .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.95.0-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends cmake musl-tools
 WORKDIR /traitwire
 COPY . .

@@ -1,9 +1,13 @@
-# Three nodes on a network of their own: docker compose --file packaging/compose.yml up
+# Three nodes on a network of their own: docker compose --file packaging/compose.yml up --build --wait
 # Anybody who reaches a port can read and change everything. See docs/operating/secure-a-cluster.md for certificates.
+name: traitwire
 x-node: &node
   image: traitwire
-  build: { context: .., dockerfile: packaging/Dockerfile }
+  # The image is built here. One with this name in a registry would be somebody else's.
+  pull_policy: never
   restart: unless-stopped
+  # Succeeds if the node reaches a majority, whether or not there are such keys.
+  healthcheck: { test: [CMD, traitwire, kv, list, health-check/, --keys-only], interval: 5s }
 x-settings: &settings
   TRAITWIRE_INSECURE: "true"
   TRAITWIRE_PEERS: "1=http://node-1:7101,2=http://node-2:7101,3=http://node-3:7101"
@@ -11,6 +15,8 @@ x-settings: &settings
 services:
   node-1:
     <<: *node
+    # Only one service builds: several that write the same image at once can fail.
+    build: { context: .., dockerfile: packaging/Dockerfile }
     environment: { <<: *settings, TRAITWIRE_ID: "1" }
     ports: ["127.0.0.1:7101:7101"]
     volumes: ["node-1:/var/lib/traitwire"]
