@@ -1,16 +1,22 @@
 //! What a node reads before it knows who is there: handshakes of TLS, and requests without a valid token. Whatever
 //! comes, the node goes on, and strangers learn nothing.
 
+use std::sync::Arc;
+
 use fastrand::Rng;
 use serde_json::json;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::client::Resumption;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use crate::common::credentials::{Connect, Credentials, connector};
-use crate::common::process::ServerProcess;
+use crate::common::process::{ServerProcess, free_ports};
 use crate::common::wait::soon;
 use crate::raw_http::{damage, send_on};
 
@@ -25,6 +31,8 @@ const SECRET: &str = "a value that strangers must not see";
 struct Target {
     node: ServerProcess,
     address: String,
+    /// The address for health checks and metrics.
+    monitoring: String,
     credentials: Credentials,
     token: String,
     connect: Connect,
@@ -36,12 +44,13 @@ impl Target {
         let token = credentials.token(&["add", "ada", "--write", "orders/"]).await;
         let data = credentials.file("data").into_os_string();
         let arguments = credentials.arguments(1).into_iter().chain(["--data".into(), data]);
-        let node = ServerProcess::start(arguments).await;
+        let monitoring = format!("127.0.0.1:{}", free_ports(1));
+        let node = ServerProcess::start(arguments.chain(["--metrics-listen".into(), monitoring.clone().into()])).await;
         let address = node.url().trim_start_matches("https://").to_owned();
         let connect = credentials.connect_with_token(&token);
         let put = json!({ "key": KEY, "value": SECRET, "version": 0 });
         soon(connect(node.url()).try_call::<_, serde_json::Value>("put", &put)).await.unwrap();
-        Self { node, address, credentials, token, connect }
+        Self { node, address, monitoring, credentials, token, connect }
     }
 
     /// Does this many things, some at the same time. Then the node must have survived all of them, and still serve.
@@ -116,11 +125,80 @@ async fn damaged_tokens_open_nothing() {
             let (connector, address) = (connector.clone(), address.clone());
             async move {
                 let reply = send_secured(&connector, &address, &request).await;
-                let has_secret = reply.windows(SECRET.len()).any(|part| part == SECRET.as_bytes());
-                assert!(!has_secret, "{}", String::from_utf8_lossy(&request));
+                assert!(!has_secret(&reply), "{}", String::from_utf8_lossy(&request));
             }
         })
         .await;
+}
+
+/// Requests for everything that is answered without a token, at both addresses of the node.
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_pages_and_headers_open_nothing() {
+    const ROUNDS: usize = 30;
+    const PATHS: [&str; 6] = ["", "metrics", "readyz?verbose", "status", "_schema", "range?message=%7B%7D"];
+    const HEADERS: [&str; 5] = [
+        "accept: application/openmetrics-text; version=1.0.0, text/html;q=0.5",
+        "origin: https://[::1]:7101\r\naccess-control-request-method: POST",
+        "sec-fetch-site: cross-site\r\nsec-fetch-mode: navigate",
+        "traceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\nconnect-timeout-ms: 500",
+        "upgrade: websocket\r\nconnection: upgrade\r\nsec-websocket-version: 13\r\n\
+         sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==",
+    ];
+    let mut random = random();
+    let target = Target::start().await;
+    let ways_in = (connector(&target.credentials.file("ca.pem")), target.address.clone(), target.monitoring.clone());
+    target
+        .survives(ROUNDS, || {
+            let method = random.choice(["GET /", "GET /", "HEAD /", "OPTIONS /"]).unwrap();
+            let (path, header) = (random.choice(PATHS).unwrap(), random.choice(HEADERS).unwrap());
+            let mut parts = [format!("{method}{path}"), "127.0.0.1:7101".into(), header.into()].map(String::into_bytes);
+            let damaged = random.usize(..parts.len());
+            damage(&mut random, &mut parts[damaged]);
+            let request = [&*parts[0], b" HTTP/1.1\r\nhost: ", &parts[1], b"\r\n", &parts[2], b"\r\n\r\n"].concat();
+            let (connector, address, monitoring) = ways_in.clone();
+            async move {
+                let plain = send_on(TcpStream::connect(monitoring).await.unwrap(), &[&request]).await;
+                let secured = send_secured(&connector, &address, &request).await;
+                assert!(!has_secret(&plain) && !has_secret(&secured), "{}", String::from_utf8_lossy(&request));
+            }
+        })
+        .await;
+}
+
+/// The certificate of a caller is encrypted, so damage to the bytes of a handshake never reaches its parser.
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_certificates_open_nothing() {
+    const ROUNDS: usize = 25;
+    let mut random = random();
+    let target = Target::start().await;
+    let mut config = ClientConfig::clone(connector(&target.credentials.file("ca.pem")).config());
+    let valid = CertificateDer::from_pem_file(target.credentials.file("node-1.pem")).unwrap().to_vec();
+    let key = PrivateKeyDer::from_pem_file(target.credentials.file("node-1.key")).unwrap();
+    let key = config.crypto_provider().key_provider.load_private_key(key).unwrap();
+    let url = format!("{}/range", target.node.url());
+    let mut gets_in = |certificate: Vec<u8>| {
+        let own = CertifiedKey::new(vec![certificate.into()], Arc::clone(&key));
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
+        config.resumption = Resumption::disabled();
+        let client = reqwest::Client::builder().no_proxy().tls_backend_preconfigured(config.clone()).build().unwrap();
+        let answer = client.post(&url).send();
+        async move { answer.await.is_ok() }
+    };
+    assert!(soon(gets_in(valid.clone())).await);
+    target
+        .survives(ROUNDS, || {
+            let mut certificate = valid.clone();
+            while certificate == valid {
+                damage(&mut random, &mut certificate);
+            }
+            let is_in = gets_in(certificate);
+            async move { assert!(!is_in.await) }
+        })
+        .await;
+}
+
+fn has_secret(reply: &[u8]) -> bool {
+    reply.windows(SECRET.len()).any(|part| part == SECRET.as_bytes())
 }
 
 async fn send_secured(connector: &TlsConnector, address: &str, request: &[u8]) -> Vec<u8> {
