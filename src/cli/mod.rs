@@ -39,7 +39,7 @@ use self::failure::Failure;
 /// Every option has an environment variable, which the help of its command names: TRAITWIRE_KV_PUT_TIMEOUT is --timeout
 /// of `kv put`. Commands share only TRAITWIRE_ENDPOINTS, TRAITWIRE_CA, TRAITWIRE_CERT, TRAITWIRE_KEY,
 /// TRAITWIRE_TOKEN_FILE and TRAITWIRE_TOKENS. An option on the command line overrides its variable, and an empty
-/// variable is ignored. Flags take true or false.
+/// variable is an error. Flags take true or false.
 #[derive(Parser)]
 #[command(name = "traitwire", version)]
 struct Cli {

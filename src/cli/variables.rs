@@ -12,7 +12,8 @@ use clap::{Arg, ArgAction, Command, CommandFactory, FromArgMatches};
 use traitwire::cli::arguments::{print_usage, wants_json};
 
 use super::Cli;
-use super::output::note;
+use super::failure::Failure;
+use super::output::{note, report};
 
 const PREFIX: &str = "TRAITWIRE";
 
@@ -27,12 +28,12 @@ pub(super) fn command() -> Command {
 /// Parses the arguments and the variables. Also returns whether failures are to be reported as JSON. If a help text or
 /// a usage error was printed instead, returns the exit code.
 pub(super) fn parse(arguments: &[OsString]) -> Result<(Cli, bool), ExitCode> {
-    let mut command = ignore_blank_variables(command());
+    let mut command = ignore_disabled_flags(command());
     let in_effect = in_effect(&command, arguments);
     let json = wants_json(arguments) || in_effect.iter().any(|(option, _)| option == "--json");
     let matches = command.try_get_matches_from_mut(arguments);
     match matches.and_then(|matches| Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))) {
-        Ok(cli) => Ok((cli, json)),
+        Ok(cli) => refuse_empty(&in_effect).map(|()| (cli, json)).map_err(|failure| report(failure, json)),
         Err(error) => {
             let code = print_usage(&error, json);
             if error.use_stderr() && !json {
@@ -67,14 +68,25 @@ fn is_flag(option: &Arg) -> bool {
     matches!(option.get_action(), ArgAction::SetTrue)
 }
 
-/// Ignores variables that are empty or leave a flag off. For clap their options would be present:
-/// `TRAITWIRE_INSECURE=false` would conflict with `--cert`, and an empty prefix would give a token all keys.
-fn ignore_blank_variables(command: Command) -> Command {
-    command.mut_subcommands(ignore_blank_variables).mut_args(|option| {
-        let Some(value) = option.get_env().and_then(std::env::var_os) else { return option };
-        let is_off = is_flag(&option) && OFF.iter().any(|off| value.eq_ignore_ascii_case(off));
-        if value.is_empty() || is_off { option.env(None) } else { option }
+/// Ignores the variables that leave a flag off. For clap the flag would be present, so that `TRAITWIRE_INSECURE=false`
+/// would conflict with `--cert`.
+fn ignore_disabled_flags(command: Command) -> Command {
+    command.mut_subcommands(ignore_disabled_flags).mut_args(|option| {
+        let value = option.get_env().and_then(std::env::var_os);
+        let is_off = value.is_some_and(|value| OFF.iter().any(|off| value.eq_ignore_ascii_case(off)));
+        if is_flag(&option) && is_off { option.env(None) } else { option }
     })
+}
+
+/// Refuses an empty variable, which is usually a mistake in a script. As a prefix it would give a token all keys, and
+/// ignoring it would let a command go on without its fence or its peers.
+fn refuse_empty(in_effect: &[(String, OsString)]) -> Result<(), Failure> {
+    match in_effect.iter().find(|(_, variable)| std::env::var_os(variable).is_some_and(|value| value.is_empty())) {
+        Some((option, variable)) => {
+            Err(Failure::usage(format!("{} is empty: give it a value for {option}, or unset it", variable.display())))
+        }
+        None => Ok(()),
+    }
 }
 
 /// The options of the selected command that have their values from the environment, each with its variable.

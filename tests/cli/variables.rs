@@ -21,8 +21,9 @@ async fn variables_stand_for_the_options_of_their_command() {
         ("BOOTSTRAP", "true", "serve --check --memory", 2, "TRAITWIRE_BOOTSTRAP"),
         // A restore never goes to the folder of a node by accident.
         ("DATA", "node", "restore backup", 2, "--data"),
-        ("TOKEN_ADD_WRITE", "", "token add ada", 0, "tw_"),
-        ("TOKEN_ADD_JSON", "true", "token list", 0, "ada\tnothing"),
+        ("TOKEN_ADD_WRITE", "", "token add ada", 2, "TRAITWIRE_TOKEN_ADD_WRITE is empty"),
+        ("TOKEN_ADD_WRITE", "a/", "token add ada", 0, "tw_"),
+        ("TOKEN_ADD_JSON", "true", "token list", 0, "ada\twrite"),
     ] {
         let mut command = command("http://127.0.0.1:1", &arguments.split(' ').collect::<Vec<_>>());
         command.current_dir(&folder).env(format!("TRAITWIRE_{variable}"), value);
