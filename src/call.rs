@@ -179,7 +179,7 @@ impl Calls {
                 Ok(reply) => return attempts.answered(reply),
                 Err(error) => {
                     attempts.failed(error.executed());
-                    pause.before_another(attempts.unanswered(error), deadline).await?;
+                    pause.before_another(attempts.final_error(error), deadline).await?;
                 }
             }
         }

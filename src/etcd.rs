@@ -140,12 +140,12 @@ impl Etcd<'_> {
     ) -> RpcResult<(u64, Result<(), u64>)> {
         check_key(key)?;
         let mut compare = vec![Compare::version(key, version)];
-        let mut look = vec![Request::look(key)];
+        let mut reads = vec![Request::metadata(key)];
         if let Some(fence) = &fence {
             compare.push(Compare::fence(fence));
-            look.push(Request::look(&fence.lock));
+            reads.push(Request::metadata(&fence.lock));
         }
-        let reply = self.commit(compare, vec![write], look).await?;
+        let reply = self.commit(compare, vec![write], reads).await?;
         let revision = reply.header.revision.0;
         if reply.succeeded {
             return Ok((revision, Ok(())));

@@ -40,6 +40,6 @@ mod schema;
 mod secure;
 mod soak_test;
 mod storage;
-mod strangers;
 mod synced;
+mod unauthenticated;
 mod watch;

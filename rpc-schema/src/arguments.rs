@@ -9,7 +9,7 @@ use crate::{MethodDescriptor, Parameters};
 /// with named fields but, for example, an enum, a map or a number; a call by position gives such a message as its only
 /// argument.
 ///
-/// - The fields of a flattened struct stand where the struct stands.
+/// - The fields of a flattened struct take the place of the struct.
 /// - A flattened enum or map adds keys that depend on the value. They are not listed, and can only be given by name. A
 ///   message that consists of such keys alone has no named fields.
 pub fn argument_fields(method: &MethodDescriptor) -> Option<Vec<String>> {

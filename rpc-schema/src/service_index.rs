@@ -1,5 +1,5 @@
 //! What the service index of an application does at compile time: it joins the services of several crates, and refuses
-//! names that two of them claim. Within one crate, the source scan of the build script sees to that.
+//! names that two of them claim. Within one crate, the source scan of the build script checks that.
 
 use crate::descriptor::{Compat, MethodDescriptor, ServiceDescriptor};
 

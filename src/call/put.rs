@@ -39,7 +39,7 @@ impl PutAttempts {
     }
 
     /// The error of a put whose last attempt has failed with `last`. It speaks for all attempts.
-    pub(crate) fn unanswered(self, last: RpcError) -> RpcError {
+    pub(crate) fn final_error(self, last: RpcError) -> RpcError {
         if self.maybe_executed && rules::error_covers_all_copies() { last.maybe_executed() } else { last }
     }
 }
@@ -53,10 +53,10 @@ mod tests {
         let last = || RpcError::unavailable("connection refused").not_executed();
         let mut put = PutAttempts::default();
         put.failed(Executed::No);
-        assert_eq!(put.unanswered(last()).executed(), Executed::No);
+        assert_eq!(put.final_error(last()).executed(), Executed::No);
         put.failed(Executed::Unknown);
         put.failed(Executed::No);
-        assert_eq!(put.unanswered(last()).executed(), Executed::Unknown);
+        assert_eq!(put.final_error(last()).executed(), Executed::Unknown);
     }
 
     fn check(failed: &[Executed], answer: Result<(), KVError>, expected: Result<(), KVError>) {

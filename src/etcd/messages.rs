@@ -266,7 +266,7 @@ pub(super) enum Request {
 
 impl Request {
     /// Asks for the version and the revision of a key.
-    pub(super) fn look(key: &str) -> Self {
+    pub(super) fn metadata(key: &str) -> Self {
         Self::Range(RangeRequest { span: Span::only(key), keys_only: true, ..RangeRequest::default() })
     }
 

@@ -85,7 +85,7 @@ impl ClusterKvClient {
         Self::etcd_through(urls, None)
     }
 
-    /// The same with a custom HTTP client, such as one with certificates.
+    /// Like [`etcd`](Self::etcd), with a custom HTTP client, such as one with certificates.
     pub fn etcd_through(urls: impl IntoIterator<Item = String>, http: Option<&reqwest::Client>) -> Self {
         let client = RpcClient::with_transport(Arc::new(EtcdTransport::new(urls, http))).build();
         Self { calls: Calls::through_client(client.clone()), stub: KvStub::new(client) }

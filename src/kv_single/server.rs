@@ -36,7 +36,7 @@ pub fn services() -> Services {
     services_of(Arc::new(SingleKvServer::new()))
 }
 
-/// The same for a store that the caller also reads itself.
+/// Like [`services`], for a store that the caller also reads itself.
 pub fn services_of(kv: Arc<SingleKvServer>) -> Services {
     // Nothing is known of what an earlier process has had in memory.
     kv.peek_at(|revision, state| state.events().restart(revision));

@@ -40,8 +40,8 @@ pub(super) struct Seen {
 }
 
 impl Held {
-    /// The key as it is.
-    pub(super) async fn look(&self) -> RpcResult<Seen> {
+    /// Reads the key of the lock.
+    pub(super) async fn read(&self) -> RpcResult<Seen> {
         let mut page = self.kv.range(Range::new(KeyRange::only(&self.name))).await?;
         let at = page.revision;
         Ok(match page.entries.pop() {
@@ -56,7 +56,7 @@ impl Held {
     async fn is_kept(&self) -> bool {
         let mut has_warned = false;
         loop {
-            match self.look().await {
+            match self.read().await {
                 Ok(found) => return found.value == self.value,
                 // The rights may come back in time. If not, this is the only hint why the lock was lost.
                 Err(error) if !has_warned && matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated) => {

@@ -31,7 +31,7 @@ impl Waiter<'_> {
         let mut changed = match self.wait_in_line(&line, &place).await {
             Err(LockError::Busy) => {
                 // The others may be in line for a key that is not a lock.
-                self.is_held(&self.held.look().await.map_err(given_up)?)?;
+                self.is_held(&self.held.read().await.map_err(given_up)?)?;
                 return Err(LockError::Busy);
             }
             waited => waited?,
@@ -39,7 +39,7 @@ impl Waiter<'_> {
         loop {
             let seen = match changed.take() {
                 Some(seen) => seen,
-                None => self.held.look().await.map_err(given_up)?,
+                None => self.held.read().await.map_err(given_up)?,
             };
             if seen.value == self.held.value {
                 // The answer to an earlier transaction was lost.
@@ -64,7 +64,7 @@ impl Waiter<'_> {
         let mut free = None;
         while let Some((last, revision)) = self.last_before(line, place).await? {
             let Some(left) = self.in_time(self.change_of(&last, revision)).await? else { continue };
-            let lock = self.held.look().await.map_err(given_up)?;
+            let lock = self.held.read().await.map_err(given_up)?;
             // The last one has left the line with the lock, so nobody is ahead of this waiter any more.
             if left.revision == lock.revision {
                 return Ok(Some(lock));

@@ -103,7 +103,7 @@ impl Events {
         let mut ring = self.ring.lock();
         for event in changes.drain(..) {
             ring.last = event.revision;
-            ring.watchers.tell(event.key(), event.revision);
+            ring.watchers.notify(event.key(), event.revision);
             ring.bytes += event.bytes();
             ring.events.push_back(event);
         }
@@ -187,7 +187,7 @@ impl Watcher {
         let page = page.unwrap_or_else(|| Page { revision: ring.last.max(inbox.seen()), ..Page::default() });
         inbox.set_seen(page.revision);
         if page.revision < ring.last {
-            inbox.look_again();
+            inbox.notify_of_unseen();
         }
         Ok(page)
     }

@@ -39,7 +39,7 @@ impl Inbox {
     /// The inbox of a watcher that has seen everything up to a revision.
     pub(super) fn after(revision: u64) -> Arc<Self> {
         let inbox = Self { first: AtomicU64::new(0), seen: AtomicU64::new(revision), changed: Notify::new() };
-        inbox.look_again();
+        inbox.notify_of_unseen();
         Arc::new(inbox)
     }
 
@@ -58,11 +58,11 @@ impl Inbox {
     }
 
     /// There may be changes after what was seen.
-    pub(super) fn look_again(&self) {
-        self.tell(self.seen().saturating_add(1));
+    pub(super) fn notify_of_unseen(&self) {
+        self.notify(self.seen().saturating_add(1));
     }
 
-    fn tell(&self, revision: u64) {
+    fn notify(&self, revision: u64) {
         if self.first.load(Ordering::Relaxed) == 0 {
             self.first.store(revision, Ordering::Relaxed);
             self.changed.notify_one();
@@ -109,12 +109,12 @@ impl Watchers {
     }
 
     /// Tells the watchers of a key about its change.
-    pub(super) fn tell(&self, key: &str, revision: u64) {
+    pub(super) fn notify(&self, key: &str, revision: u64) {
         let prefixes = self.lengths.keys().map_while(|length| (*length <= key.len()).then(|| key.get(..*length)));
         let by_prefix = prefixes.flatten().filter_map(|prefix| self.prefixes.get(prefix));
         let by_name = self.keys.get(key).into_iter().chain(by_prefix).flatten();
         let others = self.others.iter().filter(|(range, _)| range.contains(key)).map(|(_, inbox)| inbox);
-        by_name.chain(others).for_each(|inbox| inbox.tell(revision));
+        by_name.chain(others).for_each(|inbox| inbox.notify(revision));
     }
 
     /// How many watchers a change in one of these ranges wakes, at least.
@@ -130,7 +130,7 @@ impl Watchers {
     /// Lets all watchers look again.
     pub(super) fn tell_all(&self) {
         let named = self.keys.values().chain(self.prefixes.values()).flatten();
-        named.chain(self.others.iter().map(|(_, inbox)| inbox)).for_each(|inbox| inbox.look_again());
+        named.chain(self.others.iter().map(|(_, inbox)| inbox)).for_each(|inbox| inbox.notify_of_unseen());
     }
 }
 
@@ -184,7 +184,7 @@ mod tests {
             inbox
         });
         for (revision, key) in (2..).zip(["a/b", "a/bc", "a", "", "c", "é", "èa", "a/"]) {
-            watchers.tell(key, revision);
+            watchers.notify(key, revision);
             for (ranges, inbox) in ranges.iter().zip(&inboxes) {
                 let wants = ranges.is_empty() || ranges.iter().any(|range| range.contains(key));
                 assert_eq!(inbox.take(), wants.then_some(revision), "{key:?} and {ranges:?}");

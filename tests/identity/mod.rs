@@ -7,5 +7,5 @@ mod earlier;
 mod founding;
 mod lost;
 mod moved;
-mod strangers;
+mod other_clusters;
 mod wiped;

@@ -189,7 +189,7 @@ impl Witness {
             let witness = Arc::clone(self);
             looking.spawn(async move {
                 loop {
-                    witness.look(id).await;
+                    witness.inspect(id).await;
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
             });
@@ -197,7 +197,7 @@ impl Witness {
         looking
     }
 
-    async fn look(&self, id: NodeId) {
+    async fn inspect(&self, id: NodeId) {
         let (line, life, applied) = self.see(|view| {
             let node = &view.nodes[&id];
             (node.line.clone(), node.life, node.applied)

@@ -69,7 +69,7 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    /// The same with the certificates of a server.
+    /// A client that uses the certificates of `tls`, if there are any.
     #[cfg(feature = "tls")]
     pub fn with(tls: Option<&Tls>) -> Self {
         Self { client: tls.map(Tls::http_client), authorization: None }

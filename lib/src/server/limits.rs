@@ -29,7 +29,7 @@ settings! {
         /// `body_bytes`. The last quarter is reserved for bodies of up to 64 KiB. If there is no room for a body, those
         /// that have been arriving for more than a second are given up, the oldest first. 64 MiB.
         total_body_bytes: usize = 64 << 20,
-        /// The same for requests of peers, which have their own budget: see
+        /// Like `total_body_bytes`, for requests of peers, which have their own budget: see
         /// [`HttpServer::reserve_for_peers`](crate::HttpServer::reserve_for_peers). 32 MiB.
         total_peer_body_bytes: usize = 32 << 20,
         /// Bytes of a body over its limit that are read and discarded. Many clients only read a response after they
@@ -48,7 +48,7 @@ settings! {
         /// Calls that run at the same time, including those whose callers have given up. The last sixteenth is
         /// reserved for methods that are declared `urgent`. 16,384.
         concurrent_calls: usize = 16_384,
-        /// The same for calls of methods that are reserved for peers. 4,096.
+        /// Like `concurrent_calls`, for calls of methods that are reserved for peers. 4,096.
         concurrent_peer_calls: usize = 4_096,
         /// Streams that are open at the same time. 4,096.
         streams: usize = 4_096,

@@ -12,7 +12,7 @@ use crate::services::backup::BackupHeader;
 use crate::services::raft::SnapshotMeta;
 use crate::storage::SnapshotView;
 
-/// What a file is, and what it says of itself.
+/// The kind of a file, with its header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A backup.

@@ -44,7 +44,7 @@ pub struct RaftConfig {
     pub append_delay: Duration,
     /// A follower that misses this many entries is sent them without that delay. 0 disables the delay.
     pub eager_append_entries: u64,
-    /// The same for this many bytes of entries.
+    /// A follower that misses this many bytes of entries is sent them without `append_delay`.
     pub eager_append_bytes: usize,
     /// How often a failed message is repeated before the next heartbeat.
     pub retries_max: u32,

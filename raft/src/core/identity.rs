@@ -169,7 +169,7 @@ impl Receiver<'_> {
         self.admit_by(sender, Rules::default())
     }
 
-    /// The same with a bug, so that a test can show whether it would find it.
+    /// Like [`admit`](Self::admit), with a seeded bug that tests must find.
     #[cfg(feature = "bugs")]
     pub fn admit_with_bug(&self, sender: &Sender, bug: Option<Bug>) -> Admission {
         self.admit_by(sender, Rules::with_bug(bug))

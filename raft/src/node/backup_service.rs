@@ -1,4 +1,4 @@
-//! The `backup` methods of a node. They are apart from the other services because of what they need from `backups.rs`.
+//! The `backup` methods of a node. `backups.rs` keeps the backups that they read.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -13,7 +13,7 @@ use crate::rules;
 use crate::services::rsm::ReplyErr;
 
 /// The names of the commands that every voter knows, according to the log. Shared by the state, which learns them from
-/// the log, and by those who submit commands.
+/// the log, and by the tasks that submit commands.
 ///
 /// An entry with the name of a command comes before the first such command. Without any, no such command has run.
 #[derive(Clone, Debug, Default)]

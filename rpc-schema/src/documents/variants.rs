@@ -92,7 +92,7 @@ impl Variants {
     }
 }
 
-/// The name of a variant as its schema tells it: the value of its tag, or else its only field. All variants without
+/// The name of a variant according to its schema: the value of its tag, or else its only field. All variants without
 /// fields are one schema, a list of strings.
 fn variant_name(keywords: &Map<String, Value>) -> Option<String> {
     if keywords.get("type").and_then(Value::as_str) == Some("string") && keywords.contains_key("enum") {

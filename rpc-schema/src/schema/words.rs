@@ -115,7 +115,7 @@ impl<'a> Words<'a> {
 }
 
 impl ObjectValidation {
-    /// The schema of fields that are not named, if there is anything to say of them.
+    /// The schema of fields that are not named, unless it allows everything or nothing.
     pub(crate) fn others(&self) -> Option<&Schema> {
         let additional = self.additional_properties.as_deref();
         let pattern = self.pattern_properties.first().map(|(_, schema)| schema);

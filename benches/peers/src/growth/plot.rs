@@ -76,7 +76,7 @@ pub fn svg(chart: &Chart) -> String {
     } else {
         let xs: Vec<_> = spots.iter().map(|spot| spot.x).collect();
         let ys: Vec<_> = spots.iter().map(|spot| spot.y).collect();
-        let axes = Axes { x: Scale::of_sizes(&xs, chart.is_x_logarithmic), y: Scale::of_figures(&ys) };
+        let axes = Axes { x: Scale::from_sizes(&xs, chart.is_x_logarithmic), y: Scale::from_figures(&ys) };
         axes.draw(&mut out);
         for line in &chart.lines {
             draw_line(&mut out, &axes, line);

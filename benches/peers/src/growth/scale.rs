@@ -25,7 +25,7 @@ pub struct Scale {
 impl Scale {
     /// An axis for figures above 0, between round numbers: logarithmic where they span more than a decade, and else
     /// from 0. There must be one.
-    pub fn of_figures(figures: &[f64]) -> Self {
+    pub fn from_figures(figures: &[f64]) -> Self {
         let (least, most) = bounds(figures);
         assert!(least > 0.0, "only figures above 0 are drawn");
         if most < least * LOGARITHMIC_FROM {
@@ -45,7 +45,7 @@ impl Scale {
     }
 
     /// An axis for sizes, each of which is named. There must be one.
-    pub fn of_sizes(sizes: &[f64], is_logarithmic: bool) -> Self {
+    pub fn from_sizes(sizes: &[f64], is_logarithmic: bool) -> Self {
         let (least, most) = bounds(sizes);
         assert!(least > 0.0 || !is_logarithmic, "a logarithmic axis has only sizes above 0");
         let mut ticks = sizes.to_vec();
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     fn check(figures: &[f64], ticks: &[&str], places: &[f64]) {
-        let scale = Scale::of_figures(figures);
+        let scale = Scale::from_figures(figures);
         assert_eq!(scale.ticks.iter().copied().map(short).collect::<Vec<_>>(), ticks, "{figures:?}");
         let found = figures.iter().map(|it| (scale.place(*it) * 1e3).round() / 1e3);
         assert_eq!(found.collect::<Vec<_>>(), places, "{figures:?}");
@@ -127,17 +127,17 @@ mod tests {
 
     #[test]
     fn sizes_are_all_named() {
-        let scale = Scale::of_sizes(&[100.0, 1.0, 10.0, 10.0], true);
+        let scale = Scale::from_sizes(&[100.0, 1.0, 10.0, 10.0], true);
         assert_eq!(scale.ticks, [1.0, 10.0, 100.0]);
         assert!((scale.place(10.0) - 0.5).abs() < 1e-9 && scale.place(1.0) > 0.0);
-        let scale = Scale::of_sizes(&[3.0, 5.0, 7.0], false);
+        let scale = Scale::from_sizes(&[3.0, 5.0, 7.0], false);
         assert!((scale.place(5.0) - 0.5).abs() < 1e-9 && scale.place(7.0) < 1.0);
     }
 
     #[test]
     fn one_size_is_in_the_middle() {
         for is_logarithmic in [false, true] {
-            let scale = Scale::of_sizes(&[7.0], is_logarithmic);
+            let scale = Scale::from_sizes(&[7.0], is_logarithmic);
             assert!((scale.place(7.0) - 0.5).abs() < 1e-9, "{scale:?}");
         }
     }

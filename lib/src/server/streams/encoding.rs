@@ -37,10 +37,12 @@ impl Encoding {
             list_items(headers, &header::ACCEPT)
                 .any(|accepted| matches!(media_type_of(accepted), "application/jsonl" | "application/x-ndjson"))
         };
-        match () {
-            () if is_connect => Self::Connect,
-            () if wants_lines() => Self::Lines,
-            () => Self::Events,
+        if is_connect {
+            Self::Connect
+        } else if wants_lines() {
+            Self::Lines
+        } else {
+            Self::Events
         }
     }
 
