@@ -180,7 +180,7 @@ impl Files {
     }
 
     /// The certificate of a caller.
-    pub(super) fn of_caller(folder: &Path, caller: &Caller) -> Self {
+    pub(super) fn for_caller(folder: &Path, caller: &Caller) -> Self {
         match caller {
             Caller::Node(id) => Self::new(folder, &format!("node-{id}")),
             Caller::Admin(name) | Caller::Client(name) => Self::new(folder, name),
@@ -188,14 +188,14 @@ impl Files {
     }
 
     /// The authority in a folder.
-    pub(super) fn of_authority(folder: &Path) -> Self {
+    pub(super) fn for_authority(folder: &Path) -> Self {
         Self::new(folder, "ca")
     }
 }
 
 /// Creates an authority in a folder that has none.
 pub(super) fn create_authority(folder: &Path, cluster: &str, days: u32) -> Result<Files, Failure> {
-    let files = Files::of_authority(folder);
+    let files = Files::for_authority(folder);
     for path in [&files.certificate, &files.key] {
         if path.exists() {
             let path = path.display();
@@ -243,7 +243,7 @@ pub(super) fn create(
     }
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(Failure::new)?;
     let certificate = params.signed_by(&key, &issuer).map_err(Failure::new)?;
-    let files = Files::of_caller(folder, caller);
+    let files = Files::for_caller(folder, caller);
     write(&files, &certificate.pem(), &key)?;
     Ok(files)
 }

@@ -27,7 +27,7 @@ impl Credentials {
     /// Creates or renews the certificates. The authority and the tokens of an earlier start are kept.
     pub(super) fn create(folder: &Path, nodes: u64) -> Result<Self, Failure> {
         let folder = std::path::absolute(folder).map_err(Failure::new)?;
-        if !Files::of_authority(&folder).certificate.exists() {
+        if !Files::for_authority(&folder).certificate.exists() {
             cert::create_authority(&folder, DEFAULT_CLUSTER, cert::AUTHORITY_DAYS)?;
         }
         let hosts = ["127.0.0.1", "localhost"].map(str::to_owned);
@@ -68,7 +68,7 @@ impl Credentials {
 
     /// The files of a caller, by the names of their options.
     fn files(&self, caller: &Caller) -> [(&'static str, PathBuf); 4] {
-        let (ca, own) = (Files::of_authority(&self.folder), Files::of_caller(&self.folder, caller));
+        let (ca, own) = (Files::for_authority(&self.folder), Files::for_caller(&self.folder, caller));
         [("tokens", self.folder.join(TOKENS)), ("ca", ca.certificate), ("cert", own.certificate), ("key", own.key)]
     }
 }

@@ -1,7 +1,7 @@
 //! `traitwire kv`: reads, writes, lists and watches keys.
 
+mod keys;
 mod lease;
-mod more;
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -15,8 +15,8 @@ use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_raft::raft::COMMAND_BYTES_MAX;
 use traitwire_kv::services::kv::Fence;
 
+use self::keys::{Delete, List, Transaction, Watch};
 pub(super) use self::lease::Lease;
-use self::more::{Delete, List, Transaction, Watch};
 use super::arguments::{Endpoints, key, seconds};
 use super::failure::{Failure, USAGE};
 use super::output::{note, print_line, print_text};

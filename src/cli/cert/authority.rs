@@ -28,7 +28,7 @@ pub(super) struct Authority {
 
 impl Authority {
     pub(super) fn read(folder: &Path) -> Result<Self, Failure> {
-        let files = Files::of_authority(folder);
+        let files = Files::for_authority(folder);
         let read = |path: &Path| {
             let cannot = |error| unusable(path, format!("{error}; create it with `traitwire cert ca`"));
             std::fs::read_to_string(path).map_err(cannot)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::Options;
-use super::more::failed;
+use super::keys::failed;
 use crate::cli::arguments::seconds;
 use crate::cli::failure::Failure;
 use crate::cli::output::{note, print_line};
