@@ -219,3 +219,29 @@ fn every_storage_remembers_what_was_synced() {
         }
     }
 }
+
+/// What `sync_then` reports has been written and synced by then. The next segment is allocated afterwards,
+/// and by no two nodes during the same sync.
+#[test]
+fn a_sync_is_reported_before_the_next_segment_is_allocated() {
+    let config = WalConfig { segment_bytes: 32 << 10 };
+    let mut allocated_at = std::collections::BTreeSet::new();
+    for node in 1..=3 {
+        let open = |disk: FaultyDisk| Wal::open(Arc::new(disk), Identity { node, ..identity() }, config).unwrap();
+        let disk = FaultyDisk::default();
+        let mut storage = open(disk.clone()).storage;
+        storage.sync().unwrap();
+        for term in 1..=100 {
+            storage.append(&[Op::Vote { term, voted_for: None }]).unwrap();
+            let (before, mut reported) = (disk.counts().syncs, None);
+            storage.sync_then(&mut || reported = Some((disk.counts().syncs, disk.copy()))).unwrap();
+            let (syncs, written) = reported.unwrap();
+            assert_eq!(syncs, before + 1);
+            assert_eq!(open(written).restored.term, term);
+            if term > 1 && disk.counts().syncs > syncs {
+                assert!(allocated_at.insert(term), "two nodes allocate during sync {term}");
+            }
+        }
+    }
+    assert!(allocated_at.len() >= 3, "{allocated_at:?}");
+}
