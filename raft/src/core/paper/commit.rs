@@ -249,6 +249,7 @@ fn a_leader_needs_its_disk_only_to_complete_a_majority() {
         let mut node = Node::new(size, 0, &[]);
         assert!(!node.core.awaits_followers(), "a follower answers as soon as its disk has written");
         node.lead();
+        node.writes = false;
         node.step(Input::Propose(vec![crate::services::raft::Command::new(&1).unwrap()]));
         let last = node.core.last_index();
         for follower in 2..=size / 2 + 1 {
