@@ -15,7 +15,7 @@ use crate::common::strace_is_required;
 /// The system calls that change a folder.
 const CALLS: [&str; 5] = ["pwrite64", "fdatasync", "fsync", "rename", "unlink"];
 
-/// How many calls of one kind a command makes at most.
+/// At how many calls of one kind a command is killed at most.
 const CALLS_MAX: usize = 100;
 
 /// How many keys the folders have.
@@ -32,16 +32,25 @@ async fn can_trace(desk: &Desk) -> bool {
     traces
 }
 
-/// Runs a command that is killed at its n-th call of a kind. False when it makes fewer, and so has ended well.
-async fn is_killed(desk: &Desk, call: &str, number: usize, arguments: &[&str]) -> bool {
+/// How many equal writes of zeros allocate one step of a segment, and how strace shows the length of each. A command is
+/// killed at the first of them only.
+const ZERO_WRITES: usize = 32;
+const ZEROS_LENGTH: &str = ", 32768, ";
+
+/// Runs a command that is killed at its n-th call of a kind, and advances `number` to the next call to try. False when
+/// it makes fewer, and so has ended well.
+async fn is_killed(desk: &Desk, call: &str, number: &mut usize, arguments: &[&str]) -> bool {
     let (trace, inject) = (format!("trace={call}"), format!("inject={call}:signal=KILL:when={number}"));
-    let strace = ["-f", "-qq", "-o", "/dev/null", "-e", &trace, "-e", &inject, env!("CARGO_BIN_EXE_traitwire")];
+    let strace = ["-f", "-qq", "-e", &trace, "-e", &inject, env!("CARGO_BIN_EXE_traitwire")];
     let output = soon(desk.command("strace", &[&strace, arguments].concat()).stdout(Stdio::null()).output()).await;
     let output = output.unwrap();
+    let traced = String::from_utf8_lossy(&output.stderr);
+    let last = traced.lines().rfind(|line| line.contains("pwrite64("));
+    *number += if last.is_some_and(|line| line.contains(ZEROS_LENGTH)) { ZERO_WRITES } else { 1 };
     match output.status.code() {
         Some(0) => false,
         None => true,
-        Some(code) => panic!("{arguments:?}: {code}: {}", String::from_utf8_lossy(&output.stderr)),
+        Some(code) => panic!("{arguments:?}: {code}: {traced}"),
     }
 }
 
@@ -60,12 +69,13 @@ async fn refusal(desk: &Desk, data: &str) -> Option<String> {
 }
 
 async fn recovery_is_killed(desk: &Desk, call: &'static str) {
-    for number in 1..CALLS_MAX {
+    let mut number = 1;
+    for _ in 1..CALLS_MAX {
         let data = format!("{call}-{number}");
         copy_folder(&desk.path("node"), &desk.path(&data));
         let recover = ["debug", "recover", &data, "--force-new-cluster"];
-        let killed = is_killed(desk, call, number, &recover).await;
         let place = format!("killed at {call} {number}");
+        let killed = is_killed(desk, call, &mut number, &recover).await;
         if let Some(refusal) = refusal(desk, &data).await {
             let says = "a recovery of this folder has not finished: run `traitwire debug recover` again";
             assert!(killed && refusal.contains(says), "{place}: {refusal}");
@@ -85,11 +95,12 @@ async fn recovery_is_killed(desk: &Desk, call: &'static str) {
 }
 
 async fn restore_is_killed(desk: &Desk, call: &'static str) {
-    for number in 1..CALLS_MAX {
+    let mut number = 1;
+    for _ in 1..CALLS_MAX {
         let data = format!("new-{call}-{number}");
         let restore = ["restore", "b", "--data", &data];
-        let killed = is_killed(desk, call, number, &restore).await;
         let place = format!("killed at {call} {number}");
+        let killed = is_killed(desk, call, &mut number, &restore).await;
         let (code, _, error) = desk.traitwire(&restore).await;
         // It may have been killed when all was done.
         let is_done = error.contains("is not empty");
