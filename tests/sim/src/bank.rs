@@ -62,7 +62,7 @@ pub fn name(bug: SeededBug) -> String {
 /// A scenario that looks for one bug in particular.
 type Scenario = fn(u64, Option<SeededBug>) -> scenarios::Result;
 
-/// The scenario for a bug that costs time rather than safety, which random runs would miss.
+/// The scenario for a bug that random runs would miss: it costs time rather than safety, or shows too rarely.
 fn scenario_for(bug: SeededBug) -> Option<(&'static str, Scenario)> {
     let bug = match bug {
         SeededBug::Core(bug) => bug,
@@ -75,6 +75,7 @@ fn scenario_for(bug: SeededBug) -> Option<(&'static str, Scenario)> {
         Bug::NoRetry => ("idle_under_heavy_loss", |seed, bug| scenarios::idle_under_heavy_loss(seed, bug).map(drop)),
         Bug::NoStickiness => ("returning_node", scenarios::returning_node),
         Bug::LatePieceRestarts => ("late_piece", scenarios::late_piece),
+        Bug::DropSuffixOnInstall => ("late_snapshot", scenarios::late_snapshot),
         Bug::SnapshotAheadOfDisk => ("snapshot_ahead_of_disk", scenarios::snapshot_ahead_of_disk),
         Bug::NoCheckQuorum => ("stands_alone", scenarios::stands_alone),
         Bug::RestartTimerOnAnyVoteRequest => ("outdated_candidates", scenarios::outdated_candidates),

@@ -10,7 +10,9 @@ pub use elections::{
     first_leader, idle_under_heavy_loss, killed_leaders, many_elections, outdated_candidates, partial_cut,
     returning_node, rpc_counts, slow_disks, stands_alone,
 };
-pub use links::{empty_follower, far_away, large_entry, late_piece, overtaking, slow_period, snapshot_ahead_of_disk};
+pub use links::{
+    empty_follower, far_away, large_entry, late_piece, late_snapshot, overtaking, slow_period, snapshot_ahead_of_disk,
+};
 pub use logs::{backup, many_entries, ten_entries};
 pub use partitions::{
     agreement_under_loss, churn, crash_all, dup_and_reo, figure_8_unreliable, installs, minority_value,

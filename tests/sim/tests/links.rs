@@ -3,7 +3,7 @@
 
 use traitwire_sim::network::{Profile, Span};
 use traitwire_sim::scenarios::{
-    empty_follower, far_away, large_entry, late_piece, overtaking, slow_period, snapshot_ahead_of_disk,
+    empty_follower, far_away, large_entry, late_piece, late_snapshot, overtaking, slow_period, snapshot_ahead_of_disk,
 };
 
 /// The median time until nodes with such links have their first leader.
@@ -66,6 +66,11 @@ fn a_slow_period_is_forgotten() {
 #[test]
 fn a_late_piece_restarts_nothing() {
     (1..=50).for_each(|seed| late_piece(seed, None).unwrap());
+}
+
+#[test]
+fn a_late_snapshot_removes_no_later_entries() {
+    (1..=20).for_each(|seed| late_snapshot(seed, None).unwrap());
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Slow and long links, and late messages.
 
 use traitwire_raft::core::{Core, Input, RaftConfig, Reply, Request, Restored, Time};
-use traitwire_raft::services::raft::{InstallSnapshotArgs, Membership, SnapshotBytes, SnapshotMeta, SnapshotProgress};
+use traitwire_raft::services::raft::{
+    AppendEntriesArgs, Entry, InstallSnapshotArgs, Membership, Payload, SnapshotBytes, SnapshotMeta, SnapshotProgress,
+};
 
 use super::{Result, agree, bar, led, takes};
 use crate::cluster::Cluster;
@@ -202,6 +204,27 @@ pub fn snapshot_ahead_of_disk(seed: u64, bug: Option<SeededBug>) -> Result {
     cluster.crash_for(leader, SECOND_US / 10);
     cluster.run_for(5 * SECOND_US)?;
     agree(&mut cluster, 5 * SECOND_US, 3).map(drop)
+}
+
+/// A snapshot arrives after the entries that it covers, and after later ones. The node has acknowledged those, so it
+/// must keep them (Raft, figure 13). Fewer than one in a thousand random runs depend on that.
+///
+/// # Errors
+/// If the node does not install the snapshot, or loses entries.
+pub fn late_snapshot(seed: u64, bug: Option<SeededBug>) -> Result {
+    let mut node = core(2, seed, bug);
+    let mut random = fastrand::Rng::with_seed(seed);
+    let (covered, later) = (random.u64(1..20), random.u64(1..20));
+    let entries = (0..covered + later).map(|_| Entry { term: 1, payload: Payload::Blank }).collect();
+    let append = AppendEntriesArgs { term: 1, round: 2, prev_index: 0, prev_term: 0, entries, commit: 0, delay: None };
+    node.step_and_write(Input::Request { from: 1, token: 1, request: Request::Append(append) });
+    let snapshot =
+        SnapshotMeta { last_index: covered, last_term: 1, membership: Box::new(Membership::from_voters(1..=3)) };
+    let install =
+        InstallSnapshotArgs { term: 1, round: 1, snapshot, offset: 0, data: SnapshotBytes::default(), last: true };
+    node.step_and_write(Input::Request { from: 1, token: 2, request: Request::Snapshot(install) });
+    let log = node.core.base_index() + 1..=node.core.last_index();
+    bar(log == (covered + 1..=covered + later), || format!("{later} entries after {covered} have become {log:?}"))
 }
 
 /// One node and its disk, without a cluster.
