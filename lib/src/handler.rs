@@ -122,6 +122,7 @@ impl Handler {
         let layers = Arc::clone(&self.layers);
         let endpoint = ServerEndpoint { server: Arc::clone(&self.server), guard: Arc::new(guard), may_change_state };
         let running = async move {
+            // The block also catches the panic of a layer that has not returned its future yet.
             let layered = async { Next::new(&layers, &endpoint).run(call).await };
             let result = AssertUnwindSafe(layered).catch_unwind().await;
             drop(endpoint);

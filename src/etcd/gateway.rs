@@ -99,7 +99,7 @@ struct ErrorReply {
 
 impl Gateway {
     /// # Panics
-    /// If there is no URL.
+    /// Panics if the list of URLs is empty.
     pub(super) fn new(urls: impl IntoIterator<Item = String>, http: Option<&Client>) -> Self {
         let mut user = None;
         let urls: Vec<_> = urls.into_iter().map(|url| without_user(url, &mut user)).collect();

@@ -55,7 +55,7 @@ impl ClusterKvClient {
     /// Returns a client that starts with the nodes at these URLs. It follows all changes of the cluster's members.
     ///
     /// # Panics
-    /// If there is no URL.
+    /// Panics if the list of URLs is empty.
     pub fn new(urls: impl IntoIterator<Item = String>, client_id: usize) -> Self {
         Self::connecting(urls, move |url| ClusterTransport::node_client(url).client_id(client_id).build())
     }
@@ -63,7 +63,7 @@ impl ClusterKvClient {
     /// The same, with clients that `connect` makes for these URLs and for those that the client learns.
     ///
     /// # Panics
-    /// If there is no URL.
+    /// Panics if the list of URLs is empty.
     pub fn connecting(
         urls: impl IntoIterator<Item = String>,
         connect: impl Fn(&str) -> RpcClient + Send + Sync + 'static,

@@ -25,7 +25,7 @@ const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
 const HANDSHAKES_MAX: usize = 512;
 const STALLED_AFTER: Duration = Duration::from_millis(250);
 
-/// Handshakes take at most one in this many of the file descriptors of the process.
+/// The limit on open files, divided by this, also limits the number of handshakes.
 const DESCRIPTORS_PER_HANDSHAKE: usize = 4;
 
 /// How often failed handshakes are logged.

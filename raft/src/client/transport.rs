@@ -67,7 +67,7 @@ impl ClusterTransport {
     /// A transport that starts with the nodes at these URLs.
     ///
     /// # Panics
-    /// If there is no URL.
+    /// Panics if the list of URLs is empty.
     pub fn new(urls: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self::connecting(urls, |url| Self::node_client(url).build())
     }
@@ -83,7 +83,7 @@ impl ClusterTransport {
     /// transport learns.
     ///
     /// # Panics
-    /// If there is no URL.
+    /// Panics if the list of URLs is empty.
     pub fn connecting(
         urls: impl IntoIterator<Item = impl Into<String>>,
         connect: impl Fn(&str) -> RpcClient + Send + Sync + 'static,
@@ -95,7 +95,7 @@ impl ClusterTransport {
     /// A transport that calls the nodes through these clients. It learns of no others.
     ///
     /// # Panics
-    /// If there is no client.
+    /// Panics if the list of clients is empty.
     pub fn with_clients(clients: impl IntoIterator<Item = RpcClient>) -> Self {
         Self { router: Router::new(Discovery::with_clients(clients)) }
     }

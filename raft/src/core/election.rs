@@ -214,8 +214,8 @@ impl Core {
     /// leader sends to a quorum first. So this node campaigns sooner. It keeps a part of its random wait, since others
     /// may have been asked at the same moment.
     fn hasten_election(&mut self) {
-        // Only the first attempt after a leader is hastened. Later ones need all their randomness, and a node that
-        // has voted must give its candidate time to win.
+        // Only the first campaign after a leader's failure is hastened. Later ones need all their randomness, and a
+        // node that has voted must give its candidate time to win.
         if self.node.leader.is_some() && self.leader_heard_at.take().is_some() {
             let left_us = self.election_at.0.saturating_sub(self.node.now.0);
             self.election_at = self.election_at.min(self.node.now.after_us(left_us / HASTE));

@@ -313,7 +313,7 @@ impl LedgerStub {
     /// effect once, however often it has to be sent.
     ///
     /// # Panics
-    /// If there is no URL.
+    /// Panics if the list of URLs is empty.
     pub fn cluster<U: ::core::convert::Into<::std::string::String>>(
         urls: impl ::core::iter::IntoIterator<Item = U>,
     ) -> Self {

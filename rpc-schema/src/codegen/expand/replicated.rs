@@ -218,7 +218,7 @@ fn stub(service: &Service) -> TokenStream {
         /// effect once, however often it has to be sent.
         ///
         /// # Panics
-        /// If there is no URL.
+        /// Panics if the list of URLs is empty.
         #visibility fn cluster<U: ::core::convert::Into<::std::string::String>>(
             urls: impl ::core::iter::IntoIterator<Item = U>,
         ) -> Self {
