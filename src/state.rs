@@ -1,6 +1,7 @@
 //! The state of the key-value service: the keys, their order, the leases, and the latest changes for watchers.
 
 mod events;
+mod history;
 mod leases;
 mod snapshot;
 #[cfg(test)]
@@ -14,8 +15,8 @@ use std::sync::Arc;
 use traitwire::{KVError, RpcError, RpcResult, Version};
 use traitwire_raft::rsm::ApplyContext;
 
-use self::events::Event;
 pub use self::events::{Events, KEPT_BYTES_MAX, Page, View, Watcher};
+use self::history::Event;
 use self::leases::Leases;
 use crate::services::kv::{
     Condition, DeleteReply, Fence, GetReply, KeyEntry, KeyRange, Kv, LeaseInfo, LeaseReply, Operation, OperationResult,

@@ -9,10 +9,9 @@ use traitwire::{KVError, Version};
 /// The longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 64 * 1024;
 
-/// The number of parts into which the keys are divided. A write copies its part if a [`Store::freeze`] still uses it,
-/// which is 20 MiB in a store of 10 GiB. More and smaller parts would cost more in cache misses than they save in
-/// copies.
-const PARTS: usize = 512;
+/// The average size of a part. A write copies its part if a [`Store::freeze`] still uses it. Smaller parts would cost
+/// more in cache misses than they save in copies.
+const PART_BYTES: usize = 256 << 10;
 
 /// A record with more than this many times the room that its new value needs is moved to a smaller place.
 const ROOM_MAX: usize = 2;
@@ -30,7 +29,10 @@ const ROOM_MAX: usize = 2;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Store {
+    /// They are split one at a time, in turn (Litwin, "Linear Hashing", 1980).
     parts: Vec<Arc<Part>>,
+    /// The sum of [`Part::bytes`].
+    bytes: usize,
     // Seeded at random, so that nobody can choose keys that collide.
     hasher: RandomState,
 }
@@ -92,8 +94,7 @@ impl Default for Store {
 impl Store {
     /// Returns an empty store.
     pub fn new() -> Self {
-        let empty = Arc::new(Part::default());
-        Self { parts: vec![empty; PARTS], hasher: RandomState::new() }
+        Self { parts: vec![Arc::default()], bytes: 0, hasher: RandomState::new() }
     }
 
     /// Returns the value of `key` and its version, which is at least 1, or `None` if the key does not exist.
@@ -133,7 +134,7 @@ impl Store {
             // The greatest version has no successor, so such a key can no longer change.
             Some((at, held, before)) if held == version && version < Version::MAX => {
                 writing(Some(text(before)));
-                self.part_mut(hash).replace(hash, at, value, Stamp { version: version + 1, revision });
+                self.change(hash, |part| part.replace(hash, at, value, Stamp { version: version + 1, revision }));
                 (version + 1, Ok(()))
             }
             Some((_, held, _)) => (held, Err(KVError::Version)),
@@ -147,7 +148,7 @@ impl Store {
         match self.record(hash, key).map(|(at, record)| (at, record.head.version)) {
             None => (0, Err(KVError::NoKey)),
             Some((at, held)) if held == version => {
-                self.part_mut(hash).remove(hash, at);
+                self.change(hash, |part| part.remove(hash, at));
                 (0, Ok(()))
             }
             Some((_, held)) => (held, Err(KVError::Version)),
@@ -159,7 +160,7 @@ impl Store {
         let hash = self.hash(key.as_bytes());
         let stamp = Stamp { version, revision };
         match self.record(hash, key).map(|(at, _)| at) {
-            Some(at) => self.part_mut(hash).replace(hash, at, value, stamp),
+            Some(at) => self.change(hash, |part| part.replace(hash, at, value, stamp)),
             None => self.add(hash, key, value, stamp),
         }
     }
@@ -176,11 +177,10 @@ impl Store {
 
     /// The size of all keys with their values and versions, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.parts.iter().map(|part| (part.records.len() - part.hole_bytes) as u64).sum()
+        self.bytes as u64
     }
 
-    /// Returns the keys as they are now, part by part. Later writes do not change them. The cost does not depend on the
-    /// number of keys.
+    /// Returns the keys as they are now, part by part. Later writes do not change them. No key is copied.
     pub fn freeze(&self) -> impl Iterator<Item = Arc<Part>> + Send + use<> {
         self.parts.clone().into_iter()
     }
@@ -190,29 +190,83 @@ impl Store {
     }
 
     fn record(&self, hash: u64, key: &str) -> Option<(u32, Record<'_>)> {
-        self.parts[part_of(hash)].find(hash, key.as_bytes())
-    }
-
-    fn part_mut(&mut self, hash: u64) -> &mut Part {
-        Arc::make_mut(&mut self.parts[part_of(hash)])
+        self.parts[part_of(hash, self.parts.len())].find(hash, key.as_bytes())
     }
 
     /// Adds a key that does not exist.
     fn add(&mut self, hash: u64, key: &str, value: &str, stamp: Stamp) {
         let hasher = self.hasher.clone();
-        let Part { table, records, .. } = self.part_mut(hash);
-        let at = append(records, key.as_bytes(), value.as_bytes(), stamp);
-        table.insert_unique(hash, at, |at| hasher.hash_one(record(records, *at).key));
+        self.change(hash, |part| part.add(&hasher, hash, [key.as_bytes(), value.as_bytes()], stamp));
+    }
+
+    /// Changes the part for a hash.
+    fn change(&mut self, hash: u64, change: impl FnOnce(&mut Part)) {
+        let number = part_of(hash, self.parts.len());
+        let part = Arc::make_mut(&mut self.parts[number]);
+        self.bytes -= part.bytes();
+        change(part);
+        self.bytes += part.bytes();
+        if self.bytes > self.parts.len() * PART_BYTES {
+            self.split();
+        }
+    }
+
+    /// Moves half the keys of the part whose turn it is to a new one.
+    fn split(&mut self) {
+        let new = self.parts.len();
+        let old = new - (1 << new.ilog2());
+        let whole = &self.parts[old];
+        let records = whole.records().map(|record| (self.hash(record.key), record));
+        let (kept, moved): (Vec<_>, Vec<_>) = records.partition(|(hash, _)| part_of(*hash, new + 1) == old);
+        let [kept, moved] = [kept, moved].map(|half| {
+            // A part with a single large value is not copied.
+            if half.len() == whole.table.len() {
+                whole.clone()
+            } else {
+                Arc::new(Part::from_records(&half, &self.hasher))
+            }
+        });
+        self.bytes = self.bytes - whole.bytes() + kept.bytes() + moved.bytes();
+        self.parts[old] = kept;
+        self.parts.push(moved);
     }
 }
 
 impl Part {
     /// Returns each key, in no particular order.
     pub fn entries(&self) -> impl Iterator<Item = (&str, Found<'_>)> {
-        self.table.iter().map(|at| {
-            let Record { head, key, value } = record(&self.records, *at);
+        self.records().map(|Record { head, key, value }| {
             (text(key), Found { value: text(value), version: head.version, revision: head.revision })
         })
+    }
+
+    /// The size of its keys with their values and versions, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.records.len() - self.hole_bytes
+    }
+
+    /// Copies records, each with the hash of its key, into a new part.
+    fn from_records(records: &[(u64, Record<'_>)], hasher: &RandomState) -> Self {
+        let bytes = records.iter().map(|(_, record)| Head::BYTES + record.key.len() + record.value.len()).sum();
+        let table = HashTable::with_capacity(records.len());
+        let mut part = Self { table, records: Vec::with_capacity(bytes), hole_bytes: 0 };
+        for (hash, Record { head, key, value }) in records {
+            part.add(hasher, *hash, [key, value], Stamp { version: head.version, revision: head.revision });
+        }
+        part
+    }
+
+    fn records(&self) -> impl Iterator<Item = Record<'_>> {
+        // Sorting takes less time than jumping around in memory.
+        let mut positions: Vec<u32> = self.table.iter().copied().collect();
+        positions.sort_unstable();
+        positions.into_iter().map(|at| record(&self.records, at))
+    }
+
+    fn add(&mut self, hasher: &RandomState, hash: u64, [key, value]: [&[u8]; 2], stamp: Stamp) {
+        let Self { table, records, .. } = self;
+        let at = append(records, key, value, stamp);
+        table.insert_unique(hash, at, |at| hasher.hash_one(record(records, *at).key));
     }
 
     fn find(&self, hash: u64, key: &[u8]) -> Option<(u32, Record<'_>)> {
@@ -255,7 +309,7 @@ impl Part {
     }
 
     fn close_holes(&mut self) {
-        let mut records = Vec::with_capacity(self.records.len() - self.hole_bytes);
+        let mut records = Vec::with_capacity(self.bytes());
         for at in &mut self.table {
             let Record { head, key, value } = record(&self.records, *at);
             *at = append(&mut records, key, value, Stamp { version: head.version, revision: head.revision });
@@ -320,8 +374,7 @@ fn append(records: &mut Vec<u8>, key: &[u8], value: &[u8], stamp: Stamp) -> u32 
     at
 }
 
-/// A length or a position within a part. Keys are spread evenly over the parts, so that a part of 4 GiB would mean a
-/// store of 2 TiB.
+/// A length or a position within a part. Keys are spread evenly over the parts, which therefore stay small.
 fn small(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("a part has less than 4 GiB")
 }
@@ -332,9 +385,10 @@ fn text(bytes: &[u8]) -> &str {
 
 /// The part for a hash. The table within a part uses the bits at both ends of the hash, so this uses those between
 /// them.
-fn part_of(hash: u64) -> usize {
-    // The remainder is below `PARTS`.
-    ((hash >> 32) % PARTS as u64) as usize
+fn part_of(hash: u64, parts: usize) -> usize {
+    let number = (hash >> 24) as usize & (parts.next_power_of_two() - 1);
+    // A part that does not exist yet will be split off the one without its highest bit.
+    if number < parts { number } else { number - parts.next_power_of_two() / 2 }
 }
 
 #[cfg(test)]
@@ -369,6 +423,18 @@ mod tests {
         assert!(entries.iter().all(|(_, found)| (found.value, found.version) == ("old", 1)));
     }
 
+    #[test]
+    fn parts_stay_small_and_keep_their_keys_while_the_store_grows() {
+        let (mut store, value) = (Store::new(), "v".repeat(500));
+        for key in 0..20_000 {
+            assert_eq!(store.put_at(key, &key.to_string(), &value, 0, |_| {}), (1, Ok(())));
+            let earlier = Found { value: &value, version: 1, revision: key / 2 };
+            assert_eq!(store.find(&earlier.revision.to_string()), Some(earlier));
+        }
+        assert_eq!((store.len(), store.parts.len()), (20_000, store.bytes.div_ceil(PART_BYTES)));
+        assert!(store.parts.iter().all(|part| part.bytes() < 2 * PART_BYTES));
+    }
+
     /// Values may change their length with every put. The store keeps the last value of each key, and wastes little
     /// memory.
     #[test]
@@ -377,9 +443,7 @@ mod tests {
         const LENGTHS: [usize; 6] = [0, 1, 7, 100, 1_000, 70_000];
         let mut random = fastrand::Rng::with_seed(7);
         let mut store = Store::new();
-        // All keys are in one part, and so share its memory.
-        let in_first = |key: &String| part_of(store.hash(key.as_bytes())) == 0;
-        let keys: Vec<_> = (0..).map(|number| format!("key {number}")).filter(in_first).take(KEYS).collect();
+        let keys: Vec<_> = (0..KEYS).map(|number| format!("key {number}")).collect();
         let mut model = std::collections::BTreeMap::new();
         let mut frozen = None;
         for step in 0..5_000 {
@@ -405,6 +469,7 @@ mod tests {
             for (key, (value, version)) in &model {
                 assert_eq!(store.get(key), Some((value.as_str(), *version)), "{key}");
             }
+            assert_eq!(store.bytes, store.parts.iter().map(|part| part.bytes()).sum::<usize>());
             for part in &store.parts {
                 let heads = part.table.iter().map(|at| record(&part.records, *at).head);
                 let taken: usize = heads.map(|it| Head::BYTES + it.key_bytes + it.room).sum();

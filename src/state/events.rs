@@ -7,18 +7,16 @@ use std::sync::Arc;
 
 use traitwire::stream::Shared;
 use traitwire::sync::Mutex;
-use traitwire::{Code, RpcError, RpcResult, Version};
+use traitwire::{Code, RpcError, RpcResult};
 
+use super::history::{Event, History};
 use super::watchers::{Inbox, Watchers};
 use crate::rules;
 use crate::services::kv::KeyRange;
-use crate::services::watch::{Change, ChangeKind};
+use crate::services::watch::Change;
 
 /// The bytes of all changes that are kept. The oldest ones make room for new ones.
 pub const KEPT_BYTES_MAX: usize = 16 << 20;
-
-/// The memory that a change uses besides its key and value.
-const EVENT_BYTES: usize = size_of::<Event>() + 16;
 
 /// A page ends after the revision with which it reaches this size.
 const PAGE_BYTES: usize = 64 << 10;
@@ -51,8 +49,7 @@ pub struct View {
 
 #[derive(Default)]
 struct Ring {
-    events: VecDeque<Event>,
-    bytes: usize,
+    history: History,
     /// All changes after this revision are there.
     complete_after: u64,
     /// The revision of the last change.
@@ -67,18 +64,6 @@ struct MadePage {
     first: u64,
     view: Arc<View>,
     page: Page,
-}
-
-#[derive(Debug)]
-pub(super) struct Event {
-    revision: u64,
-    /// 0 if the key was removed.
-    version: Version,
-    /// The key, the value, and the value before.
-    text: Box<str>,
-    key_bytes: u32,
-    value_bytes: u32,
-    has_previous: bool,
 }
 
 /// Changes after a revision.
@@ -104,23 +89,21 @@ impl Events {
         for event in changes.drain(..) {
             ring.last = event.revision;
             ring.watchers.notify(event.key(), event.revision);
-            ring.bytes += event.bytes();
-            ring.events.push_back(event);
+            ring.history.push(event);
         }
-        while ring.bytes > KEPT_BYTES_MAX
-            && let Some(oldest) = ring.events.pop_front()
+        while ring.history.bytes() > KEPT_BYTES_MAX
+            && let Some(oldest) = ring.history.pop()
         {
-            ring.bytes -= oldest.bytes();
-            ring.complete_after = oldest.revision;
+            ring.complete_after = oldest;
         }
     }
 
     /// Forgets all changes, because the state was replaced by that of `revision`.
     pub(crate) fn restart(&self, revision: u64) {
         let mut ring = self.ring.lock();
-        ring.events.clear();
+        ring.history = History::default();
         ring.pages.clear();
-        (ring.bytes, ring.complete_after, ring.last) = (0, revision, revision);
+        (ring.complete_after, ring.last) = (revision, revision);
         if !rules::admits_missing_changes() {
             ring.complete_after = 0;
         }
@@ -194,7 +177,7 @@ impl Watcher {
 }
 
 impl View {
-    fn shows(&self, event: &Event) -> bool {
+    fn shows(&self, event: &Event<&str>) -> bool {
         KeyRange::any_contains(&self.ranges, event.key())
     }
 }
@@ -202,9 +185,7 @@ impl View {
 impl Ring {
     /// The page that begins with the first change since `first` that `view` shows, if there is one.
     fn page(&mut self, view: &Arc<View>, first: u64) -> Option<Page> {
-        let begin = self.events.partition_point(|event| event.revision < first);
-        let begin = begin + self.events.range(begin..).position(|event| view.shows(event))?;
-        let first = self.events[begin].revision;
+        let first = self.history.since(first).find(|event| view.shows(event))?.revision;
         let made =
             self.pages.iter().find(|made| made.first == first && (Arc::ptr_eq(&made.view, view) || made.view == *view));
         if let Some(MadePage { page, .. }) = made {
@@ -213,7 +194,7 @@ impl Ring {
         let watchers = self.watchers.count(&view.ranges);
         let (mut changes, mut bytes) = (Vec::new(), 0);
         let mut page = Page { revision: first, watchers, ..Page::default() };
-        for event in self.events.range(begin..) {
+        for event in self.history.since(first) {
             // The changes of one revision stay together.
             let splits = !rules::reports_whole_revisions() && bytes > 0;
             page.is_full = splits || (bytes >= PAGE_BYTES && event.revision > page.revision);
@@ -221,7 +202,7 @@ impl Ring {
                 break;
             }
             page.revision = event.revision;
-            if view.shows(event) {
+            if view.shows(&event) {
                 bytes += event.bytes();
                 changes.push(event.change(view.previous));
             }
@@ -241,39 +222,9 @@ impl Drop for Watcher {
     }
 }
 
-impl Event {
-    /// A change of a key, with its new value and the one before. Without a new one, it was removed.
-    pub(super) fn new(revision: u64, key: &str, version: Version, [value, previous]: [Option<&str>; 2]) -> Self {
-        let value = value.unwrap_or_default();
-        let [key_bytes, value_bytes] = [key, value].map(|text| text.len() as u32);
-        let text = [key, value, previous.unwrap_or_default()].concat().into();
-        Self { revision, version, text, key_bytes, value_bytes, has_previous: previous.is_some() }
-    }
-
-    fn key(&self) -> &str {
-        &self.text[..self.key_bytes as usize]
-    }
-
-    fn bytes(&self) -> usize {
-        EVENT_BYTES + self.text.len()
-    }
-
-    fn change(&self, with_previous: bool) -> Change {
-        let (value, previous) = self.text[self.key_bytes as usize..].split_at(self.value_bytes as usize);
-        Change {
-            revision: self.revision,
-            kind: ChangeKind::from_version(self.version),
-            key: self.key().to_owned(),
-            value: (self.version > 0).then(|| value.to_owned()),
-            version: self.version,
-            previous: (with_previous && self.has_previous).then(|| previous.to_owned()),
-        }
-    }
-}
-
 impl fmt::Debug for Events {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Events").field("kept", &self.ring.lock().events.len()).finish_non_exhaustive()
+        f.debug_struct("Events").field("bytes", &self.ring.lock().history.bytes()).finish_non_exhaustive()
     }
 }
 
@@ -344,7 +295,7 @@ mod tests {
         for revision in 1..=last {
             events.add(&mut ["a", "b"].map(|key| Event::new(revision, key, 1, [Some(&value), None])).into());
         }
-        assert!(events.ring.lock().bytes <= KEPT_BYTES_MAX);
+        assert!(events.ring.lock().history.bytes() <= KEPT_BYTES_MAX);
         assert_eq!(slow.next_page().unwrap_err().code(), Code::OutOfRange);
         // None of the changes that this watcher needs were dropped.
         assert_eq!(idle.next_page(), Ok(nothing_up_to(last)));

@@ -63,10 +63,8 @@ impl Snapshot for KvState {
             lines
         });
         let keys = self.store.freeze().map(|part| {
-            let mut lines = Vec::new();
-            for (key, Found { value, version, revision }) in part.entries() {
-                write_line(&mut lines, &(key, value, version, revision));
-            }
+            let mut lines = Vec::with_capacity(part.bytes());
+            part.entries().for_each(|(key, found)| write_key(&mut lines, key, found));
             lines
         });
         // The leases come after their keys.
@@ -101,9 +99,28 @@ impl Snapshot for KvState {
     }
 }
 
+/// Writes a [`KeyLine`]. Texts without escapes are copied, which is several times as fast as encoding them.
+fn write_key(lines: &mut Vec<u8>, key: &str, Found { value, version, revision }: Found<'_>) {
+    // Without an early return, the compiler checks many bytes at once.
+    let is_escaped = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
+    let has_escapes = |text: &str| text.bytes().fold(false, |any, byte| any | is_escaped(byte));
+    if has_escapes(key) || has_escapes(value) {
+        return write_line(lines, &(key, value, version, revision));
+    }
+    for part in ["[\"", key, "\",\"", value, "\","] {
+        lines.extend(part.as_bytes());
+    }
+    write_json(lines, &version, ",");
+    write_json(lines, &revision, "]\n");
+}
+
 fn write_line(lines: &mut Vec<u8>, line: &impl Serialize) {
-    serde_json::to_writer(&mut *lines, line).expect("strings and numbers are valid JSON");
-    lines.push(b'\n');
+    write_json(lines, line, "\n");
+}
+
+fn write_json(lines: &mut Vec<u8>, value: &impl Serialize, end: &str) {
+    serde_json::to_writer(&mut *lines, value).expect("strings and numbers are valid JSON");
+    lines.extend(end.as_bytes());
 }
 
 /// Calls `take` for each line of a snapshot.
@@ -143,6 +160,24 @@ impl<I: Iterator<Item = Vec<u8>>> Read for Pieces<I> {
             match self.pieces.next() {
                 Some(piece) => self.piece = io::Cursor::new(piece),
                 None => return Ok(0),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_written_as_serde_writes_them() {
+        for character in ('\0'..='\u{100}').chain(['\u{2028}', char::MAX]) {
+            let text = format!("{0}{character}{0}", "x".repeat(character as usize % 70));
+            for (key, value) in [(&*text, ""), ("key", &*text)] {
+                let (mut copied, mut encoded) = (Vec::new(), Vec::new());
+                write_key(&mut copied, key, Found { value, version: 3, revision: u64::MAX });
+                write_line(&mut encoded, &KeyLine(key.into(), value.into(), 3, u64::MAX));
+                assert_eq!(copied, encoded, "{character:?}");
             }
         }
     }
