@@ -464,6 +464,30 @@ async fn a_message_must_arrive_in_time() {
     soon(ended).await;
 }
 
+/// Otherwise clients could cut the connections on which a leader sends its entries.
+#[tokio::test(flavor = "multi_thread")]
+async fn unfinished_messages_of_clients_leave_room_for_peers() {
+    // There is room for one unfinished message.
+    let limits = Limits::default().body_bytes(100_000).total_body_bytes(0);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let server = HttpServer::new(NumbersServer::new(Counter::default())).limits(limits);
+    tokio::spawn(server.reserve_for_peers(NumbersStub::TWICE.name).serve(listener, std::future::pending()));
+    let builder = || ClientBuilder::from_uri(format!("ws://{address}").parse().unwrap());
+    let (mut client, _) = builder().connect_on(TcpStream::connect(address).await.unwrap()).await.unwrap();
+    let part = [&[0x01, 0xff][..], &90_000_u64.to_be_bytes(), &[0; 4], &[b' '; 90_000]].concat();
+    soon(client.get_mut().write_all(&part)).await.unwrap();
+    soon(client.send(Message::ping(""))).await.unwrap();
+    assert!(soon(client.next()).await.unwrap().unwrap().is_pong());
+    let peer = builder().add_header(traitwire::PEER.clone(), HeaderValue::from_static("1")).unwrap();
+    for (caller, is_answered) in [(builder(), false), (peer, true)] {
+        let (mut socket, _) = caller.connect_on(TcpStream::connect(address).await.unwrap()).await.unwrap();
+        let large = call(1, NumbersStub::TWICE.name, json!({ "number": 2 })).to_string() + &" ".repeat(90_000);
+        let is_sent = soon(socket.send(Message::text(large))).await.is_ok();
+        assert_eq!(is_sent && matches!(soon(socket.next()).await, Some(Ok(reply)) if reply.is_text()), is_answered);
+    }
+}
+
 /// Pings are answered, do not add up to a message, and a normal end is confirmed.
 #[tokio::test(flavor = "multi_thread")]
 async fn pings_are_answered_for_as_long_as_they_come() {

@@ -63,7 +63,8 @@ struct Shared {
     streams: Arc<Semaphore>,
     bodies: Bodies,
     peer_bodies: Bodies,
-    unfinished_messages: Arc<Budget>,
+    /// For clients, and for peers.
+    unfinished_messages: [Arc<Budget>; 2],
     unread_replies: Arc<Budget>,
     callers: Callers,
     long_batches: Arc<Semaphore>,
@@ -141,7 +142,8 @@ impl ServerState {
                 peer_calls: Arc::new(Semaphore::new(limits.concurrent_peer_calls)),
                 streams: Arc::new(Semaphore::new(limits.streams.min(PERMITS_MAX))),
                 bodies: Bodies::new(limits.total_body_bytes, limits.body_bytes),
-                unfinished_messages: Budget::new((limits.total_body_bytes / 4).max(limits.body_bytes * 2)),
+                unfinished_messages: [limits.total_body_bytes, limits.total_peer_body_bytes]
+                    .map(|total| Budget::new((total / 4).max(limits.body_bytes * 2))),
                 peer_bodies: Bodies::new(limits.total_peer_body_bytes, limits.body_bytes),
                 unread_replies: Budget::new(limits.unread_reply_bytes),
                 callers: Callers::default(),

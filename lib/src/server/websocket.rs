@@ -35,6 +35,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use tokio_websockets::{CloseCode, Message};
 
+use self::incoming::Incoming;
 use self::socket::Socket;
 use self::subscriptions::{Cancelled, News, Subscriptions};
 use super::batch;
@@ -122,6 +123,7 @@ async fn serve(
     connection: Option<Weak<Connection>>,
     is_stub: bool,
 ) {
+    let socket = Incoming::new(socket, state.clone(), state.unfinished_messages(envelope.is_peer).clone());
     let socket = Socket::new(socket, state.clone(), is_stub);
     let mut keep_alive = interval_at(Instant::now() + KEEP_ALIVE_INTERVAL, KEEP_ALIVE_INTERVAL);
     keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -34,9 +34,6 @@ use crate::sync::Mutex;
 const UNREACHABLE_TIME: Duration = Duration::from_secs(1);
 const REFUSED_TIME: Duration = Duration::from_secs(60);
 
-/// Calls with arguments of this size go over HTTP, where nobody else waits until they have arrived.
-const LARGE_BYTES: usize = 32 << 10;
-
 /// Sends calls over WebSockets where that is possible, and over HTTP otherwise.
 pub(crate) struct WebSocketTransport {
     http: HttpTransport,
@@ -66,7 +63,7 @@ impl WebSocketTransport {
     fn send_over_socket<'call>(&self, call: &Call) -> Option<BoxFuture<'call, RpcResult<Bytes>>> {
         let limits = &self.http.batcher.limits;
         if call.stream.is_some()
-            || call.arguments.len() >= limits.max_batch_bytes.min(LARGE_BYTES)
+            || call.arguments.len() >= limits.max_batch_bytes.min(limits.max_websocket_call_bytes)
             || !can_share_request(&self.usual, call)
         {
             return None;

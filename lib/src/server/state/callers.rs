@@ -103,8 +103,8 @@ impl ServerState {
 
     /// Large messages on WebSockets that are still arriving. They have a budget of their own, since nothing tells which
     /// of them will ever be complete.
-    pub(in crate::server) fn unfinished_messages(&self) -> &Arc<Budget> {
-        &self.shared.unfinished_messages
+    pub(in crate::server) fn unfinished_messages(&self, is_peer: bool) -> &Arc<Budget> {
+        &self.shared.unfinished_messages[usize::from(is_peer)]
     }
 
     /// Makes room for a stream until the permit is dropped.

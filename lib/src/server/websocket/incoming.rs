@@ -2,6 +2,7 @@
 
 use std::io::{Error, ErrorKind, IoSlice, Result};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::server::budget::Reservation;
+use crate::server::budget::{Budget, Reservation};
 use crate::server::state::ServerState;
 
-/// Messages of up to this size can always arrive. Those of stubs are smaller.
+/// Messages of up to this size can always arrive. By default, those of stubs are smaller.
 pub(super) const SMALL_MESSAGE_BYTES: usize = 64 << 10;
 
 /// What precedes the payload of a ping or a pong: two bytes and the mask.
@@ -22,6 +23,8 @@ const CONTROL_HEADER_BYTES: usize = 6;
 pub(super) struct Incoming {
     socket: TokioIo<Upgraded>,
     state: ServerState,
+    /// Where large messages count.
+    budget: Arc<Budget>,
     /// What has arrived since the last complete message.
     bytes: usize,
     large: Option<LargeMessage>,
@@ -36,8 +39,8 @@ struct LargeMessage {
 }
 
 impl Incoming {
-    pub(super) fn new(socket: Upgraded, state: ServerState) -> Self {
-        Self { socket: TokioIo::new(socket), state, bytes: 0, large: None }
+    pub(super) fn new(socket: Upgraded, state: ServerState, budget: Arc<Budget>) -> Self {
+        Self { socket: TokioIo::new(socket), state, budget, bytes: 0, large: None }
     }
 
     /// Begins to count again, because a message is complete.
@@ -66,7 +69,7 @@ impl Incoming {
         let large = match &mut self.large {
             Some(large) => large,
             None => {
-                let reservation = self.state.unfinished_messages().reserve(0).ok_or_else(no_room)?;
+                let reservation = self.budget.reserve(0).ok_or_else(no_room)?;
                 let since = Instant::now();
                 self.large.insert(LargeMessage { reservation, since, end: Box::pin(sleep_until(since + time)) })
             }

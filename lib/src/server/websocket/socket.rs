@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
-use hyper::upgrade::Upgraded;
 use tokio::time::timeout;
 use tokio_websockets::{CloseCode, Limits, Message, ServerBuilder, WebSocketStream};
 
@@ -25,12 +24,12 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    pub(super) fn new(socket: Upgraded, state: ServerState, is_stub: bool) -> Self {
+    pub(super) fn new(socket: Incoming, state: ServerState, is_stub: bool) -> Self {
         let limit = state.limits().body_bytes;
         // A stub does not know the limit, and sends small calls together.
         let limit = if is_stub { limit.max(SMALL_MESSAGE_BYTES) } else { limit };
         let limits = Limits::default().max_payload_len(Some(limit));
-        let inner = ServerBuilder::new().limits(limits).serve(Incoming::new(socket, state.clone()));
+        let inner = ServerBuilder::new().limits(limits).serve(socket);
         Self { inner, state, unsent_bytes: 0 }
     }
 

@@ -27,6 +27,9 @@ settings! {
         max_batch_calls: usize = 1_024,
         /// Bytes of arguments in one batch. A call with more is sent alone. 1 MiB by default.
         max_batch_bytes: usize = 1 << 20,
+        /// Bytes of arguments of a call on a WebSocket. Larger calls go over HTTP, where no others wait behind them.
+        /// 32 KiB by default.
+        max_websocket_call_bytes: usize = 32 << 10,
         /// Batches that wait for their first reply; one more is allowed while there are few calls. 3 by default: one is
         /// processed by the server, one is on its way back, and one is on its way there.
         max_inflight_batches: usize = 3,
