@@ -49,6 +49,9 @@ enum Bench {
     Watch(watch::Arguments),
     /// How the cost of an operation grows, as a table and as charts.
     Growth(growth::Arguments),
+    /// Serves for `kv`, which starts it.
+    #[command(hide = true)]
+    ServeBare(kv::bare::Serve),
     /// Serves for `rpc`, which starts it.
     #[command(hide = true)]
     ServeRpc(rpc::Serve),
@@ -68,6 +71,7 @@ fn main() -> ExitCode {
         Bench::Locks(arguments) => locks::run(&arguments),
         Bench::Watch(arguments) => watch::run(&arguments),
         Bench::Growth(arguments) => growth::run(&arguments),
+        Bench::ServeBare(serve) => kv::bare::serve(&serve),
         Bench::ServeRpc(serve) => rpc::serve(&serve),
         Bench::Streams(arguments) => streams::run(&arguments),
         Bench::ServeStreams(serve) => streams::serve(&serve),

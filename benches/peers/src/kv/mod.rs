@@ -1,6 +1,7 @@
 //! Three of our nodes beside three members of etcd: processes on this machine, their data on one file system.
 
 pub mod api;
+pub mod bare;
 pub mod etcd;
 
 use std::path::PathBuf;
@@ -76,6 +77,8 @@ pub enum System {
     Etcd,
     /// etcd; a put does not look at the version.
     EtcdPlain,
+    /// Three processes that only pass on values and sync them: the cost of sockets and disks.
+    Bare,
 }
 
 impl System {
@@ -85,7 +88,13 @@ impl System {
             Self::Ours => "traitwire",
             Self::Baseline => "baseline",
             Self::Etcd | Self::EtcdPlain => "etcd",
+            Self::Bare => "bare",
         }
+    }
+
+    /// Whether it only puts, without looking at versions.
+    fn is_plain(self) -> bool {
+        matches!(self, Self::EtcdPlain | Self::Bare)
     }
 }
 
@@ -100,7 +109,7 @@ struct Case {
 
 impl Case {
     fn name(&self, op: Op) -> String {
-        let op = if op == Op::Put && self.system != System::EtcdPlain { "put-if-version" } else { op.name() };
+        let op = if op == Op::Put && !self.system.is_plain() { "put-if-version" } else { op.name() };
         let mut parts = vec![format!("{} {op}", self.system.name())];
         if self.value_bytes != Size::default().value_bytes {
             parts.push(format!("{} B", self.value_bytes));
@@ -148,13 +157,12 @@ impl Arguments {
         (self.only.is_empty() || self.only.contains(&system)) && !self.ops(system).is_empty()
     }
 
-    /// The two ways to use etcd differ only in their puts.
     fn ops(&self, system: System) -> Vec<Op> {
-        self.op.iter().copied().filter(|op| *op == Op::Put || system != System::EtcdPlain).collect()
+        self.op.iter().copied().filter(|op| *op == Op::Put || !system.is_plain()).collect()
     }
 
     fn cases(&self) -> Vec<Case> {
-        let systems = [System::Ours, System::Baseline, System::Etcd, System::EtcdPlain];
+        let systems = [System::Ours, System::Baseline, System::Etcd, System::EtcdPlain, System::Bare];
         let mut cases = Vec::new();
         for &round_trip_ms in &self.round_trip_ms {
             for &value_bytes in &self.value_bytes {
@@ -199,6 +207,9 @@ impl Stores {
         if matches!(system, System::Ours | System::Baseline) {
             let cluster = self.start_ours(shape).await?;
             return run_loads(loads, &[cluster.client()], &cluster.pids()).await;
+        }
+        if let (System::Bare, [put]) = (system, loads) {
+            return Ok(vec![bare::measure(&self.folder.folder, shape, put).await?]);
         }
         let mut cluster = self.start_etcd(shape).await?;
         let clients = cluster.clients(&self.etcd).await?;
