@@ -145,6 +145,24 @@ mod tests {
         json!({ "if": conditions, "then": then, "else": otherwise })
     }
 
+    fn batch(commands: &[Value]) -> Value {
+        let commands = (1..).zip(commands).map(|(number, command)| json!({ "number": number, "command": command }));
+        json!({ "session": 1, "answered_below": 1, "commands": commands.collect::<Value>() })
+    }
+
+    #[tokio::test]
+    async fn a_batch_needs_the_keys_of_all_its_items() {
+        for forbidden in 0..4 {
+            let keys = [0, 1, 2].map(|place| if place == forbidden { "c/1" } else { "b/1" });
+            let puts = batch(&keys.map(|key| json!({ "put": { "key": key, "value": "", "version": 0 } })));
+            let gets = json!({ "questions": keys.map(|key| json!({ "get": { "key": key } })) });
+            for (method, arguments) in [("rsm.submit_batch", puts), ("rsm.query_batch", gets)] {
+                let checked = check(&rights(), method, &arguments).await.map_err(|error| error.code());
+                assert_eq!(checked, if forbidden < keys.len() { Err(Code::PermissionDenied) } else { Ok(arguments) });
+            }
+        }
+    }
+
     #[tokio::test]
     async fn keys_count_wherever_a_call_names_them() {
         let put = |key: &str| json!({ "put": { "key": key, "value": "1" } });
@@ -213,6 +231,9 @@ mod tests {
             assert_eq!(check(&rights(), method, &arguments).await, Ok(owned.clone()));
             let submitted = |arguments: &Value| json!({ "command": { method: arguments } });
             assert_eq!(check(&rights(), "rsm.submit", &submitted(&arguments)).await, Ok(submitted(&owned)));
+            let delete = || json!({ "delete": { "key": "b/1", "version": 1 } });
+            let batched = |arguments: &Value| batch(&[delete(), json!({ method: arguments }), delete()]);
+            assert_eq!(check(&rights(), "rsm.submit_batch", &batched(&arguments)).await, Ok(batched(&owned)));
             let reader = Rights { read: vec![String::new()], write: Vec::new() };
             assert_eq!(check(&reader, method, &arguments).await.unwrap_err().code(), Code::PermissionDenied);
         }
@@ -236,6 +257,7 @@ mod tests {
             for (method, arguments) in [
                 ("put", put.clone()),
                 ("rsm.submit", json!({ "command": { "put": put } })),
+                ("rsm.submit_batch", batch(&[json!({ "put": put })])),
                 ("txn", txn(json!([]), json!([]), json!([operation]))),
             ] {
                 let checked = rights().check("ada", &Call::new(method, arguments.to_string()), &store).await;

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use serde_json::json;
 use tokio::time::Instant;
-use traitwire::{KVError, KvClient, RpcClient, RpcError, RpcResult, Services, Version};
+use traitwire::{KVError, KvClient, Retry, RpcClient, RpcError, RpcResult, Services, Version};
 use traitwire_kv::call::CallError;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_single::server::SingleKvServer;
 use traitwire_kv::lock::{Lock, Released};
 use traitwire_kv::services::kv::{GetReply, PutReply};
 use traitwire_kv::services::rsm::{
-    NodeRole, QueryArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer, SessionReply, StatusReply, SubmitArgs,
-    SubmitReply,
+    BatchReply, NodeRole, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer,
+    SessionReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
 };
 
 use crate::async_kv::{AsyncKv, AsyncKvServer, SharedStore};
@@ -78,6 +78,14 @@ impl Rsm for Node {
     async fn query(&self, args: QueryArgs) -> Result<QueryReply, ReplyErr> {
         self.leads().await?;
         Ok(self.store.query(&args))
+    }
+
+    async fn submit_batch(&self, _: SubmitBatchArgs) -> Result<BatchReply, ReplyErr> {
+        Err(ReplyErr::Invalid("this node takes no batches".into()))
+    }
+
+    async fn query_batch(&self, _: QueryBatchArgs) -> Result<BatchReply, ReplyErr> {
+        Err(ReplyErr::Invalid("this node takes no batches".into()))
     }
 
     async fn read_index(&self) -> Result<ReadIndexReply, ReplyErr> {
@@ -245,4 +253,44 @@ async fn a_put_that_is_passed_on_twice_is_in_doubt() {
     let time = Duration::from_secs(5);
     assert_eq!(client.try_put("k", "v", 0, time).await, Err(KVError::Maybe.into()));
     assert_eq!(client.try_put("k", "v", 0, time).await, Err(CallError::OtherVersion { version: 1 }));
+}
+
+/// Notes which node each put or get goes to, and loses those for node 1.
+struct LoseAtFirst {
+    id: u64,
+    node: RpcClient,
+    visits: Arc<traitwire::sync::Mutex<Vec<u64>>>,
+}
+
+#[traitwire::async_trait]
+impl traitwire::Transport for LoseAtFirst {
+    async fn send(&self, call: traitwire::Call) -> RpcResult<traitwire::Bytes> {
+        if ["rsm.submit", "rsm.query"].contains(&&*call.method) {
+            self.visits.lock().push(self.id);
+            if self.id == 1 {
+                return Err(RpcError::unavailable("the connection broke").maybe_executed());
+            }
+        }
+        self.node.forward(call).await
+    }
+}
+
+/// At first the leader may be dead, and the client should soon learn of the next one. If the others keep naming it, the
+/// network loses calls, and most tries should go to the leader.
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_is_still_named_gets_all_its_tries_again() {
+    for is_put in [true, false] {
+        let visits = Arc::<traitwire::sync::Mutex<Vec<u64>>>::default();
+        let lossy = |(id, node)| RpcClient::with_transport(Arc::new(LoseAtFirst { id, node, visits: visits.clone() }));
+        let nodes = (1..).zip(nodes(&[Does::Lead, Does::PointAt(1)], false)).map(lossy);
+        let client = ClusterKvClient::with_clients(nodes.map(|node| node.retry(Retry::only_declared()).build()));
+        let time = Duration::from_millis(1_400);
+        assert!(if is_put {
+            client.try_put("k", "v", 0, time).await.is_err()
+        } else {
+            client.try_get("k", time).await.is_err()
+        });
+        let tries: Vec<_> = visits.lock().split(|id| *id == 2).map(<[u64]>::len).collect();
+        assert!(tries.contains(&1) && tries[tries.len() - 2] == 3, "{tries:?}");
+    }
 }

@@ -12,7 +12,8 @@ use traitwire_kv::services::member::{
 };
 use traitwire_kv::services::raft::{ClusterId, Member, NodeId};
 use traitwire_kv::services::rsm::{
-    QueryArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer, SessionReply, StatusReply, SubmitArgs, SubmitReply,
+    BatchReply, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer, SessionReply,
+    StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
 };
 
 use crate::async_kv::{AsyncKv, AsyncKvServer, SharedStore};
@@ -143,6 +144,14 @@ impl Rsm for At {
     async fn query(&self, args: QueryArgs) -> Result<QueryReply, ReplyErr> {
         self.leads().await?;
         Ok(self.world.0.1.query(&args))
+    }
+
+    async fn submit_batch(&self, _: SubmitBatchArgs) -> Result<BatchReply, ReplyErr> {
+        Err(ReplyErr::Invalid("this node takes no batches".into()))
+    }
+
+    async fn query_batch(&self, _: QueryBatchArgs) -> Result<BatchReply, ReplyErr> {
+        Err(ReplyErr::Invalid("this node takes no batches".into()))
     }
 
     async fn read_index(&self) -> Result<ReadIndexReply, ReplyErr> {

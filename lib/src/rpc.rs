@@ -173,6 +173,17 @@ impl RpcClient {
         self.invoke(method, args).await.map_err(|error| decode_typed_error(&error).unwrap_or_else(|| error.into()))
     }
 
+    /// [`RpcClient::invoke`] with arguments that are encoded already. They must be valid JSON, or the other calls in
+    /// the same batch may fail too.
+    #[doc(hidden)]
+    pub async fn invoke_json<R: DeserializeOwned>(
+        &self,
+        method: &'static MethodDescriptor,
+        json: Vec<u8>,
+    ) -> RpcResult<R> {
+        self.invoke_encoded(method, Ok(json)).await
+    }
+
     /// [`RpcClient::invoke`] for a server that decodes the arguments as the same type. They are freed before the wait.
     pub(crate) async fn invoke_message<A, R>(&self, method: &'static MethodDescriptor, args: A) -> RpcResult<R>
     where
@@ -187,7 +198,7 @@ impl RpcClient {
     fn invoke_encoded<R: DeserializeOwned>(
         &self,
         method: &'static MethodDescriptor,
-        arguments: Result<String, Unencodable>,
+        arguments: Result<impl Into<Bytes>, Unencodable>,
     ) -> impl Future<Output = RpcResult<R>> {
         let for_method = move |error: RpcError| error.for_method(Some(method));
         let call = self.new_call(Cow::Borrowed(method.name), Some(method), arguments).map_err(for_method);
@@ -207,7 +218,7 @@ impl RpcClient {
         &self,
         method: Cow<'static, str>,
         descriptor: Option<&'static MethodDescriptor>,
-        arguments: Result<String, Unencodable>,
+        arguments: Result<impl Into<Bytes>, Unencodable>,
     ) -> RpcResult<Call> {
         let arguments = arguments.map_err(|error| {
             let error = brief(error);
@@ -218,7 +229,7 @@ impl RpcClient {
         let mut call = Call {
             method,
             descriptor,
-            arguments: Bytes::from(arguments),
+            arguments: arguments.into(),
             deadline: deadline_after(timeout),
             headers: Arc::clone(&self.shared.headers),
             extensions: Arc::clone(&self.shared.extensions),

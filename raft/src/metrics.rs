@@ -18,6 +18,9 @@ pub struct RaftMetrics {
     leader_changes: Counter,
     /// Commands without a reply, counted by the state machine.
     pub(crate) failed_proposals: Counter,
+    /// The metrics of calls count a batch once. These count what is in it.
+    pub(crate) batched_commands: Counter,
+    pub(crate) batched_queries: Counter,
     sync_time: Histogram,
     round_trips: Family<To, Histogram>,
 }
@@ -32,6 +35,8 @@ impl Default for RaftMetrics {
         Self {
             leader_changes: Counter::default(),
             failed_proposals: Counter::default(),
+            batched_commands: Counter::default(),
+            batched_queries: Counter::default(),
             sync_time: histogram(),
             round_trips: Family::new_with_constructor(histogram),
         }
@@ -65,6 +70,10 @@ impl RaftMetrics {
         registry.register("traitwire_server_leader_changes_seen", help, self.leader_changes.clone());
         let help = "Commands without a reply: refused, lost, or not committed in time";
         registry.register("traitwire_server_proposals_failed", help, self.failed_proposals.clone());
+        let help = "Commands that have arrived in calls of rsm.submit_batch";
+        registry.register("traitwire_server_batched_commands", help, self.batched_commands.clone());
+        let help = "Queries that have arrived in calls of rsm.query_batch";
+        registry.register("traitwire_server_batched_queries", help, self.batched_queries.clone());
         let help = "Time that the disk takes to make a batch of the log durable";
         let name = "traitwire_disk_wal_fsync_duration";
         registry.register_with_unit(name, help, Unit::Seconds, self.sync_time.clone());

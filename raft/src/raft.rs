@@ -241,7 +241,7 @@ impl RaftHandle {
         commands: Vec<Command>,
         callback: ProposalCallback,
     ) -> Result<(), RaftError> {
-        if let Some(bytes) = commands.iter().map(|it| it.json().len()).find(|it| *it > COMMAND_BYTES_MAX) {
+        if let Some(bytes) = commands.iter().map(|it| it.bytes()).find(|it| *it > COMMAND_BYTES_MAX) {
             return Err(RaftError::TooLarge { bytes });
         }
         if self.inbox.send(Inbound::Propose { commands, callback }).await { Ok(()) } else { Err(RaftError::Stopped) }

@@ -37,6 +37,7 @@ mod replay;
 mod replica;
 mod sessions;
 mod state_machine;
+mod submit;
 mod tally;
 mod waiters;
 
@@ -46,7 +47,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::to_raw_value;
 use tokio::sync::watch;
 use traitwire::CallContext;
 use traitwire::sync::Mutex;
@@ -61,8 +62,8 @@ use self::large::LargeAnswers;
 use self::replica::{PanickedCommand, Replica};
 pub(crate) use self::sessions::REPLIES_MAX;
 use self::sessions::SessionNames;
-use self::waiters::{NoPlace, Waiters};
-use crate::core::{ClientRefusal, ProposalResult};
+use self::waiters::Waiters;
+use crate::core::ClientRefusal;
 use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, StateCheck, Ticket};
@@ -156,32 +157,6 @@ impl<M: RawStateMachine> RsmHandle<M> {
         Arc::new(Self { raft, replica, waiters, sessions, session_key, clock, commands, large, applied, check, ended })
     }
 
-    /// Like [`RsmHandle::submit`], with a command and a reply in JSON.
-    ///
-    /// # Errors
-    /// See [`RsmHandle::submit`]. A command that [`RawStateMachine::check_command`] refuses is [`ReplyErr::Invalid`].
-    pub async fn submit_raw(&self, command: &RawValue, ticket: Option<Ticket>) -> Result<Box<RawValue>, ReplyErr> {
-        let name = M::check_command(command.get())?;
-        self.submit_checked(name, command, ticket).await
-    }
-
-    /// The same for a command that was checked before. An invalid one can end every node of the cluster.
-    pub(crate) async fn submit_checked(
-        &self,
-        name: Option<&str>,
-        command: &RawValue,
-        ticket: Option<Ticket>,
-    ) -> Result<Box<RawValue>, ReplyErr> {
-        if let Some(name) = name {
-            self.check_every_voter_knows(name).await?;
-        }
-        let ticket = match ticket {
-            Some(ticket) => Some(Ticket { session: self.session(ticket.session).await?, ..ticket }),
-            None => None,
-        };
-        self.act(entry_id(), None, Action::Run { ticket, command }).await
-    }
-
     /// Begins a session for tickets. Its name is random, so that nobody can use the session of another client.
     ///
     /// # Errors
@@ -198,16 +173,6 @@ impl<M: RawStateMachine> RsmHandle<M> {
             submitted: true,
             cause: None,
         })
-    }
-
-    /// The id of the session with this name.
-    async fn session(&self, name: u64) -> Result<Index, ReplyErr> {
-        if let Some(session) = self.sessions.find(name) {
-            return Ok(session);
-        }
-        // A new leader may not have applied the entry that opened it yet.
-        Box::pin(self.confirm_read()).await?;
-        self.sessions.find(name).ok_or(ReplyErr::NoSession)
     }
 
     /// The time of the log for a command that is submitted now. `None` if this node does not lead.
@@ -253,40 +218,6 @@ impl<M: RawStateMachine> RsmHandle<M> {
             // The task has ended without a result: it has panicked, or the runtime has stopped.
             Err(_) => Err(FatalError::MachinePanicked),
         }
-    }
-
-    /// Carries out an action, and counts it if it fails. The answer that another node leads does not count.
-    async fn act(&self, id: u64, owner: Option<u64>, action: Action<'_>) -> Result<Box<RawValue>, ReplyErr> {
-        let outcome = self.propose(id, owner, action).await;
-        if !matches!(outcome, Ok(_) | Err(ReplyErr::WrongLeader { submitted: false, .. })) {
-            self.raft.metrics().failed_proposals.inc();
-        }
-        outcome
-    }
-
-    async fn propose(&self, id: u64, owner: Option<u64>, action: Action<'_>) -> Result<Box<RawValue>, ReplyErr> {
-        let command = entry::encode(id, owner, self.clock.stamp(self.raft.status().term), &action);
-        let end = deadline(command.json().len());
-        let mut place = self.waiters.enter(id).map_err(|error| match error {
-            NoPlace::Closed => {
-                ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None }
-            }
-            NoPlace::Full => ReplyErr::Exhausted("too many commands wait".into()),
-        })?;
-        let waiters = self.waiters.clone();
-        let callback = Box::new(move |proposed| match proposed {
-            // This runs before anyone can see that this node has stopped leading in that term.
-            ProposalResult::Accepted { term, .. } => waiters.entry_has_term(id, term),
-            ProposalResult::Refused(refusal) => {
-                waiters.resolve(id, || Err(refused(RaftError::Refused(refusal))));
-            }
-        });
-        let replied = async {
-            self.raft.propose_then(vec![command], callback).await.map_err(refused)?;
-            place.outcome().await.unwrap_or_else(|| Err(stopping()))
-        };
-        let late = |_| ReplyErr::NoAnswer { message: "not committed in time".into(), submitted: true, cause: None };
-        tokio::time::timeout_at(end, replied).await.map_err(late)?
     }
 }
 

@@ -241,8 +241,8 @@ fn bad_entry(entry: &Entry) -> Option<String> {
     match &entry.payload {
         Payload::Blank => None,
         // A longer entry could not be sent to other nodes.
-        Payload::Command(command) => (command.json().len() > COMMAND_BYTES_MAX)
-            .then(|| format!("a command may have {COMMAND_BYTES_MAX} bytes, not {}", command.json().len())),
+        Payload::Command(command) => (command.bytes() > COMMAND_BYTES_MAX)
+            .then(|| format!("a command may have {COMMAND_BYTES_MAX} bytes, not {}", command.bytes())),
         Payload::Membership(membership) => {
             let what = membership.problem()?;
             Some(format!("its `membership` {what}"))

@@ -13,9 +13,7 @@ use traitwire::{CoalesceLimits, HttpClientSource, PEER, Retry, RpcClient, RpcCli
 use super::core::{Reply, Request};
 use super::own_urls::OwnUrls;
 use super::{KnownMembership, Profile};
-use crate::services::raft::{
-    ClusterId, Entry, Incarnation, Index, Member, NodeId, Payload, Raft as _, RaftStub, Sender, Term,
-};
+use crate::services::raft::{ClusterId, Entry, Incarnation, Index, Member, NodeId, Raft as _, RaftStub, Sender, Term};
 
 /// The version of the protocol.
 pub const PROTOCOL: u32 = 1;
@@ -48,6 +46,9 @@ pub trait PeerTransport: Send + Sync {
 
 /// Larger entries use a connection of their own, because everything behind them on a slow link is delayed.
 const LARGE_BYTES: usize = 32 << 10;
+
+/// The threshold on a fast link, where the shared WebSocket costs less than a request.
+const FAST_LINK_LARGE_BYTES: usize = 128 << 10;
 
 /// The deadline for such entries. The time limits of the core are shorter.
 const LARGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -159,8 +160,10 @@ impl Peer {
             }
         };
         let large = builder().coalesce(CoalesceLimits::disabled()).timeout(LARGE_TIMEOUT).build();
-        let (small, large) = (RaftStub::new(builder().websockets(1).build()), RaftStub::new(large));
-        Self { url: Some(url.to_owned()), small, large }
+        // The limit leaves room for the JSON around the commands.
+        let limits = CoalesceLimits::default().max_websocket_call_bytes(FAST_LINK_LARGE_BYTES * 3 / 2);
+        let small = builder().coalesce(limits).websockets(1).build();
+        Self { url: Some(url.to_owned()), small: RaftStub::new(small), large: RaftStub::new(large) }
     }
 }
 
@@ -174,7 +177,11 @@ impl PeerTransport for RpcTransport {
         let reply = match request {
             Request::PreVote(args) => Reply::PreVote(peer.pre_vote(sender, args).await?),
             Request::Vote(args) => Reply::Vote(peer.request_vote(sender, args).await?),
-            Request::Append(args) => Reply::Append(peer.append_entries(sender, args).await?),
+            Request::Append(args) => {
+                let json = args.encode(&sender).map_err(|error| RpcError::internal(error.to_string()))?;
+                drop(args);
+                Reply::Append(peer.client().invoke_json(RaftStub::APPEND_ENTRIES, json).await?)
+            }
             Request::Snapshot(args) => Reply::Snapshot(peer.install_snapshot(sender, args).await?),
             Request::TimeoutNow(args) => Reply::TimeoutNow(peer.timeout_now(sender, args).await?),
         };
@@ -217,12 +224,11 @@ impl PeerTransport for RpcTransport {
 }
 
 fn is_large(request: &Request) -> bool {
-    let bytes = |entry: &Entry| match &entry.payload {
-        Payload::Command(command) => command.json().len(),
-        Payload::Blank | Payload::Membership(_) => 0,
-    };
     match request {
-        Request::Append(args) => args.entries.iter().map(bytes).sum::<usize>() >= LARGE_BYTES,
+        Request::Append(args) => {
+            let large = if args.delay.is_none() { FAST_LINK_LARGE_BYTES } else { LARGE_BYTES };
+            args.entries.iter().map(Entry::command_bytes).sum::<usize>() >= large
+        }
         Request::Snapshot(_) => true,
         Request::PreVote(_) | Request::Vote(_) | Request::TimeoutNow(_) => false,
     }

@@ -11,7 +11,8 @@ use traitwire::{Bytes, Call, CallContext, Code, RpcError, RpcResult, RpcStream, 
 use traitwire_raft::replicated::{Machine, Replicated};
 use traitwire_raft::rsm::{ApplyContext, RawStateMachine};
 use traitwire_raft::services::rsm::{
-    QueryArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer, SessionReply, StatusReply, SubmitArgs, SubmitReply,
+    BatchReply, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmServer, SessionReply,
+    StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
 };
 
 use crate::services::kv::{
@@ -219,6 +220,40 @@ impl Recorder {
     fn needs_nothing(&self) {
         *self.noted.lock() = Some((Vec::new(), None));
     }
+
+    /// Adds the keys of a command to `needed`. Returns whether it has changed the command.
+    fn note_command(
+        &self,
+        command: &mut Box<RawValue>,
+        needed: &mut Vec<(Access, KeyRange)>,
+    ) -> Result<bool, ReplyErr> {
+        let mut machine = Machine::<Calls>::new(Notes::new(&self.owner));
+        machine.apply_raw(&context(), command.get())?;
+        let Notes { keys, arguments, .. } = machine.state();
+        // The node checks the command later. One with too many parts is refused before the rights to each are checked.
+        if arguments.is_some() || keys.lock().len() > TXN_PARTS_MAX {
+            let name = Machine::<Calls>::check_command(command.get())?.unwrap_or_default();
+            if let Some(arguments) = arguments {
+                let changed = RawValue::from_string(format!(r#"{{"{name}":{arguments}}}"#));
+                *command = changed.expect("the arguments are JSON, and the names of methods need no escapes");
+            }
+        }
+        needed.append(&mut keys.lock());
+        Ok(arguments.is_some())
+    }
+
+    fn note_queries(&self, queries: &[Box<RawValue>]) -> Result<(), ReplyErr> {
+        let machine = Machine::<Calls>::new(Notes::new(&self.owner));
+        for query in queries {
+            let _meaningless = machine.query_raw(&context(), query.get())?;
+        }
+        *self.noted.lock() = Some((std::mem::take(&mut *machine.state().keys.lock()), None));
+        Ok(())
+    }
+}
+
+fn encoded(arguments: &impl Serialize) -> String {
+    serde_json::to_string(arguments).expect("they were read from JSON")
 }
 
 #[traitwire::async_trait]
@@ -228,31 +263,30 @@ impl Rsm for Recorder {
         Ok(SessionReply { session: 0 })
     }
 
-    async fn submit(&self, args: SubmitArgs) -> Result<SubmitReply, ReplyErr> {
-        let mut machine = Machine::<Calls>::new(Notes::new(&self.owner));
-        machine.apply_raw(&context(), args.command.get())?;
-        let Notes { keys, arguments, .. } = machine.state();
-        // The node checks the command later. One with too many parts is refused before the rights to each are checked.
-        let name = if arguments.is_some() || keys.lock().len() > TXN_PARTS_MAX {
-            Machine::<Calls>::check_command(args.command.get())?.unwrap_or_default()
-        } else {
-            ""
-        };
-        let changed = arguments.as_ref().map(|arguments| {
-            let ticket = args.ticket.map(|ticket| json!({ "ticket": ticket }));
-            let mut changed = ticket.unwrap_or_else(|| json!({}));
-            changed["command"] = json!({ name: serde_json::from_str::<serde_json::Value>(arguments).ok() });
-            changed.to_string()
-        });
-        *self.noted.lock() = Some((std::mem::take(&mut *keys.lock()), changed));
+    async fn submit(&self, mut args: SubmitArgs) -> Result<SubmitReply, ReplyErr> {
+        let mut keys = Vec::new();
+        let is_changed = self.note_command(&mut args.command, &mut keys)?;
+        *self.noted.lock() = Some((keys, is_changed.then(|| encoded(&args))));
         Ok(SubmitReply { reply: RawValue::NULL.to_owned() })
     }
 
     async fn query(&self, args: QueryArgs) -> Result<QueryReply, ReplyErr> {
-        let machine = Machine::<Calls>::new(Notes::new(&self.owner));
-        let _meaningless = machine.query_raw(&context(), args.question.get())?;
-        *self.noted.lock() = Some((std::mem::take(&mut *machine.state().keys.lock()), None));
+        self.note_queries(&[args.question])?;
         Ok(QueryReply { answer: RawValue::NULL.to_owned() })
+    }
+
+    async fn submit_batch(&self, mut args: SubmitBatchArgs) -> Result<BatchReply, ReplyErr> {
+        let (mut keys, mut is_changed) = (Vec::new(), false);
+        for numbered in &mut args.commands {
+            is_changed |= self.note_command(&mut numbered.command, &mut keys)?;
+        }
+        *self.noted.lock() = Some((keys, is_changed.then(|| encoded(&args))));
+        Ok(BatchReply { outcomes: Vec::new() })
+    }
+
+    async fn query_batch(&self, args: QueryBatchArgs) -> Result<BatchReply, ReplyErr> {
+        self.note_queries(&args.questions)?;
+        Ok(BatchReply { outcomes: Vec::new() })
     }
 
     async fn read_index(&self) -> Result<ReadIndexReply, ReplyErr> {

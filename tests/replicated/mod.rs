@@ -1,4 +1,5 @@
 //! Replicated services: one trait is the state machine, the node and the client.
+mod batches;
 mod consistency;
 mod processes;
 mod queries;

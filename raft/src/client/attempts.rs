@@ -113,7 +113,7 @@ impl Pause {
         let pause = BACKOFF.delay(self.attempts);
         self.attempts += 1;
         deadline.check(Instant::now() + pause.max(self.least), error).map_err(GivenUp::Missed)?;
-        tokio::time::sleep(pause).await;
+        Box::pin(tokio::time::sleep(pause)).await;
         Ok(())
     }
 }

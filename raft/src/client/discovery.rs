@@ -190,7 +190,7 @@ impl Discovery {
 
     /// Whether the node at this endpoint currently forwards calls to the leader.
     pub(super) fn forwards(&self, endpoint: &Endpoint) -> bool {
-        endpoint.forwards(self.now_ms())
+        endpoint.forwards(|| self.now_ms())
     }
 
     /// Lets the node at this endpoint forward calls for a while.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use traitwire::{Bytes, Call, CallOptions, RpcClient, RpcResult};
 
+use super::batch::Batcher;
 use crate::cluster_header;
 use crate::services::member::MembersStub;
 use crate::services::raft::{ClusterId, NodeId};
@@ -30,6 +31,8 @@ pub struct Endpoint {
     /// Whether the caller has named it. The client never forgets such an endpoint.
     pub(super) is_given: bool,
     pub(super) rsm: RsmStub,
+    pub(super) commands: Batcher,
+    pub(super) queries: Batcher,
     /// For calls that the node forwards.
     pub(super) client: RpcClient,
     pub(super) members: MembersStub,
@@ -59,6 +62,8 @@ impl Endpoint {
             url,
             is_given,
             rsm: RsmStub::new(client.clone()),
+            commands: Batcher::default(),
+            queries: Batcher::default(),
             members: MembersStub::new(client.clone()),
             client,
             cluster_id: None,
@@ -110,8 +115,9 @@ impl Endpoint {
     }
 
     /// Whether the node currently forwards calls to the leader.
-    pub(super) fn forwards(&self, now_ms: u64) -> bool {
-        now_ms < self.forwards_until_ms.load(Ordering::Relaxed)
+    pub(super) fn forwards(&self, now_ms: impl FnOnce() -> u64) -> bool {
+        let until_ms = self.forwards_until_ms.load(Ordering::Relaxed);
+        until_ms > 0 && now_ms() < until_ms
     }
 
     /// Lets the node forward calls for a while.

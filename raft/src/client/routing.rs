@@ -23,6 +23,10 @@ const FORWARD_TIME: Duration = Duration::from_secs(10);
 /// The number of calls that a node may lose before the client turns to another one.
 const TRIES_PER_NODE: usize = 3;
 
+/// How long the followers of a dead leader usually still name it. In this time, a call that has given up on a node
+/// gives it a single try. If they name it for longer, it is probably alive behind a network that loses calls.
+const SUSPECT_TIME: Duration = Duration::from_millis(400);
+
 /// How often a client sees several clusters before its call fails, and the pause between.
 const REFUSALS_MAX: usize = 3;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
@@ -52,14 +56,14 @@ pub struct Tries {
     pause: Pause,
     /// The number of attempts that the current node has not answered.
     unanswered: usize,
-    /// The last node that this call has given up on. Its followers name it as their leader until they miss it too.
-    given_up: Option<NodeId>,
+    /// The first node that this call has given up on, and when.
+    given_up: Option<(NodeId, Instant)>,
     /// The number of nodes in a row that have refused the call.
     refused: usize,
     /// Whether the next attempt goes to a node that is said to lead, and so needs no pause.
     has_hint: bool,
     /// The error of the last attempt that was not cut short by the deadline.
-    last: Option<ReplyErr>,
+    last: Option<Box<ReplyErr>>,
 }
 
 impl Tries {
@@ -75,12 +79,17 @@ impl Tries {
         self.has_hint = self.refused <= nodes;
     }
 
+    /// Whether no attempt has failed yet.
+    pub fn is_first(&self) -> bool {
+        self.last.is_none()
+    }
+
     /// The reason to report if the call ends now.
     pub fn reason(&mut self, error: ReplyErr, end: Option<Instant>) -> ReplyErr {
         // A last attempt that the deadline has cut short says less than the one before it.
         let is_cut_short = matches!(error, ReplyErr::NoAnswer { .. }) && end.is_some_and(|end| Instant::now() >= end);
-        let error = self.last.take().filter(|_| is_cut_short).unwrap_or(error).for_cluster();
-        self.last = Some(error.clone());
+        let error = self.last.take().filter(|_| is_cut_short).map_or(error, |last| *last).for_cluster();
+        self.last = Some(error.clone().into());
         error
     }
 
@@ -194,9 +203,14 @@ impl Router {
                 // A bad network also loses calls to the right node, which shows at once because the connection ends. A
                 // node that has used up all its time may hang.
                 tries.unanswered += 1;
-                let failed_before = tries.given_up.is_some() && tries.given_up == endpoint.id();
-                if failed_before || tries.unanswered >= TRIES_PER_NODE || Instant::now() >= soon {
-                    (tries.unanswered, tries.given_up) = (0, endpoint.id());
+                let is_suspect =
+                    |(node, since): (NodeId, Instant)| endpoint.id() == Some(node) && since.elapsed() < SUSPECT_TIME;
+                if tries.given_up.is_some_and(is_suspect)
+                    || tries.unanswered >= TRIES_PER_NODE
+                    || Instant::now() >= soon
+                {
+                    tries.unanswered = 0;
+                    tries.given_up = tries.given_up.or(endpoint.id().map(|node| (node, Instant::now())));
                     self.discovery.move_on(endpoint);
                 }
             }

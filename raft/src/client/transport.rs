@@ -7,12 +7,14 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 use traitwire::{
     Bytes, Call, CallOptions, CoalesceLimits, Code, Retry, RpcClient, RpcClientBuilder, RpcError, RpcResult, Transport,
 };
 
 use super::attempts::within;
+use super::batch::{Attempt, BATCH_CALLS_MIN};
 use super::discovery::Discovery;
 use super::endpoint::Endpoint;
 use super::routing::{Route, Router, Tries};
@@ -23,11 +25,14 @@ use crate::replicated::{Consistency, LoggedCall, bytes_of, read_outcome};
 use crate::rsm::time_for;
 use crate::rules;
 use crate::services::raft::ClusterId;
-use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub, SubmitArgs};
+use crate::services::rsm::ReplyErr;
 
-/// The smallest batch worth a request of its own. A node syncs the commands of a request together, so smaller batches
-/// would save no time and cost more syncs.
-const BATCH_CALLS_MIN: usize = 32;
+/// The most bytes of large commands that are under way: twice what a leader has in flight to a follower. More would
+/// only wait at the leader until their attempts time out, and then be sent again.
+const WINDOW_BYTES: usize = 8 << 20;
+
+/// Smaller commands do not wait for that window. The session limits their number.
+const LARGE_COMMAND_BYTES: usize = 4 << 10;
 
 /// Carries calls of a [replicated service](crate::replicated) to the leader of its cluster. The generated stub makes
 /// one in `CounterStub::cluster(urls)`.
@@ -41,6 +46,10 @@ const BATCH_CALLS_MIN: usize = 32;
 /// fail with [`Code::FailedPrecondition`], and those without a deadline wait. A node that has come to belong to another
 /// cluster counts as out of reach. After a cluster was restored from a backup, its clients have to be restarted.
 ///
+/// Many concurrent calls share one `rsm.submit_batch` or `rsm.query_batch`, unless they are large, are retries, or have
+/// headers or extensions of their own. Each keeps its deadline and gets its own result. Large commands wait while
+/// 8 MiB of them are under way.
+///
 /// A query with [`Consistency::Stale`] goes to any node, and so does a call with a stream.
 ///
 /// ```no_run
@@ -53,6 +62,8 @@ const BATCH_CALLS_MIN: usize = 32;
 /// [`Executed::Unknown`]: traitwire::Executed::Unknown
 pub struct ClusterTransport {
     router: Router,
+    /// A permit for each byte of [`WINDOW_BYTES`].
+    window: Semaphore,
 }
 
 /// A command with a ticket, which may have been sent.
@@ -89,7 +100,7 @@ impl ClusterTransport {
         connect: impl Fn(&str) -> RpcClient + Send + Sync + 'static,
     ) -> Self {
         let urls = urls.into_iter().map(Into::into);
-        Self { router: Router::new(Discovery::with_urls(urls, Box::new(connect))) }
+        Self::discovering(Discovery::with_urls(urls, Box::new(connect)))
     }
 
     /// A transport that calls the nodes through these clients. It learns of no others.
@@ -97,7 +108,11 @@ impl ClusterTransport {
     /// # Panics
     /// Panics if the list of clients is empty.
     pub fn with_clients(clients: impl IntoIterator<Item = RpcClient>) -> Self {
-        Self { router: Router::new(Discovery::with_clients(clients)) }
+        Self::discovering(Discovery::with_clients(clients))
+    }
+
+    fn discovering(discovery: Discovery) -> Self {
+        Self { router: Router::new(discovery), window: Semaphore::new(WINDOW_BYTES) }
     }
 
     /// Binds a client to a cluster: nodes of other clusters refuse its calls.
@@ -129,10 +144,11 @@ impl ClusterTransport {
         loop {
             self.router.settle(call.deadline).await?;
             let (endpoint, route) = self.route(call, options);
+            let batcher = may_batch(options, &tries).then_some(&endpoint.queries);
             let asked = pin!(async {
                 match route {
-                    Route::Leader(stub) => match stub.query(QueryArgs { question: logged.to_owned() }).await {
-                        Ok(reply) => Ok(Ok(bytes_of(reply.answer))),
+                    Route::Leader(stub) => match (Attempt { stub, batcher }).call(None, logged, &mut false).await {
+                        Ok(answer) => Ok(Ok(bytes_of(answer))),
                         Err(ReplyErr::Failed(error)) => Ok(Err(error)),
                         Err(error) => Err(error),
                     },
@@ -173,7 +189,8 @@ impl ClusterTransport {
             let (endpoint, route) = self.route(call, options);
             let replied = match route {
                 Route::Leader(stub) => {
-                    self.submit_ticketed(&endpoint, stub, logged, &mut ticketed, &mut tries, call.deadline).await
+                    let attempt = Attempt { stub, batcher: may_batch(options, &tries).then_some(&endpoint.commands) };
+                    self.submit_ticketed(&endpoint, attempt, logged, &mut ticketed, &mut tries, call.deadline).await
                 }
                 // A forwarded copy has no ticket, so it must be the only one that may take effect.
                 Route::Forwarded(_) if may_be_executed(&ticketed) => {
@@ -220,6 +237,15 @@ impl ClusterTransport {
         }
     }
 
+    /// Waits until the window has room for a large command.
+    async fn room(&self, bytes: usize, deadline: Option<Instant>) -> RpcResult<SemaphorePermit<'_>> {
+        let room = async { Ok(self.window.acquire_many(bytes as u32).await.expect("the semaphore is never closed")) };
+        within(deadline, room).await.map_err(|_: RpcError| {
+            RpcError::deadline_exceeded("the command was not sent in time: earlier large commands are still under way")
+                .not_executed()
+        })
+    }
+
     /// The endpoint to call, and how.
     fn route(&self, call: &Call, options: Option<&CallOptions>) -> (Arc<Endpoint>, Route) {
         let (endpoint, route) = self.router.route();
@@ -237,7 +263,7 @@ impl ClusterTransport {
     async fn submit_ticketed(
         &self,
         endpoint: &Arc<Endpoint>,
-        stub: RsmStub,
+        attempt: Attempt<'_>,
         logged: &RawValue,
         ticketed: &mut Option<Ticketed>,
         tries: &mut Tries,
@@ -248,7 +274,7 @@ impl ClusterTransport {
             None => {
                 let session = match self.router.sessions.try_current() {
                     Some(session) => session,
-                    None => Box::pin(self.router.session(endpoint, &stub, tries, deadline)).await?,
+                    None => Box::pin(self.router.session(endpoint, &attempt.stub, tries, deadline)).await?,
                 };
                 let ticket = match session.try_ticket() {
                     Some(ticket) => ticket,
@@ -262,14 +288,20 @@ impl ClusterTransport {
         };
         let again = (!rules::retries_with_same_ticket()).then(|| command.session.try_ticket()).flatten();
         let ticket = Some(**again.as_ref().unwrap_or(&command.ticket));
-        let args = SubmitArgs { ticket, command: logged.to_owned() };
-        let asked = pin!(async { Ok(read_outcome(stub.submit(args).await?.reply)) });
-        let replied = self.router.call(endpoint, tries, deadline, asked).await;
+        let replied = {
+            let asked = pin!(attempt.call(ticket, logged, &mut command.maybe_executed));
+            self.router.call(endpoint, tries, deadline, asked).await.map(read_outcome)
+        };
         if let Err(error) = &replied {
             command.maybe_executed |= error.may_be_submitted();
         }
         replied
     }
+}
+
+/// A batch cannot carry per-call headers. Retries go alone, because the batch may have caused the failure.
+fn may_batch(options: Option<&CallOptions>, tries: &Tries) -> bool {
+    options.is_none() && tries.is_first()
 }
 
 fn may_be_executed(ticketed: &Option<Ticketed>) -> bool {
@@ -307,8 +339,9 @@ impl Transport for ClusterTransport {
         if is_stale || call.wants_stream() {
             return Box::pin(self.ask_any_node(&call)).await;
         }
-        let options = CallOptions::from_call(&call);
-        let logged = LoggedCall::write(&call.method, &call.arguments)?;
+        let options = CallOptions::from_call(&call).map(Box::new);
+        // A method that is called by name is forwarded, and only the size of its call matters here.
+        let logged = LoggedCall::write(call.descriptor.map_or("", |method| method.name), &call.arguments)?;
         let bytes = logged.get().len();
         if bytes > COMMAND_BYTES_MAX {
             // A server refuses such a body like one that it has no room for at the moment.
@@ -316,9 +349,14 @@ impl Transport for ClusterTransport {
             return Err(RpcError::invalid_argument(message));
         }
         if call.is_read_only() {
-            self.query(&call, options.as_ref(), &logged).await
+            self.query(&call, options.as_deref(), &logged).await
         } else {
-            self.submit(&call, options.as_ref(), &logged).await
+            let _room = if bytes >= LARGE_COMMAND_BYTES {
+                Some(Box::pin(self.room(bytes, call.deadline)).await?)
+            } else {
+                None
+            };
+            self.submit(&call, options.as_deref(), &logged).await
         }
     }
 

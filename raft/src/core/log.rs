@@ -188,7 +188,7 @@ pub(super) fn entry_bytes(entry: &Entry) -> usize {
     AROUND
         + match &entry.payload {
             Payload::Blank => 0,
-            Payload::Command(command) => command.json().len(),
+            Payload::Command(command) => command.bytes(),
             Payload::Membership(membership) => membership_bytes(membership),
         }
 }

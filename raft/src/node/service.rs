@@ -10,7 +10,8 @@ use super::leader::LeaderClient;
 use crate::core::RaftRole;
 use crate::rsm::{RawStateMachine, RsmHandle};
 use crate::services::rsm::{
-    NodeRole, QueryArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, SessionReply, StatusReply, SubmitArgs, SubmitReply,
+    BatchReply, NodeRole, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, SessionReply,
+    StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
 };
 
 /// Serves the state machine and its backups.
@@ -62,6 +63,14 @@ impl<M: RawStateMachine> Rsm for NodeService<M> {
 
     async fn query(&self, args: QueryArgs) -> Result<QueryReply, ReplyErr> {
         Ok(QueryReply { answer: self.rsm.query_raw(&args.question).await? })
+    }
+
+    async fn submit_batch(&self, args: SubmitBatchArgs) -> Result<BatchReply, ReplyErr> {
+        Ok(BatchReply { outcomes: self.rsm.submit_batch(args).await? })
+    }
+
+    async fn query_batch(&self, args: QueryBatchArgs) -> Result<BatchReply, ReplyErr> {
+        Ok(BatchReply { outcomes: self.rsm.query_batch(&args.questions).await? })
     }
 
     async fn read_index(&self) -> Result<ReadIndexReply, ReplyErr> {

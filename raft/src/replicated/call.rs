@@ -3,8 +3,7 @@
 use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, Visitor};
-use serde::ser::{Serialize, SerializeMap, Serializer};
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 use traitwire::{Bytes, RpcError, RpcResult};
 
 use crate::rsm::InvalidInput;
@@ -17,11 +16,13 @@ pub(crate) struct LoggedCall<'a> {
 }
 
 impl<'a> LoggedCall<'a> {
+    /// Writes the call of a declared method. Only [`LoggedCall::read`] checks that `arguments` is a single value.
     pub(crate) fn write(method: &str, arguments: &[u8]) -> RpcResult<Box<RawValue>> {
-        let arguments = serde_json::from_slice(arguments);
-        arguments.and_then(|arguments| to_raw_value(&LoggedCall { method, arguments })).map_err(|error| {
+        let malformed = |error: &dyn fmt::Display| {
             RpcError::invalid_argument(format!("malformed JSON in the arguments of `{method}`: {error}"))
-        })
+        };
+        let arguments = std::str::from_utf8(arguments).map_err(|error| malformed(&error))?;
+        RawValue::from_string(member(method, arguments.trim_ascii())).map_err(|error| malformed(&error))
     }
 
     /// Passes the method and the arguments of a call to `decode`, which must refuse arguments that are not JSON.
@@ -47,12 +48,9 @@ fn first_member(object: &str) -> Option<(&str, &str)> {
     Some((name, rest.strip_prefix("\":")?.trim_ascii()))
 }
 
-impl Serialize for LoggedCall<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut call = serializer.serialize_map(Some(1))?;
-        call.serialize_entry(self.method, self.arguments)?;
-        call.end()
-    }
+/// An object with one member. The names of declared methods need no escapes in JSON.
+fn member(method: &str, value: &str) -> String {
+    ["{\"", method, "\":", value, "}"].concat()
 }
 
 impl<'de: 'a, 'a> Deserialize<'de> for LoggedCall<'a> {
@@ -90,8 +88,7 @@ struct Failed<'a> {
 /// Writes what a command has returned, as the nodes keep it and pass it on.
 pub(super) fn write_outcome(method: &str, result: RpcResult<String>) -> String {
     match result {
-        // The names of methods need no escapes in JSON.
-        Ok(reply) => ["{\"", method, "\":", &reply, "}"].concat(),
+        Ok(reply) => member(method, &reply),
         // An error has string keys, and what it carries was written as JSON before.
         Err(error) => serde_json::to_string(&Failed { method, error }).unwrap_or_default(),
     }

@@ -20,7 +20,7 @@ use super::waiters::Waiters;
 use super::{RawStateMachine, RsmConfig, deposed, locked, stopping};
 use crate::FatalError;
 use crate::core::{Committed, RaftRole};
-use crate::services::raft::{self, Index, Payload, SnapshotMeta, StateDigest, Term};
+use crate::services::raft::{self, Index, SnapshotMeta, StateDigest, Term};
 use crate::services::rsm::{Agreement, StateCheck};
 use crate::{ApplyStream, RaftHandle};
 
@@ -29,6 +29,9 @@ const SNAPSHOT_LOG_FACTOR_MAX: usize = 4;
 
 /// A snapshot is taken early by up to this part of the log size, at random.
 const EARLIEST: f64 = 0.25;
+
+/// The most entries that are applied before other tasks run.
+const TURN_ENTRIES: usize = 128;
 
 /// The task.
 pub(super) struct Applier<M> {
@@ -98,13 +101,7 @@ impl<M: RawStateMachine> Applier<M> {
                 biased;
                 committed = apply_stream.next() => match committed {
                     None => return Ok(()),
-                    Some(Committed::Entries { first, entries }) => {
-                        self.apply(first, &entries)?;
-                        // More may be ready, and heartbeats must not wait for all of it.
-                        if entries.iter().map(entry_bytes).sum::<usize>() >= LARGE_BYTES {
-                            tokio::task::yield_now().await;
-                        }
-                    }
+                    Some(Committed::Entries { first, entries }) => self.apply_in_turns(first, &entries).await?,
                     Some(Committed::Snapshot(meta)) => self.restore(meta).await?,
                 },
                 Ok(()) = status.changed() => {
@@ -137,23 +134,39 @@ impl<M: RawStateMachine> Applier<M> {
         }
     }
 
-    fn apply(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
-        let mut outcomes = Vec::with_capacity(entries.len());
+    /// Applies entries, and lets heartbeats and the first replies leave in between.
+    async fn apply_in_turns(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
+        let mut entries = (first..).zip(entries);
+        while self.apply_turn(&mut entries)? {
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Applies the next entries. Returns whether they have filled a turn, by their number or by their size with that of
+    /// their replies.
+    fn apply_turn<'a>(&mut self, entries: impl Iterator<Item = (Index, &'a raft::Entry)>) -> Result<bool, FatalError> {
+        let mut outcomes = Vec::with_capacity(entries.size_hint().0.min(TURN_ENTRIES));
+        let (mut bytes, mut is_full) = (0, false);
         let (applied, reports, agreed) = {
             let mut replica = locked(&self.replica);
-            for (index, entry) in (first..).zip(entries) {
+            for (index, entry) in entries {
                 let applied = replica.apply(index, entry).inspect_err(|error| {
                     if let FatalError::Diverged { index, .. } = error {
                         self.comparison.note(*index, Agreement::Differs);
                     }
                 })?;
+                self.log_bytes += entry.command_bytes();
+                bytes += entry.command_bytes() + applied.as_ref().map_or(0, |(_, outcome)| outcome.bytes());
                 outcomes.extend(applied);
+                is_full = outcomes.len() == TURN_ENTRIES || bytes >= LARGE_BYTES;
+                if is_full {
+                    break;
+                }
             }
             (replica.applied, replica.take_reports(), replica.agreed)
         };
-        for (id, outcome) in outcomes {
-            self.waiters.resolve(id, || outcome.outcome());
-        }
+        self.waiters.resolve(outcomes.into_iter().map(|(id, outcome)| (id, || outcome.outcome())));
         self.applied.advance(applied);
         if agreed > 0 {
             self.comparison.note(agreed, Agreement::Agreed);
@@ -161,9 +174,8 @@ impl<M: RawStateMachine> Applier<M> {
         for digest in reports {
             self.comparison.add_own(digest);
         }
-        self.log_bytes += entries.iter().map(entry_bytes).sum::<usize>();
         self.snapshot_if_due();
-        Ok(())
+        Ok(is_full)
     }
 
     /// Begins a snapshot if the log has grown enough and no other one is being saved.
@@ -287,13 +299,6 @@ impl<R: Read> Read for Counted<R> {
             self.bytes.store(self.read, Ordering::Relaxed);
         }
         Ok(count)
-    }
-}
-
-fn entry_bytes(entry: &raft::Entry) -> usize {
-    match &entry.payload {
-        Payload::Command(command) => command.json().len(),
-        Payload::Blank | Payload::Membership(_) => 0,
     }
 }
 

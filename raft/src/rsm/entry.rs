@@ -1,5 +1,7 @@
 //! The content of a log entry for the replicated state machine.
 
+use std::fmt::{self, Write as _};
+
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -62,6 +64,29 @@ pub(super) struct RunEntry<'a> {
 }
 
 impl<'a> RunEntry<'a> {
+    /// Encodes entries as [`encode`] would, in one buffer. Their commands must be valid JSON.
+    pub(super) fn encode(entries: &[Self]) -> Vec<Command> {
+        /// The usual length of what precedes a command.
+        const HEAD_BYTES: usize = 160;
+        let mut heads = String::with_capacity(HEAD_BYTES * entries.len());
+        let write = |entry: &Self| {
+            let start = heads.len();
+            entry.write_head(&mut heads).expect("writing to a string cannot fail");
+            start..heads.len()
+        };
+        let ranges: Vec<_> = entries.iter().map(write).collect();
+        let parts = entries.iter().zip(&ranges).map(|(entry, head)| [&heads[head.clone()], entry.command, "}}}"]);
+        Command::pack(parts).collect()
+    }
+
+    fn write_head(&self, text: &mut String) -> fmt::Result {
+        write!(text, r#"{{"id":{},"at":{},"action":{{"run":{{"#, self.id, self.at)?;
+        if let Some(Ticket { session, number, answered_below }) = self.ticket {
+            write!(text, r#""ticket":{{"session":{session},"number":{number},"answered_below":{answered_below}}},"#)?;
+        }
+        text.write_str(r#""command":"#)
+    }
+
     /// Recognizes an entry by the beginning and the end that [`encode`] gives it, so that only the state machine reads
     /// the command between them. `None` if the entry needs a parser.
     ///
@@ -130,7 +155,9 @@ mod tests {
             let ticket = ticket.map(|[session, number, answered_below]| Ticket { session, number, answered_below });
             let command = serde_json::value::to_raw_value(&serde_json::json!({ "put": { "key": text } })).unwrap();
             let entry = encode(id, None, at, &Action::Run { ticket, command: &command });
-            prop_assert_eq!(RunEntry::recognize(&entry), Some(RunEntry { id, at, ticket, command: command.get() }));
+            let run = || RunEntry { id, at, ticket, command: command.get() };
+            prop_assert_eq!(RunEntry::recognize(&entry), Some(run()));
+            prop_assert_eq!(RunEntry::encode(&[run(), run()]), [entry.clone(), entry.clone()]);
             for (place, _) in entry.json().char_indices() {
                 let mut changed = entry.json().to_owned();
                 changed.insert_str(place, inserted);

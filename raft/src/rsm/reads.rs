@@ -3,15 +3,19 @@
 use std::time::Duration;
 
 use serde_json::value::RawValue;
+use tokio::time::Instant;
 
 use super::large::LargeAnswers;
 use super::{ApplyContext, RawStateMachine, RsmHandle, deadline, locked, refused, undecodable};
 use crate::rules;
 use crate::services::raft::Index;
-use crate::services::rsm::ReplyErr;
+use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
 
 /// How long a follower tries to reach the state of the leader before it lets the leader answer.
 const CATCH_UP_TIME: Duration = Duration::from_millis(200);
+
+/// How long the queries of a batch may occupy the node's thread: a tenth of the default election timeout.
+const BATCH_TIME: Duration = Duration::from_millis(20);
 
 impl<M: RawStateMachine> RsmHandle<M> {
     /// Like [`RsmHandle::query`], with a query and an answer in JSON.
@@ -20,8 +24,30 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// See [`RsmHandle::query`]. A query that [`RawStateMachine::query_raw`] refuses is [`ReplyErr::Invalid`], and the
     /// error of the query itself is [`ReplyErr::Failed`].
     pub async fn query_raw(&self, query: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
-        let query = query.get();
         self.confirm_read().await?;
+        self.answer_raw(query.get()).await
+    }
+
+    /// Answers queries after a single confirmation. It omits those whose last answer was large, and all that remain
+    /// once the reply is full or the time is over.
+    pub(crate) async fn query_batch(&self, queries: &[Box<RawValue>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
+        self.raft.metrics().batched_queries.inc_by(queries.len() as u64);
+        self.confirm_read().await?;
+        // Other tasks get their turn first. Answers that waited here would not count in any limit of the server.
+        for _ in queries {
+            tokio::task::coop::consume_budget().await;
+        }
+        let (mut outcomes, mut bytes, began) = (Vec::with_capacity(queries.len()), 0, Instant::now());
+        for query in queries.iter().map(|query| query.get()) {
+            let omits = bytes >= BATCH_REPLY_BYTES || began.elapsed() >= BATCH_TIME || self.large.expects(&query);
+            let outcome = if omits { BatchOutcome::Omitted } else { self.answer_raw(query).await.into() };
+            bytes += outcome.bytes();
+            outcomes.push(outcome);
+        }
+        Ok(outcomes)
+    }
+
+    async fn answer_raw(&self, query: &str) -> Result<Box<RawValue>, ReplyErr> {
         let answer = self.answer(&query, |cx, machine| machine.query_raw(cx, query)).await??;
         let answer = answer.map_err(ReplyErr::Failed)?;
         RawValue::from_string(answer).map_err(|error| undecodable(&error, false))

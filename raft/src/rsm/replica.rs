@@ -321,6 +321,11 @@ pub(super) enum CommandOutcome {
 }
 
 impl CommandOutcome {
+    /// The length of the reply.
+    pub(super) fn bytes(&self) -> usize {
+        if let Self::Reply(reply) = self { reply.len() } else { 0 }
+    }
+
     pub(super) fn outcome(self) -> Outcome {
         match self {
             Self::Reply(reply) => RawValue::from_string(reply).map_err(|error| {

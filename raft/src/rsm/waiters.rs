@@ -1,6 +1,7 @@
 //! The callers that wait for their commands to be applied. Every wait ends, and abandoned ones are freed.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, MutexGuard};
 
@@ -10,21 +11,31 @@ use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 
 use crate::services::raft::Term;
-use crate::services::rsm::ReplyErr;
+use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
 
 /// The greatest number of waiting callers.
 const WAITERS_MAX: usize = 65_536;
 
+/// The greatest number of entries that wait behind the first of their batch. Quotas count calls, not entries.
+const BATCHED_MAX: usize = 8_192;
+
 /// The outcome of a command, for its caller.
 pub(super) type Outcome = Result<Box<RawValue>, ReplyErr>;
 
-/// The waiting callers, by the ids of their entries.
+/// The outcome of each entry of a caller, or why the wait has ended early.
+type Outcomes = Result<Vec<BatchOutcome>, ReplyErr>;
+
+/// The waiting callers. Each waits for one entry or for consecutive ones, and is known by the id of the first.
 #[derive(Clone, Default)]
 pub(super) struct Waiters(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
     by_id: HashMap<u64, Waiter, BuildHasherDefault<IdHasher>>,
+    /// The caller whose batch is partly applied.
+    unfinished: Option<u64>,
+    /// What counts against [`BATCHED_MAX`].
+    batched: usize,
     /// The node is stopping, and no caller may begin to wait.
     closed: bool,
 }
@@ -46,14 +57,19 @@ impl Hasher for IdHasher {
 struct Waiter {
     /// The term of the entry, once it is known.
     term: Option<Term>,
-    sender: oneshot::Sender<Outcome>,
+    ids: Vec<u64>,
+    /// The outcomes so far, and their size.
+    outcomes: Vec<BatchOutcome>,
+    bytes: usize,
+    sender: oneshot::Sender<Outcomes>,
 }
 
 /// The place of a waiting caller. Dropping it ends the wait.
 pub(super) struct Place {
     waiters: Waiters,
     id: u64,
-    outcome: oneshot::Receiver<Outcome>,
+    batched: usize,
+    outcomes: oneshot::Receiver<Outcomes>,
 }
 
 /// Why there is no place.
@@ -71,18 +87,20 @@ impl Waiters {
         self.0.lock()
     }
 
-    /// Begins to wait. This must happen before the entry can be applied.
-    pub(super) fn enter(&self, id: u64) -> Result<Place, NoPlace> {
+    /// Begins to wait for at least one entry. This must happen before the entries can be applied.
+    pub(super) fn enter(&self, ids: Vec<u64>) -> Result<Place, NoPlace> {
         let mut state = self.lock();
         if state.closed {
             return Err(NoPlace::Closed);
         }
-        if state.by_id.len() >= WAITERS_MAX {
+        let (id, batched) = (ids[0], ids.len() - 1);
+        if state.by_id.len() >= WAITERS_MAX || state.batched + batched > BATCHED_MAX {
             return Err(NoPlace::Full);
         }
-        let (sender, outcome) = oneshot::channel();
-        state.by_id.insert(id, Waiter { term: None, sender });
-        Ok(Place { waiters: self.clone(), id, outcome })
+        let (sender, outcomes) = oneshot::channel();
+        state.by_id.insert(id, Waiter { term: None, outcomes: Vec::with_capacity(ids.len()), ids, bytes: 0, sender });
+        state.batched += batched;
+        Ok(Place { waiters: self.clone(), id, batched, outcomes })
     }
 
     /// Notes the term of an entry.
@@ -92,12 +110,32 @@ impl Waiters {
         }
     }
 
-    /// Ends the wait for an entry with its outcome, if a caller still waits.
-    pub(super) fn resolve(&self, id: u64, outcome: impl FnOnce() -> Outcome) {
-        let waiter = self.lock().by_id.remove(&id);
-        if let Some(waiter) = waiter {
-            // The caller may give up at this moment.
-            let _left = waiter.sender.send(outcome());
+    /// Passes on the outcomes of entries, in the order of the log. Only those for which a caller waits are computed.
+    pub(super) fn resolve(&self, applied: impl IntoIterator<Item = (u64, impl FnOnce() -> Outcome)>) {
+        let mut state = self.lock();
+        for (id, outcome) in applied {
+            // Another leader may have replaced the rest of a caller's entries.
+            let is_next = |first: &u64| state.by_id.get(first).is_some_and(|it| it.ids[it.outcomes.len()] == id);
+            let Some(first) = state.unfinished.into_iter().chain([id]).find(is_next) else { continue };
+            let Entry::Occupied(mut place) = state.by_id.entry(first) else { continue };
+            let waiter = place.get_mut();
+            let outcome = if waiter.bytes < BATCH_REPLY_BYTES { outcome().into() } else { BatchOutcome::Omitted };
+            waiter.bytes += outcome.bytes();
+            waiter.outcomes.push(outcome);
+            let is_finished = waiter.outcomes.len() == waiter.ids.len();
+            if is_finished {
+                let Waiter { sender, outcomes, .. } = place.remove();
+                // The caller may give up at this moment.
+                let _left = sender.send(Ok(outcomes));
+            }
+            state.unfinished = (!is_finished).then_some(first);
+        }
+    }
+
+    /// Ends the wait for entries that did not get into the log.
+    pub(super) fn refuse(&self, id: u64, why: ReplyErr) {
+        if let Some(waiter) = self.lock().by_id.remove(&id) {
+            let _left = waiter.sender.send(Err(why));
         }
     }
 
@@ -126,22 +164,25 @@ impl Waiters {
         }
     }
 
-    /// The number of waiting callers.
+    /// The number of entries for which callers wait.
     pub(super) fn len(&self) -> usize {
-        self.lock().by_id.len()
+        let state = self.lock();
+        state.by_id.len() + state.batched
     }
 }
 
 impl Place {
-    /// Waits for the outcome of the entry. `None` if the node has ended.
-    pub(super) async fn outcome(&mut self) -> Option<Outcome> {
-        (&mut self.outcome).await.ok()
+    /// Waits for the outcomes of the entries. `None` if the node has ended.
+    pub(super) async fn outcomes(&mut self) -> Option<Outcomes> {
+        (&mut self.outcomes).await.ok()
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.waiters.lock().by_id.remove(&self.id);
+        let mut state = self.waiters.lock();
+        state.by_id.remove(&self.id);
+        state.batched -= self.batched;
     }
 }
 
@@ -153,22 +194,65 @@ mod tests {
         ReplyErr::WrongLeader { leader: None, submitted: true }
     }
 
-    #[tokio::test]
-    async fn every_wait_ends_and_abandoned_ones_are_freed() {
+    /// Applies entries, each with its id as its reply, after this many spaces.
+    fn apply(waiters: &Waiters, ids: &[u64], spaces: usize) {
+        let reply = |id: u64| move || Ok(RawValue::from_string(format!("[{}{id}]", " ".repeat(spaces))).unwrap());
+        waiters.resolve(ids.iter().map(|id| (*id, reply(*id))));
+    }
+
+    fn replies(place: &mut Place) -> Result<Vec<Option<u64>>, ReplyErr> {
+        let id = |reply: Outcome| serde_json::from_str::<[u64; 1]>(reply.unwrap().get()).unwrap()[0];
+        let outcomes = place.outcomes.try_recv().expect("the wait has ended")?;
+        Ok(outcomes.into_iter().map(|outcome| outcome.into_result().map(id)).collect())
+    }
+
+    #[test]
+    fn every_wait_ends_and_abandoned_ones_are_freed() {
         let waiters = Waiters::default();
-        let (mut one, mut two, three) =
-            (waiters.enter(1).unwrap(), waiters.enter(2).unwrap(), waiters.enter(3).unwrap());
+        let [mut one, mut two, three] = [1, 2, 3].map(|id| waiters.enter(vec![id]).unwrap());
         waiters.entry_has_term(1, 4);
         waiters.entry_has_term(2, 5);
         waiters.end_up_to(4, &lost());
-        assert_eq!(one.outcome().await.unwrap().unwrap_err(), lost());
-        waiters.resolve(2, || Ok(RawValue::from_string("7".into()).unwrap()));
-        assert_eq!(two.outcome().await.unwrap().unwrap().get(), "7");
+        assert_eq!(replies(&mut one), Err(lost()));
+        apply(&waiters, &[2], 0);
+        assert_eq!(replies(&mut two), Ok(vec![Some(2)]));
         drop(three);
         assert_eq!(waiters.len(), 0);
-        let mut four = waiters.enter(4).unwrap();
+        let mut four = waiters.enter(vec![4]).unwrap();
         waiters.close(&lost());
-        assert_eq!(four.outcome().await.unwrap().unwrap_err(), lost());
-        assert_eq!(waiters.enter(5).err(), Some(NoPlace::Closed));
+        assert_eq!(replies(&mut four), Err(lost()));
+        assert_eq!(waiters.enter(vec![5]).err(), Some(NoPlace::Closed));
+    }
+
+    #[test]
+    fn a_batch_gets_only_its_own_outcomes() {
+        for step in 1..=7 {
+            let waiters = Waiters::default();
+            let [mut cut, mut whole] = [[1, 2, 3], [4, 5, 6]].map(|ids| waiters.enter(ids.into()).unwrap());
+            waiters.entry_has_term(1, 1);
+            // Another leader has replaced the entry with id 3.
+            [8, 1, 2, 9, 4, 5, 6].chunks(step).for_each(|ids| apply(&waiters, ids, 0));
+            assert_eq!(replies(&mut whole), Ok(vec![Some(4), Some(5), Some(6)]));
+            waiters.end_up_to(1, &lost());
+            assert_eq!(replies(&mut cut), Err(lost()));
+        }
+    }
+
+    #[test]
+    fn a_full_reply_omits_the_remaining_outcomes() {
+        let waiters = Waiters::default();
+        let mut place = waiters.enter(vec![1, 2, 3]).unwrap();
+        apply(&waiters, &[1, 2, 3], BATCH_REPLY_BYTES / 2);
+        assert_eq!(replies(&mut place), Ok(vec![Some(1), Some(2), None]));
+    }
+
+    #[test]
+    fn batches_leave_room_for_single_commands() {
+        let waiters = Waiters::default();
+        let full = waiters.enter(vec![1; BATCHED_MAX + 1]).unwrap();
+        assert_eq!(waiters.enter(vec![2, 3]).err(), Some(NoPlace::Full));
+        assert!(waiters.enter(vec![2]).is_ok());
+        drop(full);
+        assert!(waiters.enter(vec![2, 3]).is_ok());
     }
 }

@@ -3,20 +3,20 @@
 //! Every reply can be understood without its request, so that a node recognizes replies that arrive late, twice or
 //! out of order.
 
+mod append;
+mod command;
 mod identify;
 mod membership;
 mod random_id;
-
-use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::value::RawValue;
 use traitwire::RpcResult;
 
+pub use command::Command;
 pub use identify::IdentifyReply;
 pub use membership::{Goal, Member, Membership};
 pub use random_id::{ClusterId, Incarnation, RunId};
@@ -117,6 +117,8 @@ pub struct AppendEntriesArgs {
     /// The term of that entry.
     pub prev_term: Term,
     /// The entries after `prev_index`, in order.
+    // They are read in place, which needs `from_str` or `from_slice`.
+    #[serde(deserialize_with = "append::entries")]
     pub entries: Vec<Entry>,
     /// The last committed index.
     pub commit: Index,
@@ -249,6 +251,16 @@ pub struct Entry {
     pub payload: Payload,
 }
 
+impl Entry {
+    /// The length of its command; 0 if it has none.
+    pub(crate) fn command_bytes(&self) -> usize {
+        match &self.payload {
+            Payload::Command(command) => command.bytes(),
+            Payload::Blank | Payload::Membership(_) => 0,
+        }
+    }
+}
+
 /// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -270,75 +282,6 @@ pub struct SnapshotMeta {
     pub last_term: Term,
     /// The members of the cluster after that entry.
     pub membership: Box<Membership>,
-}
-
-/// A command to the state machine: any JSON value. Its text is kept as it arrived, and shared between clones.
-#[derive(Clone)]
-pub struct Command(Arc<RawValue>);
-
-impl Command {
-    /// Creates a command from its JSON text.
-    ///
-    /// # Errors
-    /// If the text is not valid JSON.
-    pub fn from_json(json: String) -> Result<Self, serde_json::Error> {
-        RawValue::from_string(json).map(Self::from)
-    }
-
-    /// Creates a command from a value.
-    ///
-    /// # Errors
-    /// If the value has no JSON form, such as a map whose keys are not strings.
-    pub fn new<T: Serialize + ?Sized>(value: &T) -> Result<Self, serde_json::Error> {
-        serde_json::value::to_raw_value(value).map(Self::from)
-    }
-
-    /// Its JSON text.
-    pub fn json(&self) -> &str {
-        self.0.get()
-    }
-}
-
-impl From<Box<RawValue>> for Command {
-    fn from(raw: Box<RawValue>) -> Self {
-        Self(Arc::from(raw))
-    }
-}
-
-impl std::fmt::Debug for Command {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(self.json())
-    }
-}
-
-impl PartialEq for Command {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0) || self.json() == other.json()
-    }
-}
-
-impl Serialize for Command {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.as_ref().serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for Command {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Box::<RawValue>::deserialize(deserializer).map(Self::from)
-    }
-}
-
-impl JsonSchema for Command {
-    fn schema_name() -> std::borrow::Cow<'static, str> {
-        "Command".into()
-    }
-
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        schemars::json_schema!({
-            "description": "A command to the state machine: any JSON value, passed on as it is.",
-        })
-    }
 }
 
 /// Bytes of a snapshot; base64 in JSON (RFC 4648, section 4).

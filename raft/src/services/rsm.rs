@@ -1,11 +1,17 @@
 //! The calls of clients to the nodes of a replicated state machine.
 
+mod batch;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use traitwire::{Code, Executed, RpcError, RpcResult};
 
 use super::raft::{ClusterId, Incarnation, Index, NodeId, Term};
+
+pub use batch::{
+    BATCH_ITEMS_MAX, BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, SubmitBatchArgs,
+};
 
 /// A replicated state machine: every node of the cluster applies the commands that the leader accepts, in one order.
 #[traitwire::service(prefix = "rsm", compat = "backward", internal)]
@@ -21,6 +27,14 @@ pub trait Rsm: Send + Sync {
     /// Queries the state. The answer reflects everything that was acknowledged before the call.
     #[rpc(read_only, timeout = "2s")]
     async fn query(&self, args: QueryArgs) -> Result<QueryReply, ReplyErr>;
+
+    /// Runs several commands of a session. If one of them is malformed, none runs.
+    #[rpc(timeout = "30s")]
+    async fn submit_batch(&self, args: SubmitBatchArgs) -> Result<BatchReply, ReplyErr>;
+
+    /// Answers several queries. The answers reflect everything that was acknowledged before the call.
+    #[rpc(read_only, timeout = "2s")]
+    async fn query_batch(&self, args: QueryBatchArgs) -> Result<BatchReply, ReplyErr>;
 
     /// Returns the index up to which a node must apply the log to see everything that was acknowledged before the call.
     #[rpc(read_only, timeout = "2s")]

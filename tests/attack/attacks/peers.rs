@@ -129,7 +129,11 @@ pub(super) async fn rsm_garbage(targets: Arc<Targets>) {
     for command in &commands {
         requests.push(post("/rsm.submit", &json!({ "command": command }).to_string()));
         requests.push(post("/rsm.query", &json!({ "question": command }).to_string()));
+        let batch = json!({ "session": 1, "answered_below": 1, "commands": [{ "number": 1, "command": command }] });
+        requests.push(post("/rsm.submit_batch", &batch.to_string()));
+        requests.push(post("/rsm.query_batch", &json!({ "questions": [command] }).to_string()));
     }
+    requests.push(post("/rsm.query_batch", &json!({ "questions": vec![0; 100_000] }).to_string()));
     for (session, number, below) in
         [(0, 1, 1), (1, 1, 1), (u64::MAX, u64::MAX, u64::MAX), (7, u64::MAX, 0), (9, 0, u64::MAX)]
     {

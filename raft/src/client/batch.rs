@@ -1,0 +1,229 @@
+//! Gathers the concurrent commands, or queries, for one node into batches.
+//!
+//! A batch is only a shortcut. A caller whose batch the node refuses, or whose outcome it omits, makes a call of its
+//! own. So an invalid or forbidden command does not fail its neighbours, and the client also works with older nodes.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use serde_json::value::RawValue;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use traitwire::RpcError;
+use traitwire::sync::Mutex;
+use traitwire::task::after_others;
+
+use crate::services::rsm::{
+    BATCH_ITEMS_MAX, BatchOutcome, BatchReply, NumberedCommand, QueryArgs, QueryBatchArgs, ReplyErr, Rsm as _, RsmStub,
+    SubmitArgs, SubmitBatchArgs, Ticket,
+};
+
+/// With fewer calls under way, a batch costs more than it saves.
+const CONCURRENT_CALLS_MIN: usize = 4;
+
+/// The calls under way are spread over this many batches, so that the client works on one while the nodes work on the
+/// other.
+const WAVES: usize = 2;
+
+/// Calls are not spread over smaller batches than this. A node syncs the commands of a batch together, so smaller ones
+/// would save no time and cost more syncs.
+pub(super) const BATCH_CALLS_MIN: usize = 32;
+
+/// The greatest size of a batch, which is small enough for a WebSocket.
+const BATCH_BYTES_MAX: usize = 30 << 10;
+
+/// The size of the JSON around an item.
+const ITEM_OVERHEAD_BYTES: usize = 32;
+
+/// A larger command or query is sent alone.
+const ITEM_BYTES_MAX: usize = 4 << 10;
+
+/// How long calls are sent alone after a node has refused a batch or omitted an outcome.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// One attempt at the node that is believed to lead.
+pub(super) struct Attempt<'a> {
+    pub(super) stub: RsmStub,
+    /// `None` if the attempt must go alone.
+    pub(super) batcher: Option<&'a Batcher>,
+}
+
+/// The batches of one kind for one node.
+#[derive(Default)]
+pub(super) struct Batcher {
+    /// The number of calls under way, whether in a batch or alone.
+    calls: AtomicUsize,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The batch that still accepts items. Its task owns it, so that its callers notice if the task is dropped.
+    open: Weak<Mutex<Batch>>,
+    paused_until: Option<Instant>,
+}
+
+/// Commands of one session, or queries.
+#[derive(Default)]
+struct Batch {
+    items: Vec<Item>,
+    bytes: usize,
+}
+
+struct Item {
+    /// A query has none.
+    ticket: Option<Ticket>,
+    text: Box<RawValue>,
+    caller: oneshot::Sender<Batched>,
+}
+
+/// What a batch has done for one caller.
+enum Batched {
+    Answered(BatchOutcome),
+    /// Nothing in the batch has taken effect.
+    Refused,
+}
+
+impl Attempt<'_> {
+    /// Sends a command with its ticket, or a query without one. Sets `maybe_executed` if it sends a second copy
+    /// after one that may have taken effect. An error describes only the last copy.
+    pub(super) async fn call(
+        &self,
+        ticket: Option<Ticket>,
+        text: &RawValue,
+        maybe_executed: &mut bool,
+    ) -> Result<Box<RawValue>, ReplyErr> {
+        let _counted = self.batcher.map(Counted::new);
+        if let Some(batcher) = self.batcher
+            && let Some(batched) = batcher.join(&self.stub, ticket, text)
+        {
+            // The task of the batch may have been dropped with its runtime.
+            match batched.await.unwrap_or(Batched::Answered(BatchOutcome::Omitted)) {
+                Batched::Answered(outcome) => match outcome.into_result() {
+                    Some(result) => return result,
+                    None => *maybe_executed = true,
+                },
+                Batched::Refused => {}
+            }
+            batcher.state.lock().paused_until = Some(Instant::now() + PAUSE);
+        }
+        Ok(match ticket {
+            Some(_) => self.stub.submit(SubmitArgs { ticket, command: text.to_owned() }).await?.reply,
+            None => self.stub.query(QueryArgs { question: text.to_owned() }).await?.answer,
+        })
+    }
+}
+
+impl Batcher {
+    /// Adds an item to the open batch, or to a new one. `None` if it should be sent alone.
+    fn join(&self, stub: &RsmStub, ticket: Option<Ticket>, text: &RawValue) -> Option<oneshot::Receiver<Batched>> {
+        let calls = self.calls.load(Ordering::Relaxed);
+        let bytes = text.get().len() + ITEM_OVERHEAD_BYTES;
+        if calls < CONCURRENT_CALLS_MIN || bytes > ITEM_BYTES_MAX {
+            return None;
+        }
+        let mut state = self.state.lock();
+        state.paused_until.take_if(|until| *until <= Instant::now());
+        if state.paused_until.is_some() {
+            return None;
+        }
+        let (caller, batched) = oneshot::channel();
+        let item = Item { ticket, text: text.to_owned(), caller };
+        let items_max = calls.div_ceil(WAVES).clamp(BATCH_CALLS_MIN, BATCH_ITEMS_MAX);
+        if let Some(open) = state.open.upgrade()
+            && let mut open = open.lock()
+            && open.items.first().is_some_and(|first| first.session() == item.session())
+            && open.items.len() < items_max
+            && open.bytes + bytes <= BATCH_BYTES_MAX
+        {
+            open.items.push(item);
+            open.bytes += bytes;
+            return Some(batched);
+        }
+        let mut items = Vec::with_capacity(items_max.min(calls));
+        items.push(item);
+        let batch = Arc::new(Mutex::new(Batch { items, bytes }));
+        state.open = Arc::downgrade(&batch);
+        drop(state);
+        let stub = stub.clone();
+        tokio::spawn(async move {
+            // A runtime with several threads runs a new task before the callers that are ready.
+            after_others().await;
+            // This closes the batch, because nothing is added to an empty one.
+            let items = std::mem::take(&mut batch.lock().items);
+            send(&stub, items).await;
+        });
+        Some(batched)
+    }
+}
+
+impl Item {
+    fn session(&self) -> Option<u64> {
+        self.ticket.map(|ticket| ticket.session)
+    }
+}
+
+/// Sends a batch, and passes each outcome to its caller. The call ends when the last caller gives up.
+async fn send(stub: &RsmStub, mut items: Vec<Item>) {
+    items.retain(|item| !item.caller.is_closed());
+    // `answered_below` only grows, so the greatest holds for all tickets.
+    let newest = items.iter().filter_map(|item| item.ticket).max_by_key(|ticket| ticket.answered_below);
+    let mut callers = Vec::with_capacity(items.len());
+    let texts = items.into_iter().map(|Item { ticket, text, caller }| {
+        callers.push(caller);
+        NumberedCommand { number: ticket.map_or(0, |ticket| ticket.number), command: text }
+    });
+    let call = match newest {
+        Some(Ticket { session, answered_below, .. }) => {
+            stub.submit_batch(SubmitBatchArgs { session, answered_below, commands: texts.collect() })
+        }
+        None => stub.query_batch(QueryBatchArgs { questions: texts.map(|it| it.command).collect() }),
+    };
+    let abandoned = async {
+        for caller in &mut callers {
+            caller.closed().await;
+        }
+    };
+    let replied = tokio::select! {
+        biased;
+        () = abandoned => return,
+        replied = call => replied,
+    };
+    let mut outcomes = replied.and_then(|BatchReply { outcomes }| {
+        if outcomes.len() == callers.len() {
+            return Ok(outcomes.into_iter());
+        }
+        let message = format!("the node has sent {} outcomes for a batch of {}", outcomes.len(), callers.len());
+        Err(RpcError::internal(message).into())
+    });
+    for caller in callers {
+        let _gone = caller.send(match &mut outcomes {
+            Ok(outcomes) => Batched::Answered(outcomes.next().unwrap_or(BatchOutcome::Omitted)),
+            // These are about the node or the session, and so about each item.
+            Err(
+                error @ (ReplyErr::WrongLeader { .. }
+                | ReplyErr::NoAnswer { submitted: true, .. }
+                | ReplyErr::NoSession),
+            ) => Batched::Answered(Err(error.clone()).into()),
+            Err(error) if error.may_be_submitted() => Batched::Answered(BatchOutcome::Omitted),
+            Err(_) => Batched::Refused,
+        });
+    }
+}
+
+/// Counts a call until it ends.
+struct Counted<'a>(&'a AtomicUsize);
+
+impl<'a> Counted<'a> {
+    fn new(batcher: &'a Batcher) -> Self {
+        batcher.calls.fetch_add(1, Ordering::Relaxed);
+        Self(&batcher.calls)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
