@@ -50,7 +50,7 @@ const LARGE_BYTES: usize = 32 << 10;
 /// The threshold on a fast link, where the shared WebSocket costs less than a request.
 const FAST_LINK_LARGE_BYTES: usize = 128 << 10;
 
-/// The deadline for such entries. The time limits of the core are shorter.
+/// The deadline for large entries. The time limits of the core are shorter.
 const LARGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Calls the `raft` methods of the other nodes.

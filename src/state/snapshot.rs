@@ -99,7 +99,7 @@ impl Snapshot for KvState {
     }
 }
 
-/// Writes a [`KeyLine`]. Texts without escapes are copied, which is several times as fast as encoding them.
+/// Writes a [`KeyLine`]. Texts without escapes are copied, whereas serde would look up each byte.
 fn write_key(lines: &mut Vec<u8>, key: &str, Found { value, version, revision }: Found<'_>) {
     // Without an early return, the compiler checks many bytes at once.
     let is_escaped = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');

@@ -143,8 +143,8 @@ impl<M: RawStateMachine> Applier<M> {
         Ok(())
     }
 
-    /// Applies the next entries. Returns whether they have filled a turn, by their number or by their size with that of
-    /// their replies.
+    /// Applies the next entries. Returns whether the turn is full: it has [`TURN_ENTRIES`] commands, or its commands
+    /// and replies have [`LARGE_BYTES`].
     fn apply_turn<'a>(&mut self, entries: impl Iterator<Item = (Index, &'a raft::Entry)>) -> Result<bool, FatalError> {
         let mut outcomes = Vec::with_capacity(entries.size_hint().0.min(TURN_ENTRIES));
         let (mut bytes, mut is_full) = (0, false);

@@ -1,8 +1,8 @@
-//! The bare round: what the machine takes to put values on the disks of three processes, and nothing else.
+//! The bare round, which measures only the cost of sockets and disks for three processes.
 //!
-//! There is no JSON, checksum, state, election, timer or thread. The client sends the values of all workers as one
-//! block. The leader passes each piece of it to the followers, writes it, syncs, and answers once the first follower
-//! has done the same. The second follower gets small pieces only now and then, as ours does.
+//! Each process has one thread, and writes bytes without parsing or checking them. The client sends the values of all
+//! workers as one block. The leader forwards each piece to the followers, then writes and syncs it. It answers once the
+//! first follower has synced too. Small pieces for the second follower are batched, as in a real cluster.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
