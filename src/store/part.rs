@@ -1,0 +1,96 @@
+//! A part of the store, which accepts writes while a snapshot reads it.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use super::records::{Record, Records};
+
+/// The keys of one part. A clone shares their memory, and does not see later writes.
+///
+/// Writes to random keys reach every part long before a snapshot has read it. Copying a part for its first write would
+/// therefore copy the whole store. Instead, writes go to an overlay while the part is shared. The first write after
+/// that merges them.
+///
+/// Invariants:
+/// - A record in `overlay` hides the one in `base`. Version 0 marks a removed key, and occurs only there.
+/// - An overlay accepts no write that may make it larger than half of `base`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Part {
+    base: Arc<Records>,
+    overlay: Option<Arc<Records>>,
+}
+
+impl From<Arc<Records>> for Part {
+    fn from(base: Arc<Records>) -> Self {
+        Self { base, overlay: None }
+    }
+}
+
+impl Part {
+    pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<Record<'_>> {
+        let newer = self.overlay.as_ref().and_then(|overlay| overlay.find(hash, key));
+        newer.or_else(|| self.base.find(hash, key)).filter(|record| record.version > 0)
+    }
+
+    /// Sets a key, or removes it if the version is 0.
+    pub(super) fn write(&mut self, hasher: &RandomState, hash: u64, record: Record<'_>) {
+        let overlay_bytes = self.overlay.as_ref().map_or(0, |overlay| overlay.bytes());
+        if Arc::strong_count(&self.base) > 1 && overlay_bytes + record.bytes() <= self.base.bytes() / 2 {
+            Arc::make_mut(self.overlay.get_or_insert_default()).set(hasher, hash, record);
+        } else {
+            self.merge(hasher);
+            write(Arc::make_mut(&mut self.base), hasher, hash, record);
+        }
+    }
+
+    /// All keys. They are copied only if the part is shared and has an overlay.
+    pub(super) fn into_records(mut self, hasher: &RandomState) -> Arc<Records> {
+        self.merge(hasher);
+        self.base
+    }
+
+    fn merge(&mut self, hasher: &RandomState) {
+        let Some(overlay) = self.overlay.take() else { return };
+        let base = Arc::make_mut(&mut self.base);
+        for record in overlay.iter() {
+            write(base, hasher, hasher.hash_one(record.key), record);
+        }
+    }
+}
+
+fn write(base: &mut Records, hasher: &RandomState, hash: u64, record: Record<'_>) {
+    if record.version == 0 { base.remove(hash, record.key) } else { base.set(hasher, hash, record) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(part: &mut Part, hasher: &RandomState, key: u32, version: u64) {
+        let key = &key.to_le_bytes()[..];
+        part.write(hasher, hasher.hash_one(key), Record { key, value: &[b'v'; 50], version, revision: 0 });
+    }
+
+    #[test]
+    fn a_shared_part_is_copied_only_once_half_of_it_is_rewritten() {
+        let (mut part, hasher) = (Part::default(), RandomState::new());
+        (0..100).for_each(|key| put(&mut part, &hasher, key, 1));
+        let shared = part.clone();
+        (0..50).for_each(|key| put(&mut part, &hasher, key, u64::from(key % 2) * 2));
+        assert!(Arc::ptr_eq(&part.base, &shared.base));
+        put(&mut part, &hasher, 50, 2);
+        assert!(!Arc::ptr_eq(&part.base, &shared.base) && part.overlay.is_none());
+        assert_eq!((part.base.len(), shared.base.len()), (75, 100));
+    }
+
+    #[test]
+    fn the_overlay_is_merged_in_place_once_the_part_is_no_longer_shared() {
+        let (mut part, hasher) = (Part::default(), RandomState::new());
+        (0..100).for_each(|key| put(&mut part, &hasher, key, 1));
+        let (shared, before) = (part.clone(), Arc::as_ptr(&part.base));
+        put(&mut part, &hasher, 100, 1);
+        drop(shared);
+        put(&mut part, &hasher, 101, 1);
+        assert_eq!((Arc::as_ptr(&part.base), part.base.len(), part.overlay.is_none()), (before, 102, true));
+    }
+}
