@@ -7,10 +7,15 @@
 //! log also tracks how far the disk has confirmed it. That is not simply the last confirmed position: entries
 //! may be removed and replaced while their write is still in progress.
 
+mod entries;
+
 use std::collections::VecDeque;
 
+use self::entries::Entries;
 use super::io::Position;
-use crate::services::raft::{Entry, Index, Membership, Payload, Term};
+use crate::services::raft::{Entry, Index, Term};
+
+pub(super) use self::entries::entry_bytes;
 
 /// The entries after a base.
 ///
@@ -23,7 +28,7 @@ pub(super) struct Log {
     /// The last compacted entry.
     base_index: Index,
     base_term: Term,
-    entries: VecDeque<Entry>,
+    entries: Entries,
     /// The last entry that the disk has confirmed.
     durable: Index,
     /// For each position that the disk has yet to confirm: the last entry that is durable then.
@@ -32,8 +37,10 @@ pub(super) struct Log {
 
 impl Log {
     /// A log as it was found on the disk.
-    pub(super) fn restored(base_index: Index, base_term: Term, entries: Vec<Entry>) -> Self {
-        let mut log = Self { base_index, base_term, entries: entries.into(), durable: 0, unconfirmed: VecDeque::new() };
+    pub(super) fn restored(base_index: Index, base_term: Term, found: Vec<Entry>) -> Self {
+        let mut entries = Entries::default();
+        found.into_iter().for_each(|entry| entries.push(entry));
+        let mut log = Self { base_index, base_term, entries, durable: 0, unconfirmed: VecDeque::new() };
         // What was found on the disk is durable.
         log.durable = log.last_index();
         log
@@ -51,7 +58,7 @@ impl Log {
 
     /// The term of the last entry.
     pub(super) fn last_term(&self) -> Term {
-        self.entries.back().map_or(self.base_term, |entry| entry.term)
+        self.get(self.last_index()).map_or(self.base_term, |entry| entry.term)
     }
 
     /// The last entry that the disk has confirmed.
@@ -77,14 +84,14 @@ impl Log {
     /// than the limit must be sent all the same.
     pub(super) fn slice(&self, first: Index, entries_max: usize, bytes_max: usize) -> Vec<Entry> {
         let Some(offset) = first.checked_sub(self.base_index + 1) else { return Vec::new() };
-        let offset = usize::try_from(offset).unwrap_or(usize::MAX).min(self.entries.len());
+        let offset = usize::try_from(offset).unwrap_or(usize::MAX);
         let mut bytes = 0;
         let fits = |entry: &&Entry| {
             let first = bytes == 0;
             bytes += entry_bytes(entry);
             first || bytes <= bytes_max
         };
-        self.entries.range(offset..).take(entries_max).take_while(fits).cloned().collect()
+        self.entries.range(offset..offset.saturating_add(entries_max)).take_while(fits).cloned().collect()
     }
 
     /// The first entry of the same term as the entry at `index`.
@@ -115,7 +122,7 @@ impl Log {
     pub(super) fn append(&mut self, entries: impl IntoIterator<Item = Entry>, position: Position) {
         for entry in entries {
             assert!(entry.term >= self.last_term(), "the terms of the log fell");
-            self.entries.push_back(entry);
+            self.entries.push(entry);
         }
         assert!(self.unconfirmed.back().is_none_or(|(last, _)| *last <= position), "positions fell");
         self.unconfirmed.push_back((position, self.last_index()));
@@ -137,13 +144,13 @@ impl Log {
     pub(super) fn compact(&mut self, index: Index) {
         let Some(term) = self.term_at(index) else { return };
         let count = usize::try_from(index - self.base_index).unwrap_or(usize::MAX);
-        self.entries.drain(..count);
+        self.entries.compact(count);
         (self.base_index, self.base_term) = (index, term);
     }
 
     /// Replaces all entries by a snapshot, which the disk receives at `position`.
     pub(super) fn reset(&mut self, index: Index, term: Term, position: Position) {
-        self.entries.clear();
+        self.entries.compact(self.entries.len());
         self.unconfirmed.clear();
         (self.base_index, self.base_term, self.durable) = (index, term, 0);
         self.unconfirmed.push_back((position, index));
@@ -181,29 +188,10 @@ impl Log {
     }
 }
 
-/// The bytes that an entry counts for in limits.
-pub(super) fn entry_bytes(entry: &Entry) -> usize {
-    /// The term and the names of the fields, in JSON.
-    const AROUND: usize = 40;
-    AROUND
-        + match &entry.payload {
-            Payload::Blank => 0,
-            Payload::Command(command) => command.bytes(),
-            Payload::Membership(membership) => membership_bytes(membership),
-        }
-}
-
-fn membership_bytes(membership: &Membership) -> usize {
-    /// The fields of a member except its URL.
-    const AROUND: usize = 90;
-    let members = membership.members.iter().chain(membership.incoming.as_deref());
-    let ids = membership.voters.len() + membership.outgoing.len() + membership.learners.len();
-    20 * ids + members.map(|member| AROUND + member.url.len()).sum::<usize>()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::services::raft::Payload;
 
     /// A log whose entries have these terms, after a base.
     fn log(base: (Index, Term), terms: &[Term]) -> Log {
