@@ -52,7 +52,8 @@ pub struct RaftConfig {
     pub append_entries_max: usize,
     /// The most bytes of entries in one message, unless a single entry is longer.
     pub append_bytes_max: usize,
-    /// The most messages with entries that may be in flight to one node.
+    /// The most messages with entries that may be in flight to one node. Beyond four, a node gets one for each
+    /// millisecond that its replies take.
     pub inflight_appends_max: usize,
     /// The most bytes of entries that may be in flight to one node, unless a single message is longer.
     pub inflight_bytes_max: usize,
@@ -91,7 +92,7 @@ impl RaftConfig {
             retries_max: 3,
             append_entries_max: 4_096,
             append_bytes_max: 1 << 20,
-            inflight_appends_max: 4,
+            inflight_appends_max: 16,
             inflight_bytes_max: 4 << 20,
             piece_bytes_max: 1 << 20,
             uncommitted_bytes_max: 64 << 20,

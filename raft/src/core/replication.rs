@@ -22,6 +22,12 @@ use crate::services::raft::{
 /// How long a node's disk may take to write a piece of a snapshot before the piece counts as lost.
 const PIECE_WRITE_US: u64 = 500_000;
 
+/// The window of a node that replies quickly, in messages. Entries that wait for it share a message, which saves work.
+const NEAR_WINDOW_APPENDS: u64 = 4;
+
+/// The window of other nodes has room for one message in this time, so that entries do not wait for a round trip.
+const APPEND_INTERVAL_US: u64 = 1_000;
+
 /// Sending.
 impl Leadership {
     /// Sends new entries: at once to a quorum, fastest nodes first. Small appends to the others are delayed, so that a
@@ -323,6 +329,7 @@ fn is_small(progress: &Progress, node: &Node) -> bool {
 /// In `Replicate`: whether there are entries to send, and the link has room for them.
 fn can_pipeline(progress: &Progress, node: &Node, to: NodeId) -> bool {
     let bytes_max = node.config.inflight_bytes_max.min(2 * node.window_bytes(to));
-    progress.next() <= node.log.last_index()
-        && progress.inflight().has_window(node.config.inflight_appends_max, bytes_max)
+    let appends = (progress.rtt_us() / APPEND_INTERVAL_US).max(NEAR_WINDOW_APPENDS);
+    let appends_max = node.config.inflight_appends_max.min(usize::try_from(appends).unwrap_or(usize::MAX));
+    progress.next() <= node.log.last_index() && progress.inflight().has_window(appends_max, bytes_max)
 }

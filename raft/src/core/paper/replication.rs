@@ -232,6 +232,22 @@ pub(super) fn messages_are_pipelined_within_a_window() {
     check(1, 9, &[1]);
 }
 
+/// Entries do not wait for a distant node's replies: its window has one message for each millisecond that they take.
+#[test]
+fn the_window_grows_with_the_round_trip() {
+    for (round_trip_ms, window) in [(0, 4), (3, 4), (10, 10), (40, 16)] {
+        let mut node = Node::new(2, 4, &[]);
+        node.lead();
+        node.matched(2, 0);
+        let propose = |node: &mut Node| node.step(Input::Propose(vec![Command::new(&7).unwrap()]));
+        propose(&mut node);
+        node.wait(round_trip_ms * MS);
+        node.matched(2, 1);
+        let sent: usize = (0..30).map(|_| appends_to(&propose(&mut node), 2).len()).sum();
+        assert_eq!(sent, window, "{round_trip_ms} ms");
+    }
+}
+
 /// 5.3: a leader repeats failed messages: a few times at once, and then with each heartbeat, forever.
 #[test]
 pub(super) fn a_leader_repeats_what_fails() {
