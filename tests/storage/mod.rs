@@ -7,6 +7,7 @@ mod identity;
 mod model;
 mod received;
 mod recycled;
+mod reserved;
 mod snapshots;
 
 use std::sync::Arc;

@@ -170,7 +170,8 @@ fn compact(run: &mut Run, index: u64) {
     run.append(&[Op::Compact { index, term: index }]).unwrap();
 }
 
-/// Eight spare segments are kept and the others removed, the oldest first, even if an operation or the power fails.
+/// Eight spare segments are kept and the others removed, the oldest first, even if an operation or the power fails. A
+/// sync waits for only one removal, and the rest follow when the log is idle.
 #[test]
 fn more_than_eight_spare_segments_are_removed() {
     let mut rng = fastrand::Rng::with_seed(1);
@@ -182,7 +183,10 @@ fn more_than_eight_spare_segments_are_removed() {
         assert!(logs(&disk).len() > 20);
         compact(&mut run, 129);
         disk.plan(Plan { fails_at: Some(disk.counts().operations + failed), ..Plan::default() });
-        let done = run.sync().is_ok();
+        let before = logs(&disk).len();
+        let is_synced = run.sync().is_ok();
+        assert!(logs(&disk).len() + 2 >= before, "one is removed, and one may replace the next segment");
+        let done = is_synced && run.storage.idle().is_ok();
         if done {
             assert_eq!(logs(&disk).len(), 8 + 2, "and the last one, and the next");
         }

@@ -65,6 +65,16 @@ pub trait DiskFile: Send + Sync {
 
     /// Makes the written bytes and the length durable.
     fn sync(&self) -> io::Result<()>;
+
+    /// Extends the file to `bytes` with zeros, and reserves the space without writing them. The first sync of each
+    /// block then has to write metadata too. Returns false if the disk cannot do this, which is the default.
+    fn reserve(&self, bytes: u64) -> io::Result<bool> {
+        let _ = bytes;
+        Ok(false)
+    }
+
+    /// Says that the synced bytes will not be read soon, so that they need not stay in the system's cache.
+    fn evict(&self) {}
 }
 
 /// The file that a process locks while it uses the folder.
@@ -281,6 +291,22 @@ impl DiskFile for RealFile {
 
     fn sync(&self) -> io::Result<()> {
         self.0.sync_data()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn reserve(&self, bytes: u64) -> io::Result<bool> {
+        use rustix::io::{Errno, retry_on_intr};
+        match retry_on_intr(|| rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, bytes)) {
+            Ok(()) => Ok(true),
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn evict(&self) {
+        // This is only advice.
+        let _ = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed);
     }
 }
 

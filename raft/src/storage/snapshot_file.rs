@@ -120,6 +120,7 @@ impl Writer {
             self.file.write_at(&self.block, self.layout.offset(self.blocks))?;
             if self.unsynced >= UNSYNCED_MAX {
                 self.file.sync()?;
+                self.file.evict();
                 self.unsynced = 0;
             }
             Ok(())

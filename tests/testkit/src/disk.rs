@@ -461,6 +461,14 @@ impl DiskFile for FaultyFile {
         }
         Ok(())
     }
+
+    /// Fails and is lost like a write of zeros, but does not count as written.
+    fn reserve(&self, bytes: u64) -> io::Result<bool> {
+        let (length, written_bytes) = (self.bytes()?, self.disk.counts().written_bytes);
+        let reserved = self.write_at(&vec![0; usize_of(bytes.saturating_sub(length))], length);
+        self.disk.inner().counts.written_bytes = written_bytes;
+        reserved.map(|()| true)
+    }
 }
 
 fn usize_of(bytes: u64) -> usize {

@@ -8,7 +8,8 @@
 //! A segment is allocated before it is used: its bytes and its name are written and synced. A later sync of the log
 //! therefore writes no metadata, and finds space even on a full disk. The next segment is allocated while the active
 //! one is filled. It is either a new file of zeros or the oldest segment, if that is obsolete: recycled under its new
-//! number without being zeroed. Up to eight obsolete segments are kept for this.
+//! number without being zeroed. Up to eight obsolete segments are kept for this. While frames are large, the zeros of a
+//! new file are only reserved and not written.
 //!
 //! # Layout
 //!
@@ -105,6 +106,10 @@ use segments::{ActiveSegment, NextSegment, SPARES_MAX, SegmentAllocator, Segment
 pub(crate) use inspect::owner;
 pub use inspect::{Inspection, Line, Verdict, inspect};
 
+/// After a frame of this size, the next segment is reserved instead of filled with zeros. Writing each byte twice would
+/// cost such frames more than the metadata that their syncs then have to write.
+const LARGE_FRAME_BYTES: usize = 256 << 10;
+
 /// The settings of a [`Wal`].
 #[derive(Clone, Copy, Debug)]
 pub struct WalConfig {
@@ -169,7 +174,8 @@ impl Storage for Wal {
         self.guarded(|wal| {
             wal.flush()?;
             durable();
-            wal.delete_obsolete_segments()?;
+            // A snapshot can make hundreds obsolete, and the next sync must not wait for all of them.
+            wal.delete_obsolete_segments(1)?;
             wal.prepare_in_step()
         })
     }
@@ -177,7 +183,8 @@ impl Storage for Wal {
     fn idle(&mut self) -> Result<(), StorageError> {
         self.guarded(|wal| {
             wal.flush()?;
-            wal.write_sentinel()
+            wal.write_sentinel()?;
+            wal.delete_obsolete_segments(usize::MAX)
         })
     }
 
@@ -345,14 +352,18 @@ impl Wal {
             Some(next_segment) => next_segment,
             none => none.insert(self.allocator.create(number)?),
         };
+        if self.frame.len() >= LARGE_FRAME_BYTES {
+            self.allocator.reserve(next_segment)?;
+        }
         self.allocator.prepare(next_segment, bytes)
     }
 
-    /// Deletes obsolete segments, except for some to recycle. On a full disk it keeps only one, because others need the
-    /// space.
-    fn delete_obsolete_segments(&mut self) -> Result<(), StorageError> {
-        let kept = if self.space == Space::Free { SPARES_MAX } else { 1 };
-        while let Some(number) = self.segments.spare(self.head.base_index, kept) {
+    /// Deletes up to `count` obsolete segments, and keeps some to recycle. On a full disk it deletes all but one,
+    /// because others need the space.
+    fn delete_obsolete_segments(&mut self, count: usize) -> Result<(), StorageError> {
+        let (count, kept) = if self.space == Space::Free { (count, SPARES_MAX) } else { (usize::MAX, 1) };
+        for _ in 0..count {
+            let Some(number) = self.segments.spare(self.head.base_index, kept) else { break };
             let name = file_name(number);
             let remove = || {
                 self.disk.remove(&name)?;

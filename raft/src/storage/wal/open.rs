@@ -78,7 +78,7 @@ impl Wal {
         reconciled.iter().try_for_each(|op| self.add(op))?;
         self.flush()?;
         self.write_sentinel()?;
-        self.delete_obsolete_segments()?;
+        self.delete_obsolete_segments(usize::MAX)?;
         self.prepare_in_step()
     }
 }

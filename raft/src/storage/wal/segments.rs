@@ -173,6 +173,18 @@ impl SegmentAllocator {
         Ok(NextSegment { number, file, prepared: bytes.len() as u64 })
     }
 
+    /// Allocates the rest of the segment without writing it, if the disk can do that.
+    pub(super) fn reserve(&self, next_segment: &mut NextSegment) -> Result<(), StorageError> {
+        let mut reserve = || {
+            if next_segment.prepared < self.segment_bytes && next_segment.file.reserve(self.segment_bytes)? {
+                next_segment.file.sync()?;
+                next_segment.prepared = self.segment_bytes;
+            }
+            Ok(())
+        };
+        reserve().map_err(StorageError::io(&*self.disk, &file_name(next_segment.number)))
+    }
+
     /// Writes zeros until at least `bytes` of the segment are allocated, or all of it. A sync that later overwrites
     /// them writes no metadata, and finds space.
     pub(super) fn prepare(&self, next_segment: &mut NextSegment, bytes: u64) -> Result<(), StorageError> {
