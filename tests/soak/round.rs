@@ -40,8 +40,8 @@ const PLAIN_CLIENT: u64 = 100;
 const KEYS: u64 = 192;
 const KEYS_PER_ROUND: u64 = 16;
 const VALUE_BYTES: usize = 400;
-/// How long a log a node keeps before it takes a snapshot, at least. It takes one after up to four times as much, since
-/// the state is larger than this.
+/// How long a log a node keeps before it takes a snapshot, at least. The log grows as large as the state, which soon
+/// exceeds this.
 const SNAPSHOT_LOG_BYTES: &str = "5000";
 /// How long clients go on working, once the time of a round is over, until a snapshot has been taken.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);

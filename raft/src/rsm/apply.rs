@@ -24,9 +24,6 @@ use crate::services::raft::{self, Index, SnapshotMeta, StateDigest, Term};
 use crate::services::rsm::{Agreement, StateCheck};
 use crate::{ApplyStream, RaftHandle};
 
-/// The log of a large state may grow to this multiple of [`RsmConfig::snapshot_log_bytes`] before the next snapshot.
-const SNAPSHOT_LOG_FACTOR_MAX: usize = 4;
-
 /// A snapshot is taken early by up to this part of the log size, at random.
 const EARLIEST: f64 = 0.25;
 
@@ -136,18 +133,21 @@ impl<M: RawStateMachine> Applier<M> {
 
     /// Applies entries, and lets heartbeats and the first replies leave in between.
     async fn apply_in_turns(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
-        let mut entries = (first..).zip(entries);
-        while self.apply_turn(&mut entries)? {
+        let mut entries = (first..).zip(entries).peekable();
+        loop {
+            self.apply_turn(&mut entries)?;
+            if entries.peek().is_none() {
+                return Ok(());
+            }
             tokio::task::yield_now().await;
         }
-        Ok(())
     }
 
-    /// Applies the next entries. Returns whether the turn is full: it has [`TURN_ENTRIES`] commands, or its commands
-    /// and replies have [`LARGE_BYTES`].
-    fn apply_turn<'a>(&mut self, entries: impl Iterator<Item = (Index, &'a raft::Entry)>) -> Result<bool, FatalError> {
+    /// Applies the next entries, until they have [`TURN_ENTRIES`] commands, or their commands and replies have
+    /// [`LARGE_BYTES`].
+    fn apply_turn<'a>(&mut self, entries: impl Iterator<Item = (Index, &'a raft::Entry)>) -> Result<(), FatalError> {
         let mut outcomes = Vec::with_capacity(entries.size_hint().0.min(TURN_ENTRIES));
-        let (mut bytes, mut is_full) = (0, false);
+        let mut bytes = 0;
         let (applied, reports, agreed) = {
             let mut replica = locked(&self.replica);
             for (index, entry) in entries {
@@ -159,8 +159,7 @@ impl<M: RawStateMachine> Applier<M> {
                 self.log_bytes += entry.command_bytes();
                 bytes += entry.command_bytes() + applied.as_ref().map_or(0, |(_, outcome)| outcome.bytes());
                 outcomes.extend(applied);
-                is_full = outcomes.len() == TURN_ENTRIES || bytes >= LARGE_BYTES;
-                if is_full {
+                if outcomes.len() == TURN_ENTRIES || bytes >= LARGE_BYTES {
                     break;
                 }
             }
@@ -175,7 +174,7 @@ impl<M: RawStateMachine> Applier<M> {
             self.comparison.add_own(digest);
         }
         self.snapshot_if_due();
-        Ok(is_full)
+        Ok(())
     }
 
     /// Begins a snapshot if the log has grown enough and no other one is being saved.
@@ -259,10 +258,10 @@ impl<M> Drop for Applier<M> {
 }
 
 /// The size of the log at which the next snapshot is due. It is the size of the last snapshot, so that saving a large
-/// state costs no more than writing its log, but between `least` and four times that. Up to a quarter is subtracted, as
-/// `jitter` says, which is from 0 to 1.
+/// state costs about as much as writing its log (Raft dissertation, 5.1.2), but at least `least`. Up to a quarter is
+/// subtracted, as `jitter` says, which is from 0 to 1.
 fn due_after(least: usize, last: usize, jitter: f64) -> usize {
-    let bytes = last.clamp(least, least.saturating_mul(SNAPSHOT_LOG_FACTOR_MAX));
+    let bytes = last.max(least);
     bytes - (bytes as f64 * EARLIEST * jitter) as usize
 }
 
@@ -308,7 +307,7 @@ mod tests {
 
     #[test]
     fn large_states_are_saved_less_often() {
-        for (last, latest) in [(0, 1_000), (1_000, 1_000), (2_000, 2_000), (1_000_000, 4_000)] {
+        for (last, latest) in [(0, 1_000), (1_000, 1_000), (2_000, 2_000), (1_000_000, 1_000_000)] {
             assert_eq!(due_after(1_000, last, 0.0), latest);
             assert_eq!(due_after(1_000, last, 1.0), latest / 4 * 3);
         }

@@ -56,8 +56,8 @@ pub struct NodeConfig {
 /// The settings of an [`RsmHandle`](super::RsmHandle).
 #[derive(Clone, Copy, Debug)]
 pub struct RsmConfig {
-    /// A snapshot is taken once the log reaches this size, 64 MiB by default. Large states are saved less often, at up
-    /// to four times the size. Up to a quarter is subtracted at random. 0 disables snapshots.
+    /// A snapshot is taken once the log reaches this size, 64 MiB by default, or the size of the last snapshot if that
+    /// is larger. Up to a quarter is subtracted at random. The log is kept in memory too. 0 disables snapshots.
     pub snapshot_log_bytes: usize,
 }
 

@@ -14,9 +14,9 @@ use crate::cli::logging::LogOptions;
 /// Options that are the same for all nodes of a cluster. `cluster` passes them on to its nodes.
 #[derive(clap::Args, Clone)]
 pub(in crate::cli) struct NodeOptions {
-    /// Take a snapshot once the log reaches this size. Large states are saved less often, at up to four times this
-    /// size. A random part of up to a quarter is subtracted, so that the nodes do not all take snapshots at once. 0
-    /// disables snapshots.
+    /// Take a snapshot once the log reaches this size, or the size of the last snapshot if that is larger. A random
+    /// part of up to a quarter is subtracted, so that the nodes do not all take snapshots at once. 0 disables
+    /// snapshots.
     #[arg(long, value_name = "BYTES", default_value_t = RsmConfig::default().snapshot_log_bytes)]
     pub(super) snapshot_log_bytes: usize,
     /// Allow web pages of this origin to use the store, such as https://example.com. By default only the pages of the
