@@ -53,7 +53,8 @@ impl History {
         let text = std::mem::take(&mut event.text);
         let bytes = text.len();
         let start = match self.chunks.back_mut() {
-            Some(last) if last.capacity() - last.len() >= bytes => {
+            // Even an empty text stays out of a large chunk, which it would keep in memory.
+            Some(last) if last.capacity() <= CHUNK_BYTES && last.capacity() - last.len() >= bytes => {
                 last.push_str(&text);
                 last.len() - bytes
             }
@@ -149,7 +150,7 @@ mod tests {
         for revision in 1..2_000 {
             let longest = [0, 20, COPIED_BYTES_MAX / 2, CHUNK_BYTES][random.usize(..4)];
             let [key, value, previous] = ["k", "é", "p"].map(|letter| letter.repeat(random.usize(..=longest)));
-            let event = Event::new(revision, &format!("never empty {key}"), 2, [Some(&value), Some(&previous)]);
+            let event = Event::new(revision, &key, 2, [Some(&value), Some(&previous)]);
             expected.push_back(event.change(true));
             history.push(event);
             while random.bool() {
