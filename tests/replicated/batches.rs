@@ -32,6 +32,9 @@ trait Tally {
 
     /// The same without counting. The length 13 is an error.
     fn read(&self, length: usize) -> RpcResult<(usize, String)>;
+
+    /// Occupies the node's thread for this long.
+    fn work(&self, ms: u64);
 }
 
 fn check_note(note: &str) -> RpcResult<()> {
@@ -50,6 +53,10 @@ impl Tally for Count {
     fn read(&self, length: usize) -> RpcResult<(usize, String)> {
         let unlucky = || RpcError::new(Code::OutOfRange, "unlucky").with_detail(json!({ "length": length }));
         (length != 13).then(|| (self.0, "x".repeat(length))).ok_or_else(unlucky)
+    }
+
+    fn work(&self, ms: u64) {
+        std::thread::sleep(Duration::from_millis(ms));
     }
 }
 
@@ -225,6 +232,35 @@ async fn a_node_accepts_batches_up_to_their_limit() {
         }
     }
     assert_eq!(tally.read(0).await.unwrap().0, 2 + BATCH_ITEMS_MAX);
+}
+
+/// Time is real here, because the queries block their thread.
+#[tokio::test]
+async fn a_batch_of_slow_queries_ends_after_twenty_milliseconds() {
+    let (_, link) = start(Fault::None).await;
+    let queries = json!({ "questions": vec![json!({ "tally.work": { "ms": 5 } }); 50] });
+    let reply: Value = link.node.try_call("rsm.query_batch", &queries).await.unwrap();
+    let outcomes = reply["outcomes"].as_array().unwrap();
+    assert!(outcomes.len() == 50 && outcomes[4..].iter().all(|outcome| outcome == "omitted"), "{reply}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_tasks_run_between_commands_with_large_replies() {
+    let (_, link) = start(Fault::None).await;
+    let rsm = RsmStub::new(link.node.clone());
+    let add = json!({ "tally.add": { "note": "", "length": BATCH_REPLY_BYTES } });
+    let commands: Value = (1..=20).map(|number| json!({ "number": number, "command": add })).collect();
+    let session = rsm.open_session().await.unwrap().session;
+    let batch = json!({ "session": session, "answered_below": 1, "commands": commands });
+    let mut applied = rsm.status().await.unwrap().applied_index;
+    let last = applied + 20;
+    let submitted = tokio::spawn(async move { link.node.try_call::<_, Value>("rsm.submit_batch", &batch).await });
+    while applied < last && !submitted.is_finished() {
+        tokio::task::yield_now().await;
+        let before = std::mem::replace(&mut applied, rsm.status().await.unwrap().applied_index);
+        assert!(applied - before <= 4, "entries {before} to {applied} were applied at once");
+    }
+    submitted.await.unwrap().unwrap();
 }
 
 /// Together they take longer than an attempt may. Copies of those that wait would make all others late too.
