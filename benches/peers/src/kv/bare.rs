@@ -20,7 +20,7 @@ use crate::harness::link::Links;
 use crate::harness::load::{self, Worker};
 use crate::harness::sample::Sample;
 use crate::harness::server;
-use crate::harness::workload::Load;
+use crate::harness::workload::{CALL_TIME, Load};
 
 /// The size of the file, which is written in advance and then overwritten again and again.
 const LOG_BYTES: usize = 8 << 20;
@@ -125,11 +125,12 @@ struct Client {
 
 impl Worker for Client {
     async fn call(&mut self) -> bool {
-        for message in &self.messages {
-            if self.leader.write_all(message).await.is_err() {
-                return false;
+        let round = async {
+            for message in &self.messages {
+                self.leader.write_all(message).await?;
             }
-        }
-        self.leader.read_exact(&mut vec![0; self.messages.len()]).await.is_ok()
+            self.leader.read_exact(&mut vec![0; self.messages.len()]).await
+        };
+        matches!(tokio::time::timeout(CALL_TIME, round).await, Ok(Ok(_)))
     }
 }

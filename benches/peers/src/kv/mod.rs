@@ -208,8 +208,12 @@ impl Stores {
             let cluster = self.start_ours(shape).await?;
             return run_loads(loads, &[cluster.client()], &cluster.pids()).await;
         }
-        if let (System::Bare, [put]) = (system, loads) {
-            return Ok(vec![bare::measure(&self.folder.folder, shape, put).await?]);
+        if system == System::Bare {
+            let mut samples = Vec::new();
+            for load in loads {
+                samples.push(bare::measure(&self.folder.folder, shape, load).await?);
+            }
+            return Ok(samples);
         }
         let mut cluster = self.start_etcd(shape).await?;
         let clients = cluster.clients(&self.etcd).await?;
