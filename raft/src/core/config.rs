@@ -7,6 +7,9 @@ use super::bugs::Bug;
 use super::rules::Rules;
 use crate::services::raft::{Incarnation, Membership, NodeId};
 
+/// The window of a node that replies quickly, in messages. Entries that wait for it share a message, which saves work.
+pub(super) const NEAR_WINDOW_APPENDS: usize = 4;
+
 /// The settings of a node's consensus. They may differ between nodes and between starts, except for `membership`.
 ///
 /// The methods set what most programs want to change; every field can also be assigned.
@@ -52,8 +55,8 @@ pub struct RaftConfig {
     pub append_entries_max: usize,
     /// The most bytes of entries in one message, unless a single entry is longer.
     pub append_bytes_max: usize,
-    /// The most messages with entries that may be in flight to one node. Beyond four, a node gets one for each
-    /// millisecond that its replies take.
+    /// The most messages with entries that may be in flight to one node. Within this limit, a node gets one for each
+    /// millisecond that its replies take, including its sync, and at least four.
     pub inflight_appends_max: usize,
     /// The most bytes of entries that may be in flight to one node, unless a single message is longer.
     pub inflight_bytes_max: usize,

@@ -10,6 +10,7 @@
 //! An entry that a follower has acknowledged counts for the leader's majority. It may therefore disappear
 //! only if a later leader, which must have all committed entries, says so.
 
+use super::config::NEAR_WINDOW_APPENDS;
 use super::io::{DiskSpace, Event, Op, Reply, Token};
 use super::log::entry_bytes;
 use super::{Core, State};
@@ -18,9 +19,7 @@ use crate::services::raft::{
     InstallSnapshotReply, NodeId, Round, SnapshotProgress, Term,
 };
 
-/// The most messages that wait for entries which they have overtaken: as many as a leader pipelines.
-const EARLY_MAX: usize = 4;
-/// The most bytes of entries in these messages.
+/// The most bytes of entries in messages that wait for others which they have overtaken.
 const EARLY_BYTES_MAX: usize = 8 << 20;
 
 /// Messages of this term's leader that have overtaken earlier ones.
@@ -103,9 +102,11 @@ impl Core {
         // before the message is on its way.
         let is_beyond_the_log = conflict.term == 0 && !args.entries.is_empty();
         let bytes: usize = args.entries.iter().map(entry_bytes).sum();
+        // As many may wait as a leader with these settings pipelines.
+        let waiting_max = self.node.config.inflight_appends_max.max(NEAR_WINDOW_APPENDS);
         is_beyond_the_log
             && self.early.matched_in == self.node.term
-            && self.early.waiting.len() < EARLY_MAX
+            && self.early.waiting.len() < waiting_max
             && self.early.bytes() + bytes <= EARLY_BYTES_MAX
     }
 

@@ -10,6 +10,7 @@
 //!
 //! The leader never relies on what it has sent. What a node has is what its newest reply acknowledges.
 
+use super::config::NEAR_WINDOW_APPENDS;
 use super::io::{Request, Time};
 use super::leader::Leadership;
 use super::log::entry_bytes;
@@ -22,10 +23,8 @@ use crate::services::raft::{
 /// How long a node's disk may take to write a piece of a snapshot before the piece counts as lost.
 const PIECE_WRITE_US: u64 = 500_000;
 
-/// The window of a node that replies quickly, in messages. Entries that wait for it share a message, which saves work.
-const NEAR_WINDOW_APPENDS: u64 = 4;
-
-/// The window of other nodes has room for one message in this time, so that entries do not wait for a round trip.
+/// A slow node may have one message in flight for each interval of this length that its replies take. Entries then do
+/// not wait for a whole round trip.
 const APPEND_INTERVAL_US: u64 = 1_000;
 
 /// Sending.
@@ -329,7 +328,7 @@ fn is_small(progress: &Progress, node: &Node) -> bool {
 /// In `Replicate`: whether there are entries to send, and the link has room for them.
 fn can_pipeline(progress: &Progress, node: &Node, to: NodeId) -> bool {
     let bytes_max = node.config.inflight_bytes_max.min(2 * node.window_bytes(to));
-    let appends = (progress.rtt_us() / APPEND_INTERVAL_US).max(NEAR_WINDOW_APPENDS);
-    let appends_max = node.config.inflight_appends_max.min(usize::try_from(appends).unwrap_or(usize::MAX));
+    let appends = usize::try_from(progress.rtt_us() / APPEND_INTERVAL_US).unwrap_or(usize::MAX);
+    let appends_max = appends.max(NEAR_WINDOW_APPENDS).min(node.config.inflight_appends_max);
     progress.next() <= node.log.last_index() && progress.inflight().has_window(appends_max, bytes_max)
 }

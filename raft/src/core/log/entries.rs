@@ -9,7 +9,7 @@ use crate::services::raft::{Entry, Membership, Payload};
 /// The number of entries in a chunk.
 const CHUNK_ENTRIES: usize = 4_096;
 
-/// A new entry frees its own size in compacted entries, and this fraction more (one sixteenth).
+/// Each new entry frees as many bytes of compacted entries as it uses, plus this fraction: one sixteenth.
 const SURPLUS_PART: usize = 16;
 
 /// A queue of entries.

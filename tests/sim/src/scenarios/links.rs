@@ -114,23 +114,29 @@ pub fn empty_follower(bytes: usize, profile: Profile, seed: u64) -> Result<u64> 
 /// # Errors
 /// If it is otherwise.
 pub fn overtaking(seed: u64) -> Result {
+    overtaking_in_window(seed, 4, Span::new(500, 10_000))?;
+    // Only a distant node gets the whole window.
+    overtaking_in_window(seed, 16, Span::new(8_000, 16_000))
+}
+
+fn overtaking_in_window(seed: u64, window: usize, delay_us: Span) -> Result {
     let mut plan = Plan::calm(3, seed);
     plan.core.append_entries_max = 1;
-    plan.core.inflight_appends_max = 4;
+    plan.core.inflight_appends_max = window;
     plan.core.eager_append_entries = 0;
     let mut cluster = Cluster::new(plan)?;
     let leader = led(&mut cluster, 5 * SECOND_US)?;
     cluster.run_for(SECOND_US)?;
-    cluster.set_profile(Profile { delay_us: Span::new(500, 10_000), ..Profile::REL });
+    cluster.set_profile(Profile { delay_us, ..Profile::REL });
     cluster.run_for(SECOND_US)?;
     let before = cluster.counts();
     for _ in 0..100 {
-        takes(&mut cluster, leader, 4)?;
+        takes(&mut cluster, leader, window as u64)?;
         cluster.run_for(SECOND_US / 20)?;
     }
     cluster.run_until(SECOND_US, "log that all have", Cluster::has_converged)?;
     let (conflicts, bytes) = (cluster.counts().conflicts - before.conflicts, cluster.counts().bytes - before.bytes);
-    let once: u64 = 2 * cluster.bytes_of_last(leader, 400);
+    let once: u64 = 2 * cluster.bytes_of_last(leader, 100 * window as u64);
     bar(conflicts == 0 && bytes == once, || {
         format!("{conflicts} conflicts, and {bytes} bytes were sent instead of {once}")
     })
