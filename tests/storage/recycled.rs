@@ -171,7 +171,7 @@ fn compact(run: &mut Run, index: u64) {
 }
 
 /// Eight spare segments are kept and the others removed, the oldest first, even if an operation or the power fails. A
-/// sync waits for only one removal, and the rest follow when the log is idle.
+/// sync waits for only one removal, and the rest follow one by one while the log is idle.
 #[test]
 fn more_than_eight_spare_segments_are_removed() {
     let mut rng = fastrand::Rng::with_seed(1);
@@ -186,7 +186,12 @@ fn more_than_eight_spare_segments_are_removed() {
         let before = logs(&disk).len();
         let is_synced = run.sync().is_ok();
         assert!(logs(&disk).len() + 2 >= before, "one is removed, and one may replace the next segment");
-        let done = is_synced && run.storage.idle().is_ok();
+        let mut done = is_synced;
+        while done && run.storage.has_idle_work() {
+            let before = logs(&disk).len();
+            done = run.storage.idle().is_ok();
+            assert!(logs(&disk).len() + 1 >= before);
+        }
         if done {
             assert_eq!(logs(&disk).len(), 8 + 2, "and the last one, and the next");
         }

@@ -88,7 +88,7 @@ impl Disk {
         let (reports_in, reports) = watch::channel(first);
         let is_immediate = storage.is_immediate();
         let watch = DiskWatch::new();
-        let writer = Writer { storage, reports: reports_in, needs_sentinel: false, watch: watch.clone(), metrics };
+        let writer = Writer { storage, reports: reports_in, has_idle_work: false, watch: watch.clone(), metrics };
         let mode = if is_immediate {
             WriterMode::Inline(writer)
         } else {
@@ -174,8 +174,8 @@ impl Disk {
 struct Writer {
     storage: Box<dyn Storage>,
     reports: watch::Sender<Report>,
-    /// Whether something was written since the disk was last idle.
-    needs_sentinel: bool,
+    /// Whether something was written since the disk was last idle, or the storage has left work for the next time.
+    has_idle_work: bool,
     /// Written by the thread alone.
     watch: DiskWatch,
     metrics: Arc<RaftMetrics>,
@@ -211,7 +211,7 @@ impl Writer {
     /// The time until the disk counts as idle.
     fn patience(&self) -> Duration {
         let is_full = self.reports.borrow().space == DiskSpace::Full;
-        if self.needs_sentinel || is_full { IDLE_AFTER } else { Duration::MAX }
+        if self.has_idle_work || is_full { IDLE_AFTER } else { Duration::MAX }
     }
 
     /// Writes a batch together with all that wait after it.
@@ -231,7 +231,7 @@ impl Writer {
                 report.batches += batches;
             });
         })?;
-        self.needs_sentinel = true;
+        self.has_idle_work = true;
         self.report_space();
         Ok(())
     }
@@ -244,8 +244,9 @@ impl Writer {
     fn rest(&mut self) -> Result<(), StorageError> {
         // A full disk is still written to: a node that waits for space must notice if its disk fails.
         let is_full = self.reports.borrow().space == DiskSpace::Full;
-        if std::mem::take(&mut self.needs_sentinel) || is_full {
+        if self.has_idle_work || is_full {
             self.storage.idle()?;
+            self.has_idle_work = self.storage.has_idle_work();
         }
         self.report_space();
         Ok(())

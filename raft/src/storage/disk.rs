@@ -298,7 +298,8 @@ impl DiskFile for RealFile {
         use rustix::io::{Errno, retry_on_intr};
         match retry_on_intr(|| rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, bytes)) {
             Ok(()) => Ok(true),
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
+            // File systems and sandboxes refuse the call in several ways.
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => Ok(false),
             Err(error) => Err(error.into()),
         }
     }

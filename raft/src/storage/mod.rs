@@ -77,6 +77,12 @@ pub trait Storage: Send {
     /// As [`Storage::append`].
     fn idle(&mut self) -> Result<(), StorageError>;
 
+    /// Whether another call of [`Storage::idle`] has work to do. Each call does only a little, because the next batch
+    /// waits for it.
+    fn has_idle_work(&self) -> bool {
+        false
+    }
+
     /// Whether there is space for entries. The term, the vote and other promises always find space.
     ///
     /// This costs nothing while there is space. A full disk is checked again with each call except the first, which can

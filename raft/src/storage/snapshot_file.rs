@@ -74,6 +74,8 @@ pub(super) struct Writer {
     block: Vec<u8>,
     blocks: u64,
     unsynced: usize,
+    /// Whether synced blocks leave the system's cache.
+    evicts: bool,
 }
 
 impl Writer {
@@ -90,7 +92,13 @@ impl Writer {
             block: Vec::with_capacity(BLOCK_BYTES + CRC_BYTES),
             blocks: 0,
             unsynced: 0,
+            evicts: false,
         })
+    }
+
+    /// Keeps a large snapshot out of the system's cache, because it will not be read soon.
+    pub(super) fn evicting(self) -> Self {
+        Self { evicts: true, ..self }
     }
 
     /// How many bytes of the state it has.
@@ -120,8 +128,10 @@ impl Writer {
             self.file.write_at(&self.block, self.layout.offset(self.blocks))?;
             if self.unsynced >= UNSYNCED_MAX {
                 self.file.sync()?;
-                self.file.evict();
                 self.unsynced = 0;
+                if self.evicts {
+                    self.file.evict();
+                }
             }
             Ok(())
         };

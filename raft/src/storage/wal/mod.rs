@@ -8,8 +8,13 @@
 //! A segment is allocated before it is used: its bytes and its name are written and synced. A later sync of the log
 //! therefore writes no metadata, and finds space even on a full disk. The next segment is allocated while the active
 //! one is filled. It is either a new file of zeros or the oldest segment, if that is obsolete: recycled under its new
-//! number without being zeroed. Up to eight obsolete segments are kept for this. While frames are large, the zeros of a
-//! new file are only reserved and not written.
+//! number without being zeroed.
+//!
+//! After a large frame, the space of a new file is reserved instead of zeroed. Its syncs still find space, but do write
+//! metadata.
+//!
+//! Eight obsolete segments are kept for recycling. The others are deleted one at a time, because a snapshot can make
+//! hundreds of segments obsolete and the next sync must not wait for all of them.
 //!
 //! # Layout
 //!
@@ -174,7 +179,6 @@ impl Storage for Wal {
         self.guarded(|wal| {
             wal.flush()?;
             durable();
-            // A snapshot can make hundreds obsolete, and the next sync must not wait for all of them.
             wal.delete_obsolete_segments(1)?;
             wal.prepare_in_step()
         })
@@ -184,8 +188,12 @@ impl Storage for Wal {
         self.guarded(|wal| {
             wal.flush()?;
             wal.write_sentinel()?;
-            wal.delete_obsolete_segments(usize::MAX)
+            wal.delete_obsolete_segments(1)
         })
+    }
+
+    fn has_idle_work(&self) -> bool {
+        self.segments.spare(self.head.base_index, SPARES_MAX).is_some()
     }
 
     /// Reports a full disk at least once, and then checks it again with each call.

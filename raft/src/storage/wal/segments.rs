@@ -72,7 +72,7 @@ impl SegmentIndex {
 
     /// The oldest segment, if it and at least `others` more are obsolete: they contain only entries up to `base`.
     pub(super) fn spare(&self, base: Index, others: usize) -> Option<u64> {
-        let spares = self.0.iter().skip(1).take_while(|next| next.before <= base).count();
+        let spares = self.0.iter().skip(1).take_while(|next| next.before <= base).take(others + 1).count();
         (spares > others).then(|| self.0[0].number)
     }
 
@@ -114,7 +114,7 @@ impl ActiveSegment {
 pub(super) struct NextSegment {
     pub(super) number: u64,
     pub(super) file: Box<dyn DiskFile>,
-    /// The number of bytes that were written and synced.
+    /// The number of bytes that were written or reserved, and synced.
     pub(super) prepared: u64,
 }
 

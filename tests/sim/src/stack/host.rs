@@ -187,6 +187,11 @@ impl DiskFile for FencedFile {
         alive(&self.is_alive)?;
         self.file.sync()
     }
+
+    fn reserve(&self, bytes: u64) -> io::Result<bool> {
+        alive(&self.is_alive)?;
+        self.file.reserve(bytes)
+    }
 }
 
 /// A storage whose disk takes no time, so that it needs no thread.
