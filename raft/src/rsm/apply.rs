@@ -40,7 +40,7 @@ pub(super) struct Applier<M> {
     config: RsmConfig,
     /// The size of the entries since the newest snapshot.
     log_bytes: usize,
-    /// The size of the last snapshot that was saved or restored.
+    /// The size of the last snapshot that was saved or restored. 0 from the start of the next one until it is read.
     snapshot_bytes: Arc<AtomicUsize>,
     /// How early the next snapshot is, from 0 to 1. It is random, so that the nodes do not save their snapshots at the
     /// same time.
@@ -180,8 +180,7 @@ impl<M: RawStateMachine> Applier<M> {
     /// Begins a snapshot if the log has grown enough and no other one is being saved.
     fn snapshot_if_due(&mut self) {
         let is_saving = self.saving.as_ref().is_some_and(|saving| !saving.is_finished());
-        let last = self.snapshot_bytes.load(Ordering::Relaxed);
-        let due = due_after(self.config.snapshot_log_bytes, last, self.jitter);
+        let due = due_after(self.config.snapshot_log_bytes, self.expected_snapshot_bytes(), self.jitter);
         let is_due = self.config.snapshot_log_bytes > 0 && !is_saving && self.log_bytes >= due;
         if !is_due || self.comparison.is_disputed() {
             return;
@@ -192,6 +191,8 @@ impl<M: RawStateMachine> Applier<M> {
             let replica = locked(&self.replica);
             (replica.applied, replica.snapshot(), replica.digest)
         };
+        // If this snapshot is not saved, the next attempt must not wait for another log of this size.
+        self.snapshot_bytes.store(0, Ordering::Relaxed);
         let state = Counted::new(state, &self.snapshot_bytes);
         let is_asked = self.leads_in.is_some() && !self.raft.is_alone();
         let agreed = is_asked.then(|| self.comparison.claim(StateDigest { index: applied, digest }));
@@ -213,6 +214,14 @@ impl<M: RawStateMachine> Applier<M> {
                 }),
             }
         }));
+    }
+
+    /// The size of the last snapshot, or less if the state has shrunk since.
+    fn expected_snapshot_bytes(&self) -> usize {
+        let last = self.snapshot_bytes.load(Ordering::Relaxed);
+        let is_large = last > self.config.snapshot_log_bytes;
+        let estimate = is_large.then(|| locked(&self.replica).machine.snapshot_bytes_estimate()).flatten();
+        estimate.and_then(|bytes| usize::try_from(bytes).ok()).map_or(last, |bytes| bytes.min(last))
     }
 
     async fn restore(&mut self, meta: SnapshotMeta) -> Result<(), FatalError> {
@@ -257,11 +266,11 @@ impl<M> Drop for Applier<M> {
     }
 }
 
-/// The size of the log at which the next snapshot is due. It is the size of the last snapshot, so that saving a large
-/// state costs about as much as writing its log (Raft dissertation, 5.1.2), but at least `least`. Up to a quarter is
-/// subtracted, as `jitter` says, which is from 0 to 1.
-fn due_after(least: usize, last: usize, jitter: f64) -> usize {
-    let bytes = last.max(least);
+/// The size of the log at which the next snapshot is due. It is the `expected` size of that snapshot, so that saving a
+/// large state costs about as much as writing its log (Raft dissertation, 5.1.2), but at least `least`. Up to a quarter
+/// is subtracted, as `jitter` says, which is from 0 to 1.
+fn due_after(least: usize, expected: usize, jitter: f64) -> usize {
+    let bytes = expected.max(least);
     bytes - (bytes as f64 * EARLIEST * jitter) as usize
 }
 

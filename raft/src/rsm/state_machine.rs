@@ -82,7 +82,8 @@ pub trait Snapshot: Send + 'static {
     fn snapshot(&self) -> Box<dyn Read + Send>;
 
     /// About how many bytes [`Snapshot::snapshot`] will give, if that is known without reading it. People who wait for
-    /// a backup see it as the size to expect.
+    /// a backup see it as the size to expect, and a large state that has shrunk gets its next snapshot sooner. This is
+    /// called often, and must be quick.
     fn snapshot_bytes_estimate(&self) -> Option<u64> {
         None
     }
