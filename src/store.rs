@@ -17,6 +17,9 @@ pub const KEY_BYTES_MAX: usize = 64 * 1024;
 /// The average size of a part, which bounds the work of a single write. Smaller parts would cause more cache misses.
 const PART_BYTES: usize = 256 << 10;
 
+/// Every this many writes, the next part in turn merges its overlay. Parts that are not written again would keep it.
+const WRITES_PER_MERGE: usize = 16;
+
 /// Keys with their values and versions, and the revision of the last write of each.
 ///
 /// ```
@@ -35,6 +38,7 @@ pub struct Store {
     /// The number of keys, and the sum of their [`Record::bytes`].
     len: usize,
     bytes: usize,
+    writes: usize,
     // Seeded at random, so that nobody can choose keys that collide.
     hasher: RandomState,
 }
@@ -63,7 +67,7 @@ impl Default for Store {
 impl Store {
     /// Returns an empty store.
     pub fn new() -> Self {
-        Self { parts: vec![Part::default()], len: 0, bytes: 0, hasher: RandomState::new() }
+        Self { parts: vec![Part::default()], len: 0, bytes: 0, writes: 0, hasher: RandomState::new() }
     }
 
     /// Returns the value of `key` and its version, which is at least 1, or `None` if the key does not exist.
@@ -168,6 +172,11 @@ impl Store {
         }
         if self.bytes > self.parts.len() * PART_BYTES {
             self.split();
+        }
+        self.writes = self.writes.wrapping_add(1);
+        if self.writes.is_multiple_of(WRITES_PER_MERGE) {
+            let number = self.writes / WRITES_PER_MERGE % self.parts.len();
+            self.parts[number].merge_unless_shared(&self.hasher);
         }
     }
 
@@ -306,6 +315,19 @@ mod tests {
             }
             assert!(model.iter().all(|(key, (value, version))| other.get(key) == Some((value.as_str(), *version))));
         }
+    }
+
+    #[test]
+    fn values_that_were_removed_during_a_freeze_are_freed_by_writes_to_other_parts() {
+        let (mut store, value) = (Store::new(), "v".repeat(10_000));
+        (0..500).for_each(|key| assert_eq!(store.put(&key.to_string(), &value, 0), (1, Ok(()))));
+        let frozen = store.freeze();
+        (0..500).for_each(|key| assert_eq!(store.remove(&key.to_string(), 1), (0, Ok(()))));
+        drop(frozen);
+        for version in 0..(store.parts.len() * WRITES_PER_MERGE) as u64 {
+            assert_eq!(store.put("hot", "", version), (version + 1, Ok(())));
+        }
+        assert_eq!(store.parts.iter().map(Part::held_bytes).sum::<usize>(), store.bytes);
     }
 
     /// Snapshots and watchers freeze the store at any time, and finish in any order.

@@ -31,9 +31,6 @@ const PROGRESS_TIME: Duration = Duration::from_secs(10);
 /// A report of current keys ends with the key that brings it to this size.
 const INITIAL_BYTES: usize = 64 << 10;
 
-/// The search for the current keys lets the node do other work after this number of keys.
-const KEYS_PER_TURN: usize = 8_192;
-
 /// Reads the state of a node.
 #[traitwire::async_trait]
 pub trait ReadState: Send + Sync + 'static {
@@ -89,13 +86,12 @@ impl<S: ReadState> Watching<S> {
         self.node.read(&mut |revision, state| frozen = Some((revision, state.store().freeze())));
         let Some((revision, parts)) = frozen else { return Err(RpcError::internal("the node has no state")) };
         let (mut restart, mut changes, mut bytes) = (true, Vec::new(), 0);
-        let mut searched = 0_usize;
-        for part in parts {
+        for (number, part) in parts.enumerate() {
+            // The node does other work between parts.
+            if number > 0 {
+                tokio::task::yield_now().await;
+            }
             for (key, found) in part.entries() {
-                searched += 1;
-                if searched.is_multiple_of(KEYS_PER_TURN) {
-                    tokio::task::yield_now().await;
-                }
                 if !KeyRange::any_contains(ranges, key) {
                     continue;
                 }

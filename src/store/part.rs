@@ -8,12 +8,12 @@ use super::records::{Record, Records};
 /// The keys of one part. A clone shares their memory, and does not see later writes.
 ///
 /// Writes to random keys reach every part long before a snapshot has read it. Copying a part for its first write would
-/// therefore copy the whole store. Instead, writes go to an overlay while the part is shared. The first write after
-/// that merges them.
+/// therefore copy the whole store. Instead, writes go to an overlay while the part is shared. It is merged once
+/// the part is no longer shared.
 ///
 /// Invariants:
 /// - A record in `overlay` hides the one in `base`. Version 0 marks a removed key, and occurs only there.
-/// - An overlay accepts no write that may make it larger than half of `base`.
+/// - An overlay never grows beyond half of `base`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Part {
     base: Arc<Records>,
@@ -35,7 +35,7 @@ impl Part {
     /// Sets a key, or removes it if the version is 0.
     pub(super) fn write(&mut self, hasher: &RandomState, hash: u64, record: Record<'_>) {
         let overlay_bytes = self.overlay.as_ref().map_or(0, |overlay| overlay.bytes());
-        if Arc::strong_count(&self.base) > 1 && overlay_bytes + record.bytes() <= self.base.bytes() / 2 {
+        if self.is_shared() && overlay_bytes + record.bytes() <= self.base.bytes() / 2 {
             Arc::make_mut(self.overlay.get_or_insert_default()).set(hasher, hash, record);
         } else {
             self.merge(hasher);
@@ -47,6 +47,22 @@ impl Part {
     pub(super) fn into_records(mut self, hasher: &RandomState) -> Arc<Records> {
         self.merge(hasher);
         self.base
+    }
+
+    /// Merges the overlay unless that needs a copy. This frees the values that it hides.
+    pub(super) fn merge_unless_shared(&mut self, hasher: &RandomState) {
+        if self.overlay.is_some() && !self.is_shared() {
+            self.merge(hasher);
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn held_bytes(&self) -> usize {
+        self.base.bytes() + self.overlay.as_ref().map_or(0, |overlay| overlay.bytes())
+    }
+
+    fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.base) > 1
     }
 
     fn merge(&mut self, hasher: &RandomState) {

@@ -1,4 +1,4 @@
-//! Keys and their values in two pieces of memory, which makes it cheap to find a key, and to copy and drop all of them.
+//! Keys and their values in two allocations, which makes it cheap to find a key, and to copy and drop all of them.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -20,7 +20,7 @@ pub(super) struct Records {
     hole_bytes: usize,
 }
 
-/// A key and what its last write has left.
+/// A key with its value, version and revision.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record<'a> {
     pub(super) key: &'a [u8],
@@ -72,8 +72,8 @@ impl Records {
         positions.into_iter().map(|at| read(&self.bytes, at))
     }
 
-    /// Adds a record, or replaces the one with its key. That stays in place if its room is neither too small nor far
-    /// too large.
+    /// Adds a record, or replaces the one with its key. A record stays in place if its room is neither too small nor
+    /// far too large.
     pub(super) fn set(&mut self, hasher: &RandomState, hash: u64, record: Record<'_>) {
         let Some(at) = self.table.find_mut(hash, |at| read(&self.bytes, *at).key == record.key) else {
             return self.add(hasher, hash, record);
