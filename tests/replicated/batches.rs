@@ -241,7 +241,8 @@ async fn a_batch_of_slow_queries_ends_after_twenty_milliseconds() {
     let queries = json!({ "questions": vec![json!({ "tally.work": { "ms": 5 } }); 50] });
     let reply: Value = link.node.try_call("rsm.query_batch", &queries).await.unwrap();
     let outcomes = reply["outcomes"].as_array().unwrap();
-    assert!(outcomes.len() == 50 && outcomes[4..].iter().all(|outcome| outcome == "omitted"), "{reply}");
+    let answered = outcomes.iter().filter(|outcome| *outcome != "omitted").count();
+    assert!(outcomes.len() == 50 && (1..=4).contains(&answered), "{reply}");
 }
 
 #[tokio::test(start_paused = true)]
