@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
+use traitwire_testkit::process::free_ports;
 
 /// How long chromedriver may take until it listens, and the browser until it has started.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,8 +49,10 @@ impl Browser {
     /// Starts a browser. Without chromedriver there is none: that is said, and is a failure if `TRAITWIRE_BROWSER` is
     /// `required`.
     pub(crate) async fn start() -> Option<Self> {
+        // With port 0, chromedriver gets a free IPv6 port, and exits if another test uses that number for IPv4.
+        let port = free_ports(1);
         let driver = Command::new("chromedriver")
-            .arg("--port=0")
+            .arg(format!("--port={port}"))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -68,7 +71,7 @@ impl Browser {
                 return None;
             }
         };
-        let port = tokio::time::timeout(START_TIMEOUT, port(&mut driver)).await.expect("chromedriver listens in time");
+        tokio::time::timeout(START_TIMEOUT, listens(&mut driver)).await.expect("chromedriver listens in time");
         let profile = tempfile::tempdir().unwrap();
         let http = Client::builder().no_proxy().timeout(START_TIMEOUT).build().unwrap();
         let mut browser =
@@ -171,15 +174,16 @@ impl Browser {
     }
 }
 
-/// The port that chromedriver says it listens on.
-async fn port(driver: &mut Child) -> u16 {
-    let mut lines = BufReader::new(driver.stdout.take().unwrap()).lines();
+/// Waits until chromedriver says that it listens.
+async fn listens(driver: &mut Child) {
+    let (mut lines, mut said) = (BufReader::new(driver.stdout.take().unwrap()).lines(), Vec::new());
     while let Some(line) = lines.next_line().await.unwrap() {
-        if let Some((_, port)) = line.split_once("started successfully on port ") {
+        if line.contains("started successfully") {
             // What it says later must not block it.
             tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
-            return port.trim_end_matches('.').parse().unwrap();
+            return;
         }
+        said.push(line);
     }
-    panic!("chromedriver has ended before it listened");
+    panic!("chromedriver has ended before it listened: {said:#?}");
 }
