@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use traitwire::{RpcClient, RpcError, RpcResult, RpcStream, Services, Version};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{GetReply, PutReply};
@@ -28,6 +29,9 @@ struct Facts {
     leader: NodeId,
     index: u64,
     down: BTreeSet<String>,
+    /// A node that never answers, and the number of calls to it.
+    hanging: Option<String>,
+    hung_calls: usize,
     /// If set, two of three connections break, chosen by this generator.
     breaks: Option<fastrand::Rng>,
     /// The nodes at URLs that do not contain their ids.
@@ -102,6 +106,10 @@ impl At {
         if self.world.change(|facts| facts.down.contains(&self.url)) {
             return Err(RpcError::unavailable("refused").not_executed());
         }
+        if self.world.change(|facts| facts.hanging.as_ref() == Some(&self.url)) {
+            self.world.change(|facts| facts.hung_calls += 1);
+            std::future::pending::<()>().await;
+        }
         let breaks = self.world.change(|facts| facts.breaks.as_mut().is_some_and(|random| random.u8(..3) > 0));
         if breaks {
             return Err(RpcError::unavailable("connection closed before message completed"));
@@ -163,7 +171,7 @@ impl Rsm for At {
         self.lives().await?;
         let status = serde_json::json!({
             "id": self.id(), "role": "follower", "term": 1, "leader": null, "commit_index": 0, "applied_index": 0,
-            "last_log_index": 0, "snapshot_index": 0,
+            "last_log_index": 0, "snapshot_index": 0, "cluster_id": CLUSTER,
         });
         Ok(serde_json::from_value(status).unwrap())
     }
@@ -361,6 +369,54 @@ async fn a_leader_that_was_down_a_moment_ago_is_called_again() {
         }
     }
     assert_eq!(world.change(|facts| facts.forwarded.clone()), BTreeMap::new());
+}
+
+/// In a rolling restart, each node is down when the client last calls it. The client must notice that they are back, or
+/// it has no node left to call.
+#[tokio::test(start_paused = true)]
+async fn a_failover_is_quick_after_other_nodes_have_failed_and_returned() {
+    for (nodes, failing) in [(3, 1), (5, 1), (5, 2)] {
+        for (pause_ms, learns) in [100, 1_000, 2_000, 4_000].into_iter().flat_map(|ms| [(ms, true), (ms, false)]) {
+            let world = World::new(1..=nodes, 1);
+            let connected = (1..=nodes).map(|id| world.connect(&url(id)));
+            let client = if learns { world.client(1..=nodes) } else { ClusterKvClient::with_clients(connected) };
+            put(&client, 0).await;
+            for round in 1..=3 * nodes {
+                world.change(|facts| {
+                    let after = |step: u64| (facts.leader + step - 1) % nodes + 1;
+                    (facts.down, facts.leader) = ((0..failing).map(after).map(url).collect(), after(failing));
+                });
+                let began = tokio::time::Instant::now();
+                put(&client, round).await;
+                let took = began.elapsed();
+                let case = format!("{failing} of {nodes} nodes, pauses of {pause_ms} ms, learns: {learns}");
+                assert!(took < Duration::from_secs(1), "round {round} took {took:?}: {case}");
+                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            }
+        }
+    }
+}
+
+/// The client keeps probing a node that hangs, without making its calls wait for that node or flooding it.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_hangs_is_probed_in_the_background() {
+    let world = World::new(1..=5, 1);
+    let client = world.client(1..=5);
+    put(&client, 0).await;
+    world.change(|facts| (facts.hanging, facts.leader) = (Some(url(1)), 2));
+    put(&client, 1).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    // The election takes half a second, in which the other nodes still name the failed leader.
+    world.change(|facts| (facts.down, facts.hung_calls) = ([url(2)].into(), 0));
+    let began = tokio::time::Instant::now();
+    let election = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        world.change(|facts| facts.leader = 3);
+    };
+    let (answers, ()) = tokio::join!(join_all((0..100).map(|_| client.try_get("k", TIME))), election);
+    assert!(answers.iter().all(Result::is_ok) && began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+    let probes = world.change(|facts| facts.hung_calls);
+    assert!((1..=20).contains(&probes), "{probes} probes");
 }
 
 /// The others still name a leader that has just died. Once there is another one, the client calls it itself.

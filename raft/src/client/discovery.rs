@@ -289,11 +289,17 @@ impl Discovery {
         Ok(has_answer)
     }
 
-    /// Asks the node at `from` for the members if that is due. The caller calls the same node and does not wait for the
-    /// list.
+    /// Probes lost endpoints and asks the node at `from` for the members, if that is due. Both run in the background,
+    /// while the caller calls the same node.
     pub(super) fn keep_up(self: &Arc<Self>, from: &Arc<Endpoint>, now: Instant) {
         let now_ms = millis(now.saturating_duration_since(self.created)).max(1);
-        if self.connect.is_none() || !self.schedule.begin(now_ms) {
+        if !self.schedule.begin(now_ms) {
+            return;
+        }
+        for lost in self.read().all().iter().filter(|endpoint| endpoint.begin_probe(now_ms)) {
+            tokio::spawn(timeout(ANSWER_TIME, lost.clone().probe()));
+        }
+        if self.connect.is_none() {
             return;
         }
         let (discovery, from) = (self.clone(), from.clone());

@@ -5,19 +5,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use traitwire::{Bytes, Call, CallOptions, RpcClient, RpcResult};
+use traitwire::{Bytes, Call, CallOptions, Code, RpcClient, RpcResult};
 
 use super::batch::Batcher;
 use crate::cluster_header;
 use crate::services::member::MembersStub;
 use crate::services::raft::{ClusterId, NodeId};
-use crate::services::rsm::RsmStub;
+use crate::services::rsm::{Rsm as _, RsmStub};
 use crate::url::ServerUrl;
 
 /// An endpoint that has answered nothing for this long is lost: the client turns to others.
 const LOST_AFTER: Duration = Duration::from_millis(1_500);
 /// After this long, a lost endpoint gets another chance.
 const LOST_FOR: Duration = Duration::from_secs(10);
+/// The shortest time between two probes of a lost endpoint.
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// After this many calls in a row whose connections broke, an endpoint counts as silent. A network that loses three of
 /// four exchanges breaks that many once in three hundred times; an address where something else closes connections
@@ -46,6 +48,8 @@ pub struct Endpoint {
     forwards_until_ms: AtomicU64,
     /// The first call without an answer since the last answer.
     silent_since_ms: AtomicU64,
+    /// The beginning of the last probe.
+    probed_ms: AtomicU64,
     /// The number of calls in a row whose connections broke.
     broken: AtomicU64,
 }
@@ -71,6 +75,7 @@ impl Endpoint {
             is_gone: AtomicBool::new(false),
             forwards_until_ms: AtomicU64::new(0),
             silent_since_ms: AtomicU64::new(0),
+            probed_ms: AtomicU64::new(0),
             broken: AtomicU64::new(0),
         }
     }
@@ -163,6 +168,27 @@ impl Endpoint {
         let since_ms = self.silent_since_ms.load(Ordering::Relaxed);
         let silent_ms = now_ms.saturating_sub(since_ms);
         since_ms > 0 && (millis(LOST_AFTER)..millis(LOST_AFTER + LOST_FOR)).contains(&silent_ms)
+    }
+
+    /// Whether the endpoint is lost and due for a probe. Only one caller gets `true`.
+    pub(super) fn begin_probe(&self, now_ms: u64) -> bool {
+        let if_due = |probed_ms| (now_ms >= probed_ms + millis(PROBE_INTERVAL)).then_some(now_ms);
+        let order = Ordering::Relaxed;
+        self.is_lost(now_ms) && !self.is_gone() && self.probed_ms.fetch_update(order, order, if_due).is_ok()
+    }
+
+    /// Asks whether the node is back. Calls avoid a lost endpoint, so they would not notice. After a rolling restart, a
+    /// client would then have only the failed leader to call.
+    pub(super) async fn probe(self: Arc<Self>) {
+        let is_back = match self.rsm.status().await {
+            // Another node may have taken over the URL.
+            Ok(status) => self.id().is_none_or(|id| id == status.id),
+            // The node reveals its identity only to some callers.
+            Err(error) => matches!(error.code(), Code::Unauthenticated | Code::PermissionDenied),
+        };
+        if is_back {
+            self.note_answer();
+        }
     }
 }
 
