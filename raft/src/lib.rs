@@ -93,6 +93,7 @@ pub mod node;
 mod own_urls;
 mod problems;
 mod profile;
+mod propose;
 mod raft;
 pub mod replicated;
 pub mod rsm;

@@ -10,11 +10,9 @@ use tokio::task::JoinError;
 use tokio::time::Instant;
 
 use crate::contacts::Contacts;
-use crate::core::{
-    ChangeResult, Committed, Core, MembershipChange, ProposalResult, RaftConfig, RaftRole, ReadResult, Time,
-};
+use crate::core::{ChangeResult, Committed, Core, MembershipChange, RaftConfig, RaftRole, ReadResult, Time};
 use crate::digests::Digests;
-use crate::driver::{APPLY_BATCHES_MAX, DiskWatch, Driver, Inbound, Inbox, Parts, ProposalCallback, Status};
+use crate::driver::{APPLY_BATCHES_MAX, DiskWatch, Driver, Inbound, Inbox, Parts, Status};
 use crate::error::{ChangeError, FatalError, RaftError};
 use crate::membership::KnownMembership;
 use crate::metrics::RaftMetrics;
@@ -23,7 +21,7 @@ use crate::profile::Profile;
 use crate::service::{OwnedCheck, RaftService, ServiceParts};
 use crate::services::raft::{Command, Index, Membership, NodeId, Payload, RaftServer, Term};
 use crate::storage::{Opened, SnapshotAccess};
-use crate::transport::{COMMAND_BYTES_MAX, PeerTransport};
+use crate::transport::PeerTransport;
 
 /// The longest time in which a leader hands over the leadership.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -204,47 +202,6 @@ impl RaftHandle {
     /// The `raft` methods for callers in the same process.
     pub fn service(&self) -> Arc<RaftService> {
         self.service.clone()
-    }
-
-    /// Appends a command to the log and returns its index and term, or `None` if this node does not lead. The command
-    /// is committed once [`ApplyStream`] returns the entry at that index with that term. If that entry has another
-    /// term, the command is lost.
-    pub async fn submit(&self, command: Command) -> Option<(Index, Term)> {
-        self.propose(vec![command]).await.ok()
-    }
-
-    /// Like [`RaftHandle::submit`], for several commands with consecutive indices. The error says why they were
-    /// refused.
-    ///
-    /// # Errors
-    /// See [`RaftError`].
-    pub async fn propose(&self, commands: Vec<Command>) -> Result<(Index, Term), RaftError> {
-        let (answer, answered) = oneshot::channel();
-        let callback = Box::new(|proposed| {
-            // The caller may have left.
-            let _gone = answer.send(proposed);
-        });
-        self.propose_then(commands, callback).await?;
-        match answered.await.map_err(|_| RaftError::Stopped)? {
-            ProposalResult::Accepted { first, term } => Ok((first, term)),
-            ProposalResult::Refused(refusal) => Err(RaftError::Refused(refusal)),
-        }
-    }
-
-    /// Like [`RaftHandle::propose`], without waiting for the result. The callback receives it and must be quick,
-    /// because it blocks the node. If the node stops first, the callback is dropped.
-    ///
-    /// # Errors
-    /// See [`RaftError`].
-    pub(crate) async fn propose_then(
-        &self,
-        commands: Vec<Command>,
-        callback: ProposalCallback,
-    ) -> Result<(), RaftError> {
-        if let Some(bytes) = commands.iter().map(|it| it.bytes()).find(|it| *it > COMMAND_BYTES_MAX) {
-            return Err(RaftError::TooLarge { bytes });
-        }
-        if self.inbox.send(Inbound::Propose { commands, callback }).await { Ok(()) } else { Err(RaftError::Stopped) }
     }
 
     /// Returns the index up to which the log must be applied for a read to see everything that is committed now

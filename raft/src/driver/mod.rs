@@ -42,7 +42,7 @@ use super::transport::PeerTransport;
 use crate::services::raft::{AppendEntriesReply, Index, NodeId};
 
 pub(super) use disk::DiskWatch;
-pub(super) use inbox::{Inbound, Inbox, ProposalCallback};
+pub(super) use inbox::{Inbound, Inbox};
 pub use status::Status;
 
 /// The greatest number of messages that are taken from the inbox before their effects are carried out.

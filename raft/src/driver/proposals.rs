@@ -3,7 +3,8 @@
 use tokio::sync::mpsc;
 use traitwire::task::after_others;
 
-use super::{Driver, Inbound, MESSAGES_PER_ROUND, ProposalCallback};
+use super::inbox::ProposalCallback;
+use super::{Driver, Inbound, MESSAGES_PER_ROUND};
 use crate::core::{ClientRefusal, Input, ProposalResult};
 use crate::services::raft::Command;
 

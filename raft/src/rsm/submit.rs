@@ -107,11 +107,11 @@ impl<M: RawStateMachine> RsmHandle<M> {
             NoPlace::Full => ReplyErr::Exhausted("too many commands wait".into()),
         })?;
         let waiters = self.waiters.clone();
-        let callback = Box::new(move |proposed| match proposed {
+        let callback = move |proposed| match proposed {
             // This runs before anyone can see that this node has stopped leading in that term.
             ProposalResult::Accepted { term, .. } => waiters.entry_has_term(first, term),
             ProposalResult::Refused(refusal) => waiters.refuse(first, refused(RaftError::Refused(refusal))),
-        });
+        };
         let replied = async {
             self.raft.propose_then(entries, callback).await.map_err(refused)?;
             place.outcomes().await.unwrap_or_else(|| Err(stopping()))

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use tokio::sync::oneshot;
 use traitwire::{RpcError, RpcResult};
-use traitwire_kv::kv_raft::raft::core::{Committed, RaftRole, Reply, Request};
+use traitwire_kv::kv_raft::raft::core::{Committed, ProposalResult, RaftRole, Reply, Request};
 use traitwire_kv::kv_raft::raft::storage::Memory;
 use traitwire_kv::kv_raft::raft::{ApplyStream, PROTOCOL, PeerTransport, RaftHandle, RaftService};
 use traitwire_kv::services::raft::{Entry, Index, NodeId, Raft as _, Sender, Term};
@@ -44,52 +44,30 @@ impl PeerTransport for Direct {
     }
 }
 
-/// The state machine of the leader, which only answers the clients that wait.
+/// The state machine of the leader, which only answers the clients that wait. They are in the order of their entries.
 #[derive(Default)]
-struct Waiters(Mutex<Waiting>);
+struct Waiters(Mutex<VecDeque<Waiter>>);
 
-#[derive(Default)]
-struct Waiting {
-    /// Up to where entries are applied.
-    applied: Index,
-    /// For clients that ask late: the terms of the applied entries, each with its first index.
-    terms: Vec<(Index, Term)>,
-    /// The clients that wait for the entries after `applied`, in order.
-    waiters: VecDeque<Option<oneshot::Sender<Term>>>,
+struct Waiter {
+    index: Index,
+    term: Term,
+    applied: oneshot::Sender<()>,
 }
 
 impl Waiters {
-    fn apply(&self, first: Index, entries: &[Entry]) {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for (index, entry) in (first..).zip(entries) {
-            waiting.applied = index;
-            if waiting.terms.last().is_none_or(|(_, term)| *term != entry.term) {
-                waiting.terms.push((index, entry.term));
-            }
-            if let Some(waiter) = waiting.waiters.pop_front().flatten() {
-                // A client that is stopped at the end of a run does not wait.
-                let _stopped = waiter.send(entry.term);
-            }
-        }
+    fn add(&self, waiter: Waiter) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push_back(waiter);
     }
 
-    /// Waits for the entry at `index`, and returns its term.
-    async fn wait(&self, index: Index) -> Term {
-        let answered = {
-            let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            if index <= waiting.applied {
-                let runs = waiting.terms.partition_point(|(since, _)| *since <= index);
-                return waiting.terms[runs - 1].1;
+    fn apply(&self, first: Index, entries: &[Entry]) {
+        for (index, entry) in (first..).zip(entries) {
+            // A client that is woken may run at once, and add its next command.
+            let waiter = self.0.lock().unwrap_or_else(PoisonError::into_inner).pop_front_if(|it| it.index == index);
+            if let Some(waiter) = waiter.filter(|waiter| waiter.term == entry.term) {
+                // A client that is stopped at the end of a run does not wait.
+                let _stopped = waiter.applied.send(());
             }
-            let place = usize::try_from(index - waiting.applied - 1).expect("little is outstanding");
-            if waiting.waiters.len() <= place {
-                waiting.waiters.resize_with(place + 1, || None);
-            }
-            let (answer, answered) = oneshot::channel();
-            waiting.waiters[place] = Some(answer);
-            answered
-        };
-        answered.await.expect("the state machine outlives the clients")
+        }
     }
 }
 
@@ -152,7 +130,13 @@ async fn apply_all(mut apply_stream: ApplyStream, waiters: Arc<Waiters>) {
 
 impl Leader for Handle {
     async fn commit(&self) {
-        let (index, term) = self.raft.submit(command()).await.expect("the node leads and takes commands");
-        assert_eq!(self.waiters.wait(index).await, term, "the leader has lost its leadership");
+        let (waiters, (applied, answered)) = (self.waiters.clone(), oneshot::channel());
+        let register = move |proposed| {
+            if let ProposalResult::Accepted { first, term } = proposed {
+                waiters.add(Waiter { index: first, term, applied });
+            }
+        };
+        self.raft.propose_then(vec![command()], register).await.expect("the node runs");
+        answered.await.expect("the node leads and takes commands");
     }
 }
