@@ -181,6 +181,8 @@ fn more_than_eight_spare_segments_are_removed() {
         let disk = FaultyDisk::default();
         let mut run = entries_and_snapshot(&disk, 130);
         assert!(logs(&disk).len() > 20);
+        // A sync removes only segments that were obsolete before the last compaction.
+        compact(&mut run, 128);
         compact(&mut run, 129);
         disk.plan(Plan { fails_at: Some(disk.counts().operations + failed), ..Plan::default() });
         let before = logs(&disk).len();
@@ -204,6 +206,37 @@ fn more_than_eight_spare_segments_are_removed() {
         }
     }
     assert!(failed > 20, "{failed} operations could fail");
+}
+
+/// A log that is never idle recycles all segments of its last cycle, and removes those that the next one has not used.
+#[test]
+fn a_busy_log_keeps_as_many_segments_as_it_needs() {
+    let disk = FaultyDisk::default();
+    let mut run = Run::start(&Place::Wal(disk.clone()));
+    // Appends entries and compacts them. Returns the least and the greatest number of segments meanwhile.
+    let mut cycle = |entries: u64| {
+        let (first, mut counts) = (run.model().last_index() + 1, Vec::new());
+        for index in first..first + entries {
+            put(&mut run, index, 120);
+            counts.push(logs(&disk).len());
+        }
+        let last = run.model().last_index();
+        run.save(&meta(last, last)).unwrap();
+        compact(&mut run, last);
+        (*counts.iter().min().unwrap(), *counts.iter().max().unwrap())
+    };
+    let (_, grown) = cycle(150);
+    assert!(grown > 20, "{grown} segments");
+    for _ in 0..3 {
+        let (least, most) = cycle(150);
+        assert!(grown - 1 <= least && most <= grown + 1, "{least} to {most} segments, after {grown}");
+    }
+    cycle(30);
+    cycle(30);
+    let (_, shrunk) = cycle(30);
+    assert!(shrunk <= 8 + 5 + 2, "{shrunk} segments: the spare ones, those in use, and the next");
+    run.sync().unwrap();
+    run.kill().check(&opened(&Place::Wal(disk.clone())));
 }
 
 /// The disk became full while the next segment was created. A compaction frees segments, which is space enough.

@@ -13,8 +13,9 @@
 //! After a large frame, the space of a new file is reserved instead of zeroed. Its syncs still find space, but do write
 //! metadata.
 //!
-//! Eight obsolete segments are kept for recycling. The others are deleted one at a time, because a snapshot can make
-//! hundreds of segments obsolete and the next sync must not wait for all of them.
+//! Eight obsolete segments are kept for recycling. A busy log also keeps those that its last compaction freed, because
+//! it will grow to that length again. The others are deleted one at a time, because there can be hundreds and the next
+//! sync must not wait for all of them.
 //!
 //! # Layout
 //!
@@ -105,7 +106,9 @@ use super::super::core::{DiskSpace, Op};
 use super::log_state::{Change, LogHead};
 use super::snapshots::SnapshotFiles;
 use super::{Disk, DiskLock, Identity, Snapshots, Storage, StorageError};
+use crate::services::raft::Index;
 use format::{FramePosition, SegmentHeader, encode_frame};
+use record::Kind;
 use segments::{ActiveSegment, NextSegment, SPARES_MAX, SegmentAllocator, SegmentIndex, file_name};
 
 pub(crate) use inspect::owner;
@@ -138,6 +141,8 @@ pub struct Wal {
     segments: SegmentIndex,
     /// The state of the stream, without the pending records.
     head: LogHead,
+    /// The base of the log before its last compaction. Segments that were obsolete then are not needed for recycling.
+    previous_base: Index,
     position: FramePosition,
     /// Records that no frame contains yet.
     pending: Vec<u8>,
@@ -179,7 +184,9 @@ impl Storage for Wal {
         self.guarded(|wal| {
             wal.flush()?;
             durable();
-            wal.delete_obsolete_segments(1)?;
+            if wal.space != Space::Free || wal.segments.spare(wal.previous_base, 0).is_some() {
+                wal.delete_obsolete_segments(1)?;
+            }
             wal.prepare_in_step()
         })
     }
@@ -259,10 +266,10 @@ impl Wal {
         let pending = std::mem::take(&mut self.pending);
         let mut rest = &pending[..];
         while !rest.is_empty() {
-            let mut bytes = records_within(rest, self.active.room());
+            let mut bytes = record::bytes_within(rest, self.active.room());
             if bytes == 0 && self.active.header.is_none() {
                 self.begin_segment()?;
-                bytes = records_within(rest, self.active.room());
+                bytes = record::bytes_within(rest, self.active.room());
             }
             // A record that is larger than a segment extends the file.
             let bytes = bytes.max(record::first(rest).expect("the log has encoded it").bytes());
@@ -279,6 +286,9 @@ impl Wal {
     /// Updates the state of the stream by records that are about to be written.
     fn follow(&mut self, mut records: &[u8]) {
         while let Some(record) = record::first(records) {
+            if matches!(record.kind, Kind::Compact | Kind::Install) {
+                self.previous_base = self.head.base_index;
+            }
             if let Err(what) = self.head.apply(Change::from(&record)) {
                 // Recovery would refuse this record, and lose everything after it.
                 panic!("an operation does not continue the log: {what}");
@@ -382,19 +392,4 @@ impl Wal {
         }
         Ok(())
     }
-}
-
-/// The length of the first records that fit into `room`.
-fn records_within(records: &[u8], room: usize) -> usize {
-    if records.len() <= room {
-        return records.len();
-    }
-    let mut bytes = 0;
-    while let Some(record) = record::first(&records[bytes..]) {
-        if bytes + record.bytes() > room {
-            break;
-        }
-        bytes += record.bytes();
-    }
-    bytes
 }

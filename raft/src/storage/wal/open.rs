@@ -54,6 +54,7 @@ impl Wal {
             active,
             next_segment,
             segments,
+            previous_base: head.base_index,
             head,
             position,
             pending: Vec::new(),

@@ -121,6 +121,21 @@ pub(super) fn first(body: &[u8]) -> Option<Record<'_>> {
     Some(Record { kind, flag: header[1] != 0, index: u64_at(header, 8), term: u64_at(header, 16), payload })
 }
 
+/// The length of the first records that fit into `room`.
+pub(super) fn bytes_within(records: &[u8], room: usize) -> usize {
+    if records.len() <= room {
+        return records.len();
+    }
+    let mut bytes = 0;
+    while let Some(record) = first(&records[bytes..]) {
+        if bytes + record.bytes() > room {
+            break;
+        }
+        bytes += record.bytes();
+    }
+    bytes
+}
+
 /// Decodes the operations in a body. If its checksum is correct, an error cannot be due to accidental damage.
 pub(super) fn decode(mut body: &[u8]) -> Result<Vec<Op>, String> {
     let mut ops: Vec<Op> = Vec::new();

@@ -22,7 +22,7 @@ const PHASES: u64 = 5;
 /// that created them, and each later sync inspects the whole unit around its frame.
 static ZEROS: [u8; 32 << 10] = [0; _];
 
-/// The greatest number of obsolete segments that are kept for recycling: with the default settings, the log of a small
+/// The number of obsolete segments that an idle log keeps for recycling: with the default settings, the log of a small
 /// state has this many between two snapshots. Each start of the node reads them like all others.
 pub(super) const SPARES_MAX: usize = 8;
 
