@@ -21,6 +21,8 @@ pub struct RaftMetrics {
     /// The metrics of calls count a batch once. These count what is in it.
     pub(crate) batched_commands: Counter,
     pub(crate) batched_queries: Counter,
+    /// The bytes of the commands written to the log. Snapshots set their pace by it.
+    pub(crate) logged_bytes: Counter,
     sync_time: Histogram,
     round_trips: Family<To, Histogram>,
 }
@@ -37,6 +39,7 @@ impl Default for RaftMetrics {
             failed_proposals: Counter::default(),
             batched_commands: Counter::default(),
             batched_queries: Counter::default(),
+            logged_bytes: Counter::default(),
             sync_time: histogram(),
             round_trips: Family::new_with_constructor(histogram),
         }
@@ -74,6 +77,8 @@ impl RaftMetrics {
         registry.register("traitwire_server_batched_commands", help, self.batched_commands.clone());
         let help = "Queries that have arrived in calls of rsm.query_batch";
         registry.register("traitwire_server_batched_queries", help, self.batched_queries.clone());
+        let help = "Bytes of the commands that this node has written to its log";
+        registry.register_with_unit("traitwire_disk_wal_write", help, Unit::Bytes, self.logged_bytes.clone());
         let help = "Time that the disk takes to make a batch of the log durable";
         let name = "traitwire_disk_wal_fsync_duration";
         registry.register_with_unit(name, help, Unit::Seconds, self.sync_time.clone());

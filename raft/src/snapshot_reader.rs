@@ -87,7 +87,9 @@ impl RaftHandle {
         let meta = self.inspect(move |core| core.snapshot_meta(index)).await.flatten();
         // A newer snapshot was installed meanwhile, or the node has stopped.
         let Some(meta) = meta else { return Ok(()) };
-        match self.snapshots.save(meta, state).await {
+        let logged = self.metrics().logged_bytes.clone();
+        let before = logged.get();
+        match self.snapshots.save(meta, state, move || logged.get() - before).await {
             Ok(saved) => {
                 let _stopped = self.inbox.send(Inbound::SnapshotSaved(saved?)).await;
             }

@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use crate::core::{DiskSpace, Persist, Position};
+use crate::core::{DiskSpace, Op, Persist, Position};
 use crate::metrics::RaftMetrics;
+use crate::services::raft::Entry;
 use crate::storage::{Storage, StorageError};
 
 /// The greatest number of waiting batches. With more, the driver accepts no more work.
@@ -216,12 +217,11 @@ impl Writer {
 
     /// Writes a batch together with all that wait after it.
     fn write(&mut self, first: Persist, waiting: impl Iterator<Item = Persist>) -> Result<(), StorageError> {
-        let mut durable = first.position;
-        let mut batches = 1;
-        self.storage.append(&first.ops)?;
-        for next in waiting {
-            self.storage.append(&next.ops)?;
-            (durable, batches) = (next.position, batches + 1);
+        let (mut durable, mut batches) = (0, 0);
+        for batch in std::iter::once(first).chain(waiting) {
+            self.storage.append(&batch.ops)?;
+            self.metrics.logged_bytes.inc_by(batch.ops.iter().map(command_bytes).sum::<usize>() as u64);
+            (durable, batches) = (batch.position, batches + 1);
         }
         let began = Instant::now();
         self.storage.sync_then(&mut || {
@@ -251,4 +251,8 @@ impl Writer {
         self.report_space();
         Ok(())
     }
+}
+
+fn command_bytes(op: &Op) -> usize {
+    if let Op::Append { entries, .. } = op { entries.iter().map(Entry::command_bytes).sum() } else { 0 }
 }

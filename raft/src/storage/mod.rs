@@ -173,7 +173,8 @@ impl SnapshotAccess {
         Self { snapshots: storage.snapshots(), is_immediate: storage.is_immediate() }
     }
 
-    /// Saves a state at a pace that leaves time for everything else.
+    /// Saves a state at a pace that leaves time for everything else. `log_growth` returns how many bytes were added to
+    /// the log since this call.
     ///
     /// # Errors
     /// As [`SnapshotAccess::run`] and [`Snapshots::save`].
@@ -181,13 +182,14 @@ impl SnapshotAccess {
         &self,
         meta: SnapshotMeta,
         mut state: impl io::Read + Send + 'static,
+        log_growth: impl Fn() -> u64 + Send + 'static,
     ) -> Result<Result<SnapshotMeta, StorageError>, JoinError> {
         let is_immediate = self.is_immediate;
         self.run(move |snapshots| {
             let saved = if is_immediate {
                 snapshots.save(&meta, &mut state)
             } else {
-                snapshots.save(&meta, &mut Paced::new(state))
+                snapshots.save(&meta, &mut Paced::new(state, log_growth))
             };
             saved.map(|()| meta)
         })

@@ -33,6 +33,8 @@ const CRC_BYTES: usize = 4;
 /// The file is synced each time it has grown by this much, so that the last sync of a large snapshot does not delay the
 /// log.
 const UNSYNCED_MAX: usize = 4 << 20;
+/// The same for a snapshot in the background. Each sync of the log may have to wait for that many bytes.
+const BACKGROUND_UNSYNCED_MAX: usize = 1 << 20;
 
 const ADVICE: &str = "Bring back the bytes that were written here, or leave this node out: the cluster goes on while \
     most of its nodes do. Without its snapshot the log is not the whole state";
@@ -74,8 +76,7 @@ pub(super) struct Writer {
     block: Vec<u8>,
     blocks: u64,
     unsynced: usize,
-    /// Whether synced blocks leave the system's cache.
-    evicts: bool,
+    is_in_background: bool,
 }
 
 impl Writer {
@@ -92,13 +93,13 @@ impl Writer {
             block: Vec::with_capacity(BLOCK_BYTES + CRC_BYTES),
             blocks: 0,
             unsynced: 0,
-            evicts: false,
+            is_in_background: false,
         })
     }
 
-    /// Keeps a large snapshot out of the system's cache, because it will not be read soon.
-    pub(super) fn evicting(self) -> Self {
-        Self { evicts: true, ..self }
+    /// Marks a snapshot that nobody waits for. It is synced in smaller steps, and stays out of the system's cache.
+    pub(super) fn in_background(self) -> Self {
+        Self { is_in_background: true, ..self }
     }
 
     /// How many bytes of the state it has.
@@ -126,10 +127,10 @@ impl Writer {
         self.unsynced += self.block.len();
         let mut write = || {
             self.file.write_at(&self.block, self.layout.offset(self.blocks))?;
-            if self.unsynced >= UNSYNCED_MAX {
+            if self.unsynced >= if self.is_in_background { BACKGROUND_UNSYNCED_MAX } else { UNSYNCED_MAX } {
                 self.file.sync()?;
                 self.unsynced = 0;
-                if self.evicts {
+                if self.is_in_background {
                     self.file.evict();
                 }
             }

@@ -194,7 +194,7 @@ impl SnapshotFiles {
 
 impl Snapshots for SnapshotFiles {
     fn save(&self, meta: &SnapshotMeta, state: &mut dyn Read) -> Result<(), StorageError> {
-        let mut writer = self.begin(meta)?.evicting();
+        let mut writer = self.begin(meta)?.in_background();
         let saved = copy(state, &mut writer)
             .map_err(|error| StorageError::Io { path: self.disk.path(&writer.name), error })
             .and_then(|written| written)
