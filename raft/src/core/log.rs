@@ -96,20 +96,14 @@ impl Log {
 
     /// The first entry of the same term as the entry at `index`.
     pub(super) fn first_index_of_run(&self, index: Index) -> Index {
-        let term = self.term_at(index);
-        let mut first = index;
-        // Terms never fall, so a binary search finds it.
-        let (mut low, mut high) = (self.base_index, index);
-        while low < high {
-            let middle = low + (high - low) / 2;
-            if self.term_at(middle) == term {
-                high = middle;
-            } else {
-                low = middle + 1;
+        match self.term_at(index) {
+            // Terms never fall, so a binary search finds it.
+            Some(term) if term > self.base_term => {
+                self.base_index + 1 + self.entries.partition_point(|entry| entry.term < term) as u64
             }
-            first = high;
+            Some(_) => self.base_index,
+            None => index,
         }
-        first
     }
 
     /// The last entry that has at most this term; `None` if it is below the base.
