@@ -27,6 +27,9 @@ use crate::store::{Found, Store};
 /// A page of keys ends once its keys and values have this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
 
+/// Longer keys are not prefetched. This bounds the work for calls that have not been checked yet.
+const PREFETCHED_KEY_BYTES_MAX: usize = 256;
+
 /// The state that every node has.
 ///
 /// Invariants: `names` has exactly the keys of `store`. A key with a lease is in the store, and the lease in `leases`.
@@ -62,6 +65,11 @@ impl KvState {
     /// The number of leases.
     pub fn lease_count(&self) -> usize {
         self.leases.len()
+    }
+
+    /// Prefetches the keys that calls with these JSON arguments will probably use.
+    pub(crate) fn prefetch(&self, arguments: &mut dyn Iterator<Item = &str>) {
+        self.store.prefetch(arguments.filter_map(leading_key));
     }
 
     /// Whether a lease exists, and belongs to this owner.
@@ -307,6 +315,13 @@ impl Kv for KvState {
         self.events.add(&mut self.changes);
         ended
     }
+}
+
+/// The key in the arguments of a call, if it is short and comes first, as our clients write it. Escapes are not
+/// decoded: a wrong key only wastes a prefetch.
+fn leading_key(arguments: &str) -> Option<&str> {
+    let rest = arguments.strip_prefix(r#"{"key":""#)?;
+    rest.get(..rest.bytes().take(PREFETCHED_KEY_BYTES_MAX + 1).position(|byte| byte == b'"')?)
 }
 
 fn millis(cx: &ApplyContext) -> u64 {

@@ -20,6 +20,9 @@ const PART_BYTES: usize = 256 << 10;
 /// Every this many writes, the next part in turn merges its overlay. Parts that are not written again would keep it.
 const WRITES_PER_MERGE: usize = 16;
 
+/// A smaller store mostly stays in the processor's cache, so prefetching would only add work.
+const PREFETCH_BYTES_MIN: usize = 16 << 20;
+
 /// Keys with their values and versions, and the revision of the last write of each.
 ///
 /// ```
@@ -78,6 +81,18 @@ impl Store {
     /// Returns the value, version and revision of `key`, or `None` if it does not exist.
     pub fn find(&self, key: &str) -> Option<Found<'_>> {
         self.record(self.hash(key), key).map(found)
+    }
+
+    /// Loads these keys into the processor's cache, which makes the next reads and writes of them faster.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a str>) {
+        if self.bytes < PREFETCH_BYTES_MIN {
+            return;
+        }
+        let mut lookups = Vec::new();
+        for hash in keys.map(|key| self.hash(key)) {
+            self.part(hash).layers().for_each(|records| lookups.push((records, hash)));
+        }
+        records::prefetch(&lookups);
     }
 
     /// Writes `value` if `key` is at `version`; 0 stands for a key that does not exist. Returns the version of the key
@@ -156,7 +171,11 @@ impl Store {
     }
 
     fn record(&self, hash: u64, key: &str) -> Option<Record<'_>> {
-        self.parts[part_of(hash, self.parts.len())].find(hash, key.as_bytes())
+        self.part(hash).find(hash, key.as_bytes())
+    }
+
+    fn part(&self, hash: u64) -> &Part {
+        &self.parts[part_of(hash, self.parts.len())]
     }
 
     /// Sets a key, or removes it if the version is 0. `before` is the size of its record, if it has one.
@@ -266,6 +285,21 @@ mod tests {
         }
         assert_eq!((store.len(), store.parts.len()), (20_000, store.bytes.div_ceil(PART_BYTES)));
         assert!(store.freeze().all(|part| part.bytes() < 2 * PART_BYTES));
+    }
+
+    /// The last record of a part is shorter than a prefetch, and some parts are empty.
+    #[test]
+    fn any_key_can_be_prefetched() {
+        let (mut store, large) = (Store::new(), "v".repeat(1 << 20));
+        let keys: Vec<_> = (0..2_000).map(|key| key.to_string()).collect();
+        let (large_keys, small_keys) = keys.split_at(PREFETCH_BYTES_MIN / large.len());
+        large_keys.iter().for_each(|key| assert_eq!(store.put(key, &large, 0), (1, Ok(()))));
+        assert!(store.bytes >= PREFETCH_BYTES_MIN);
+        let _frozen = store.freeze();
+        for key in small_keys.iter().step_by(100) {
+            store.prefetch(keys.iter().map(String::as_str));
+            assert_eq!(store.put(key, "", 0), (1, Ok(())));
+        }
     }
 
     /// Values may change their length with every put. The store keeps the last value of each key, and wastes little

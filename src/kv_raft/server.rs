@@ -64,7 +64,8 @@ pub type KvMachine = Machine<KvCalls<KvState>>;
 /// # Errors
 /// See [`OpenError`].
 pub fn start(config: &NodeConfig) -> Result<KvNode, OpenError> {
-    let node = KvNode::open(&config.clone().schema(SCHEMA.clone()), KvState::default())?;
+    let machine = KvMachine::default().with_prefetch(KvState::prefetch);
+    let node = KvNode::open_machine(&config.clone().schema(SCHEMA.clone()), machine)?;
     tokio::spawn(end_leases(Arc::downgrade(node.node().rsm())));
     Ok(with_watch(node))
 }

@@ -78,7 +78,7 @@ impl Snapshot for KvState {
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
         let (mut store, mut leases, mut names, mut revision) = (Store::new(), Leases::default(), Vec::new(), 0);
         for_each_line(snapshot, |line| match line {
-            // Version 0 means that a key does not exist.
+            // Version 0 marks a missing key, which must stay out of `names`.
             Line::Key(KeyLine(_, _, 0, _)) => {}
             Line::Key(KeyLine(key, value, version, revision)) => {
                 store.insert(&key, Found { value: &value, version, revision });

@@ -2,14 +2,16 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use traitwire::{Code, Executed, KVError, RpcResult};
+use traitwire::sync::Mutex;
+use traitwire::{Bytes, Call, Code, Executed, KVError, RpcClient, RpcError, RpcResult, Transport};
 use traitwire_raft::rsm::{ApplyContext, Snapshot};
 
-use super::{KvState, View};
+use super::{KvState, View, leading_key};
 use crate::services::kv::{
-    Condition, Fence, KeyRange, Kv, Operation, OperationResult, PutReply, Range, RangeReply, Txn,
+    Condition, Fence, KeyRange, Kv, KvStub, Operation, OperationResult, PutReply, Range, RangeReply, Txn,
 };
 
 /// A state whose commands come one after the other.
@@ -181,10 +183,35 @@ fn a_snapshot_has_everything_and_those_of_earlier_versions_can_be_read() {
     assert_eq!(copy.list_leases(&cx)[0].keys, 34);
     assert!(copy.has_due_lease(5_000) && !copy.has_due_lease(4_999));
 
-    copy.restore(&mut &b"[\"a\",\"x\",3]\n[\"b\",\"\",1]\n"[..]).unwrap();
+    copy.restore(&mut &b"[\"a\",\"x\",3]\n[\"b\",\"\",1]\n[\"none\",\"\",0]\n"[..]).unwrap();
+    assert_eq!((copy.names.len(), copy.store.len()), (2, 2));
     let entries = copy.range(&cx, Range::new(KeyRange::default())).entries;
     let entries: BTreeMap<_, _> = entries.into_iter().map(|entry| (entry.key, entry.version)).collect();
     assert_eq!(entries, BTreeMap::from([("a".to_owned(), 3), ("b".to_owned(), 1)]));
+}
+
+/// Prefetching is invisible to callers, so only this test detects a change in the form of the arguments.
+#[tokio::test]
+async fn prefetches_find_the_key_in_the_calls_of_our_clients() {
+    struct Keys(Mutex<Vec<Option<String>>>);
+
+    #[traitwire::async_trait]
+    impl Transport for Keys {
+        async fn send(&self, call: Call) -> RpcResult<Bytes> {
+            self.0.lock().push(leading_key(std::str::from_utf8(&call.arguments).unwrap()).map(str::to_owned));
+            Err(RpcError::invalid_argument("only the arguments matter"))
+        }
+    }
+
+    let keys = Arc::new(Keys(Mutex::default()));
+    let kv = KvStub::new(RpcClient::with_transport(keys.clone()).build());
+    kv.get("größe").await.unwrap_err();
+    kv.put("", "value", 1, None, None).await.unwrap_err();
+    kv.delete("a/b", 1, None).await.unwrap_err();
+    assert_eq!(*keys.0.lock(), ["größe", "", "a/b"].map(|key| Some(key.to_owned())));
+    for other in ["", "{}", r#"{"key":"unfinished"#, r#"{"key":7}"#, &format!(r#"{{"key":"{:257}"}}"#, "")] {
+        assert_eq!(leading_key(other), None, "{other}");
+    }
 }
 
 #[test]

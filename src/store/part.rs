@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use super::records::{Record, Records};
+use super::records::{Record, Records, prefetch};
 
 /// The keys of one part. A clone shares their memory, and does not see later writes.
 ///
@@ -13,7 +13,7 @@ use super::records::{Record, Records};
 ///
 /// Invariants:
 /// - A record in `overlay` hides the one in `base`. Version 0 marks a removed key, and occurs only there.
-/// - An overlay never grows beyond half of `base`.
+/// - The records of an overlay, without its holes, take at most half as much as those of `base`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Part {
     base: Arc<Records>,
@@ -28,8 +28,12 @@ impl From<Arc<Records>> for Part {
 
 impl Part {
     pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<Record<'_>> {
-        let newer = self.overlay.as_ref().and_then(|overlay| overlay.find(hash, key));
-        newer.or_else(|| self.base.find(hash, key)).filter(|record| record.version > 0)
+        self.layers().find_map(|records| records.find(hash, key)).filter(|record| record.version > 0)
+    }
+
+    /// The overlay, if there is one, and then the base.
+    pub(super) fn layers(&self) -> impl Iterator<Item = &Records> {
+        self.overlay.as_deref().into_iter().chain([&*self.base])
     }
 
     /// Sets a key, or removes it if the version is 0.
@@ -58,7 +62,7 @@ impl Part {
 
     #[cfg(test)]
     pub(super) fn held_bytes(&self) -> usize {
-        self.base.bytes() + self.overlay.as_ref().map_or(0, |overlay| overlay.bytes())
+        self.layers().map(Records::bytes).sum()
     }
 
     fn is_shared(&self) -> bool {
@@ -68,8 +72,10 @@ impl Part {
     fn merge(&mut self, hasher: &RandomState) {
         let Some(overlay) = self.overlay.take() else { return };
         let base = Arc::make_mut(&mut self.base);
-        for record in overlay.iter() {
-            write(base, hasher, hasher.hash_one(record.key), record);
+        let hashed: Vec<_> = overlay.iter().map(|record| (hasher.hash_one(record.key), record)).collect();
+        prefetch(&hashed.iter().map(|(hash, _)| (&*base, *hash)).collect::<Vec<_>>());
+        for (hash, record) in hashed {
+            write(base, hasher, hash, record);
         }
     }
 }

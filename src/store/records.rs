@@ -1,12 +1,17 @@
 //! Keys and their values in two allocations, which makes it cheap to find a key, and to copy and drop all of them.
 
 use std::hash::{BuildHasher, RandomState};
+use std::hint::black_box;
 
 use hashbrown::HashTable;
 use traitwire::Version;
 
 /// A record with more than this many times the room that its new value needs is moved to a smaller place.
 const ROOM_MAX: usize = 2;
+
+/// How much of a record is prefetched. The processor streams the rest of a longer one by itself.
+const PREFETCHED_LINES: usize = 3;
+const CACHE_LINE_BYTES: usize = 64;
 
 /// Records by their keys. The caller passes the hash of each key, always from the same hasher.
 ///
@@ -124,6 +129,25 @@ impl Records {
         let taken: usize = heads.map(|head| Head::BYTES + head.key_bytes + head.room).sum();
         assert_eq!(self.bytes.len(), taken + self.hole_bytes);
         assert!(self.hole_bytes <= taken);
+    }
+}
+
+/// Loads the records with these hashes into the processor's cache.
+///
+/// Finding a record takes four cache misses, each of which depends on the one before. Each loop here takes one step for
+/// all records, so that the processor overlaps their misses (Chen and others, "Improving Hash Join Performance through
+/// Prefetching", 2004).
+pub(super) fn prefetch(lookups: &[(&Records, u64)]) {
+    for (records, _) in lookups {
+        black_box((records.table.len(), records.bytes.len()));
+    }
+    // The first candidate is nearly always the right one.
+    let slots: Vec<_> = lookups.iter().map(|(records, hash)| records.table.find(*hash, |_| true)).collect();
+    let positions: Vec<_> = slots.into_iter().map(|at| *at.unwrap_or(&0) as usize).collect();
+    for ((records, _), at) in lookups.iter().zip(positions) {
+        for line in 0..PREFETCHED_LINES {
+            black_box(records.bytes.get(at + line * CACHE_LINE_BYTES).copied());
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //! storage in memory outlives them.
 mod cluster;
 mod hostile;
+mod schedule;
 mod states;
 
 use std::collections::BTreeSet;

@@ -42,7 +42,7 @@ impl<'a> LoggedCall<'a> {
 }
 
 /// The name of the first member of an object, and everything from its value to the end of the object.
-fn first_member(object: &str) -> Option<(&str, &str)> {
+pub(super) fn first_member(object: &str) -> Option<(&str, &str)> {
     let members = object.strip_prefix("{\"")?.strip_suffix('}')?;
     let (name, rest) = members.split_at(members.bytes().position(|byte| matches!(byte, b'"' | b'\\'))?);
     Some((name, rest.strip_prefix("\":")?.trim_ascii()))

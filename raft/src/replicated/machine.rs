@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use traitwire::codegen::Unwritten;
 use traitwire::{MethodDescriptor, RpcError, RpcResult};
 
-use super::call::{LoggedCall, write_outcome};
+use super::call::{LoggedCall, first_member, write_outcome};
 use super::{Replicated, ServiceDescriptor};
 use crate::rsm::{ApplyContext, InvalidInput, RawStateMachine, Snapshot};
 use crate::rules;
@@ -15,12 +15,50 @@ use crate::rules;
 /// The state of replicated services as Raft keeps it.
 pub struct Machine<R: Replicated> {
     state: R::State,
+    prefetch: fn(&R::State, &mut dyn Iterator<Item = &str>),
 }
 
 impl<R: Replicated> Machine<R> {
     /// Creates a machine with this initial state.
     pub fn new(state: R::State) -> Self {
-        Self { state }
+        Self { state, prefetch: |_, _| {} }
+    }
+
+    /// Sets a function that sees the JSON arguments of the next calls before they are checked and run. See
+    /// [`RawStateMachine::prefetch`].
+    ///
+    /// ```
+    /// # #[traitwire::service(prefix = "table", replicated)]
+    /// # pub trait Table {
+    /// #     /// Reads a row.
+    /// #     fn row(&self, number: usize) -> Option<u64>;
+    /// # }
+    /// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// # struct Rows(Vec<u64>);
+    /// # impl Table for Rows {
+    /// #     fn row(&self, number: usize) -> Option<u64> {
+    /// #         self.0.get(number).copied()
+    /// #     }
+    /// # }
+    /// use traitwire_raft::replicated::Machine;
+    ///
+    /// #[derive(serde::Deserialize)]
+    /// struct Row {
+    ///     number: usize,
+    /// }
+    ///
+    /// # fn main() {
+    /// let machine = Machine::<TableCalls<Rows>>::default().with_prefetch(|rows, calls| {
+    ///     let upcoming: Vec<Row> = calls.filter_map(|arguments| serde_json::from_str(arguments).ok()).collect();
+    ///     for row in upcoming {
+    ///         std::hint::black_box(rows.0.get(row.number).copied());
+    ///     }
+    /// });
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_prefetch(self, prefetch: fn(&R::State, &mut dyn Iterator<Item = &str>)) -> Self {
+        Self { prefetch, ..self }
     }
 
     /// The state.
@@ -74,6 +112,12 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
             }
             Ok(write_outcome(name, R::run(&mut self.state, cx, name, arguments).map_err(invalid)?))
         })
+    }
+
+    fn prefetch(&self, upcoming: &mut dyn Iterator<Item = &str>) {
+        let mut arguments = upcoming.filter_map(first_member).map(|(_, arguments)| arguments);
+        // The arguments may be invalid, and a mere hint must not stop the node.
+        let _panicked = catch_unwind(AssertUnwindSafe(|| (self.prefetch)(&self.state, &mut arguments)));
     }
 
     fn query_raw(&self, cx: &ApplyContext, query: &str) -> Result<RpcResult<Unwritten>, InvalidInput> {

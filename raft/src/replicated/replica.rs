@@ -46,7 +46,15 @@ impl<R: Replicated> Replica<R> {
     /// # Errors
     /// See [`OpenError`].
     pub fn open(config: &NodeConfig, state: R::State) -> Result<Self, OpenError> {
-        Ok(Self { node: Node::open(config, Machine::new(state))?, beside: Vec::new() })
+        Self::open_machine(config, Machine::new(state))
+    }
+
+    /// The same for a machine with settings, such as [`Machine::with_prefetch`].
+    ///
+    /// # Errors
+    /// See [`OpenError`].
+    pub fn open_machine(config: &NodeConfig, machine: Machine<R>) -> Result<Self, OpenError> {
+        Ok(Self { node: Node::open(config, machine)?, beside: Vec::new() })
     }
 
     /// Returns a node over a state machine that already runs. It reaches the other nodes through these clients.

@@ -133,24 +133,25 @@ impl<M: RawStateMachine> Applier<M> {
 
     /// Applies entries, and lets heartbeats and the first replies leave in between.
     async fn apply_in_turns(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
-        let mut entries = (first..).zip(entries).peekable();
+        let mut done = 0;
         loop {
-            self.apply_turn(&mut entries)?;
-            if entries.peek().is_none() {
+            let end = entries.len().min(done + TURN_ENTRIES);
+            done += self.apply_turn(first + done as u64, &entries[done..end])?;
+            if done == entries.len() {
                 return Ok(());
             }
             tokio::task::yield_now().await;
         }
     }
 
-    /// Applies the next entries, until they have [`TURN_ENTRIES`] commands, or their commands and replies have
-    /// [`LARGE_BYTES`].
-    fn apply_turn<'a>(&mut self, entries: impl Iterator<Item = (Index, &'a raft::Entry)>) -> Result<(), FatalError> {
-        let mut outcomes = Vec::with_capacity(entries.size_hint().0.min(TURN_ENTRIES));
-        let mut bytes = 0;
+    /// Applies entries until their commands and replies have [`LARGE_BYTES`], and returns their number.
+    fn apply_turn(&mut self, first: Index, entries: &[raft::Entry]) -> Result<usize, FatalError> {
+        let mut outcomes = Vec::with_capacity(entries.len());
+        let (mut count, mut bytes) = (0, 0);
         let (applied, reports, agreed) = {
             let mut replica = locked(&self.replica);
-            for (index, entry) in entries {
+            replica.prefetch(entries);
+            for (index, entry) in (first..).zip(entries) {
                 let applied = replica.apply(index, entry).inspect_err(|error| {
                     if let FatalError::Diverged { index, .. } = error {
                         self.comparison.note(*index, Agreement::Differs);
@@ -159,7 +160,8 @@ impl<M: RawStateMachine> Applier<M> {
                 self.log_bytes += entry.command_bytes();
                 bytes += entry.command_bytes() + applied.as_ref().map_or(0, |(_, outcome)| outcome.bytes());
                 outcomes.extend(applied);
-                if outcomes.len() == TURN_ENTRIES || bytes >= LARGE_BYTES {
+                count += 1;
+                if bytes >= LARGE_BYTES {
                     break;
                 }
             }
@@ -174,15 +176,18 @@ impl<M: RawStateMachine> Applier<M> {
             self.comparison.add_own(digest);
         }
         self.snapshot_if_due();
-        Ok(())
+        Ok(count)
     }
 
     /// Begins a snapshot if the log has grown enough and no other one is being saved.
     fn snapshot_if_due(&mut self) {
+        let least = self.config.snapshot_log_bytes;
         let is_saving = self.saving.as_ref().is_some_and(|saving| !saving.is_finished());
-        let due = due_after(self.config.snapshot_log_bytes, self.expected_snapshot_bytes(), self.jitter);
-        let is_due = self.config.snapshot_log_bytes > 0 && !is_saving && self.log_bytes >= due;
-        if !is_due || self.comparison.is_disputed() {
+        if least == 0 || is_saving {
+            return;
+        }
+        let due = due_after(least, self.expected_snapshot_bytes(), self.jitter);
+        if self.log_bytes < due || self.comparison.is_disputed() {
             return;
         }
         (self.log_bytes, self.jitter) = (0, fastrand::f64());

@@ -37,6 +37,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         for _ in queries {
             tokio::task::coop::consume_budget().await;
         }
+        self.peek(|machine| machine.prefetch(&mut queries.iter().map(|query| query.get())));
         let (mut outcomes, mut bytes, began) = (Vec::with_capacity(queries.len()), 0, Instant::now());
         for query in queries.iter().map(|query| query.get()) {
             let omits = bytes >= BATCH_REPLY_BYTES || began.elapsed() >= BATCH_TIME || self.large.expects(&query);

@@ -113,6 +113,14 @@ impl<M: RawStateMachine> Replica<M> {
         self.sessions.names()
     }
 
+    /// Announces the commands in these entries to the state machine.
+    pub(super) fn prefetch(&self, entries: &[raft::Entry]) {
+        self.machine.prefetch(&mut entries.iter().filter_map(|entry| match &entry.payload {
+            Payload::Command(command) => RunEntry::recognize(command).map(|run| run.command),
+            Payload::Blank | Payload::Membership(_) => None,
+        }));
+    }
+
     /// Applies an entry. Returns its id and the outcome for the waiting caller.
     ///
     /// An invalid entry is skipped. It is committed, so refusing it would stop every node for good.

@@ -169,6 +169,12 @@ pub trait RawStateMachine: Snapshot {
     /// everywhere replies with an error of its own instead.
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput>;
 
+    /// Announces the commands or queries that come next, which may be invalid and may never run. A large state can load
+    /// what they need into the processor's cache, so that their cache misses overlap. The default does nothing.
+    fn prefetch(&self, upcoming: &mut dyn Iterator<Item = &str>) {
+        let _unread = upcoming;
+    }
+
     /// Answers a query. The inner result is that of the query itself, and reaches its sender as it is.
     ///
     /// # Errors
