@@ -1,10 +1,11 @@
 //! How the cost of an operation grows with concurrency, keys, the log, nodes, values and the delay of links.
 //!
-//! - `sweeps`: what is measured.
+//! - `sweeps`: what is measured; `filled`: the clusters with many keys or a long log.
 //! - `points`: what was measured, in a file and as a table.
 //! - `charts`: what of it is drawn; `plot` and `scale`: how.
 
 mod charts;
+mod filled;
 mod plot;
 mod points;
 mod scale;

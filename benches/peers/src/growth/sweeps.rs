@@ -1,24 +1,20 @@
 //! What is measured: sweeps over one quantity each, which is all that differs between their points.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use super::Arguments;
+use super::filled::Filled;
 use super::points::{Point, Sweep};
 use crate::harness::cluster::Shape;
-use crate::harness::load;
 use crate::harness::sample::Sample;
 use crate::harness::turns;
-use crate::harness::workload::{Fill, Load, Op, Size};
-use crate::keys::{CATCH_UP_TIME, Population};
+use crate::harness::workload::{Load, Size};
 use crate::kv::System;
 use crate::rpc::{Peer, Server};
 
 /// The measured ways to call: ours, one between the others, and the limit.
 const PEERS: [Peer; 6] =
     [Peer::Traitwire, Peer::TraitwireWebsocket, Peer::Frames, Peer::Handwritten, Peer::Tonic, Peer::TarpcBincode];
-
-/// Bytes of a value where keys are many.
-const VALUE_BYTES: usize = 100;
 
 /// How many keys the entries of a log are of, or as many as there are workers.
 const LOG_KEYS: usize = 4096;
@@ -52,6 +48,19 @@ impl Case {
         self.sweep == Sweep::Keys || (self.sweep == Sweep::Log && self.x >= LONG_LOG_ENTRIES)
     }
 
+    fn name(&self) -> String {
+        format!("{} {}", self.sweep, self.x)
+    }
+
+    fn point(&self, arguments: &Arguments, operation: &str, median: Sample) -> Point {
+        let system = match self.subject {
+            Subject::Store(system) => system.name().to_owned(),
+            Subject::Calls(peer) => peer.name(),
+        };
+        let concurrency = self.concurrency(arguments.fixed_concurrency);
+        Point { sweep: self.sweep, system, operation: operation.to_owned(), x: self.x, concurrency, median }
+    }
+
     fn concurrency(&self, fixed: usize) -> usize {
         match self.sweep {
             Sweep::Concurrency | Sweep::Calls => self.x,
@@ -61,15 +70,13 @@ impl Case {
     }
 }
 
-/// Measures all points of a sweep: the medians of their runs, which take turns unless they share a cluster.
+/// Measures all points of a sweep. Their runs take turns.
 pub async fn measure(arguments: &Arguments, sweep: Sweep) -> Result<Vec<Point>> {
-    let name = |case: &Case| format!("{sweep} {}", case.x);
     let (once, repeated): (Vec<Case>, Vec<Case>) = cases(arguments, sweep).into_iter().partition(Case::is_filled_once);
-    let mut points = Vec::new();
-    for (cases, rounds) in [(repeated, arguments.repeat.rounds), (once, 1)] {
-        let runs = turns::take(&cases, rounds, name, async |case: &Case| run_one(arguments, *case).await).await?;
-        points.extend(runs.iter().flat_map(|runs| medians(runs)));
-    }
+    let run = async |case: &Case| run_one(arguments, *case).await;
+    let runs = turns::take(&repeated, arguments.repeat.rounds, Case::name, run).await?;
+    let mut points: Vec<_> = runs.iter().flat_map(|runs| medians(runs)).collect();
+    points.extend(run_filled(arguments, &once, arguments.repeat.rounds).await?);
     Ok(points)
 }
 
@@ -109,83 +116,51 @@ fn stores(arguments: &Arguments) -> Vec<Subject> {
     subjects
 }
 
+/// Measures each operation once, on new servers.
 async fn run_one(arguments: &Arguments, case: Case) -> Result<Vec<Point>> {
-    let Case { sweep, x, subject } = case;
-    let concurrency = case.concurrency(arguments.fixed_concurrency);
-    let point = |system: &str, operation: &str, median: Sample| {
-        let (system, operation) = (system.to_owned(), operation.to_owned());
-        Point { sweep, system, operation, x, concurrency, median }
-    };
-    match subject {
-        Subject::Store(system) => {
-            let samples = run_store(arguments, case, system).await?;
-            Ok(arguments.op.iter().zip(samples).map(|(op, sample)| point(system.name(), op.name(), sample)).collect())
-        }
+    let (concurrency, time) = (case.concurrency(arguments.fixed_concurrency), arguments.repeat.timing());
+    let system = match case.subject {
+        Subject::Store(system) => system,
         Subject::Calls(peer) => {
             let server = Server::start(peer, arguments.workers).await?;
-            let sample = server.measure(concurrency, arguments.repeat.timing()).await?;
-            Ok(vec![point(&peer.name(), "call", sample)])
+            return Ok(vec![case.point(arguments, "call", server.measure(concurrency, time).await?)]);
         }
-    }
-}
-
-/// A sample of each operation on a new cluster.
-async fn run_store(arguments: &Arguments, case: Case, system: System) -> Result<Vec<Sample>> {
+    };
     let usual = Size::default();
     let (shape, size) = match case.sweep {
-        Sweep::Keys => return run_keys(arguments, case, system).await,
-        Sweep::Log => return run_log(arguments, case).await,
+        Sweep::Keys | Sweep::Log => return run_filled(arguments, &[case], 1).await,
         Sweep::Concurrency | Sweep::Calls => (Shape::with_nodes(3), usual),
         Sweep::Nodes => (Shape::with_nodes(case.x), usual),
         Sweep::Values => (Shape::with_nodes(3), Size { value_bytes: case.x, ..usual }),
         Sweep::Links => (Shape::with_round_trip_ms(case.x), Size { keys_per_worker: Some(LINK_KEYS), ..usual }),
     };
-    let (concurrency, time) = (case.concurrency(arguments.fixed_concurrency), arguments.repeat.timing());
     let loads: Vec<Load> = arguments.op.iter().map(|&op| Load { op, concurrency, size: size.clone(), time }).collect();
-    arguments.stores.measure(system, shape, &loads).await
+    let samples = arguments.stores.measure(system, shape, &loads).await?;
+    Ok(arguments.op.iter().zip(samples).map(|(op, sample)| case.point(arguments, op.name(), sample)).collect())
 }
 
-async fn run_keys(arguments: &Arguments, case: Case, system: System) -> Result<Vec<Sample>> {
-    let stores = &arguments.stores;
-    if system == System::Etcd {
-        let mut cluster = stores.start_etcd(Shape::with_nodes(3)).await?;
-        let population = Population::new(cluster.clients(&stores.etcd).await?.remove(0), case.x, VALUE_BYTES);
-        population.create_all().await?;
-        cluster.all_applied(CATCH_UP_TIME).await?;
-        return run_filled(arguments, case, &population, &cluster.pids()).await;
+/// Fills a cluster for each case, and measures each operation on all of them in turns.
+async fn run_filled(arguments: &Arguments, cases: &[Case], rounds: usize) -> Result<Vec<Point>> {
+    let (stores, workers) = (&arguments.stores, arguments.fixed_concurrency);
+    let mut clusters = Vec::new();
+    for case in cases {
+        let filled = match case.subject {
+            Subject::Store(System::Etcd) => Filled::etcd_with_keys(stores, case.x).await,
+            _ if case.sweep == Sweep::Log => Filled::with_log(stores, case.x, LOG_KEYS.max(workers).min(case.x)).await,
+            _ => Filled::with_keys(stores, case.x).await,
+        };
+        clusters.push((case, filled.with_context(|| case.name())?));
     }
-    let mut cluster = stores.start_ours(Shape::with_nodes(3)).await?;
-    let population = Population::new(cluster.client(), case.x, VALUE_BYTES);
-    population.create_all().await?;
-    cluster.all_applied(CATCH_UP_TIME).await?;
-    run_filled(arguments, case, &population, &cluster.pids()).await
-}
-
-async fn run_log(arguments: &Arguments, case: Case) -> Result<Vec<Sample>> {
-    let mut cluster =
-        arguments.stores.start_ours(Shape { snapshot_log_bytes: Some(0), ..Shape::with_nodes(3) }).await?;
-    let keys = LOG_KEYS.max(arguments.fixed_concurrency).min(case.x);
-    let population = Population::new(cluster.client(), keys, VALUE_BYTES);
-    population.put_in_turn(case.x).await?;
-    cluster.all_applied(CATCH_UP_TIME).await?;
-    run_filled(arguments, case, &population, &cluster.pids()).await
-}
-
-/// A sample of each operation on random keys of a cluster that was filled.
-async fn run_filled<S: Fill>(
-    arguments: &Arguments,
-    case: Case,
-    population: &Population<S>,
-    servers: &[u32],
-) -> Result<Vec<Sample>> {
-    let rounds = if case.is_filled_once() { arguments.repeat.rounds } else { 1 };
-    let name = |op: &Op| op.name().to_owned();
-    let runs = turns::take(&arguments.op, rounds, name, async |op: &Op| {
-        let workers = population.workers(*op, arguments.fixed_concurrency);
-        load::run(workers, servers, arguments.repeat.timing()).await
-    });
-    let runs = runs.await?;
-    Ok(runs.iter().map(|samples| Sample::medians(samples)).collect())
+    let loads: Vec<_> = clusters.iter().flat_map(|cluster| arguments.op.iter().map(move |op| (cluster, *op))).collect();
+    let time = arguments.repeat.timing();
+    let runs = turns::take(
+        &loads,
+        rounds,
+        |((case, _), _)| case.name(),
+        async |((_, filled), op)| filled.run(*op, workers, time).await,
+    );
+    let points = loads.iter().zip(runs.await?);
+    Ok(points.map(|(((case, _), op), runs)| case.point(arguments, op.name(), Sample::joined(&runs))).collect())
 }
 
 #[cfg(test)]

@@ -45,6 +45,20 @@ impl Sample {
         }
     }
 
+    /// The figures of equally long runs on one cluster. The rate and the processor time are those of all runs together,
+    /// because a median would hide the runs with a snapshot. The latencies are medians.
+    pub fn joined(samples: &[Self]) -> Self {
+        let rates: f64 = samples.iter().map(|it| it.calls_per_second).sum();
+        let per_call =
+            |us: fn(&Self) -> f64| samples.iter().map(|it| us(it) * it.calls_per_second).sum::<f64>() / rates;
+        Self {
+            calls_per_second: rates / samples.len() as f64,
+            client_cpu_us: per_call(|it| it.client_cpu_us),
+            servers_cpu_us: per_call(|it| it.servers_cpu_us),
+            ..Self::medians(samples)
+        }
+    }
+
     /// Processor time of all processes together for a call, in microseconds.
     pub fn cpu_us(&self) -> f64 {
         self.client_cpu_us + self.servers_cpu_us
@@ -119,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn medians_keep_all_errors() {
+    fn combined_runs_keep_all_errors() {
         let sample = |figure: f64, errors| Sample {
             calls_per_second: figure,
             p50_us: figure,
@@ -130,5 +144,7 @@ mod tests {
         };
         let medians = Sample::medians(&[sample(3.0, 1), sample(1.0, 0), sample(2.0, 4)]);
         assert_eq!((medians.p99_us, medians.errors), (2.0, 5));
+        let joined = Sample::joined(&[sample(1.0, 1), sample(1.0, 0), sample(4.0, 4)]);
+        assert_eq!((joined.calls_per_second, joined.servers_cpu_us, joined.p99_us, joined.errors), (2.0, 3.0, 1.0, 5));
     }
 }
