@@ -83,12 +83,19 @@ async fn nobody_starves_when_half_is_lost() {
     setting.recorder.check();
 }
 
-/// In half a minute, each of 32 clients gets at least a fifth of the mean.
+/// Each of 32 clients gets at least a fifth of the mean. That takes enough turns for luck to even out, however slow the
+/// machine is.
 #[tokio::test]
 async fn turns_are_shared_fairly() {
+    const CLIENTS: usize = 32;
+    const MEAN_MIN: f64 = 40.0;
     let setting = Setting::start(NetworkConfig::reliable()).await;
-    let cycles = contend(locks(&setting, "l", 32), Duration::from_secs(30)).await;
-    let mean = cycles.iter().sum::<u64>() as f64 / cycles.len() as f64;
+    let (mut cycles, mut mean) = ([0; CLIENTS], 0.0);
+    while mean < MEAN_MIN {
+        let more = contend(locks(&setting, "l", CLIENTS), Duration::from_secs(30)).await;
+        cycles.iter_mut().zip(more).for_each(|(cycles, more)| *cycles += more);
+        mean = cycles.iter().sum::<u64>() as f64 / CLIENTS as f64;
+    }
     let least = *cycles.iter().min().unwrap() as f64;
     assert!(least / mean >= 0.2, "the unluckiest had {least} of {mean}: {cycles:?}");
     setting.recorder.check();
