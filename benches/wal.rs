@@ -166,7 +166,7 @@ fn log_length(folder: &Path, amount: &Amount) {
         let start = Instant::now();
         let opened = open(&folder);
         times.push(start.elapsed().as_secs_f64() * 1e3);
-        assert_eq!(opened.restored.entries.len() as u64, last);
+        assert_eq!(opened.restored.last_index(), last);
     }
     println!("opening a log of {last} entries: {:.0} ms (median)", median(&mut times));
 }

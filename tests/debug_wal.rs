@@ -20,7 +20,7 @@ fn debug_wal(folder: &Path, arguments: &[&str]) -> (i32, String, String) {
 fn open(folder: &Path) -> Box<dyn Storage> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(folder).unwrap());
     let identity = Identity { cluster: "c".to_owned(), node: 1 };
-    Wal::open(disk, identity, WalConfig { segment_bytes: 16 << 10 }).unwrap().storage
+    Wal::open(disk, identity, WalConfig { segment_bytes: 16 << 10, ..WalConfig::default() }).unwrap().storage
 }
 
 /// A log with one record of each kind.

@@ -148,7 +148,7 @@ async fn a_large_put_over_slow_links_deposes_nobody() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_follower_receives_a_snapshot_over_a_slow_link_under_load() {
-    let arguments = ["--snapshot-log-bytes", "400000", "--bootstrap"];
+    let arguments = ["--snapshot-log-bytes", "400000", "--snapshot-ratio", "1", "--bootstrap"];
     let mut cluster = Cluster::start(link(150, 4_000_000), &[1, 2], &arguments).await;
     let leader = cluster.leader().await;
     let client = cluster.client();

@@ -10,7 +10,7 @@ use tokio::task::JoinError;
 use tokio::time::Instant;
 
 use crate::contacts::Contacts;
-use crate::core::{ChangeResult, Committed, Core, MembershipChange, RaftConfig, RaftRole, ReadResult, Time};
+use crate::core::{ChangeResult, Committed, Core, EntrySpan, MembershipChange, RaftConfig, RaftRole, ReadResult, Time};
 use crate::digests::Digests;
 use crate::driver::{APPLY_BATCHES_MAX, DiskWatch, Driver, Inbound, Inbox, Parts, Status};
 use crate::error::{ChangeError, FatalError, RaftError};
@@ -20,7 +20,7 @@ use crate::problems::Problems;
 use crate::profile::Profile;
 use crate::service::{OwnedCheck, RaftService, ServiceParts};
 use crate::services::raft::{Command, Index, Membership, NodeId, Payload, RaftServer, Term};
-use crate::storage::{Opened, SnapshotAccess};
+use crate::storage::{EntryAccess, Opened, SnapshotAccess};
 use crate::transport::PeerTransport;
 
 /// The longest time in which a leader hands over the leadership.
@@ -47,6 +47,7 @@ pub struct RaftHandle {
     /// The reason if the node stops by itself.
     end_reason: Arc<OnceLock<FatalError>>,
     pub(crate) snapshots: SnapshotAccess,
+    entries: EntryAccess,
     pub(crate) snapshot_check: Arc<OwnedCheck>,
     digests: Arc<Digests>,
     id: NodeId,
@@ -92,14 +93,17 @@ impl RaftHandle {
     /// If `opened` contradicts itself; see [`Restored`](crate::core::Restored).
     pub fn start(
         profile: impl Into<Profile>,
-        config: RaftConfig,
+        mut config: RaftConfig,
         opened: Opened,
         transport: Arc<dyn PeerTransport>,
     ) -> io::Result<(Arc<Self>, ApplyStream)> {
         let Opened { storage, restored } = opened;
         let profile: Arc<Profile> = Arc::new(profile.into());
         let snapshots = SnapshotAccess::new(&*storage);
-        let origin = Instant::now();
+        let entries = EntryAccess::new(&*storage);
+        if !entries.can_read() {
+            config.log_cache_bytes = usize::MAX;
+        }
         let core = Core::new(config, restored, Time(0));
         let id = core.id();
         let contacts = Arc::new(Contacts::default());
@@ -117,7 +121,7 @@ impl RaftHandle {
             transport,
             inbox: driver_end,
             apply_stream,
-            origin,
+            origin: Instant::now(),
             contacts: contacts.clone(),
             metrics: metrics.clone(),
         })?;
@@ -150,6 +154,7 @@ impl RaftHandle {
             ended,
             end_reason,
             snapshots,
+            entries,
             snapshot_check,
             digests,
             id,
@@ -218,16 +223,20 @@ impl RaftHandle {
     }
 
     /// The command that is committed at `index`. `None` if nothing is known to be committed there, if the entry is
-    /// not a command, or if a snapshot has replaced it.
+    /// not a command, if a snapshot has replaced it, or if it is evicted and the disk cannot read it. Each call for an
+    /// evicted entry reads a whole segment of the log.
     pub async fn get_committed(&self, index: Index) -> Option<Command> {
-        let found = self.inspect(move |core| {
-            let entry = core.entry(index).filter(|_| index <= core.commit_index())?;
-            match &entry.payload {
-                Payload::Command(command) => Some(command.clone()),
-                Payload::Blank | Payload::Membership(_) => None,
-            }
-        });
-        found.await.flatten()
+        let find = move |core: &Core| {
+            (index <= core.commit_index()).then(|| (core.entry(index).cloned(), core.evicted(index)))
+        };
+        let entry = match self.inspect(find).await?? {
+            (_, Some(span)) => self.entries.read(EntrySpan { last: index, ..span }).await.ok()?.pop()?,
+            (entry, None) => entry?,
+        };
+        match entry.payload {
+            Payload::Command(command) => Some(command),
+            Payload::Blank | Payload::Membership(_) => None,
+        }
     }
 
     /// The current term, and whether this node believes that it leads.

@@ -228,9 +228,10 @@ impl Serve {
                 file.display()
             )));
         }
-        let rsm = RsmConfig { snapshot_log_bytes: self.options.snapshot_log_bytes };
+        let NodeOptions { snapshot_log_bytes, snapshot_ratio, log_cache_bytes, .. } = self.options;
         let mut config = NodeConfig::new(cluster, id, &self.data)
-            .rsm(rsm)
+            .rsm(RsmConfig { snapshot_log_bytes, snapshot_ratio })
+            .log_cache_bytes(log_cache_bytes)
             .election_timeout(self.options.election_timeout)
             .heartbeat(self.options.heartbeat);
         (config.peers, config.bootstrap, config.join) = (peers, self.bootstrap, join);

@@ -104,7 +104,7 @@ async fn leader_says<T, F: Future<Output = Result<T, ReplyErr>>>(
 /// and a client whose session was forgotten can go on.
 #[tokio::test]
 async fn twenty_thousand_clients_are_served_and_forgotten() {
-    let arguments = ["--snapshot-log-bytes", "1000000"];
+    let arguments = ["--snapshot-log-bytes", "1000000", "--snapshot-ratio", "1"];
     let reliable = NetworkConfig::reliable();
     let cluster = Cluster::start_with(3, reliable.clone(), reliable, &arguments).await;
     cluster.leader().await;

@@ -325,7 +325,8 @@ async fn nodes_crash_while_messages_are_lost() {
 /// All faults at once, with many clients, many keys, seven nodes and small snapshots.
 #[tokio::test]
 async fn everything_goes_wrong_at_once() {
-    chaos(7, 15, 100, NetworkConfig::lossy(), true, &["--snapshot-log-bytes", "20000"]).await;
+    let arguments = ["--snapshot-log-bytes", "20000", "--snapshot-ratio", "1", "--log-cache-bytes", "5000"];
+    chaos(7, 15, 100, NetworkConfig::lossy(), true, &arguments).await;
 }
 
 /// All networks duplicate requests and delay replies.

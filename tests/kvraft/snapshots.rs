@@ -17,7 +17,7 @@ use crate::common::wait::{soon, until};
 const PATIENCE: Duration = Duration::from_secs(5);
 
 async fn start(nodes: u64, network: NetworkConfig, snapshot_log_bytes: &str) -> Cluster {
-    let arguments = ["--snapshot-log-bytes", snapshot_log_bytes];
+    let arguments = ["--snapshot-log-bytes", snapshot_log_bytes, "--snapshot-ratio", "1"];
     Cluster::start_with(nodes, network.clone(), network, &arguments).await
 }
 

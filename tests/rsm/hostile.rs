@@ -103,7 +103,7 @@ async fn add(cluster: &Cluster, acknowledged: &mut u64, unknown: &mut u64) {
 async fn a_cluster_survives_hostile_messages() {
     for seed in 0..6 {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let mut cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 2_000 });
+        let mut cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 2_000, snapshot_ratio: 1 });
         // How many additions were acknowledged, and how many others may have taken effect.
         let (mut acknowledged, mut unknown) = (0, 0);
         for round in 0..3 {

@@ -83,7 +83,7 @@ async fn a_machine_that_stands_still_deposes_nobody() {
 #[tokio::test]
 async fn a_restart_comes_to_the_same_state() {
     for snapshot_log_bytes in [0, 2_000] {
-        let mut cluster = Cluster::start(RsmConfig { snapshot_log_bytes });
+        let mut cluster = Cluster::start(RsmConfig { snapshot_log_bytes, snapshot_ratio: 1 });
         for expected in 1..=100 {
             assert_eq!(cluster.add(1).await, expected);
         }

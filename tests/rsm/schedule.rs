@@ -19,6 +19,8 @@ use traitwire_raft::{RaftHandle, RpcTransport};
 /// The size of a command, and the least log between two snapshots.
 const COMMAND_BYTES: usize = 10_000;
 const LEAST_BYTES: usize = 10 * COMMAND_BYTES;
+/// How many times larger than the state the log grows.
+const RATIO: usize = 3;
 
 /// A state that a test sets and observes from outside.
 #[derive(Default)]
@@ -81,7 +83,12 @@ async fn start() -> Arc<RsmHandle<Probe>> {
     let transport = Arc::new(RpcTransport::new("probe", 1, &BTreeMap::new()));
     let (raft, applied) = RaftHandle::start("probe", config, Memory::default().open(), transport).unwrap();
     raft.watch().wait_for(|status| status.role == RaftRole::Leader).await.unwrap();
-    RsmHandle::start(raft, applied, Probe::default(), RsmConfig { snapshot_log_bytes: LEAST_BYTES })
+    RsmHandle::start(
+        raft,
+        applied,
+        Probe::default(),
+        RsmConfig { snapshot_log_bytes: LEAST_BYTES, snapshot_ratio: RATIO },
+    )
 }
 
 /// Submits commands until a snapshot begins, and returns their number.
@@ -100,7 +107,7 @@ async fn commands_until_snapshot(rsm: &RsmHandle<Probe>) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_grows_to_the_size_of_the_state_unless_that_has_shrunk_or_was_not_saved() {
+async fn the_log_grows_to_a_multiple_of_the_state_unless_that_has_shrunk_or_was_not_saved() {
     let rsm = start().await;
     let check = async |bytes: usize, is_unreadable: bool, log_bytes: usize| {
         rsm.peek(|probe| {
@@ -112,9 +119,9 @@ async fn the_log_grows_to_the_size_of_the_state_unless_that_has_shrunk_or_was_no
     };
     let large = 10 * LEAST_BYTES;
     check(large, false, LEAST_BYTES).await;
-    check(large, true, large).await;
+    check(large, true, RATIO * large).await;
     check(large, false, LEAST_BYTES).await;
-    check(large / 2, false, large / 2).await;
+    check(large / 2, false, RATIO * large / 2).await;
     check(0, false, LEAST_BYTES).await;
 }
 

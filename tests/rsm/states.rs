@@ -65,7 +65,7 @@ async fn a_node_that_is_wrong_ends_and_the_majority_goes_on() {
 /// and it takes no snapshot of a state that may be wrong.
 #[tokio::test]
 async fn without_a_majority_nobody_ends() {
-    let cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 50_000 });
+    let cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 50_000, snapshot_ratio: 1 });
     cluster.add(1).await;
     (1..=2).for_each(|id| make_wrong(&cluster, id, id));
     cluster.add_ones(MANY).await;
@@ -81,7 +81,7 @@ async fn without_a_majority_nobody_ends() {
 /// leader.
 #[tokio::test]
 async fn a_wrong_state_is_not_sent_to_others() {
-    let cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 2_000 });
+    let cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 2_000, snapshot_ratio: 1 });
     cluster.add(1).await;
     let leader = cluster.leader().await.raft().id();
     let away = ids(&cluster).into_iter().find(|id| *id != leader).unwrap();
@@ -104,7 +104,7 @@ async fn a_wrong_state_is_not_sent_to_others() {
 /// and snapshots are taken. A leader of that version does not make any node end either.
 #[tokio::test]
 async fn nodes_of_an_earlier_version_decide_nothing() {
-    let cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 50_000 });
+    let cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 50_000, snapshot_ratio: 1 });
     cluster.board.0.lock().unwrap().silent.extend(1..=3);
     cluster.add(1).await;
     let leader = cluster.leader().await;
@@ -159,7 +159,7 @@ async fn an_entry_that_is_not_a_command_is_skipped() {
 #[tokio::test]
 async fn a_snapshot_that_cannot_be_restored_ends_the_node() {
     for kind in [io::ErrorKind::NotFound, io::ErrorKind::InvalidData, io::ErrorKind::UnexpectedEof] {
-        let mut cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 2_000 });
+        let mut cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 2_000, snapshot_ratio: 1 });
         cluster.add_ones(200).await;
         cluster.until("a snapshot", |it| it.nodes[&1].raft().status().snapshot_index > 0).await;
         cluster.stop_node(1).await;
@@ -187,7 +187,7 @@ async fn a_panic_of_the_state_machine_ends_the_node() {
 /// So does a panic in the task that saves a snapshot, or at the beginning of the snapshot.
 #[tokio::test]
 async fn a_panic_of_a_snapshot_ends_the_node() {
-    let mut cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 2_000 });
+    let mut cluster = Cluster::start(RsmConfig { snapshot_log_bytes: 2_000, snapshot_ratio: 1 });
     cluster.add(1).await;
     cluster.stop_node(2).await;
     cluster.start_node(2, Count { fault: Some(Fault::Snapshot), ..Count::default() });

@@ -43,6 +43,8 @@ const VALUE_BYTES: usize = 400;
 /// How long a log a node keeps before it takes a snapshot, at least. The log grows as large as the state, which soon
 /// exceeds this.
 const SNAPSHOT_LOG_BYTES: &str = "5000";
+/// How much of it stays in memory. Nodes that start or fall behind need the rest from a disk.
+const LOG_CACHE_BYTES: &str = "20000";
 /// How long clients go on working, once the time of a round is over, until a snapshot has been taken.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The key of the lock.
@@ -104,7 +106,8 @@ impl Soak {
     /// The same with another size of the log at which nodes take snapshots.
     pub(crate) async fn start_with(snapshot_log_bytes: &str) -> Self {
         let reliable = NetworkConfig::reliable();
-        let arguments = ["--snapshot-log-bytes", snapshot_log_bytes];
+        let arguments =
+            ["--snapshot-log-bytes", snapshot_log_bytes, "--snapshot-ratio", "1", "--log-cache-bytes", LOG_CACHE_BYTES];
         let cluster = Cluster::start_with(NODES, reliable.clone(), reliable, &arguments).await;
         let clients = (1..=CLIENTS).map(|id| ClusterKvClient::new(cluster.urls(), id)).collect();
         let plain = (CLIENTS + 1..).zip(cluster.urls());

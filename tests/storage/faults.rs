@@ -288,7 +288,7 @@ fn a_sync_costs_what_was_added() {
     const SEGMENT_BYTES: u64 = 1 << 20;
     for entries in [1, 100, 10_000, 100_000] {
         let disk = FaultyDisk::default();
-        let options = WalConfig { segment_bytes: SEGMENT_BYTES };
+        let options = WalConfig { segment_bytes: SEGMENT_BYTES, ..WalConfig::default() };
         let mut storage = Wal::open(Arc::new(disk.clone()), identity(), options).unwrap().storage;
         let blank = Entry { term: 1, payload: Payload::Blank };
         storage.append(&[Op::Append { first: 1, entries: vec![blank; entries] }]).unwrap();

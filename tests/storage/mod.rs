@@ -1,6 +1,7 @@
 //! Tests for every storage of a Raft log: random work compared with a model, restarts and power failures at any point,
 //! torn writes, flipped bits, failing operations and full disks.
 mod damage;
+mod evicted;
 mod faults;
 mod folders;
 mod identity;
@@ -23,7 +24,7 @@ use traitwire_kv::services::raft::SnapshotMeta;
 use traitwire_testkit::disk::FaultyDisk;
 
 /// Small segments, so that a short test fills many of them.
-const OPTIONS: WalConfig = WalConfig { segment_bytes: 4_096 };
+const OPTIONS: WalConfig = WalConfig { segment_bytes: 4_096, cache_bytes: usize::MAX };
 
 fn identity() -> Identity {
     Identity { cluster: "test".to_owned(), node: 1 }
@@ -225,7 +226,7 @@ fn every_storage_remembers_what_was_synced() {
 /// and by no two nodes during the same sync.
 #[test]
 fn a_sync_is_reported_before_the_next_segment_is_allocated() {
-    let config = WalConfig { segment_bytes: 32 << 10 };
+    let config = WalConfig { segment_bytes: 32 << 10, ..OPTIONS };
     let mut allocated_at = std::collections::BTreeSet::new();
     for node in 1..=3 {
         let open = |disk: FaultyDisk| Wal::open(Arc::new(disk), Identity { node, ..identity() }, config).unwrap();

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use traitwire_kv::kv_raft::raft::core::{Op, Restored};
+use traitwire_kv::kv_raft::raft::core::{Evicted, Op, Restored};
 use traitwire_kv::services::raft::{Command, Entry, Index, Membership, Payload, SnapshotBytes, SnapshotMeta, Term};
 
 /// The state after some operations, without snapshots.
@@ -19,7 +19,7 @@ impl Model {
         self.base.0 + self.entries.len() as u64
     }
 
-    fn term_at(&self, index: Index) -> Option<Term> {
+    pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
         match index.checked_sub(self.base.0)? {
             0 => Some(self.base.1),
             place => self.entries.get(usize::try_from(place).unwrap() - 1).map(|entry| entry.term),
@@ -65,6 +65,7 @@ impl Model {
             snapshot: snapshot.cloned(),
             base_index: model.base.0,
             base_term: model.base.1,
+            evicted: Evicted::default(),
             entries: model.entries,
         }
     }

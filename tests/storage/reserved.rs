@@ -14,7 +14,7 @@ const SEGMENT_BYTES: u64 = 1 << 20;
 const LARGE_BYTES: usize = 300 << 10;
 
 fn open(disk: impl Disk + 'static) -> Opened {
-    Wal::open(Arc::new(disk), identity(), WalConfig { segment_bytes: SEGMENT_BYTES }).unwrap()
+    Wal::open(Arc::new(disk), identity(), WalConfig { segment_bytes: SEGMENT_BYTES, ..WalConfig::default() }).unwrap()
 }
 
 fn command(bytes: usize) -> Command {

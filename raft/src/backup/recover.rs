@@ -46,14 +46,13 @@ pub fn skip_entry(folder: &Path, index: Index) -> Result<String, BackupError> {
     let (disk, owner) = open_folder(folder)?;
     // The folder stays locked until the storage is dropped.
     let opened = Wal::open(disk.clone(), owner, WalConfig::default())?;
-    let (base, entries) = (opened.restored.base_index, &opened.restored.entries);
-    let entry = index.checked_sub(base + 1).and_then(|place| entries.get(usize::try_from(place).ok()?));
-    let command = entry.and_then(|entry| match &entry.payload {
-        Payload::Command(command) => Some(command).filter(|command| runs_command(command)),
+    let entry = opened.entries_from(index).next().transpose()?.filter(|(found, _)| *found == index);
+    let command = entry.and_then(|(_, entry)| match entry.payload {
+        Payload::Command(command) => Some(command).filter(runs_command),
         Payload::Blank | Payload::Membership(_) => None,
     });
     let Some(command) = command else {
-        let (first, last) = (base + 1, base + entries.len() as u64);
+        let (first, last) = (opened.restored.base_index + 1, opened.restored.last_index());
         return Err(BackupError::NoCommand { path: folder.to_owned(), index, first, last });
     };
     let mut identity = IdentityFile::read(&*disk)?.ok_or_else(|| BackupError::NoLog { path: folder.to_owned() })?;
@@ -76,15 +75,11 @@ pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovere
     let restored = &opened.restored;
     let snapshots = opened.storage.snapshots();
     let before = restored.snapshot.as_ref();
-    let last_index = restored.base_index + restored.entries.len() as u64;
-    let last_term = restored.entries.last().map_or(restored.base_term, |entry| entry.term);
-    let memberships = restored.entries.iter().rev().filter_map(|entry| match &entry.payload {
-        Payload::Membership(membership) => Some(&**membership),
-        Payload::Blank | Payload::Command(_) => None,
-    });
+    let (last_index, last_term) = (restored.last_index(), restored.last_term());
+    let memberships = restored.memberships().rev().map(|(_, membership)| membership);
     let memberships: Vec<_> = memberships.chain(before.map(|meta| &*meta.membership)).collect();
     let skipped = IdentityFile::read(&*disk)?.map(|identity| identity.skipped).unwrap_or_default();
-    let mut state = replay(machine, skipped, restored, &snapshots)?;
+    let mut state = replay(machine, skipped, &opened)?;
 
     let identity = founder(owner.node, owner.cluster.clone());
     // The folder has no snapshot of this index yet. The term need not be new, because the new cluster has no other

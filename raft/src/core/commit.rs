@@ -10,9 +10,9 @@
 
 use super::io::{ClientRefusal, DiskSpace, ProposalResult};
 use super::leader::Leadership;
-use super::log::entry_bytes;
 use super::node::Node;
 use super::progress::Progress;
+use super::size::entry_bytes;
 use super::{Core, State};
 use crate::services::raft::{Command, Entry, Index, Payload};
 

@@ -10,6 +10,10 @@ use crate::services::raft::{Incarnation, Membership, NodeId};
 /// The window of a node that replies quickly, in messages. Entries that wait for it share a message, which saves work.
 pub(super) const NEAR_WINDOW_APPENDS: usize = 4;
 
+/// The default size of the newest entries that a node keeps in memory: 128 MiB. Uncommitted entries take at most half
+/// of that, so a node or a state machine that keeps up finds its next entries in memory.
+pub const LOG_CACHE_BYTES: usize = 128 << 20;
+
 /// The settings of a node's consensus. They may differ between nodes and between starts, except for `membership`.
 ///
 /// The methods set what most programs want to change; every field can also be assigned.
@@ -74,6 +78,10 @@ pub struct RaftConfig {
     /// The most bytes of entries that stay in the log for a node that is receiving a snapshot and needs them
     /// afterwards.
     pub transfer_bytes_max: usize,
+    /// While the entries in memory exceed this many bytes, the oldest ones are *evicted* if they are committed and on
+    /// the disk. The host then reads them when they are needed: see [`Effects::loads`](super::Effects::loads) and
+    /// [`Core::evicted`](super::Core::evicted). A host that cannot do that sets `usize::MAX`.
+    pub log_cache_bytes: usize,
     /// The rules of the algorithm, which only tests break.
     pub(super) rules: Rules,
 }
@@ -103,6 +111,7 @@ impl RaftConfig {
             trailing_entries: 1_000,
             trailing_bytes_max: 4 << 20,
             transfer_bytes_max: 64 << 20,
+            log_cache_bytes: LOG_CACHE_BYTES,
             rules: Rules::default(),
         }
     }

@@ -12,7 +12,7 @@
 
 use super::config::NEAR_WINDOW_APPENDS;
 use super::io::{DiskSpace, Event, Op, Reply, Token};
-use super::log::entry_bytes;
+use super::size::entry_bytes;
 use super::{Core, State};
 use crate::services::raft::{
     AppendEntriesArgs, AppendEntriesReply, AppendOutcome, Conflict, Entry, Index, InstallSnapshotArgs,

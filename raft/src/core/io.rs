@@ -5,6 +5,7 @@
 //! as messages that are lost, late or repeated, is part of the algorithm.
 
 mod change;
+mod restored;
 
 use crate::services::raft::{
     AppendEntriesArgs, AppendEntriesReply, Command, Entry, Index, InstallSnapshotArgs, InstallSnapshotReply,
@@ -12,6 +13,7 @@ use crate::services::raft::{
 };
 
 pub use change::{ChangeRefusal, ChangeResult, MembershipChange};
+pub use restored::{EntrySpan, Evicted, Restored};
 
 /// A time, in microseconds since an origin that the host chooses and keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -144,6 +146,15 @@ pub enum Input {
         /// The request.
         sent: Sent,
     },
+    /// The host has read entries for [`Effects::loads`].
+    Loaded {
+        /// The node that needs them.
+        to: NodeId,
+        /// What the core has asked for.
+        span: EntrySpan,
+        /// The first entries of the span. Empty if they were compacted or truncated meanwhile.
+        entries: Vec<Entry>,
+    },
     /// Clients propose these commands; see [`Effects::proposed`].
     Propose(Vec<Command>),
     /// A client wants to read; see [`Effects::reads`].
@@ -190,6 +201,8 @@ pub struct Effects {
     /// Send these. The host fills in `data` and `last` of a [`Request::Snapshot`], from the snapshot's bytes at
     /// `offset`.
     pub requests: Vec<(NodeId, Request)>,
+    /// Read these evicted entries from the disk for these nodes, and report [`Input::Loaded`] for each.
+    pub loads: Vec<(NodeId, EntrySpan)>,
     /// Send these replies.
     pub replies: Vec<(Token, Reply)>,
     /// The result of [`Input::Propose`].
@@ -340,23 +353,4 @@ pub enum RaftRole {
     Candidate,
     /// It leads.
     Leader,
-}
-
-/// What a node finds on its disk when it starts.
-///
-/// If there is a snapshot, `entries` reach at least to its last index, or `base_index` is that index.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Restored {
-    /// The node's term; 0 on an empty disk.
-    pub term: Term,
-    /// The candidate that has the node's vote in that term.
-    pub voted_for: Option<NodeId>,
-    /// The newest complete snapshot.
-    pub snapshot: Option<SnapshotMeta>,
-    /// The index before the first entry: that of the last compacted entry, at most the snapshot's last index.
-    pub base_index: Index,
-    /// The term of the entry at `base_index`.
-    pub base_term: Term,
-    /// The entries after `base_index`.
-    pub entries: Vec<Entry>,
 }

@@ -23,7 +23,7 @@ use crate::services::raft::{Entry, Index, NodeId, Payload, Round, TimeoutNowArgs
 /// Invariants:
 /// - `progress` contains exactly the other nodes that receive the log.
 /// - `round` is the newest one sent, and none is sent twice.
-/// - `uncommitted_bytes` is the size of the entries after the commit index.
+/// - `uncommitted_bytes` is the size of the entries in memory after the commit index.
 #[derive(Clone, Debug)]
 pub(super) struct Leadership {
     /// What this leader knows about each other node (Raft, figure 2, `nextIndex` and `matchIndex`).

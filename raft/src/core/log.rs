@@ -1,7 +1,10 @@
-//! The log in memory, and how much of it the disk has confirmed.
+//! The log, and how much of it the disk has confirmed.
 //!
 //! Entries up to the *base* are compacted: a snapshot covers them. The log remembers only the index and term
 //! of the last one, which are needed to compare logs.
+//!
+//! A long log keeps only its newest entries in memory. The ones before them are *evicted*: the log knows their terms,
+//! and the host reads them from the disk when they are needed.
 //!
 //! Entries are in memory before they are on the disk. Replies and commits must not depend on memory, so the
 //! log also tracks how far the disk has confirmed it. That is not simply the last confirmed position: entries
@@ -12,15 +15,15 @@ mod entries;
 use std::collections::VecDeque;
 
 use self::entries::Entries;
-use super::io::Position;
+use super::io::{EntrySpan, Evicted, Position};
+use super::size::{entry_bytes, fitting};
 use crate::services::raft::{Entry, Index, Term};
-
-pub(super) use self::entries::entry_bytes;
 
 /// The entries after a base.
 ///
 /// Invariants:
 /// - `durable` is at most the last index. A removed entry does not count as durable, even while the disk still has it.
+/// - `evicted` follows the base and `entries` follow it, without gaps. Evicted entries are durable.
 /// - `unconfirmed` is sorted by position.
 /// - Terms never fall from one entry to the next.
 #[derive(Clone, Debug)]
@@ -28,6 +31,7 @@ pub(super) struct Log {
     /// The last compacted entry.
     base_index: Index,
     base_term: Term,
+    evicted: Evicted,
     entries: Entries,
     /// The last entry that the disk has confirmed.
     durable: Index,
@@ -37,10 +41,10 @@ pub(super) struct Log {
 
 impl Log {
     /// A log as it was found on the disk.
-    pub(super) fn restored(base_index: Index, base_term: Term, found: Vec<Entry>) -> Self {
+    pub(super) fn restored(base_index: Index, base_term: Term, evicted: Evicted, found: Vec<Entry>) -> Self {
         let mut entries = Entries::default();
         found.into_iter().for_each(|entry| entries.push(entry));
-        let mut log = Self { base_index, base_term, entries, durable: 0, unconfirmed: VecDeque::new() };
+        let mut log = Self { base_index, base_term, evicted, entries, durable: 0, unconfirmed: VecDeque::new() };
         // What was found on the disk is durable.
         log.durable = log.last_index();
         log
@@ -51,14 +55,19 @@ impl Log {
         self.base_index
     }
 
+    /// The index before the first entry in memory.
+    fn before_memory(&self) -> Index {
+        self.evicted.last_index().unwrap_or(self.base_index)
+    }
+
     /// The index of the last entry.
     pub(super) fn last_index(&self) -> Index {
-        self.base_index + self.entries.len() as u64
+        self.before_memory() + self.entries.len() as u64
     }
 
     /// The term of the last entry.
     pub(super) fn last_term(&self) -> Term {
-        self.get(self.last_index()).map_or(self.base_term, |entry| entry.term)
+        self.term_at(self.last_index()).unwrap_or(self.base_term)
     }
 
     /// The last entry that the disk has confirmed.
@@ -71,45 +80,45 @@ impl Log {
         if index == self.base_index {
             return Some(self.base_term);
         }
-        self.get(index).map(|entry| entry.term)
+        self.get(index).map(|entry| entry.term).or_else(|| Some(self.evicted.span_from(index)?.term))
     }
 
-    /// The entry at `index`.
+    /// The entry at `index`, if it is in memory.
     pub(super) fn get(&self, index: Index) -> Option<&Entry> {
-        let offset = index.checked_sub(self.base_index + 1)?;
+        let offset = index.checked_sub(self.before_memory() + 1)?;
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// The entries from `first` on that fit into both limits, but at least one if there is one: an entry that is longer
-    /// than the limit must be sent all the same.
+    /// If the entry at `index` is evicted: it, and the durable entries of its term after it.
+    ///
+    /// The span includes entries that are still in memory. More are evicted while it is read, so a reader that got only
+    /// the evicted ones would never catch up with a busy log.
+    pub(super) fn evicted(&self, index: Index) -> Option<EntrySpan> {
+        let span = self.evicted.span_from(index)?;
+        Some(EntrySpan { last: self.last_index_up_to_term(span.term)?.min(self.durable), ..span })
+    }
+
+    /// The entries from `first` on that fit into both limits, see [`fitting`]. Empty if `first` is not in memory.
     pub(super) fn slice(&self, first: Index, entries_max: usize, bytes_max: usize) -> Vec<Entry> {
-        let Some(offset) = first.checked_sub(self.base_index + 1) else { return Vec::new() };
+        let Some(offset) = first.checked_sub(self.before_memory() + 1) else { return Vec::new() };
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-        let mut bytes = 0;
-        let fits = |entry: &&Entry| {
-            let first = bytes == 0;
-            bytes += entry_bytes(entry);
-            first || bytes <= bytes_max
-        };
-        self.entries.range(offset..offset.saturating_add(entries_max)).take_while(fits).cloned().collect()
+        fitting(self.entries.range(offset..offset.saturating_add(entries_max)), bytes_max)
     }
 
     /// The first entry of the same term as the entry at `index`.
     pub(super) fn first_index_of_run(&self, index: Index) -> Index {
-        match self.term_at(index) {
-            // Terms never fall, so a binary search finds it.
-            Some(term) if term > self.base_term => {
-                self.base_index + 1 + self.entries.partition_point(|entry| entry.term < term) as u64
-            }
-            Some(_) => self.base_index,
-            None => index,
-        }
+        let Some(term) = self.term_at(index) else { return index };
+        let before = term.checked_sub(1).and_then(|earlier| self.last_index_up_to_term(earlier));
+        before.map_or(self.base_index, |before| before + 1)
     }
 
     /// The last entry that has at most this term; `None` if it is below the base.
     pub(super) fn last_index_up_to_term(&self, term: Term) -> Option<Index> {
-        let count = self.entries.partition_point(|entry| entry.term <= term) as u64;
-        (count > 0 || self.base_term <= term).then_some(self.base_index + count)
+        // Terms never fall, so a binary search finds it.
+        match self.entries.partition_point(|entry| entry.term <= term) {
+            0 => self.evicted.last_index_up_to_term(term).or((self.base_term <= term).then_some(self.base_index)),
+            count => Some(self.before_memory() + count as u64),
+        }
     }
 
     /// Adds entries at the end, which the disk receives at `position`.
@@ -125,7 +134,9 @@ impl Log {
     /// Removes the entries from `first` on.
     pub(super) fn truncate(&mut self, first: Index) {
         assert!(first > self.base_index, "a compacted entry was removed");
-        self.entries.truncate(usize::try_from(first - self.base_index - 1).unwrap_or(usize::MAX));
+        self.entries.truncate(self.count_in_memory(first - 1));
+        // A node may find uncommitted entries among the evicted ones when it starts.
+        self.evicted.truncate(first);
         self.durable = self.durable.min(first - 1);
         // A write that is still in progress will confirm entries that no longer exist. It must not make their
         // successors count as durable.
@@ -137,14 +148,24 @@ impl Log {
     /// Forgets the entries up to `index`, which a snapshot covers.
     pub(super) fn compact(&mut self, index: Index) {
         let Some(term) = self.term_at(index) else { return };
-        let count = usize::try_from(index - self.base_index).unwrap_or(usize::MAX);
-        self.entries.compact(count);
+        self.entries.compact(self.count_in_memory(index));
+        self.evicted.compact(index);
         (self.base_index, self.base_term) = (index, term);
+    }
+
+    /// Evicts durable entries up to `last`, as long as more than `bytes_max` are in memory.
+    pub(super) fn evict(&mut self, last: Index, bytes_max: usize) {
+        while self.before_memory() < last.min(self.durable)
+            && let Some(entry) = self.entries.evict(bytes_max)
+        {
+            self.evicted.push(self.before_memory() + 1, &entry);
+        }
     }
 
     /// Replaces all entries by a snapshot, which the disk receives at `position`.
     pub(super) fn reset(&mut self, index: Index, term: Term, position: Position) {
         self.entries.compact(self.entries.len());
+        self.evicted = Evicted::default();
         self.unconfirmed.clear();
         (self.base_index, self.base_term, self.durable) = (index, term, 0);
         self.unconfirmed.push_back((position, index));
@@ -160,10 +181,8 @@ impl Log {
     /// The index before the last entries up to `last` that fit into both limits.
     pub(super) fn before_trailing(&self, last: Index, entries_max: u64, bytes_max: usize) -> Index {
         let (mut index, mut bytes) = (last, 0);
-        while last - index < entries_max
-            && let Some(entry) = self.get(index)
-        {
-            bytes += entry_bytes(entry);
+        while last - index < entries_max && index > self.base_index {
+            bytes += self.get(index).map_or_else(|| self.estimate_evicted_bytes(1), entry_bytes);
             if bytes > bytes_max {
                 break;
             }
@@ -172,13 +191,25 @@ impl Log {
         index
     }
 
-    /// The bytes of the entries after `after`, up to and including `last`.
+    /// The bytes of the entries in memory after `after`, up to and including `last`.
     pub(super) fn bytes(&self, after: Index, last: Index) -> usize {
-        let offset = |index: Index| {
-            let offset = index.clamp(self.base_index, self.last_index()) - self.base_index;
-            usize::try_from(offset).expect("it is at most the number of entries in memory")
-        };
-        self.entries.range(offset(after)..offset(last)).map(entry_bytes).sum()
+        self.entries.range(self.count_in_memory(after)..self.count_in_memory(last)).map(entry_bytes).sum()
+    }
+
+    /// The bytes of all entries after `after`. Evicted ones count with their mean size.
+    pub(super) fn estimate_bytes_after(&self, after: Index) -> usize {
+        let evicted = self.before_memory().saturating_sub(after.max(self.base_index));
+        self.estimate_evicted_bytes(evicted).saturating_add(self.bytes(after, self.last_index()))
+    }
+
+    fn estimate_evicted_bytes(&self, count: u64) -> usize {
+        usize::try_from(count * self.evicted.mean_bytes()).unwrap_or(usize::MAX)
+    }
+
+    /// The number of entries in memory up to and including `last`.
+    fn count_in_memory(&self, last: Index) -> usize {
+        let count = usize::try_from(last.saturating_sub(self.before_memory())).unwrap_or(usize::MAX);
+        count.min(self.entries.len())
     }
 }
 
@@ -190,7 +221,52 @@ mod tests {
     /// A log whose entries have these terms, after a base.
     fn log(base: (Index, Term), terms: &[Term]) -> Log {
         let entries = terms.iter().map(|term| Entry { term: *term, payload: Payload::Blank }).collect();
-        Log::restored(base.0, base.1, entries)
+        Log::restored(base.0, base.1, Evicted::default(), entries)
+    }
+
+    #[test]
+    fn eviction_changes_nothing_but_where_entries_are() {
+        for seed in 0..200 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let (mut whole, mut evicting) = (log((2, 1), &[]), log((2, 1), &[]));
+            for position in 1..100 {
+                let (base, last) = (whole.base_index(), whole.last_index());
+                let (action, index) = (random.u8(..20), random.u64(base..=last));
+                let term = whole.last_term() + u64::from(random.u8(..4) == 0);
+                for log in [&mut whole, &mut evicting] {
+                    match action {
+                        0 => log.reset(index + 3, term, position),
+                        1 => log.compact(index),
+                        2 | 3 => log.truncate(index + 1),
+                        4..9 => log.confirm(position),
+                        _ => log.append([Entry { term, payload: Payload::Blank }], position),
+                    }
+                }
+                evicting.evict(random.u64(..=last), random.usize(..200));
+                let answers = |log: &Log, at: Index| {
+                    let terms = (log.term_at(at), log.first_index_of_run(at), log.last_index_up_to_term(at));
+                    let trailing = log.before_trailing(at.min(log.last_index()), 5, 130);
+                    (terms, trailing, log.estimate_bytes_after(at), log.last_index(), log.last_term())
+                };
+                for at in 0..last + 5 {
+                    assert_eq!(answers(&evicting, at), answers(&whole, at), "seed {seed}, index {at}");
+                    let is_evicted = evicting.evicted(at).is_some();
+                    assert_eq!(evicting.get(at), whole.get(at).filter(|_| !is_evicted), "seed {seed}, index {at}");
+                    assert!(!is_evicted || at <= evicting.durable_index(), "seed {seed}, index {at}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_what_exceeds_the_cache_is_evicted() {
+        let in_memory = |last, bytes_max| {
+            let mut log = log((0, 0), &[1; 10]);
+            log.evict(last, bytes_max);
+            log.entries.len()
+        };
+        assert_eq!([400, 399, 120, 0].map(|bytes_max| in_memory(10, bytes_max)), [10, 9, 3, 0]);
+        assert_eq!(in_memory(4, 0), 6);
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `io`, `config` | inputs, effects and settings | |
 //! | `rules` | the rules that keep a cluster safe, one question each | figure 3 |
-//! | `node`, `log`, `voters` | what a node has in every role | figure 2, "State" |
+//! | `node`, `log`, `size`, `voters` | what a node has in every role | figure 2, "State" |
 //! | `election` | from follower to leader | 5.2, 5.4.1 |
 //! | `follower` | how a node follows its leader | 5.3, 7 |
 //! | `leader`, `commit` | what a leader does, and when entries are committed | 5.3, 5.4.2, 8 |
@@ -39,6 +39,7 @@ mod reconfigure;
 mod replication;
 mod rules;
 mod settle;
+mod size;
 mod snapshot;
 mod timeouts;
 mod transfer;
@@ -60,13 +61,14 @@ use node::Node;
 use crate::services::raft::{Entry, Index, NodeId, SnapshotMeta, Term};
 
 pub use bugs::Bug;
-pub use config::RaftConfig;
+pub use config::{LOG_CACHE_BYTES, RaftConfig};
 pub use identity::{Admission, Receiver, SenderRefusal};
 pub use io::{
-    ChangeRefusal, ChangeResult, ClientRefusal, DiskSpace, Effects, Event, Input, MembershipChange, Op, Persist,
-    Position, ProposalResult, RaftRole, ReadResult, Reply, Request, Restored, Sent, Time, Token,
+    ChangeRefusal, ChangeResult, ClientRefusal, DiskSpace, Effects, EntrySpan, Event, Evicted, Input, MembershipChange,
+    Op, Persist, Position, ProposalResult, RaftRole, ReadResult, Reply, Request, Restored, Sent, Time, Token,
 };
 pub use membership::{MEMBERS_MAX, URL_BYTES_MAX};
+pub(crate) use size::entry_bytes;
 
 /// How far the term in a message may be ahead of a node's own term.
 ///
@@ -153,6 +155,7 @@ impl Core {
     pub fn step(&mut self, now: Time, input: Input) -> Effects {
         // If the host's clock goes back, time stands still here: deadlines that have passed must not return.
         self.node.now = self.node.now.max(now);
+        self.node.evict();
         // Events are derived from the difference that a step makes, so that no transition can forget to
         // report itself.
         let before = (self.state_event(), self.node.commit);
@@ -163,6 +166,7 @@ impl Core {
             Input::Failed { to, sent } => self.on_failed(to, sent),
             Input::RoundTrip { with, us } => self.node.on_round_trip(with, us),
             Input::SnapshotGone { to, sent } => self.on_snapshot_gone(to, sent),
+            Input::Loaded { to, span, entries } => self.on_loaded(to, span, entries),
             Input::Propose(commands) => self.on_propose(commands),
             Input::Read(token) => self.on_read(token),
             Input::Durable(position) => self.on_durable(position),
@@ -294,6 +298,12 @@ impl Core {
             && term == self.node.term
         {
             leadership.on_snapshot_gone(&mut self.node, to, round);
+        }
+    }
+
+    fn on_loaded(&mut self, to: NodeId, span: EntrySpan, entries: Vec<Entry>) {
+        if let State::Leader(leadership) = &mut self.state {
+            leadership.on_loaded(&mut self.node, to, span, entries);
         }
     }
 

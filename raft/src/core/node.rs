@@ -81,24 +81,27 @@ impl Node {
     /// A node that starts with the content of its disk. It knows only that the entries in its snapshot are
     /// committed. It learns about the others from a leader, or as one.
     pub(super) fn new(config: RaftConfig, restored: Restored, now: Time) -> Self {
-        let Restored { term, voted_for, snapshot, base_index, base_term, entries } = restored;
-        let commit = snapshot.as_ref().map_or(0, |snapshot| snapshot.last_index);
+        let commit = restored.snapshot.as_ref().map_or(0, |snapshot| snapshot.last_index);
         // What a snapshot covers is committed, and therefore also the membership that it names.
-        let initial = match &snapshot {
+        let initial = match &restored.snapshot {
             Some(snapshot) => (snapshot.last_index, Membership::clone(&snapshot.membership)),
             None => (0, config.membership.clone()),
         };
-        let mut node = Self {
+        // A membership applies from when it is in the log, so those of uncommitted entries count, too.
+        let later = restored.memberships().filter(|(index, _)| *index > commit);
+        let memberships = std::iter::once(initial).chain(later.map(|(index, it)| (index, it.clone()))).collect();
+        let Restored { term, voted_for, snapshot, base_index, base_term, evicted, entries } = restored;
+        let node = Self {
             random: fastrand::Rng::with_seed(config.seed),
             config,
             now,
             term,
             voted_for,
             leader: None,
-            log: Log::restored(base_index, base_term, entries),
+            log: Log::restored(base_index, base_term, evicted, entries),
             commit,
             snapshot,
-            memberships: vec![initial],
+            memberships,
             disk: DiskSpace::Free,
             links: Links::default(),
             position: 0,
@@ -111,11 +114,6 @@ impl Node {
             effects: Effects::default(),
         };
         assert!(node.log.last_index() >= commit, "the log ends before the snapshot");
-        // A membership applies from when it is in the log, so those of uncommitted entries count, too.
-        for index in commit + 1..=node.log.last_index() {
-            node.note_membership(index);
-        }
-        node.effects = Effects::default();
         node
     }
 
@@ -231,7 +229,7 @@ impl Node {
         // A transfer may take minutes. If the entries after it were removed meanwhile, its receiver would
         // need yet another snapshot, and might never catch up.
         if let Some(sent) = sent.filter(|sent| *sent < index)
-            && self.log.bytes(sent, self.log.last_index()) <= self.config.transfer_bytes_max
+            && self.log.estimate_bytes_after(sent) <= self.config.transfer_bytes_max
         {
             index = sent;
         }
@@ -244,6 +242,11 @@ impl Node {
         self.memberships.retain(|(since, _)| *since > snapshot.last_index);
         self.memberships.insert(0, (snapshot.last_index, membership));
         self.snapshot = Some(snapshot);
+    }
+
+    /// Frees the memory of old entries.
+    pub(super) fn evict(&mut self) {
+        self.log.evict(self.commit, self.config.log_cache_bytes);
     }
 
     /// Whether the newest snapshot is on the disk.

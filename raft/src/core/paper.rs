@@ -6,6 +6,7 @@ mod bugs;
 mod changes;
 mod commit;
 mod election;
+mod evicted;
 mod random;
 mod replication;
 mod snapshot;

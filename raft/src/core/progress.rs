@@ -8,6 +8,7 @@
 //! round of the message that it answers tells when the node said so, relative to everything else that was
 //! sent.
 
+mod backfill;
 mod inflight;
 mod snapshot;
 mod view;
@@ -15,6 +16,7 @@ mod view;
 use super::io::Time;
 use crate::services::raft::{Incarnation, Index, Round, SnapshotMeta};
 
+use backfill::Backfill;
 pub(super) use inflight::Carried;
 use inflight::Inflights;
 pub(super) use snapshot::PieceOutcome;
@@ -115,6 +117,7 @@ pub(super) struct Progress {
     piece_at: Time,
     /// The messages with entries, or the piece of a snapshot, that have no reply yet.
     inflight: Inflights,
+    backfill: Backfill,
 }
 
 impl Progress {
@@ -140,6 +143,7 @@ impl Progress {
             rtt_us: 0,
             piece_at: at.now,
             inflight: Inflights::default(),
+            backfill: Backfill::Idle,
         }
     }
 

@@ -10,8 +10,8 @@
 use super::change::Step;
 use super::io::{ChangeRefusal, ChangeResult, DiskSpace, MembershipChange, Token};
 use super::leader::Leadership;
-use super::log::entry_bytes;
 use super::node::Node;
+use super::size::entry_bytes;
 use super::{Core, State};
 use crate::services::raft::{Entry, Membership, NodeId, Payload};
 

@@ -1,7 +1,8 @@
 //! How a leader brings its log to the other nodes (Raft, 5.3).
 //!
 //! It first searches for the last entry that both logs share, with one message at a time. Then it pipelines messages,
-//! as many as the link carries. A node that needs compacted entries receives a snapshot, see `snapshot`.
+//! as many as the link carries. Evicted entries are loaded from the disk first. A node that needs compacted entries
+//! receives a snapshot, see `snapshot`.
 //!
 //! Replies and failures drive everything. A reply that acknowledges entries opens the window for the next
 //! ones. A conflict moves the search back. A failure repeats a message at once, a few times, and otherwise
@@ -11,11 +12,11 @@
 //! The leader never relies on what it has sent. What a node has is what its newest reply acknowledges.
 
 use super::config::NEAR_WINDOW_APPENDS;
-use super::io::{Request, Time};
+use super::io::{EntrySpan, Request, Time};
 use super::leader::Leadership;
-use super::log::entry_bytes;
 use super::node::Node;
 use super::progress::{Carried, ConflictOutcome, Progress, ProgressState, Repeat};
+use super::size::entry_bytes;
 use crate::services::raft::{
     AppendEntriesArgs, AppendEntriesReply, AppendOutcome, Conflict, Entry, Index, NodeId, Round,
 };
@@ -75,25 +76,22 @@ impl Leadership {
                 ProgressState::Probe | ProgressState::Snapshot { .. } => progress.is_ready(),
                 ProgressState::Replicate => can_pipeline(progress, node, to),
             };
-            if !is_ready {
+            if !is_ready || !self.send(node, to) {
                 return;
             }
-            self.send(node, to);
         }
     }
 
     /// Sends at least one message, so that the node hears of the leader.
     pub(super) fn heartbeat(&mut self, node: &mut Node, to: NodeId) {
+        let round = self.round;
         let progress = self.progress_mut(to);
         match progress.state() {
             // Entries that may still be in flight are not sent again: either their reply comes, or the news that they
             // failed.
-            ProgressState::Probe if progress.awaits_reply() && progress.next() > node.log.base_index() => {
-                self.send_heartbeat(node, to);
-            }
-            ProgressState::Probe => self.send(node, to),
-            ProgressState::Replicate if can_pipeline(progress, node, to) => self.maybe_send_append(node, to),
-            ProgressState::Replicate => self.send_heartbeat(node, to),
+            ProgressState::Probe if progress.awaits_reply() && progress.next() > node.log.base_index() => {}
+            ProgressState::Probe => _ = self.send(node, to),
+            ProgressState::Replicate => self.maybe_send_append(node, to),
             ProgressState::Snapshot { .. } => {
                 let awaits_reply = progress.awaits_reply();
                 let in_flight_us = progress.inflight().oldest_sent_ago_us(node.now);
@@ -109,21 +107,49 @@ impl Leadership {
                 }
             }
         }
+        if self.round == round {
+            self.send_heartbeat(node, to);
+        }
     }
 
-    /// Sends the next entries or the next piece of a snapshot.
-    fn send(&mut self, node: &mut Node, to: NodeId) {
+    /// Sends the next entries or the next piece of a snapshot. Returns false if the entries must be loaded first.
+    fn send(&mut self, node: &mut Node, to: NodeId) -> bool {
         let progress = self.progress_mut(to);
         let next = progress.next();
         let has_entries = next > node.log.base_index();
         if matches!(progress.state(), ProgressState::Snapshot { .. }) || !has_entries {
+            progress.drop_loaded();
             self.send_snapshot(node, to);
-            return;
+            return true;
         }
         // A message that takes long blocks the heartbeats behind it, so a slow link gets small messages.
         let bytes_max = node.config.append_bytes_max.min(node.window_bytes(to));
-        let entries = node.log.slice(next, node.config.append_entries_max, bytes_max);
+        let entries = if let Some(span) = node.log.evicted(next) {
+            let Some(entries) = progress.loaded(node.config.append_entries_max, bytes_max) else {
+                if progress.begin_load() {
+                    node.effects.loads.push((to, span));
+                }
+                return false;
+            };
+            entries
+        } else {
+            progress.drop_loaded();
+            node.log.slice(next, node.config.append_entries_max, bytes_max)
+        };
         self.send_entries(node, to, next - 1, entries);
+        true
+    }
+
+    /// The host has loaded entries for a node.
+    pub(super) fn on_loaded(&mut self, node: &mut Node, to: NodeId, span: EntrySpan, mut entries: Vec<Entry>) {
+        let Some(progress) = self.progress.get_mut(&to) else { return };
+        // An earlier leadership may have asked for them. If the last one is still in the log, so are those before it
+        // (Raft, 5.3).
+        if node.log.term_at(span.first + entries.len() as u64 - 1) != Some(span.term) {
+            entries.clear();
+        }
+        progress.on_loaded(span, entries);
+        self.maybe_send_append(node, to);
     }
 
     /// Sends an append without entries.

@@ -6,14 +6,15 @@
 use std::time::Duration;
 
 use super::config::RaftConfig;
-use super::io::{RaftRole, Request, Time};
+use super::io::{EntrySpan, RaftRole, Request, Time};
 use super::leader::quorum_timeout_us;
 use super::{Committed, Core, State};
 use crate::services::raft::{Entry, Index, Member, Membership, NodeId, SnapshotMeta, Term};
 
 impl Core {
     /// What the state machine needs next after the entry `after`: committed entries of about `bytes_max` bytes, or a
-    /// snapshot if they are compacted. `None` if there is nothing yet.
+    /// snapshot if they are compacted. `None` if there is nothing yet, or if the next entry is
+    /// [evicted](Self::evicted).
     pub fn committed(&self, after: Index, bytes_max: usize) -> Option<Committed> {
         if after < self.node.log.base_index() {
             let snapshot = self.node.snapshot.as_ref().filter(|_| self.node.snapshot_is_durable());
@@ -112,7 +113,18 @@ impl Core {
         self.node.log.base_index()
     }
 
-    /// The entry at `index`, if the log contains it.
+    /// The term of the entry at `index`, if the log contains it or it is the last compacted one.
+    pub fn term_at(&self, index: Index) -> Option<Term> {
+        self.node.log.term_at(index)
+    }
+
+    /// What to read from the disk if the entry at `index` is in the log and not in memory: it, and the durable entries
+    /// of its term after it. They need not be committed.
+    pub fn evicted(&self, index: Index) -> Option<EntrySpan> {
+        self.node.log.evicted(index)
+    }
+
+    /// The entry at `index`, if the log contains it and has not evicted it.
     pub fn entry(&self, index: Index) -> Option<&Entry> {
         self.node.log.get(index)
     }

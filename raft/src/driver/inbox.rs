@@ -5,8 +5,9 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use traitwire::{RpcError, RpcResult};
 
-use crate::core::{ChangeResult, Core, MembershipChange, ProposalResult, ReadResult, Reply, Request, Sent};
-use crate::services::raft::{Command, Membership, NodeId, SnapshotMeta};
+use crate::core::{ChangeResult, Core, EntrySpan, MembershipChange, ProposalResult, ReadResult, Reply, Request, Sent};
+use crate::services::raft::{Command, Entry, Membership, NodeId, SnapshotMeta};
+use crate::storage::StorageError;
 
 /// The greatest number of messages that wait for the driver.
 const INBOX_MAX: usize = 4_096;
@@ -16,6 +17,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Receives the result of a proposal.
 pub(crate) type ProposalCallback = Box<dyn FnOnce(ProposalResult) + Send>;
+
+/// The receiver of entries that are loaded from the disk.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Consumer {
+    StateMachine,
+    Node(NodeId),
+}
 
 /// A message to the driver.
 pub(crate) enum Inbound {
@@ -27,6 +35,8 @@ pub(crate) enum Inbound {
     Failed { to: NodeId, sent: Sent },
     /// The snapshot of which a piece should have been sent no longer exists.
     SnapshotGone { to: NodeId, sent: Sent },
+    /// Evicted entries were read from the disk.
+    Loaded { consumer: Consumer, span: EntrySpan, entries: Result<Vec<Entry>, StorageError> },
     /// A caller proposes commands. The driver reports the outcome directly, which saves a wake-up.
     Propose { commands: Vec<Command>, callback: ProposalCallback },
     /// A caller wants to read.

@@ -1,11 +1,13 @@
 //! Carries out the effects of the core. One task owns the core, and everything that happens to the node passes through
 //! that task's inbox.
 //!
-//! `disk` is the thread that writes, `peers` calls the other nodes, `changes` follows the membership.
+//! `disk` is the thread that writes, `peers` calls the other nodes, `changes` follows the membership, and
+//! `committed` feeds the state machine.
 
 mod alarm;
 mod changes;
 mod clock;
+mod committed;
 mod disk;
 mod inbox;
 mod peers;
@@ -14,6 +16,7 @@ mod state_log;
 mod status;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +27,7 @@ use self::alarm::Alarm;
 use self::changes::MembershipWatch;
 use self::clock::Clock;
 use self::disk::Disk;
+use self::inbox::Consumer;
 use self::peers::{Bounds, Peers};
 use self::proposals::Proposals;
 use self::state_log::{StateLog, log_received, log_space};
@@ -37,10 +41,11 @@ use super::core::{
 use super::digests::Digests;
 use super::metrics::RaftMetrics;
 use super::problems::Problems;
-use super::storage::{SnapshotAccess, StorageError};
+use super::storage::{EntryAccess, SnapshotAccess, StorageError};
 use super::transport::PeerTransport;
 use crate::services::raft::{AppendEntriesReply, Index, NodeId};
 
+pub(super) use committed::APPLY_BATCHES_MAX;
 pub(super) use disk::DiskWatch;
 pub(super) use inbox::{Inbound, Inbox};
 pub use status::Status;
@@ -48,18 +53,14 @@ pub use status::Status;
 /// The greatest number of messages that are taken from the inbox before their effects are carried out.
 const MESSAGES_PER_ROUND: usize = 512;
 
-/// The approximate size of a batch of committed entries for the state machine.
-const APPLY_BYTES: usize = 1 << 20;
-
-/// The greatest number of such batches that wait for the state machine.
-pub(super) const APPLY_BATCHES_MAX: usize = 16;
-
 /// The task that owns a core.
 pub(super) struct Driver {
     core: Core,
     clock: Clock,
     inbox: mpsc::Receiver<Inbound>,
+    own_inbox: mpsc::WeakSender<Inbound>,
     disk: Disk,
+    entries: EntryAccess,
     disk_space: DiskSpace,
     leader_commit_index: Index,
     state_log: StateLog,
@@ -73,6 +74,8 @@ pub(super) struct Driver {
     apply_stream: mpsc::Sender<Committed>,
     /// The last index that was handed to the state machine.
     handed_out: Index,
+    /// Whether the entries after it are being loaded.
+    loads_committed: bool,
     /// Names the next request or read.
     next_token: Token,
     answers: BTreeMap<Token, oneshot::Sender<Reply>>,
@@ -108,42 +111,34 @@ pub(super) struct Parts {
 impl Driver {
     /// Creates a driver, and receivers that follow the node's status and membership.
     pub(super) fn new(parts: Parts) -> std::io::Result<(Self, watch::Receiver<Status>, MembershipWatch)> {
-        let Parts {
-            core,
-            digests,
-            problems,
-            storage,
-            snapshots,
-            transport,
-            inbox: (sender, inbox),
-            apply_stream,
-            origin,
-            contacts,
-            metrics,
-        } = parts;
+        let Parts { core, storage, inbox: (sender, inbox), metrics, .. } = parts;
+        let entries = EntryAccess::new(&*storage);
         let disk = Disk::start(storage, metrics.clone())?;
         let state_log = StateLog::new(core.id());
         let disk_space = disk.report().space;
         let (status, watcher) = watch::channel(status_of(&core, disk_space, 0));
         let (membership, membership_watch) = watch::channel(Arc::default());
         let backlog = VecDeque::from([Input::Disk(disk_space)]);
-        let clock = Clock::new(origin, core.config().heartbeat);
+        let clock = Clock::new(parts.origin, core.config().heartbeat);
         let mut driver = Self {
             core,
             clock,
             inbox,
+            own_inbox: sender.clone(),
             disk,
+            entries,
             disk_space,
             leader_commit_index: 0,
             state_log,
             metrics,
             last_leader: None,
-            peers: Peers::new(transport, snapshots, sender, contacts),
-            digests,
-            problems,
+            peers: Peers::new(parts.transport, parts.snapshots, sender, parts.contacts),
+            digests: parts.digests,
+            problems: parts.problems,
             status,
-            apply_stream,
+            apply_stream: parts.apply_stream,
             handed_out: 0,
+            loads_committed: false,
             next_token: 0,
             answers: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -182,7 +177,7 @@ impl Driver {
             let follows_disk = self.disk.has_changed() || !has_room || !self.core.awaits_followers();
             // If there is room although entries are left, a snapshot must reach the disk first, and waiting for room
             // would not end.
-            let is_held_up = self.has_more_to_hand_out() && apply_stream.capacity() == 0;
+            let awaited_slots = self.slots_needed().filter(|slots| *slots > apply_stream.capacity());
             let latest = self.clock.begin_wait(self.core.next_deadline());
             let mut received = None;
             tokio::select! {
@@ -199,14 +194,15 @@ impl Driver {
                     }
                 }
                 count = self.inbox.recv_many(&mut round, MESSAGES_PER_ROUND), if has_room => received = Some(count),
-                _ = apply_stream.reserve(), if is_held_up => {}
+                _ = apply_stream.reserve_many(awaited_slots.unwrap_or(1)), if awaited_slots.is_some() => {}
                 () = alarm.by(latest) => {}
             }
             proposals::gather(&mut self.inbox, &mut round).await;
             self.clock.end_wait();
-            if received.is_some_and(|count| count == 0 || !self.take(&mut round)) {
+            let flow = if received == Some(0) { Break(Ok(())) } else { self.take(&mut round) };
+            if let Break(result) = flow {
                 self.carry_out();
-                return self.disk.close().await;
+                return self.disk.close().await.and(result.map_err(Arc::new));
             }
         }
     }
@@ -217,8 +213,8 @@ impl Driver {
         }
     }
 
-    /// Handles a round of messages. Returns false if the node must stop.
-    fn take(&mut self, round: &mut Vec<Inbound>) -> bool {
+    /// Handles a round of messages. Breaks with the result of the node if it must stop.
+    fn take(&mut self, round: &mut Vec<Inbound>) -> ControlFlow<Result<(), StorageError>> {
         let mut messages = round.drain(..).peekable();
         while let Some(message) = messages.next() {
             match message {
@@ -242,6 +238,11 @@ impl Driver {
                 }
                 Inbound::Failed { to, sent } => self.step(Input::Failed { to, sent }),
                 Inbound::SnapshotGone { to, sent } => self.step(Input::SnapshotGone { to, sent }),
+                Inbound::Loaded { consumer, span, entries } => {
+                    if let Err(error) = self.on_loaded(consumer, span, entries) {
+                        return Break(Err(error));
+                    }
+                }
                 Inbound::Propose { commands, callback } => {
                     let mut proposals = Proposals::first(commands, callback);
                     // Proposals that wait at the same time are combined: one write, and one message to each node.
@@ -274,10 +275,10 @@ impl Driver {
                 Inbound::Change { change, answer } => self.change(change, answer),
                 Inbound::Found { membership, answer } => self.found(membership, answer),
                 Inbound::Inspect(look) => look(&self.core),
-                Inbound::Stop => return false,
+                Inbound::Stop => return Break(Ok(())),
             }
         }
-        true
+        Continue(())
     }
 
     fn note_round_trip(&mut self, with: NodeId, took: Duration) {
@@ -304,7 +305,7 @@ impl Driver {
 
     /// Carries out the effects of a step, except those that `carry_out` handles once for a whole round.
     fn take_effects(&mut self, effects: Effects) {
-        let Effects { persist, requests, replies, proposed: _, reads, changes, events } = effects;
+        let Effects { persist, requests, loads, replies, proposed: _, reads, changes, events } = effects;
         // The messages of this step may be for members that it has added.
         if events.contains(&Event::Membership) {
             self.follow_membership();
@@ -325,6 +326,9 @@ impl Driver {
             if let Err(sent) = self.peers.send(to, request, bounds) {
                 self.backlog.push_back(Input::Failed { to, sent });
             }
+        }
+        for (to, span) in loads {
+            self.load(Consumer::Node(to), span);
         }
         for (token, reply) in replies {
             if let Some(answer) = self.answers.remove(&token) {
@@ -359,16 +363,7 @@ impl Driver {
         if let Some(batch) = self.persist.take() {
             self.disk.write(batch);
         }
-        while self.has_more_to_hand_out()
-            && let Ok(permit) = self.apply_stream.try_reserve()
-        {
-            let Some(committed) = self.core.committed(self.handed_out, APPLY_BYTES) else { break };
-            match &committed {
-                Committed::Entries { first, entries } => self.handed_out = first + entries.len() as u64 - 1,
-                Committed::Snapshot(snapshot) => self.handed_out = snapshot.last_index,
-            }
-            permit.send(committed);
-        }
+        self.hand_out();
         // A term that a crash may undo is not reported.
         if self.core.term_is_durable() {
             let status = status_of(&self.core, self.disk_space, self.leader_commit_index);
@@ -383,10 +378,6 @@ impl Driver {
                 let _gone = waiting.send(());
             }
         }
-    }
-
-    fn has_more_to_hand_out(&self) -> bool {
-        self.handed_out < self.core.commit_index() && !self.apply_stream.is_closed()
     }
 }
 

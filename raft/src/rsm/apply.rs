@@ -181,12 +181,11 @@ impl<M: RawStateMachine> Applier<M> {
 
     /// Begins a snapshot if the log has grown enough and no other one is being saved.
     fn snapshot_if_due(&mut self) {
-        let least = self.config.snapshot_log_bytes;
         let is_saving = self.saving.as_ref().is_some_and(|saving| !saving.is_finished());
-        if least == 0 || is_saving {
+        if self.config.snapshot_log_bytes == 0 || is_saving {
             return;
         }
-        let due = due_after(least, self.expected_snapshot_bytes(), self.jitter);
+        let due = due_after(self.config, self.expected_snapshot_bytes(), self.jitter);
         if self.log_bytes < due || self.comparison.is_disputed() {
             return;
         }
@@ -224,7 +223,7 @@ impl<M: RawStateMachine> Applier<M> {
     /// The size of the last snapshot, or less if the state has shrunk since.
     fn expected_snapshot_bytes(&self) -> usize {
         let last = self.snapshot_bytes.load(Ordering::Relaxed);
-        let is_large = last > self.config.snapshot_log_bytes;
+        let is_large = last.saturating_mul(self.config.snapshot_ratio) > self.config.snapshot_log_bytes;
         let estimate = is_large.then(|| locked(&self.replica).machine.snapshot_bytes_estimate()).flatten();
         estimate.and_then(|bytes| usize::try_from(bytes).ok()).map_or(last, |bytes| bytes.min(last))
     }
@@ -271,11 +270,10 @@ impl<M> Drop for Applier<M> {
     }
 }
 
-/// The size of the log at which the next snapshot is due. It is the `expected` size of that snapshot, so that saving a
-/// large state costs about as much as writing its log (Raft dissertation, 5.1.2), but at least `least`. Up to a quarter
-/// is subtracted, as `jitter` says, which is from 0 to 1.
-fn due_after(least: usize, expected: usize, jitter: f64) -> usize {
-    let bytes = expected.max(least);
+/// The size of the log at which the next snapshot is due, if that one will have `expected` bytes. Up to a quarter is
+/// subtracted, as `jitter` says, which is from 0 to 1.
+fn due_after(config: RsmConfig, expected: usize, jitter: f64) -> usize {
+    let bytes = expected.saturating_mul(config.snapshot_ratio).max(config.snapshot_log_bytes);
     bytes - (bytes as f64 * EARLIEST * jitter) as usize
 }
 
@@ -321,9 +319,10 @@ mod tests {
 
     #[test]
     fn large_states_are_saved_less_often() {
-        for (last, latest) in [(0, 1_000), (1_000, 1_000), (2_000, 2_000), (1_000_000, 1_000_000)] {
-            assert_eq!(due_after(1_000, last, 0.0), latest);
-            assert_eq!(due_after(1_000, last, 1.0), latest / 4 * 3);
+        for (last, snapshot_ratio, latest) in [(0, 4, 1_000), (250, 4, 1_000), (2_000, 4, 8_000), (2_000, 0, 1_000)] {
+            let config = RsmConfig { snapshot_log_bytes: 1_000, snapshot_ratio };
+            assert_eq!(due_after(config, last, 0.0), latest);
+            assert_eq!(due_after(config, last, 1.0), latest / 4 * 3);
         }
     }
 

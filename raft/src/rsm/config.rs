@@ -7,6 +7,7 @@ use std::time::Duration;
 use traitwire::HttpClientSource;
 use traitwire::http::HeaderValue;
 
+use crate::core::LOG_CACHE_BYTES;
 use crate::services::raft::{ClusterId, NodeId};
 use crate::url::{InvalidUrl, ServerUrl};
 
@@ -45,6 +46,8 @@ pub struct NodeConfig {
     pub schema: Option<HeaderValue>,
     /// See [`NodeConfig::rsm`].
     pub rsm: RsmConfig,
+    /// See [`NodeConfig::log_cache_bytes`].
+    pub log_cache_bytes: usize,
     /// See [`NodeConfig::election_timeout`].
     pub election_timeout: Duration,
     /// See [`NodeConfig::heartbeat`].
@@ -56,14 +59,17 @@ pub struct NodeConfig {
 /// The settings of an [`RsmHandle`](super::RsmHandle).
 #[derive(Clone, Copy, Debug)]
 pub struct RsmConfig {
-    /// A snapshot is taken once the log reaches this size, 64 MiB by default, or the size of the last snapshot if that
-    /// is larger. Up to a quarter is subtracted at random. The log is kept in memory too. 0 disables snapshots.
+    /// The least size of the log at which a snapshot is taken, 64 MiB by default. Up to a quarter is subtracted at
+    /// random. 0 disables snapshots.
     pub snapshot_log_bytes: usize,
+    /// If this many times the size of the last snapshot is more, the log grows to that; 4 by default. A larger ratio
+    /// spends less time on snapshots, but needs more disk and a longer replay at a start (Raft dissertation, 5.1.2).
+    pub snapshot_ratio: usize,
 }
 
 impl Default for RsmConfig {
     fn default() -> Self {
-        Self { snapshot_log_bytes: 64 << 20 }
+        Self { snapshot_log_bytes: 64 << 20, snapshot_ratio: 4 }
     }
 }
 
@@ -84,6 +90,7 @@ impl NodeConfig {
             join: None,
             schema: None,
             rsm: RsmConfig::default(),
+            log_cache_bytes: LOG_CACHE_BYTES,
             election_timeout: Duration::from_millis(200),
             heartbeat: Duration::from_millis(50),
             http: None,
@@ -140,6 +147,14 @@ impl NodeConfig {
     #[must_use]
     pub fn rsm(mut self, config: RsmConfig) -> Self {
         self.rsm = config;
+        self
+    }
+
+    /// How many bytes of its newest entries a node keeps in memory; 128 MiB by default. It reads older ones from the
+    /// disk when it starts, and for nodes that are far behind.
+    #[must_use]
+    pub fn log_cache_bytes(mut self, bytes: usize) -> Self {
+        self.log_cache_bytes = bytes;
         self
     }
 

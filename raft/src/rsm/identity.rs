@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::config::NodeConfig;
 use super::error::OpenError;
 use crate::core::Restored;
-use crate::services::raft::{Incarnation, Membership, NodeId, Payload};
+use crate::services::raft::{Incarnation, Membership, NodeId};
 use crate::storage::{Disk, IdentityFile, NodeIdentity, Standing};
 
 /// Reads the owner of a folder, before anything in it is changed.
@@ -86,16 +86,12 @@ fn begin(identity: &mut NodeIdentity, config: &NodeConfig) {
 
 /// Whether a node has no term, entries or snapshot: it has promised nothing, or has lost its promises.
 pub(super) fn is_empty(restored: &Restored) -> bool {
-    let Restored { term, voted_for, snapshot, base_index, base_term: _, entries } = restored;
-    *term == 0 && voted_for.is_none() && snapshot.is_none() && *base_index == 0 && entries.is_empty()
+    restored.term == 0 && restored.voted_for.is_none() && restored.snapshot.is_none() && restored.last_index() == 0
 }
 
 /// The newest membership in a log or its snapshot.
 pub(super) fn membership(restored: &Restored) -> Option<&Membership> {
-    let in_log = restored.entries.iter().rev().find_map(|entry| match &entry.payload {
-        Payload::Membership(membership) => Some(&**membership),
-        Payload::Blank | Payload::Command(_) => None,
-    });
+    let in_log = restored.memberships().next_back().map(|(_, membership)| membership);
     in_log.or_else(|| restored.snapshot.as_ref().map(|snapshot| &*snapshot.membership))
 }
 

@@ -44,7 +44,8 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let disk = Arc::new(RealDisk::new(data).map_err(failed)?);
         let found = identity::read(&*disk, config)?;
         let whose = Identity { cluster: cluster.clone(), node: *id };
-        let opened = Wal::open(disk.clone(), whose, WalConfig::default())?;
+        let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::default() };
+        let opened = Wal::open(disk.clone(), whose, wal_config)?;
         log_recovery(*id, &opened.restored);
         let file = Arc::new(identity::settle(disk, config, found, &opened.restored)?);
         let NodeIdentity { static_members, skipped, .. } = file.get();
@@ -54,6 +55,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
             .incarnation(file.ids().0)
             .election_timeout(config.election_timeout)
             .heartbeat(config.heartbeat);
+        raft_config.log_cache_bytes = config.log_cache_bytes;
         if rsm.snapshot_log_bytes > 0 {
             // Followers that are behind need some old entries. Their size depends on how large the log gets between
             // snapshots.
@@ -80,7 +82,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
 }
 
 fn log_recovery(id: NodeId, restored: &Restored) {
-    let last_index = restored.base_index + restored.entries.len() as u64;
+    let last_index = restored.last_index();
     let snapshot_index = restored.snapshot.as_ref().map(|snapshot| snapshot.last_index);
     if restored.term == 0 && last_index == 0 && snapshot_index.is_none() {
         tracing::info!(id, "the data folder is new");

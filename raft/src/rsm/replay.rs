@@ -2,34 +2,30 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
-use std::sync::Arc;
 
 use super::RawStateMachine;
 use super::replica::{self, Replica};
 use crate::FatalError;
 use crate::SnapshotReader;
-use crate::core::Restored;
 use crate::services::raft::Index;
-use crate::storage::Snapshots;
+use crate::storage::Opened;
 
 /// Restores a snapshot to `machine`, which is in its initial state, and applies all entries of the log, committed or
 /// not, except for those in `skipped`. Returns the state in the format of a snapshot.
 pub(crate) fn replay<M: RawStateMachine>(
     machine: M,
     skipped: BTreeSet<Index>,
-    restored: &Restored,
-    snapshots: &Arc<dyn Snapshots>,
+    opened: &Opened,
 ) -> Result<Box<dyn Read + Send>, FatalError> {
     let mut replica = Replica::new(machine, skipped);
-    if let Some(meta) = &restored.snapshot {
+    if let Some(meta) = &opened.restored.snapshot {
         let index = meta.last_index;
-        let reader = io::BufReader::new(SnapshotReader::new(snapshots.clone(), meta.clone()));
+        let reader = io::BufReader::new(SnapshotReader::new(opened.storage.snapshots(), meta.clone()));
         replica.restore(index, reader).map_err(|error| FatalError::Snapshot { index, error: error.into() })?;
     }
-    for (index, entry) in (restored.base_index + 1..).zip(&restored.entries) {
-        if index > replica.applied {
-            replica.apply(index, entry)?;
-        }
+    for read in opened.entries_from(replica.applied + 1) {
+        let (index, entry) = read.map_err(|error| FatalError::Disk(error.into()))?;
+        replica.apply(index, &entry)?;
     }
     Ok(Box::new(replica.snapshot()))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::super::core::{Op, Restored};
+use super::super::core::{Evicted, Op, Restored, entry_bytes};
 use crate::services::raft::{Entry, Index, NodeId, SnapshotMeta, Term};
 
 /// The state of a stream without its entries.
@@ -88,48 +88,68 @@ fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String>
 
 /// The state of a stream with its entries.
 ///
-/// Invariant: `entries` ends with the one at `head.last_index`. It may begin with compacted entries, because removing
-/// them at once would cost too much. If the stream is read from its middle, it may also begin too late; see
-/// [`LogState::gap`].
+/// Invariant: `evicted` and `entries` are consecutive, are not compacted, and end with the entry at `head.last_index`.
+/// If the stream is read from its middle, they may begin too late; see [`LogState::gap`].
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogState {
     pub(super) head: LogHead,
+    evicted: Evicted,
     entries: VecDeque<Entry>,
+    /// The size of `entries`.
+    bytes: usize,
 }
 
 impl LogState {
     /// The state in the middle of a stream, without the entries before that place.
     pub(super) fn at(head: LogHead) -> Self {
-        Self { head, entries: VecDeque::new() }
+        Self { head, ..Self::default() }
     }
 
     /// Applies the next operation of the stream. The error says why the operation cannot come next.
     pub(super) fn apply(&mut self, op: Op) -> Result<(), String> {
-        let last_before = self.head.last_index;
+        let before_memory = self.before_memory();
         if let Some(change) = Change::from_op(&op) {
             self.head.apply(change)?;
         }
-        match op {
-            Op::Truncate(_) => {
-                let removed = usize_of(last_before - self.head.last_index);
-                self.entries.truncate(self.entries.len().saturating_sub(removed));
+        let count = self.entries.len();
+        let count_up_to = |index: Index| usize_of(index.saturating_sub(before_memory).min(count as u64));
+        let removed = match op {
+            Op::Truncate(first) => {
+                self.evicted.truncate(first);
+                count_up_to(first - 1)..count
             }
-            Op::Append { entries, .. } => self.entries.extend(entries),
-            Op::Install { keep_suffix, .. } => {
-                if !keep_suffix || self.head.last_index != last_before {
-                    self.entries.clear();
-                }
-                self.drop_compacted();
+            Op::Append { entries, .. } => {
+                self.bytes += entries.iter().map(entry_bytes).sum::<usize>();
+                self.entries.extend(entries);
+                return Ok(());
             }
-            Op::Compact { .. } => self.drop_compacted(),
-            Op::Vote { .. } | Op::SnapshotPiece { .. } => {}
-        }
+            Op::Install { keep_suffix: false, .. } => {
+                self.evicted = Evicted::default();
+                0..count
+            }
+            Op::Install { .. } | Op::Compact { .. } => {
+                self.evicted.compact(self.head.base_index);
+                0..count_up_to(self.head.base_index)
+            }
+            Op::Vote { .. } | Op::SnapshotPiece { .. } => return Ok(()),
+        };
+        self.bytes -= self.entries.drain(removed).map(|entry| entry_bytes(&entry)).sum::<usize>();
         Ok(())
+    }
+
+    /// Evicts the oldest entries until at most `bytes_max` are in memory.
+    pub(super) fn evict(&mut self, bytes_max: usize) {
+        while self.bytes > bytes_max
+            && let Some(entry) = self.entries.pop_front()
+        {
+            self.bytes -= entry_bytes(&entry);
+            self.evicted.push(self.before_memory(), &entry);
+        }
     }
 
     /// The first and last index of the entries that are missing between the compacted ones and the first one here.
     pub(super) fn gap(&self) -> Option<(Index, Index)> {
-        let before_first = self.before_first();
+        let before_first = self.before_memory() - self.evicted.count();
         (before_first > self.head.base_index).then(|| (self.head.base_index + 1, before_first))
     }
 
@@ -151,45 +171,35 @@ impl LogState {
     }
 
     /// The state with which the core starts.
-    pub(super) fn restored(mut self, snapshot: Option<SnapshotMeta>) -> Restored {
-        self.entries.drain(..self.compacted());
+    pub(super) fn restored(self, snapshot: Option<SnapshotMeta>) -> Restored {
         Restored {
             term: self.head.term,
             voted_for: self.head.voted_for,
             snapshot,
             base_index: self.head.base_index,
             base_term: self.head.base_term,
+            evicted: self.evicted,
             entries: self.entries.into(),
         }
     }
 
-    /// The entries that are not compacted.
+    /// The entries in memory.
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().skip(self.compacted())
+        self.entries.iter()
     }
 
     fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.head.base_index {
             return Some(self.head.base_term);
         }
-        let place = index.checked_sub(self.before_first() + 1)?;
-        self.entries.get(usize_of(place)).map(|entry| entry.term)
-    }
-
-    fn before_first(&self) -> Index {
-        self.head.last_index - self.entries.len() as u64
-    }
-
-    fn compacted(&self) -> usize {
-        usize_of(self.head.base_index.saturating_sub(self.before_first())).min(self.entries.len())
-    }
-
-    /// Removes compacted entries once they are half of all, so that each entry is moved at most twice on average.
-    fn drop_compacted(&mut self) {
-        let compacted = self.compacted();
-        if compacted * 2 > self.entries.len() {
-            self.entries.drain(..compacted);
+        match index.checked_sub(self.before_memory() + 1) {
+            Some(place) => self.entries.get(usize_of(place)).map(|entry| entry.term),
+            None => self.evicted.span_from(index).map(|span| span.term),
         }
+    }
+
+    fn before_memory(&self) -> Index {
+        self.head.last_index - self.entries.len() as u64
     }
 }
 
@@ -205,11 +215,14 @@ mod tests {
     use crate::services::raft::Payload;
 
     fn check_gap(ops: &[Op], expected: Option<(Index, Index)>) {
-        let mut state = LogState::at(LogHead { base_index: 4, last_index: 9, ..LogHead::default() });
-        for op in ops {
-            state.apply(op.clone()).unwrap();
+        for cache_bytes in [0, usize::MAX] {
+            let mut state = LogState::at(LogHead { base_index: 4, last_index: 9, ..LogHead::default() });
+            for op in ops {
+                state.apply(op.clone()).unwrap();
+                state.evict(cache_bytes);
+            }
+            assert_eq!(state.gap(), expected, "{ops:?}");
         }
-        assert_eq!(state.gap(), expected, "{ops:?}");
     }
 
     /// A stream that is read from its middle: entries 5 to 9 are missing, unless it turns out that nobody needs them.

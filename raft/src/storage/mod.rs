@@ -5,6 +5,7 @@
 //! - [`Memory`]: for tests and benchmarks.
 
 pub mod disk;
+mod evicted;
 mod identity_file;
 mod log_state;
 mod memory;
@@ -30,6 +31,8 @@ use crate::services::raft::{NodeId, SnapshotBytes, SnapshotMeta};
 use paced::Paced;
 
 pub use disk::{Disk, DiskFile, DiskLock, RealDisk};
+pub(crate) use evicted::EntryAccess;
+pub use evicted::EntryReader;
 pub use identity_file::{IdentityFile, NodeIdentity, Standing};
 pub use memory::Memory;
 pub use persister::PersisterStorage;
@@ -96,6 +99,11 @@ pub trait Storage: Send {
 
     /// The snapshots, which other threads may save and read at the same time.
     fn snapshots(&self) -> Arc<dyn Snapshots>;
+
+    /// Reads entries in other threads. By default there is no reader, and a node keeps its whole log in memory.
+    fn entry_reader(&self) -> Option<Arc<dyn EntryReader>> {
+        None
+    }
 }
 
 /// The snapshots of one node: the newest complete one, and the received part of another.

@@ -14,7 +14,7 @@ const REST_PER_WORK: u32 = 3;
 const REST_MAX: Duration = Duration::from_millis(100);
 
 /// The snapshot stops resting while the log's growth exceeds the bytes saved by this much. The log cannot be compacted
-/// before the snapshot is complete, and would fill the memory.
+/// before the snapshot is complete, and would fill the disk.
 const LOG_LEAD_BYTES_MAX: u64 = 128 << 20;
 
 /// A reader that rests now and then. It blocks its thread.

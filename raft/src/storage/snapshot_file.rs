@@ -97,7 +97,7 @@ impl Writer {
         })
     }
 
-    /// Marks a snapshot that nobody waits for. It is synced in smaller steps, and stays out of the system's cache.
+    /// Marks a snapshot that this node takes. It is synced in smaller steps, and stays out of the system's cache.
     pub(super) fn in_background(self) -> Self {
         Self { is_in_background: true, ..self }
     }

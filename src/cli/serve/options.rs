@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use traitwire::{AllowedHost, AllowedOrigin, HttpServer};
+use traitwire_kv::kv_raft::raft::core::LOG_CACHE_BYTES;
 use traitwire_kv::kv_raft::rsm::RsmConfig;
 use traitwire_kv::url::ServerUrl;
 
@@ -14,11 +15,17 @@ use crate::cli::logging::LogOptions;
 /// Options that are the same for all nodes of a cluster. `cluster` passes them on to its nodes.
 #[derive(clap::Args, Clone)]
 pub(in crate::cli) struct NodeOptions {
-    /// Take a snapshot once the log reaches this size, or the size of the last snapshot if that is larger. A random
-    /// part of up to a quarter is subtracted, so that the nodes do not all take snapshots at once. 0 disables
-    /// snapshots.
+    /// Take a snapshot once the log reaches this size, or later as --snapshot-ratio says. A random part of up to a
+    /// quarter is subtracted, so that the nodes do not all take snapshots at once. 0 disables snapshots.
     #[arg(long, value_name = "BYTES", default_value_t = RsmConfig::default().snapshot_log_bytes)]
     pub(super) snapshot_log_bytes: usize,
+    /// Let the log grow to this many times the size of the last snapshot. A larger ratio makes writes to a large store
+    /// faster, but needs more disk and a longer start.
+    #[arg(long, value_name = "N", default_value_t = RsmConfig::default().snapshot_ratio)]
+    pub(super) snapshot_ratio: usize,
+    /// Keep this much of the log in memory. Older entries are read from the disk when they are needed.
+    #[arg(long, value_name = "BYTES", default_value_t = LOG_CACHE_BYTES)]
+    pub(super) log_cache_bytes: usize,
     /// Allow web pages of this origin to use the store, such as https://example.com. By default only the pages of the
     /// node itself are allowed. Can be repeated.
     #[arg(long, value_name = "ORIGIN,…", value_delimiter = ',')]
@@ -56,6 +63,8 @@ impl NodeOptions {
         let time = |time: Duration| format!("{}ms", time.as_millis());
         let options = [
             ("--snapshot-log-bytes", self.snapshot_log_bytes.to_string()),
+            ("--snapshot-ratio", self.snapshot_ratio.to_string()),
+            ("--log-cache-bytes", self.log_cache_bytes.to_string()),
             ("--election-timeout", time(self.election_timeout)),
             ("--heartbeat", time(self.heartbeat)),
         ];
@@ -75,6 +84,8 @@ impl NodeOptions {
     pub(super) fn settings(&self) -> Value {
         json!({
             "snapshot_log_bytes": self.snapshot_log_bytes,
+            "snapshot_ratio": self.snapshot_ratio,
+            "log_cache_bytes": self.log_cache_bytes,
             "election_timeout_ms": self.election_timeout.as_millis(),
             "heartbeat_ms": self.heartbeat.as_millis(),
             "allow_origin": self.allow_origin.iter().map(ToString::to_string).collect::<Vec<_>>(),

@@ -4,7 +4,7 @@
 //! All of it comes from a separate random stream, so that runs without changes do not depend on it.
 
 use crate::network::Span;
-use crate::plan::{Plan, SECOND_US, SeededBug, pick};
+use crate::plan::{HostSettings, Plan, SECOND_US, SeededBug, pick};
 
 /// How the membership changes in a run.
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +83,8 @@ impl Plan {
             fault_gap_us: Span::new(slower * min, slower * max),
             busy_us: pick(random, &[5, 10]) * SECOND_US,
             changes: Some(changes),
+            // The rules for memberships look at old entries, which must therefore stay in memory.
+            host: HostSettings { log_cache_bytes: usize::MAX, ..plan.host },
             ..plan
         }
     }

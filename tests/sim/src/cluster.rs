@@ -1,5 +1,6 @@
 //! A cluster in simulated time: its events, and what they do.
 
+mod evicted;
 mod host;
 mod idle;
 mod inspect;
@@ -8,7 +9,7 @@ mod serve;
 mod shutdown;
 mod snapshot;
 
-use traitwire_raft::core::{Core, Input, Reply, Request, Sent, Time};
+use traitwire_raft::core::{Core, EntrySpan, Input, Reply, Request, Sent, Time};
 use traitwire_raft::services::raft::{NodeId, Sender};
 
 use crate::client::{ClientEvent, Clients};
@@ -69,6 +70,8 @@ pub struct Counts {
     pub bytes: u64,
     /// Snapshots that a state machine received.
     pub restores: u64,
+    /// Reads of evicted entries.
+    pub loads: u64,
     /// Nodes that went down.
     pub crashes: u64,
     /// Commands that were proposed and not refused.
@@ -123,6 +126,7 @@ pub(crate) enum NodeEvent {
     Reply { from: NodeId, call: CallId, reply: Reply },
     Broken { call: CallId },
     SnapshotGone { of: u64, to: NodeId, sent: Sent },
+    Load { of: u64, to: NodeId, span: EntrySpan },
     CallsExpire(u64),
     Deadline(u64),
     Synced(u64),
@@ -273,6 +277,7 @@ impl Cluster {
             NodeEvent::Reply { .. }
             | NodeEvent::Broken { .. }
             | NodeEvent::SnapshotGone { .. }
+            | NodeEvent::Load { .. }
             | NodeEvent::CallsExpire(_)
             | NodeEvent::Deadline(_)
             | NodeEvent::Synced(_)
@@ -293,6 +298,7 @@ impl Cluster {
             NodeEvent::SnapshotGone { of, to, sent } if of == number => {
                 self.step(id, Input::SnapshotGone { to, sent }).map(drop)
             }
+            NodeEvent::Load { of, to, span } if of == number => self.load_for(id, to, span),
             NodeEvent::CallsExpire(of) if of == number => self.expire_calls(id),
             NodeEvent::Deadline(of) if of == number => self.at_deadline(id),
             NodeEvent::Synced(of) if of == number => self.at_synced(id),
@@ -302,6 +308,7 @@ impl Cluster {
             NodeEvent::CheckSpace(of) if of == number => self.check_space(id),
             NodeEvent::Stop(of) if of == number => self.stop(id),
             NodeEvent::SnapshotGone { .. }
+            | NodeEvent::Load { .. }
             | NodeEvent::CallsExpire(_)
             | NodeEvent::Deadline(_)
             | NodeEvent::Synced(_)
@@ -342,14 +349,13 @@ impl Cluster {
                 return Err(Violation::new(Rule::Storage, format!("node {id} cannot start: {error}")));
             }
         };
+        self.invariants.on_restart(id, &evicted::whole_log(id, &opened)?)?;
         let mut restored = opened.restored;
-        self.invariants.on_restart(id, &restored)?;
         if self.plan.has(HostBug::RestartWithoutVote) {
             restored.voted_for = None;
         }
         if self.plan.has(HostBug::RestartWithoutTerm) {
-            (restored.term, restored.voted_for) =
-                (restored.entries.last().map_or(restored.base_term, |it| it.term), None);
+            (restored.term, restored.voted_for) = (restored.last_term(), None);
         }
         let seed = mix(mix(self.plan.seed, id), number);
         let config = self.core_config_of(id, seed);

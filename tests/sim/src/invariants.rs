@@ -169,15 +169,18 @@ impl Invariants {
     /// A node commits an entry. Returns whether it is the first one to do so.
     fn note_commit(&mut self, folder: FolderId, core: &Core, index: Index) -> Result<bool, Violation> {
         // The entries that a snapshot covers were checked when it was installed.
-        let Some(entry) = core.entry(index) else { return Ok(false) };
-        let found = Committed { term: entry.term, payload: hash_entry(entry), by_term: core.term() };
+        let Some(term) = core.term_at(index).filter(|_| index > core.base_index()) else { return Ok(false) };
+        // Each entry was noted when it was appended. By now it may be evicted.
+        let seen = self.history(folder).entries[place(index)].iter().find(|seen| seen.term == term);
+        let payload = seen.expect("the entry was appended").payload;
+        let found = Committed { term, payload, by_term: core.term() };
         let with_changes = self.with_changes;
         let newest = self.folders[folder].newest_membership;
         let history = self.history_mut(folder);
         let Some(known) = history.committed.get(place(index)) else {
             assert_eq!(place(index), history.committed.len(), "entries are committed in order");
             history.committed.push(found);
-            if with_changes {
+            if with_changes && let Some(entry) = core.entry(index) {
                 history.note_decision(core, newest, index, entry);
             }
             return Ok(true);
@@ -222,7 +225,7 @@ impl Invariants {
             return Ok(());
         }
         let needed = committed[place(index)].term;
-        let has = core.entry(index).map(|entry| entry.term);
+        let has = core.term_at(index);
         ensure(has == Some(needed), Rule::LeaderCompleteness, || {
             format!("node {id} leads term {term}; at {index}, where term {needed} is committed, it has {has:?}")
         })
@@ -282,8 +285,8 @@ impl Invariants {
         first: Index,
         entries: &[Entry],
     ) -> Result<(), Violation> {
-        let mut prev_term = match core.entry(first - 1) {
-            Some(entry) => entry.term,
+        let mut prev_term = match core.term_at(first - 1).filter(|_| first - 1 > core.base_index()) {
+            Some(term) => term,
             // The base of the log, which is committed.
             None => (first - 1)
                 .checked_sub(1)

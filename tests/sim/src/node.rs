@@ -158,7 +158,7 @@ impl Node {
     /// Reads the disk.
     pub(crate) fn open(&self, settings: &HostSettings) -> Result<Opened, StorageError> {
         let identity = Identity { cluster: "simulated".to_owned(), node: self.id };
-        let options = WalConfig { segment_bytes: settings.segment_bytes };
+        let options = WalConfig { segment_bytes: settings.segment_bytes, cache_bytes: settings.log_cache_bytes };
         Wal::open(Arc::new(self.disk.clone()), identity, options)
     }
 

@@ -2,7 +2,7 @@
 
 use traitwire_kv::bugs::ServiceBug;
 use traitwire_raft::bugs::RsmBug;
-use traitwire_raft::core::{Bug, RaftConfig};
+use traitwire_raft::core::{Bug, LOG_CACHE_BYTES, RaftConfig};
 use traitwire_raft::services::raft::{Membership, NodeId};
 
 pub use crate::change_plan::{ChangePlan, Changes};
@@ -87,6 +87,8 @@ pub struct HostSettings {
     pub ballast_bytes: usize,
     /// The bytes of a segment of the log.
     pub segment_bytes: u64,
+    /// How many bytes of entries stay in memory.
+    pub log_cache_bytes: usize,
     /// How long a log is idle before its storage is notified.
     pub idle_us: u64,
     /// The most that clocks are fast or slow, in millionths.
@@ -145,7 +147,7 @@ impl Plan {
             fault_gap_us: Span::new(gap_us / 4, 2 * gap_us),
             busy_us: pick(random, &[5, 10, 20]) * SECOND_US,
             load: Load::draw(random),
-            host: HostSettings::draw(random),
+            host: HostSettings { log_cache_bytes: log_cache_bytes(seed), ..HostSettings::draw(random) },
             core: CoreSettings::draw(random),
             changes: None,
             bug,
@@ -187,6 +189,7 @@ impl Plan {
         };
         let mut config = RaftConfig::new(id, membership, seed).bug(bug);
         config.piece_bytes_max = self.host.piece_bytes;
+        config.log_cache_bytes = self.host.log_cache_bytes;
         config.append_entries_max = self.core.append_entries_max;
         config.append_bytes_max = self.core.append_bytes_max;
         config.inflight_appends_max = self.core.inflight_appends_max;
@@ -225,6 +228,7 @@ impl HostSettings {
         piece_bytes: 1 << 16,
         ballast_bytes: 0,
         segment_bytes: 1 << 16,
+        log_cache_bytes: LOG_CACHE_BYTES,
         idle_us: 50_000,
         clock_drift: 0,
     };
@@ -241,6 +245,7 @@ impl HostSettings {
             piece_bytes: pick(random, &[16, 50, 200, 1 << 16]),
             ballast_bytes: 0,
             segment_bytes: pick(random, &[1 << 11, 1 << 13, 1 << 15]),
+            log_cache_bytes: LOG_CACHE_BYTES,
             idle_us: pick(random, &[1_000, 10_000, 100_000]),
             clock_drift: pick(random, &[0, 10_000, 100_000]),
         }
@@ -272,6 +277,15 @@ impl CoreSettings {
             trailing_entries: pick(random, &[0, 0, 3, 20]),
             eager_append_entries: pick(random, &[0, 2, usual.eager_append_entries]),
         }
+    }
+}
+
+/// How many bytes of entries stay in memory in the run of a seed. In a quarter of the runs, that is none or a few.
+pub(crate) fn log_cache_bytes(seed: u64) -> usize {
+    match seed % 8 {
+        3 => 0,
+        7 => 500,
+        _ => LOG_CACHE_BYTES,
     }
 }
 

@@ -49,7 +49,7 @@ fn the_same_seed_gives_the_same_trace() {
 /// The runs reach the difficult states.
 #[test]
 fn the_runs_reach_what_they_are_for() {
-    let (mut crashes, mut pieces, mut restores, mut conflicts, mut leaders) = (0, 0, 0, 0, 0);
+    let (mut crashes, mut pieces, mut restores, mut conflicts, mut leaders, mut loads) = (0, 0, 0, 0, 0, 0);
     for seed in 1..=100 {
         let counts = run_seed(seed, None).counts;
         crashes += counts.crashes;
@@ -57,7 +57,8 @@ fn the_runs_reach_what_they_are_for() {
         restores += counts.restores;
         conflicts += counts.conflicts;
         leaders += counts.leaders;
+        loads += counts.loads;
     }
-    let counts = [crashes, pieces, restores, conflicts, leaders];
+    let counts = [crashes, pieces, restores, conflicts, leaders, loads];
     assert!(counts.iter().all(|count| *count > 300), "{counts:?}");
 }

@@ -176,10 +176,10 @@ fn a_failure_names_its_seed_and_the_command_that_repeats_it() {
     let simulation = simulate::<PollsCalls<Right>>(Right::default, async |client, _| {
         assert!(PollsStub::new(client).vote("tea").await != Ok(5), "a fifth vote");
     });
-    let message = simulation.try_seeds(3..20).unwrap_err().to_string();
-    assert!(message.starts_with("seed 3 breaks a rule: an assertion of the code: "), "{message}");
+    let message = simulation.try_seeds(4..20).unwrap_err().to_string();
+    assert!(message.starts_with("seed 4 breaks a rule: an assertion of the code: "), "{message}");
     assert!(message.contains("a fifth vote"), "{message}");
-    let command = "TRAITWIRE_TEST_SEED=3 cargo test --package traitwire-sim \
+    let command = "TRAITWIRE_TEST_SEED=4 cargo test --package traitwire-sim \
         a_failure_names_its_seed_and_the_command_that_repeats_it -- --exact --nocapture";
     assert!(message.ends_with(command), "{message}");
 

@@ -17,7 +17,10 @@ const APPLY_BYTES: usize = 1 << 20;
 
 /// The settings of a node; but for the times they are the usual ones.
 pub fn config(id: NodeId) -> RaftConfig {
-    RaftConfig::new(id, Membership::from_voters(1..=NODES), id).election_timeout(ELECTION_TIMEOUT).heartbeat(HEARTBEAT)
+    let mut config = RaftConfig::new(id, Membership::from_voters(1..=NODES), id);
+    // No disk could bring evicted entries back.
+    config.log_cache_bytes = usize::MAX;
+    config.election_timeout(ELECTION_TIMEOUT).heartbeat(HEARTBEAT)
 }
 
 /// A command.

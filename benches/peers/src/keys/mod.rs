@@ -36,7 +36,7 @@ pub struct Arguments {
     /// How many puts are under way at once, once the keys are there.
     #[arg(long, value_delimiter = ',', default_value = "64,256", value_parser = positive)]
     concurrency: Vec<usize>,
-    /// After how many bytes of log a node takes a snapshot: so few that several are taken under load.
+    /// The least log between two snapshots, in bytes: so little that a small store takes several under load.
     #[arg(long, value_name = "BYTES", default_value_t = 16 << 20, value_parser = positive)]
     snapshot_log_bytes: usize,
     /// How many seconds the puts are measured.

@@ -4,7 +4,8 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::services::raft::{Entry, Membership, Payload};
+use super::super::size::entry_bytes;
+use crate::services::raft::{Entry, Payload};
 
 /// The number of entries in a chunk.
 const CHUNK_ENTRIES: usize = 4_096;
@@ -29,6 +30,8 @@ pub(super) struct Entries {
     /// The entries before this position are compacted.
     start: usize,
     end: usize,
+    /// The size of the entries that are not freed.
+    held_bytes: usize,
     /// How many bytes of compacted entries may be freed.
     credit_bytes: usize,
 }
@@ -69,10 +72,12 @@ impl Entries {
             Some(_) | None => self.chunks.push_back(vec![entry]),
         }
         self.end += 1;
+        self.held_bytes += bytes;
     }
 
     /// Keeps at most the first `len` entries.
     pub(super) fn truncate(&mut self, len: usize) {
+        self.held_bytes -= self.range(len..self.len()).map(entry_bytes).sum::<usize>();
         self.end = self.start + len.min(self.len());
         self.chunks.truncate(self.end.div_ceil(CHUNK_ENTRIES));
         if let Some(last) = self.chunks.get_mut(self.end / CHUNK_ENTRIES) {
@@ -85,6 +90,15 @@ impl Entries {
         self.start += count.min(self.len());
     }
 
+    /// Takes the first entry if more than `bytes_max` are held. Returns `None` while compacted entries remain to be
+    /// freed, because the queue does not grow then.
+    pub(super) fn evict(&mut self, bytes_max: usize) -> Option<Entry> {
+        (self.held_bytes > bytes_max && self.freed == self.start).then(|| {
+            self.start += 1;
+            self.take_oldest()
+        })
+    }
+
     fn at(&self, offset: usize) -> &Entry {
         let position = self.start + offset;
         &self.chunks[position / CHUNK_ENTRIES][position % CHUNK_ENTRIES]
@@ -94,37 +108,24 @@ impl Entries {
     fn free(&mut self, bytes: usize) {
         self.credit_bytes += bytes;
         while self.freed < self.start {
-            let oldest = &mut self.chunks[0][self.freed];
-            let Some(left) = self.credit_bytes.checked_sub(entry_bytes(oldest)) else { return };
-            (self.credit_bytes, oldest.payload) = (left, Payload::Blank);
-            self.freed += 1;
-            if self.freed == CHUNK_ENTRIES {
-                self.chunks.pop_front();
-                (self.freed, self.start, self.end) = (0, self.start - CHUNK_ENTRIES, self.end - CHUNK_ENTRIES);
-            }
+            let Some(left) = self.credit_bytes.checked_sub(entry_bytes(&self.chunks[0][self.freed])) else { return };
+            self.credit_bytes = left;
+            self.take_oldest();
         }
         self.credit_bytes = 0;
     }
-}
 
-/// The bytes that an entry counts for in limits.
-pub(in super::super) fn entry_bytes(entry: &Entry) -> usize {
-    /// The term and the names of the fields, in JSON.
-    const AROUND: usize = 40;
-    AROUND
-        + match &entry.payload {
-            Payload::Blank => 0,
-            Payload::Command(command) => command.bytes(),
-            Payload::Membership(membership) => membership_bytes(membership),
+    /// Takes the oldest entry that is not freed yet. It must be before `start`.
+    fn take_oldest(&mut self) -> Entry {
+        let oldest = std::mem::replace(&mut self.chunks[0][self.freed], Entry { term: 0, payload: Payload::Blank });
+        self.held_bytes -= entry_bytes(&oldest);
+        self.freed += 1;
+        if self.freed == CHUNK_ENTRIES {
+            self.chunks.pop_front();
+            (self.freed, self.start, self.end) = (0, self.start - CHUNK_ENTRIES, self.end - CHUNK_ENTRIES);
         }
-}
-
-fn membership_bytes(membership: &Membership) -> usize {
-    /// The fields of a member except its URL.
-    const AROUND: usize = 90;
-    let members = membership.members.iter().chain(membership.incoming.as_deref());
-    let ids = membership.voters.len() + membership.outgoing.len() + membership.learners.len();
-    20 * ids + members.map(|member| AROUND + member.url.len()).sum::<usize>()
+        oldest
+    }
 }
 
 #[cfg(test)]
@@ -150,7 +151,7 @@ mod tests {
         for _ in 0..300 {
             let to_chunk_end = CHUNK_ENTRIES - entries.end % CHUNK_ENTRIES;
             let count = [0, 1, to_chunk_end, CHUNK_ENTRIES, random.usize(..2 * CHUNK_ENTRIES)][random.usize(..5)];
-            match random.u8(..4) {
+            match random.u8(..6) {
                 0 => {
                     entries.truncate(model.len().saturating_sub(count));
                     model.truncate(model.len().saturating_sub(count));
@@ -159,6 +160,9 @@ mod tests {
                     entries.compact(count);
                     model.drain(..count.min(model.len()));
                 }
+                2 => std::iter::from_fn(|| entries.evict(0)).take(count).for_each(|evicted| {
+                    assert_eq!(Some(evicted), model.pop_front());
+                }),
                 _ => (0..count).for_each(|_| {
                     term += random.u64(..2);
                     model.push_back(entry(term, random.usize(..8)));
@@ -166,6 +170,7 @@ mod tests {
                 }),
             }
             assert!(entries.range(0..usize::MAX).eq(&model));
+            assert_eq!(entries.held_bytes, held_bytes(&entries));
             let (offset, up_to) = (random.usize(..=model.len()), random.u64(..=term));
             assert_eq!((entries.len(), entries.get(offset)), (model.len(), model.get(offset)));
             assert_eq!(entries.partition_point(|it| it.term <= up_to), model.partition_point(|it| it.term <= up_to));

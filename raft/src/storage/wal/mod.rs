@@ -93,6 +93,7 @@
 
 mod format;
 mod inspect;
+mod load;
 mod open;
 mod read;
 mod record;
@@ -105,31 +106,20 @@ use std::sync::Arc;
 use super::super::core::{DiskSpace, Op};
 use super::log_state::{Change, LogHead};
 use super::snapshots::SnapshotFiles;
-use super::{Disk, DiskLock, Identity, Snapshots, Storage, StorageError};
+use super::{Disk, DiskLock, EntryReader, Identity, Snapshots, Storage, StorageError};
 use crate::services::raft::Index;
 use format::{FramePosition, SegmentHeader, encode_frame};
+use load::SegmentReader;
 use record::Kind;
-use segments::{ActiveSegment, NextSegment, SPARES_MAX, SegmentAllocator, SegmentIndex, file_name};
+use segments::{ActiveSegment, IDLE_SPARES, NextSegment, SegmentAllocator, SegmentIndex, file_name};
 
 pub(crate) use inspect::owner;
 pub use inspect::{Inspection, Line, Verdict, inspect};
+pub use open::WalConfig;
 
 /// After a frame of this size, the next segment is reserved instead of filled with zeros. Writing each byte twice would
 /// cost such frames more than the metadata that their syncs then have to write.
 const LARGE_FRAME_BYTES: usize = 256 << 10;
-
-/// The settings of a [`Wal`].
-#[derive(Clone, Copy, Debug)]
-pub struct WalConfig {
-    /// The size of a segment, 8 MiB by default. A larger entry gets a larger segment.
-    pub segment_bytes: u64,
-}
-
-impl Default for WalConfig {
-    fn default() -> Self {
-        Self { segment_bytes: 8 << 20 }
-    }
-}
 
 /// A segmented write-ahead log on a [`Disk`]; see the [module](self).
 pub struct Wal {
@@ -200,7 +190,7 @@ impl Storage for Wal {
     }
 
     fn has_idle_work(&self) -> bool {
-        self.segments.spare(self.head.base_index, SPARES_MAX).is_some()
+        self.segments.spare(self.head.base_index, IDLE_SPARES).is_some()
     }
 
     /// Reports a full disk at least once, and then checks it again with each call.
@@ -222,6 +212,10 @@ impl Storage for Wal {
 
     fn snapshots(&self) -> Arc<dyn Snapshots> {
         self.snapshots.clone()
+    }
+
+    fn entry_reader(&self) -> Option<Arc<dyn EntryReader>> {
+        Some(Arc::new(SegmentReader { disk: self.disk.clone(), segments: self.segments.clone() }))
     }
 }
 
@@ -379,7 +373,7 @@ impl Wal {
     /// Deletes up to `count` obsolete segments, and keeps some to recycle. On a full disk it deletes all but one,
     /// because others need the space.
     fn delete_obsolete_segments(&mut self, count: usize) -> Result<(), StorageError> {
-        let (count, kept) = if self.space == Space::Free { (count, SPARES_MAX) } else { (usize::MAX, 1) };
+        let (count, kept) = if self.space == Space::Free { (count, IDLE_SPARES) } else { (usize::MAX, 1) };
         for _ in 0..count {
             let Some(number) = self.segments.spare(self.head.base_index, kept) else { break };
             let name = file_name(number);

@@ -3,15 +3,31 @@
 use std::io;
 use std::sync::Arc;
 
-use super::super::super::core::Op;
+use super::super::super::core::{LOG_CACHE_BYTES, Op};
 use super::super::log_state::{LogHead, LogState};
 use super::super::snapshots::SnapshotFiles;
 use super::super::{Disk, DiskFile, Identity, Opened, StorageError, Unfinished, lock};
 use super::format::{FramePosition, SegmentHeader};
 use super::read::{End, Frame, Tail, Visit, walk};
 use super::segments::{ActiveSegment, NextSegment, SegmentAllocator, SegmentIndex, damaged, file_name, scrub};
-use super::{Space, Wal, WalConfig, record};
+use super::{Space, Wal, record};
 use crate::services::raft::SnapshotMeta;
+
+/// The settings of a [`Wal`].
+#[derive(Clone, Copy, Debug)]
+pub struct WalConfig {
+    /// The size of a segment, 8 MiB by default. A larger entry gets a larger segment.
+    pub segment_bytes: u64,
+    /// The most bytes of entries that [`Wal::open`] brings into memory, 128 MiB by default. Older ones are
+    /// [evicted](crate::core::Restored::evicted).
+    pub cache_bytes: usize,
+}
+
+impl Default for WalConfig {
+    fn default() -> Self {
+        Self { segment_bytes: 8 << 20, cache_bytes: LOG_CACHE_BYTES }
+    }
+}
 
 impl Wal {
     /// Opens the log in a folder, or creates one.
@@ -33,7 +49,7 @@ impl Wal {
         options: WalConfig,
     ) -> Result<Opened, StorageError> {
         let guard = lock(&*disk)?;
-        let mut recovery = Recovery::default();
+        let mut recovery = Recovery { cache_bytes: options.cache_bytes, ..Recovery::default() };
         let end = walk(&*disk, Some(&identity), &mut recovery)?;
         let Recovery { mut state, segments, .. } = recovery.checked(&*disk)?;
         let head = state.head.clone();
@@ -90,6 +106,8 @@ pub(super) struct Recovery {
     first: Option<u64>,
     pub(super) state: LogState,
     segments: SegmentIndex,
+    /// The most bytes of entries that stay in memory. An inspection needs none.
+    cache_bytes: usize,
 }
 
 impl Visit for Recovery {
@@ -108,6 +126,7 @@ impl Visit for Recovery {
         for op in record::decode(frame.body)? {
             self.state.apply(op)?;
         }
+        self.state.evict(self.cache_bytes);
         Ok(())
     }
 }

@@ -77,7 +77,7 @@ pub(super) fn walk(disk: &dyn Disk, owner: Option<&Identity>, visit: &mut dyn Vi
 }
 
 /// The header of a segment. `None` if it has none for this number yet.
-fn header(
+pub(super) fn header(
     disk: &dyn Disk,
     owner: Option<&Identity>,
     number: u64,
@@ -112,7 +112,7 @@ fn header(
 }
 
 /// Reads the frames of a segment, up to the first place without one.
-fn frames(
+pub(super) fn frames(
     disk: &dyn Disk,
     header: &SegmentHeader,
     header_bytes: usize,

@@ -26,6 +26,10 @@ impl Kind {
         [Vote, Truncate, Blank, Command, Membership, Install, Compact].into_iter().find(|kind| *kind as u8 == byte)
     }
 
+    pub(super) fn is_entry(self) -> bool {
+        matches!(self, Self::Blank | Self::Command | Self::Membership)
+    }
+
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Vote => "vote",
@@ -149,7 +153,7 @@ pub(super) fn decode(mut body: &[u8]) -> Result<Vec<Op>, String> {
             Kind::Install => Op::Install { snapshot: snapshot(&record)?, keep_suffix: record.flag },
             Kind::Compact => Op::Compact { index, term },
             Kind::Blank | Kind::Command | Kind::Membership => {
-                let entry = Entry { term, payload: payload(&record)? };
+                let entry = entry(&record)?;
                 match ops.last_mut() {
                     Some(Op::Append { first, entries }) if *first + entries.len() as u64 == index => {
                         entries.push(entry);
@@ -162,6 +166,11 @@ pub(super) fn decode(mut body: &[u8]) -> Result<Vec<Op>, String> {
         ops.push(op);
     }
     Ok(ops)
+}
+
+/// Decodes the record of an entry.
+pub(super) fn entry(record: &Record<'_>) -> Result<Entry, String> {
+    Ok(Entry { term: record.term, payload: payload(record)? })
 }
 
 fn payload(record: &Record<'_>) -> Result<Payload, String> {

@@ -1,7 +1,10 @@
 //! The files of the log: their names, the active segment, and the allocation of the next one.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
+
+use traitwire::sync::Mutex;
 
 use super::super::{Disk, DiskFile, StorageError, read_all};
 use super::format::{FRAME_BYTES_MIN, SegmentHeader, written_end};
@@ -24,7 +27,7 @@ static ZEROS: [u8; 32 << 10] = [0; _];
 
 /// The number of obsolete segments that an idle log keeps for recycling: with the default settings, the log of a small
 /// state has this many between two snapshots. Each start of the node reads them like all others.
-pub(super) const SPARES_MAX: usize = 8;
+pub(super) const IDLE_SPARES: usize = 8;
 
 /// The name of a segment's file.
 pub(super) fn file_name(number: u64) -> String {
@@ -53,11 +56,10 @@ pub(super) fn damaged(disk: &dyn Disk, number: u64, offset: usize, what: String)
     StorageError::Damaged { path, offset: offset as u64, what, advice: ADVICE }
 }
 
-/// Knows which entries each segment contains, and so which segments are obsolete.
-#[derive(Debug, Default)]
-pub(super) struct SegmentIndex(VecDeque<IndexedSegment>);
+/// Knows which entries each segment contains, and so which segments are obsolete. Clones share that knowledge.
+#[derive(Clone, Default)]
+pub(super) struct SegmentIndex(Arc<Mutex<VecDeque<IndexedSegment>>>);
 
-#[derive(Debug)]
 struct IndexedSegment {
     number: u64,
     /// The index of the last entry in earlier segments.
@@ -66,19 +68,27 @@ struct IndexedSegment {
 
 impl SegmentIndex {
     /// Adds a segment that begins after the entry `last_index`.
-    pub(super) fn begin(&mut self, number: u64, last_index: Index) {
-        self.0.push_back(IndexedSegment { number, before: last_index });
+    pub(super) fn begin(&self, number: u64, last_index: Index) {
+        self.0.lock().push_back(IndexedSegment { number, before: last_index });
     }
 
     /// The oldest segment, if it and at least `others` more are obsolete: they contain only entries up to `base`.
     pub(super) fn spare(&self, base: Index, others: usize) -> Option<u64> {
-        let spares = self.0.iter().skip(1).take_while(|next| next.before <= base).take(others + 1).count();
-        (spares > others).then(|| self.0[0].number)
+        let segments = self.0.lock();
+        let spares = segments.iter().skip(1).take_while(|next| next.before <= base).take(others + 1).count();
+        (spares > others).then(|| segments[0].number)
+    }
+
+    /// The segments that may contain the entry at `index`: the last one that begins before it, and all later ones.
+    pub(super) fn candidates(&self, index: Index) -> Range<u64> {
+        let segments = self.0.lock();
+        let end = segments.back().map_or(0, |last| last.number + 1);
+        segments.iter().rfind(|segment| segment.before < index).map_or(end, |first| first.number)..end
     }
 
     /// Removes the oldest segment from the index.
-    pub(super) fn forget_oldest(&mut self) {
-        self.0.pop_front();
+    pub(super) fn forget_oldest(&self) {
+        self.0.lock().pop_front();
     }
 }
 

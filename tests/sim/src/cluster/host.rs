@@ -30,7 +30,7 @@ impl Cluster {
     }
 
     fn carry_out(&mut self, id: NodeId, effects: Effects) -> Result<Option<ProposalResult>, Violation> {
-        let Effects { persist, requests, replies, proposed, reads, changes, events } = effects;
+        let Effects { persist, requests, loads, replies, proposed, reads, changes, events } = effects;
         if events.contains(&CoreEvent::Membership)
             && let Some(life) = self.life(id)
         {
@@ -39,6 +39,9 @@ impl Cluster {
         self.follow_contacts(id);
         for (to, request) in requests {
             self.call(id, to, request)?;
+        }
+        for (to, span) in loads {
+            self.load_soon(id, to, span);
         }
         for (token, reply) in replies {
             self.answer(id, token, reply)?;

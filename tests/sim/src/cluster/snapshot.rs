@@ -1,6 +1,6 @@
 //! How a host applies what is committed, and how it saves and restores the state.
 
-use traitwire_raft::core::{Committed, Input};
+use traitwire_raft::core::{Committed, EntrySpan, Input};
 use traitwire_raft::services::raft::{Entry, Index, Membership, NodeId, Payload, SnapshotMeta};
 
 use super::host::cannot;
@@ -29,11 +29,17 @@ impl Cluster {
         let early = self.plan.has(HostBug::ApplyBeforeCommitted);
         let Some(life) = self.life(id) else { return Ok(()) };
         life.applying = false;
-        let committed = life.core.committed(life.applied, APPLY_BYTES);
+        let (next, commit) = (life.applied + 1, life.core.commit_index());
+        let committed = match life.core.evicted(next).filter(|_| next <= commit) {
+            Some(span) => {
+                let entries = self.load(id, EntrySpan { last: span.last.min(commit), ..span })?;
+                Some(Committed::Entries { first: next, entries })
+            }
+            None => life.core.committed(life.applied, APPLY_BYTES),
+        };
         match committed {
             None if early => {
-                let next = life.applied + 1;
-                if let Some(entry) = life.core.entry(next).cloned() {
+                if let Some(entry) = self.life(id).and_then(|life| life.core.entry(next).cloned()) {
                     self.apply_entry(id, next, &entry)?;
                 }
                 return Ok(());

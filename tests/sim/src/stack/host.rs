@@ -12,7 +12,7 @@ use traitwire_raft::rsm::RsmConfig;
 use traitwire_raft::services::raft::{Membership, NodeId};
 use traitwire_raft::storage::disk::{Disk, DiskFile, DiskLock};
 use traitwire_raft::storage::wal::{Wal, WalConfig};
-use traitwire_raft::storage::{Identity, Opened, Snapshots, Storage, StorageError};
+use traitwire_raft::storage::{EntryReader, Identity, Opened, Snapshots, Storage, StorageError};
 use traitwire_raft::{RaftHandle, RpcTransport};
 
 use super::plan::StackPlan;
@@ -59,11 +59,12 @@ impl Host {
         let is_alive = Arc::new(AtomicBool::new(true));
         let disk = Fenced { disk: self.disk.clone(), is_alive: is_alive.clone() };
         let identity = Identity { cluster: CLUSTER.to_owned(), node: id };
-        let Opened { storage, restored } =
-            Wal::open(Arc::new(disk), identity, WalConfig { segment_bytes: SEGMENT_BYTES })?;
+        let wal_config = WalConfig { segment_bytes: SEGMENT_BYTES, cache_bytes: plan.log_cache_bytes };
+        let Opened { storage, restored } = Wal::open(Arc::new(disk), identity, wal_config)?;
         let opened = Opened { storage: Box::new(Immediate(storage)), restored };
         let mut options = RaftConfig::new(id, Membership::from_voters(1..=plan.nodes), mix(mix(plan.seed, id), number));
         options.trailing_entries = plan.trailing_entries;
+        options.log_cache_bytes = plan.log_cache_bytes;
         let others = || {
             let others = (1..=plan.nodes).filter(|other| *other != id);
             others.map(|other| (other, net.client(id, Some(number), other)))
@@ -71,7 +72,7 @@ impl Host {
         let transport = Arc::new(RpcTransport::with_clients(CLUSTER, id, others()));
         let (raft, apply_stream) =
             RaftHandle::start(CLUSTER, options, opened, transport).expect("no thread is needed for this disk");
-        let config = RsmConfig { snapshot_log_bytes: plan.snapshot_log_bytes };
+        let config = RsmConfig { snapshot_log_bytes: plan.snapshot_log_bytes, snapshot_ratio: 1 };
         let node = program(Start { id, life: number, raft, apply_stream, config, others: others().collect() });
         let gone = Arc::new(Notify::new());
         let server = Arc::new(InProcessTransport::new(Arc::new(node.services())));
@@ -220,5 +221,9 @@ impl Storage for Immediate {
 
     fn snapshots(&self) -> Arc<dyn Snapshots> {
         self.0.snapshots()
+    }
+
+    fn entry_reader(&self) -> Option<Arc<dyn EntryReader>> {
+        self.0.entry_reader()
     }
 }

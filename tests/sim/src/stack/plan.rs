@@ -2,7 +2,7 @@
 
 use super::world::FaultKind;
 use crate::network::{Profile, Span};
-use crate::plan::SECOND_US;
+use crate::plan::{SECOND_US, log_cache_bytes};
 
 /// A run.
 #[derive(Clone, Debug)]
@@ -39,6 +39,8 @@ pub struct StackPlan {
     pub snapshot_log_bytes: usize,
     /// How many entries stay in the log after a snapshot.
     pub trailing_entries: u64,
+    /// How many bytes of entries stay in memory.
+    pub log_cache_bytes: usize,
 }
 
 /// A scenario with a name.
@@ -187,6 +189,7 @@ impl StackPlan {
             think_us: Span::new(1_000, 20_000),
             snapshot_log_bytes: 0,
             trailing_entries: 10,
+            log_cache_bytes: log_cache_bytes(seed),
         }
     }
 
@@ -223,6 +226,7 @@ impl StackPlan {
             think_us: Span::new(0, pick(&mut random, &[2_000, 20_000, 100_000])),
             snapshot_log_bytes: pick(&mut random, &[0, 1_000, 10_000]),
             trailing_entries: pick(&mut random, &[0, 10, 1_000]),
+            log_cache_bytes: log_cache_bytes(seed),
         }
     }
 }

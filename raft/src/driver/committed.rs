@@ -1,0 +1,83 @@
+//! Hands committed entries to the state machine, and loads evicted ones for it and for other nodes.
+
+use super::Driver;
+use super::inbox::{Consumer, Inbound};
+use crate::core::{Committed, EntrySpan, Input};
+use crate::services::raft::Entry;
+use crate::storage::StorageError;
+
+/// The approximate size of a batch of committed entries from memory. One from the disk is at most a segment.
+const APPLY_BYTES: usize = 1 << 20;
+
+/// The greatest number of batches that wait for the state machine.
+pub(crate) const APPLY_BATCHES_MAX: usize = 16;
+
+impl Driver {
+    /// How many free slots the state machine's queue must have for the next batch. `None` if none is due.
+    ///
+    /// Batches from the disk are large, so one is loaded only while at most one other waits.
+    pub(super) fn slots_needed(&self) -> Option<usize> {
+        let is_due = self.handed_out < self.core.commit_index() && !self.loads_committed;
+        let slots = || if self.core.evicted(self.handed_out + 1).is_some() { APPLY_BATCHES_MAX - 1 } else { 1 };
+        (is_due && !self.apply_stream.is_closed()).then(slots)
+    }
+
+    /// Hands out as much as the state machine has room for.
+    pub(super) fn hand_out(&mut self) {
+        while self.slots_needed().is_some_and(|slots| slots <= self.apply_stream.capacity()) {
+            if let Some(span) = self.core.evicted(self.handed_out + 1) {
+                self.loads_committed = true;
+                self.load(Consumer::StateMachine, EntrySpan { last: span.last.min(self.core.commit_index()), ..span });
+                return;
+            }
+            let Some(committed) = self.core.committed(self.handed_out, APPLY_BYTES) else { return };
+            self.deliver(committed);
+        }
+    }
+
+    /// Sends a batch for which a slot is free. Nothing else is sent during a load, so its slot stays free.
+    fn deliver(&mut self, committed: Committed) {
+        self.handed_out = match &committed {
+            Committed::Entries { first, entries } => first + entries.len() as u64 - 1,
+            Committed::Snapshot(snapshot) => snapshot.last_index,
+        };
+        let _closed = self.apply_stream.try_send(committed);
+    }
+
+    /// Reads evicted entries in the background. The result arrives in the inbox.
+    pub(super) fn load(&self, consumer: Consumer, span: EntrySpan) {
+        let (reader, inbox) = (self.entries.clone(), self.own_inbox.clone());
+        tokio::spawn(async move {
+            let entries = reader.read(span).await;
+            // The driver may have stopped.
+            if let Some(inbox) = inbox.upgrade() {
+                let _ended = inbox.send(Inbound::Loaded { consumer, span, entries }).await;
+            }
+        });
+    }
+
+    /// Passes on the result of a load.
+    ///
+    /// # Errors
+    /// If entries that are still in the log cannot be read. The node must stop then.
+    pub(super) fn on_loaded(
+        &mut self,
+        consumer: Consumer,
+        span: EntrySpan,
+        entries: Result<Vec<Entry>, StorageError>,
+    ) -> Result<(), StorageError> {
+        // The segment of entries that were compacted meanwhile may be gone.
+        let is_in_log = self.core.evicted(span.first).is_some_and(|now| now.term == span.term);
+        let entries = if is_in_log { entries? } else { Vec::new() };
+        match consumer {
+            Consumer::Node(to) => self.step(Input::Loaded { to, span, entries }),
+            Consumer::StateMachine => {
+                self.loads_committed = false;
+                if !entries.is_empty() {
+                    self.deliver(Committed::Entries { first: span.first, entries });
+                }
+            }
+        }
+        Ok(())
+    }
+}

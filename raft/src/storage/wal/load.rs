@@ -1,0 +1,69 @@
+//! Reads entries back from the segments of a log that is being written.
+
+use std::sync::Arc;
+
+use super::super::{Disk, EntryReader, StorageError, read_all};
+use super::format::SegmentHeader;
+use super::read::{Frame, Visit, frames, header};
+use super::record;
+use super::segments::{SegmentIndex, damaged, file_name};
+use crate::core::EntrySpan;
+use crate::services::raft::Entry;
+
+/// Reads a whole segment at a time, so the log needs no offsets of entries in memory.
+pub(super) struct SegmentReader {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) segments: SegmentIndex,
+}
+
+impl EntryReader for SegmentReader {
+    fn read(&self, span: EntrySpan) -> Result<Vec<Entry>, StorageError> {
+        let disk = &*self.disk;
+        let mut found = Found { span, entries: Vec::new() };
+        let numbers = self.segments.candidates(span.first);
+        let (mut end, mut position) = ((numbers.start, 0), None);
+        // The first segment has the entry, unless a truncation has replaced the one that was written there.
+        for number in numbers {
+            let bytes = read_all(disk, &file_name(number))?;
+            let Some((header, header_bytes)) = header(disk, None, number, &bytes)? else {
+                end = (number, 0);
+                break;
+            };
+            if position.is_some_and(|position| position != header.position) {
+                break;
+            }
+            let tail = frames(disk, &header, header_bytes, bytes, &mut found)?;
+            if !found.entries.is_empty() {
+                return Ok(found.entries);
+            }
+            (end, position) = ((number, tail.offset), Some(tail.position));
+        }
+        let (number, offset) = end;
+        Err(damaged(disk, number, offset, format!("entry {} of term {} is missing", span.first, span.term)))
+    }
+}
+
+/// Collects the first entries of a span.
+struct Found {
+    span: EntrySpan,
+    entries: Vec<Entry>,
+}
+
+impl Visit for Found {
+    fn segment(&mut self, _: &SegmentHeader, _: usize) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn frame(&mut self, frame: &Frame<'_>) -> Result<(), String> {
+        let EntrySpan { first, last, term } = self.span;
+        let mut body = frame.body;
+        while let Some(record) = record::first(body) {
+            let next = first + self.entries.len() as u64;
+            if record.kind.is_entry() && (record.index, record.term) == (next, term) && next <= last {
+                self.entries.push(record::entry(&record)?);
+            }
+            body = &body[record.bytes()..];
+        }
+        Ok(())
+    }
+}
