@@ -32,6 +32,13 @@ pub struct Status {
     pub disk: DiskSpace,
 }
 
+impl Status {
+    /// The last entry that the node has, or knows its leader to have.
+    pub(crate) fn newest_index(&self) -> Index {
+        self.last_index.max(self.leader_commit_index)
+    }
+}
+
 pub(super) fn status_of(core: &Core, disk: DiskSpace, leader_commit_index: Index) -> Status {
     Status {
         role: core.role(),

@@ -89,7 +89,10 @@ impl<M: RawStateMachine> Monitor<M> {
             }
             let now = Instant::now();
             let status = self.rsm.raft().status();
-            self.lag.note(now, status.leader_commit_index, self.rsm.applied_index());
+            let applied = self.rsm.applied_index();
+            self.lag.note(now, status.leader_commit_index, applied);
+            // The start must end even if nobody asks whether the node is ready.
+            self.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
             self.observe_peers(now);
             if status.leader.is_some() {
                 self.rsm.raft().problems().resolve(ProblemKind::Refused);

@@ -109,15 +109,18 @@ impl<M: RawStateMachine> Parts<M> {
         }
     }
 
-    /// Checks that the node has applied everything that was committed a while ago.
+    /// Checks that the node has replayed its log, and has applied everything that was committed a while ago.
     fn check_log(&self) -> Result<(), String> {
-        let applied = self.rsm.applied_index();
+        let (status, applied) = (self.rsm.raft().status(), self.rsm.applied_index());
+        let left = self.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
+        if left > 0 {
+            return Err(format!("the node is starting, and has {left} entries left to apply"));
+        }
         let behind = self.lag.behind(Instant::now(), applied);
         if behind < BEHIND_MAX {
             return Ok(());
         }
-        let committed = self.rsm.raft().status().leader_commit_index;
-        let entries = committed.saturating_sub(applied);
+        let entries = status.leader_commit_index.saturating_sub(applied);
         Err(format!("{entries} entries behind the leader, for {} s", behind.as_secs()))
     }
 

@@ -26,6 +26,9 @@ const NO_LEADER_AFTER: Duration = Duration::from_secs(3);
 /// How often the report is repeated.
 const NO_LEADER_REPEAT: Duration = Duration::from_secs(60);
 
+/// A node has finished its start once at most this many entries are left to apply. Under load, some always are.
+const STARTED_WITHIN_ENTRIES: u64 = 1_000;
+
 /// How long the node has been behind its leader.
 pub(in super::super) struct Lag(Mutex<Mark>);
 
@@ -33,11 +36,12 @@ pub(in super::super) struct Lag(Mutex<Mark>);
 struct Mark {
     index: Index,
     at: Instant,
+    has_started: bool,
 }
 
 impl Lag {
     pub(in super::super) fn new() -> Self {
-        Self(Mutex::new(Mark { index: 0, at: Instant::now() }))
+        Self(Mutex::new(Mark { index: 0, at: Instant::now(), has_started: false }))
     }
 
     /// Notes what the leader has committed and this node has applied. The mark stays until the node has reached it:
@@ -45,8 +49,17 @@ impl Lag {
     pub(super) fn note(&self, now: Instant, committed: Index, applied: Index) {
         let mut mark = self.0.lock();
         if applied >= mark.index {
-            *mark = Mark { index: committed, at: now };
+            (mark.index, mark.at) = (committed, now);
         }
+    }
+
+    /// How many entries the node has yet to apply before its start is finished; 0 ever after. `newest` is the last
+    /// entry that it has or knows of. Without a leader, it cannot know of all.
+    pub(in super::super) fn left_of_start(&self, newest: Index, applied: Index, knows_leader: bool) -> u64 {
+        let (mut mark, left) = (self.0.lock(), newest.saturating_sub(applied));
+        let is_near = left <= STARTED_WITHIN_ENTRIES;
+        mark.has_started |= is_near && knows_leader;
+        if mark.has_started || is_near { 0 } else { left }
     }
 
     /// How long ago the marked position was committed, if the node has yet to apply it.
@@ -248,6 +261,17 @@ mod tests {
         assert_eq!(lines, [3, 63, 123].map(|at| QuorumChange::Missing(secs(at))));
         assert_eq!(quorum.observe(start + secs(140), true), Some(QuorumChange::Back(secs(130))));
         assert_eq!(quorum.observe(start + secs(141), true), None);
+    }
+
+    #[test]
+    fn a_start_is_finished_once_the_node_is_near_its_leader() {
+        let lag = Lag::new();
+        assert_eq!(lag.left_of_start(9_000, 0, false), 9_000);
+        assert_eq!(lag.left_of_start(9_000, 9_000, false), 0);
+        assert_eq!(lag.left_of_start(50_000, 9_000, true), 41_000);
+        assert_eq!(lag.left_of_start(50_000, 49_500, true), 0);
+        // A later burst is a matter of time, not of entries.
+        assert_eq!(lag.left_of_start(90_000, 50_000, true), 0);
     }
 
     #[test]
