@@ -40,7 +40,7 @@ const PLAIN_CLIENT: u64 = 100;
 const KEYS: u64 = 192;
 const KEYS_PER_ROUND: u64 = 16;
 const VALUE_BYTES: usize = 400;
-/// How long a log a node keeps before it takes a snapshot, at least. The log grows as large as the state, which soon
+/// How long a log a node keeps before it takes a snapshot, at least. The log grows with the state, which soon
 /// exceeds this.
 const SNAPSHOT_LOG_BYTES: &str = "5000";
 /// How much of it stays in memory. Nodes that start or fall behind need the rest from a disk.
