@@ -168,6 +168,9 @@ pub use server::{
 };
 pub use stream::RpcStream;
 #[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use tls::pem;
+#[cfg(feature = "tls")]
 pub use tls::{Tls, TlsError, TlsFiles};
 #[cfg(all(feature = "server", feature = "tls"))]
 pub use tls::{TlsConnection, TlsListener};

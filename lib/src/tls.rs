@@ -7,6 +7,7 @@ mod connection;
 mod files;
 #[cfg(feature = "server")]
 mod listener;
+pub mod pem;
 
 #[cfg(feature = "client")]
 pub(crate) use client::client_config;

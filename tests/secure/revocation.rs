@@ -6,7 +6,7 @@ use std::path::Path;
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use traitwire::RpcClient;
+use traitwire::{RpcClient, Tls};
 use traitwire_kv::services::rsm::{Rsm as _, RsmStub};
 
 use super::{Secured, in_use};
@@ -60,6 +60,48 @@ async fn a_revoked_client_loses_its_open_connections() {
     while let Some(Ok(report)) = soon(reports.next()).await {
         assert!(!report.to_string().contains("secret"), "{report}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_edit_of_the_file_takes_a_revocation_back() {
+    let secured = Secured::start().await;
+    let (credentials, node) = (&secured.credentials, secured.machines.process(1));
+    let (ca, url) = (credentials.file("ca.pem"), format!("{}/status", secured.machines.url(1)));
+    let authority = std::fs::read_to_string(&ca).unwrap();
+    for name in ["ada", "bob", "eve"] {
+        credentials.cert(&["client", name]).await;
+    }
+    let [ada, bob, eve] = ["ada", "bob", "eve"].map(|name| credentials.tls(Some(name)));
+    let is_admitted = async |tls: &Tls| soon(tls.http_client().get(&url).send()).await.is_ok();
+    let changes = || node.lines().iter().filter(|line| line.contains("have changed, and are in use")).count();
+    let changed = async |count| until(PATIENCE, "new files in use", async || (changes() >= count).then_some(())).await;
+    let save = |text: &str| {
+        std::fs::write(ca.with_extension("new"), text).unwrap();
+        std::fs::rename(ca.with_extension("new"), &ca).unwrap();
+    };
+    revoke(credentials, "eve").await;
+    changed(1).await;
+    let list = std::fs::read_to_string(&ca).unwrap().replace(&authority, "");
+    let edits = [
+        format!("{}{list}", authority.trim_end()),
+        format!("\u{feff}{authority}\u{feff}{list}"),
+        format!("{authority}  {}", list.replace('\n', "\n  ")),
+    ];
+    for (count, edited) in (2..).zip(&edits) {
+        save(edited);
+        changed(count).await;
+        assert_eq!([is_admitted(&bob).await, is_admitted(&eve).await], [true, false], "{edited}");
+    }
+
+    // The next revocation keeps those of the edited list.
+    revoke(credentials, "bob").await;
+    changed(2 + edits.len()).await;
+    let admitted = async || [is_admitted(&ada).await, is_admitted(&bob).await, is_admitted(&eve).await];
+    assert_eq!(admitted().await, [true, false, false]);
+
+    save(&format!("{authority}> {list}"));
+    node.logged(&["the old ones stay in use", &format!("line {}:", authority.lines().count() + 1)]).await;
+    assert_eq!(admitted().await, [true, false, false]);
 }
 
 /// Revokes the node that `choose` returns for the id of the leader. Like a stolen machine, it never gets the new list.

@@ -20,6 +20,7 @@ use rustls::sign::CertifiedKey;
 use webpki::EndEntityCert;
 
 use self::authorities::{Authorities, authorities, expiry, problem};
+use super::pem;
 use crate::sync::RwLock;
 
 /// The PEM files that a program uses for TLS.
@@ -295,19 +296,24 @@ fn unusable(path: &Path, reason: &dyn fmt::Display) -> TlsError {
     TlsError::Unusable { path: path.to_owned(), reason: reason.to_string() }
 }
 
-/// The certificates in a file, of which there is at least one.
-fn certificates((path, pem): File<'_>) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match found {
-        Ok(found) if found.is_empty() => Err(TlsError::Missing { path: path.to_owned(), what: "certificate" }),
-        Ok(found) => Ok(found),
-        Err(error) => Err(unusable(path, &error)),
-    }
+/// All blocks of one kind in a file.
+fn all<T: PemObject>((path, content): File<'_>) -> Result<Vec<T>, TlsError> {
+    let blocks = pem::blocks(content).map_err(|error| unusable(path, &error))?;
+    Ok(blocks.iter().filter_map(pem::Block::parse).collect())
 }
 
-fn certified_key(chain: Vec<CertificateDer<'static>>, (path, pem): File<'_>) -> Result<CertifiedKey, TlsError> {
-    let key = PrivateKeyDer::from_pem_slice(pem)
-        .map_err(|_| TlsError::Missing { path: path.to_owned(), what: "private key" })?;
+/// The certificates in a file, of which there is at least one.
+fn certificates(file: File<'_>) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let found = all(file)?;
+    if found.is_empty() {
+        return Err(TlsError::Missing { path: file.0.to_owned(), what: "certificate" });
+    }
+    Ok(found)
+}
+
+fn certified_key(chain: Vec<CertificateDer<'static>>, file: File<'_>) -> Result<CertifiedKey, TlsError> {
+    let (path, key) = (file.0, all::<PrivateKeyDer<'static>>(file)?.into_iter().next());
+    let key = key.ok_or_else(|| TlsError::Missing { path: path.to_owned(), what: "private key" })?;
     CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => unusable(path, &"it is not the key of the certificate"),
         error => unusable(path, &error),

@@ -6,15 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use rcgen::{CertificateRevocationListParams, Issuer, KeyIdMethod, KeyPair, RevokedCertParams, SerialNumber};
-use x509_parser::parse_x509_crl;
-use x509_parser::pem::parse_x509_pem;
+use traitwire::pem::{self, Block};
+use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 use super::{AUTHORITY_DAYS, DAY, Files};
 use crate::cli::failure::Failure;
 use crate::cli::files::replace;
-
-/// What each block of a PEM file begins with.
-const BEGIN: &str = "-----BEGIN ";
 
 /// The authority whose key is in a folder.
 pub(super) struct Authority {
@@ -23,7 +20,7 @@ pub(super) struct Authority {
     name: Vec<u8>,
     path: PathBuf,
     /// All PEM blocks of its file.
-    blocks: Vec<String>,
+    blocks: Vec<Block>,
 }
 
 impl Authority {
@@ -31,17 +28,17 @@ impl Authority {
         let files = Files::for_authority(folder);
         let read = |path: &Path| {
             let cannot = |error| unusable(path, format!("{error}; create it with `traitwire cert ca`"));
-            std::fs::read_to_string(path).map_err(cannot)
+            blocks(path, &std::fs::read(path).map_err(cannot)?)
         };
-        let key = KeyPair::from_pem(&read(&files.key)?).map_err(|error| unusable(&files.key, error))?;
+        let key = read(&files.key)?.iter().find_map(|block| KeyPair::from_pem(&block.to_pem()).ok());
+        let key = key.ok_or_else(|| unusable(&files.key, "there is no private key in PEM format"))?;
         let path = files.certificate;
-        let text = read(&path)?;
-        let blocks: Vec<_> = text.split(BEGIN).skip(1).map(|rest| format!("{BEGIN}{}\n", rest.trim_end())).collect();
+        let blocks = read(&path)?;
         let Some((block, name)) = blocks.iter().find_map(|block| Some((block, subject_with_key(block, &key)?))) else {
             let key = files.key.display();
             return Err(unusable(&path, format!("it has no certificate for {key}: use both files of one authority")));
         };
-        let issuer = Issuer::from_ca_cert_pem(block, key).map_err(|error| unusable(&path, error))?;
+        let issuer = Issuer::from_ca_cert_pem(&block.to_pem(), key).map_err(|error| unusable(&path, error))?;
         Ok(Self { issuer, name, path, blocks })
     }
 
@@ -52,7 +49,7 @@ impl Authority {
         for block in &self.blocks {
             match self.revoked_serials(block) {
                 Some(earlier) => serials.extend(earlier),
-                None => kept.push_str(block),
+                None => kept.push_str(&block.to_pem()),
             }
         }
         serials.sort();
@@ -74,9 +71,9 @@ impl Authority {
     /// The serial number of a certificate. Fails if the list of this authority would have no effect on it.
     fn serial(&self, path: &Path) -> Result<Vec<u8>, Failure> {
         let bytes = std::fs::read(path).map_err(|error| unusable(path, error))?;
-        let missing = || unusable(path, "there is no certificate in PEM format");
-        let (_, pem) = parse_x509_pem(&bytes).map_err(|_| missing())?;
-        let certificate = pem.parse_x509().map_err(|_| missing())?;
+        let blocks = blocks(path, &bytes)?;
+        let found = blocks.iter().find_map(|block| parse_x509_certificate(block.der()).ok());
+        let (_, certificate) = found.ok_or_else(|| unusable(path, "there is no certificate in PEM format"))?;
         if certificate.is_ca() {
             return Err(unusable(path, "an authority cannot be revoked: replace it"));
         }
@@ -87,18 +84,20 @@ impl Authority {
     }
 
     /// The serial numbers in a block, if it is a list of this authority.
-    fn revoked_serials(&self, block: &str) -> Option<Vec<Vec<u8>>> {
-        let (_, pem) = parse_x509_pem(block.as_bytes()).ok()?;
-        let (_, list) = parse_x509_crl(&pem.contents).ok()?;
+    fn revoked_serials(&self, block: &Block) -> Option<Vec<Vec<u8>>> {
+        let (_, list) = parse_x509_crl(block.der()).ok()?;
         let serials = list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec());
         (list.issuer().as_raw() == self.name).then(|| serials.collect())
     }
 }
 
+fn blocks(path: &Path, content: &[u8]) -> Result<Vec<Block>, Failure> {
+    pem::blocks(content).map_err(|error| unusable(path, error))
+}
+
 /// The name in a block, if it is a certificate for this key.
-fn subject_with_key(block: &str, key: &KeyPair) -> Option<Vec<u8>> {
-    let (_, pem) = parse_x509_pem(block.as_bytes()).ok()?;
-    let certificate = pem.parse_x509().ok()?;
+fn subject_with_key(block: &Block, key: &KeyPair) -> Option<Vec<u8>> {
+    let (_, certificate) = parse_x509_certificate(block.der()).ok()?;
     let has_key = certificate.public_key().subject_public_key.data == key.public_key_raw();
     has_key.then(|| certificate.subject().as_raw().to_vec())
 }

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::RootCertStore;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateRevocationListDer, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
 
-use super::{File, TlsError, certificates, provider, unusable};
+use super::{File, TlsError, all, certificates, provider, unusable};
 
 /// The authorities in a file.
 pub(super) struct Authorities<'a> {
@@ -22,15 +21,14 @@ pub(super) struct Authorities<'a> {
 }
 
 pub(super) fn authorities(file: File<'_>) -> Result<Authorities<'_>, TlsError> {
-    let (path, pem) = file;
+    let path = file.0;
     let (mut roots, mut expire) = (RootCertStore::empty(), None);
     for authority in certificates(file)? {
         let expires = EndEntityCert::try_from(&authority).ok().and_then(|parsed| expiry(&parsed));
         expire = expire.into_iter().chain(expires).min();
         roots.add(authority).map_err(|error| unusable(path, &error))?;
     }
-    let revoked: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(pem).collect();
-    let mut revoked = revoked.map_err(|error| unusable(path, &error))?;
+    let mut revoked = all(file)?;
     // webpki consults only the first list of an authority, and a list that was appended is the newer one.
     revoked.reverse();
     Ok(Authorities { path, roots: Arc::new(roots), revoked, expire })

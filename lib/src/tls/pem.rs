@@ -1,0 +1,183 @@
+//! Reads PEM files completely or not at all.
+//!
+//! The usual parsers skip every line that they do not recognize, and with it a block that is indented, follows a byte
+//! order mark, or begins on the last line of another one. If that block is a list of revoked certificates, the
+//! certificates are accepted again.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
+use rustls::pki_types::pem::{PemObject, SectionKind};
+
+const BEGIN: &str = "-----BEGIN ";
+const END: &str = "-----END ";
+const DASHES: &str = "-----";
+
+/// The blocks that OpenSSL writes beside keys. They grant and revoke nothing.
+const PARAMETERS: [&str; 2] = ["EC PARAMETERS", "DH PARAMETERS"];
+
+/// The characters of a line of base64 (RFC 7468, section 2).
+const LINE_COLUMNS: usize = 64;
+
+/// A block of a PEM file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Block {
+    label: String,
+    der: Vec<u8>,
+}
+
+/// Why a file cannot be read completely.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {problem}")]
+pub struct PemError {
+    line: usize,
+    problem: String,
+}
+
+impl Block {
+    /// The decoded content.
+    pub fn der(&self) -> &[u8] {
+        &self.der
+    }
+
+    /// The block in the form that every parser reads.
+    pub fn to_pem(&self) -> String {
+        let base64 = STANDARD_PAD_INDIFFERENT.encode(&self.der);
+        let lines: Vec<_> = base64.as_bytes().chunks(LINE_COLUMNS).map(String::from_utf8_lossy).collect();
+        format!("{BEGIN}{0}{DASHES}\n{1}\n{END}{0}{DASHES}\n", self.label, lines.join("\n"))
+    }
+
+    /// The content, if the block holds a `T`.
+    pub(super) fn parse<T: PemObject>(&self) -> Option<T> {
+        T::from_pem(SectionKind::try_from(self.label.as_bytes()).ok()?, self.der.clone())
+    }
+}
+
+/// A block whose end has not been read yet.
+struct Open<'a> {
+    line: usize,
+    label: &'a str,
+    base64: String,
+}
+
+impl<'a> Open<'a> {
+    fn new(line: usize, label: &'a str) -> Result<Self, PemError> {
+        if SectionKind::try_from(label.as_bytes()).is_err() && !PARAMETERS.contains(&label) {
+            let problem = format!("a block of the kind {label:?} cannot be read: convert it or remove it");
+            return Err(PemError { line, problem });
+        }
+        Ok(Self { line, label, base64: String::new() })
+    }
+
+    fn close(self) -> Result<Block, PemError> {
+        match STANDARD_PAD_INDIFFERENT.decode(&self.base64) {
+            Ok(der) => Ok(Block { label: self.label.to_owned(), der }),
+            Err(_) => Err(self.error("is not valid base64")),
+        }
+    }
+
+    fn error(&self, problem: &str) -> PemError {
+        PemError { line: self.line, problem: format!("the block {:?} {problem}", self.label) }
+    }
+}
+
+/// All blocks of a file. Lines of text between them are comments.
+///
+/// # Errors
+/// If the file holds a block, or a part of one, that cannot be read.
+pub fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
+    let text = String::from_utf8_lossy(file).replace("\r\n", "\n");
+    let (mut blocks, mut open) = (Vec::new(), None::<Open<'_>>);
+    for (line, mut rest) in (1..).zip(text.split(['\n', '\r'])) {
+        let error = |problem: &str| Err(PemError { line, problem: problem.to_owned() });
+        if rest.contains('\0') {
+            return error("this is UTF-16 or binary data: save the whole file as PEM, in UTF-8");
+        }
+        // Files that are joined without a line end have the end of a block and the next beginning on one line.
+        loop {
+            rest = rest.trim_start_matches(|it: char| it.is_whitespace() || it == '\u{feff}');
+            match (open.take(), marker(rest, BEGIN), marker(rest, END)) {
+                (None, Some((label, after)), _) => (open, rest) = (Some(Open::new(line, label)?), after),
+                (None, None, _) if rest.contains("--BEGIN") || rest.contains("--END") => {
+                    return error("this part of a block cannot be read: a block begins its line with `-----BEGIN`");
+                }
+                (None, None, _) => break,
+                (Some(block), None, Some((label, after))) if label == block.label => {
+                    blocks.push(block.close()?);
+                    rest = after;
+                }
+                (Some(mut block), None, None) => {
+                    block.base64.extend(rest.split_whitespace());
+                    open = Some(block);
+                    break;
+                }
+                (Some(block), ..) => return Err(block.error("has no end")),
+            }
+        }
+    }
+    open.map_or(Ok(blocks), |block| Err(block.error("has no end")))
+}
+
+/// The label of the marker at the beginning of `text`, and the text after the marker.
+fn marker<'a>(text: &'a str, beginning: &str) -> Option<(&'a str, &'a str)> {
+    text.strip_prefix(beginning)?.split_once(DASHES)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const AUTHORITY: &str = "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----";
+    const LIST: &str = "-----BEGIN X509 CRL-----\nBAUG\nBw==\n-----END X509 CRL-----";
+
+    fn read(file: impl AsRef<[u8]>) -> Result<Vec<(String, Vec<u8>)>, String> {
+        let blocks = blocks(file.as_ref()).map_err(|error| error.to_string())?;
+        Ok(blocks.into_iter().map(|block| (block.label, block.der)).collect())
+    }
+
+    #[test]
+    fn blocks_are_read_however_files_were_edited_and_joined() {
+        let both = vec![("CERTIFICATE".to_owned(), vec![1, 2, 3]), ("X509 CRL".to_owned(), vec![4, 5, 6, 7])];
+        for file in [
+            format!("{AUTHORITY}\n{LIST}\n"),
+            format!("{AUTHORITY}{LIST}"),
+            format!("\u{feff}{AUTHORITY}\u{feff}{LIST}"),
+            format!("{AUTHORITY}\n\u{feff}{LIST}"),
+            format!("{AUTHORITY}\n\t{}", LIST.replace('\n', " \n  ")),
+            format!("{AUTHORITY}\n{LIST}\n").replace('\n', "\r\n"),
+            format!("{AUTHORITY}\n{LIST}\n").replace('\n', "\r"),
+            format!("subject=CN = ours\n{AUTHORITY}\n\n# ----- revoked -----\n{LIST}\nThat is all."),
+        ] {
+            assert_eq!(read(&file), Ok(both.clone()), "{file:?}");
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_read_is_refused_with_its_line() {
+        let utf16: String = LIST.chars().flat_map(|it| [it, '\0']).collect();
+        for (list, expected) in [
+            (format!("#{LIST}"), "line 4: this part of a block cannot be read"),
+            (LIST.replacen("-----", "\u{2014}\u{2014}", 1), "line 7: this part of a block cannot be read"),
+            (LIST.replace("X509 CRL", "CRL"), "line 4: a block of the kind \"CRL\" cannot be read"),
+            (LIST.replace("BAUG", "BA?G"), "line 4: the block \"X509 CRL\" is not valid base64"),
+            (LIST.replace("END X509 CRL", "END CERTIFICATE"), "line 4: the block \"X509 CRL\" has no end"),
+            (LIST.replace("-----END X509 CRL-----", AUTHORITY), "line 4: the block \"X509 CRL\" has no end"),
+            (LIST.replace('\n', "\\n"), "line 4: the block \"X509 CRL\" has no end"),
+            (utf16, "line 4: this is UTF-16 or binary data"),
+        ] {
+            let error = read(format!("{AUTHORITY}\r\n{list}")).unwrap_err();
+            assert!(error.starts_with(expected), "{list:?}: {error}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_text_around_a_block_hides_it(before in "[ \t\r\n\u{feff}#a-]{0,6}", der: Vec<u8>) {
+            let list = Block { label: "X509 CRL".to_owned(), der };
+            if let Ok(found) = blocks(format!("{AUTHORITY}{before}{}", list.to_pem()).as_bytes()) {
+                prop_assert_eq!(&found[1..], [list]);
+            }
+        }
+    }
+}
