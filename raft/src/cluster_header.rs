@@ -2,10 +2,11 @@
 //!
 //! The node at a URL can come to belong to another cluster: its data was lost and it has founded a new one, or somebody
 //! else has taken over the address. A client that went on there would miss what was acknowledged to it. So it says with
-//! each request to which cluster its calls belong, and nodes of other clusters refuse them.
+//! each request to which cluster its calls belong, and nodes of other clusters refuse them. A node that forwards a call
+//! to its leader does the same.
 
 use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
-use traitwire::{RpcError, RpcResult};
+use traitwire::{CallOptions, RpcError, RpcResult};
 
 use crate::services::raft::ClusterId;
 
@@ -15,6 +16,11 @@ pub(crate) static CLUSTER_ID: HeaderName = HeaderName::from_static("x-traitwire-
 /// The value of [`CLUSTER_ID`] for this cluster.
 pub(crate) fn value(cluster_id: ClusterId) -> HeaderValue {
     HeaderValue::from_str(&cluster_id.to_string()).expect("hexadecimal digits can be sent in a header")
+}
+
+/// The options of calls that belong to this cluster.
+pub(crate) fn options(cluster_id: ClusterId) -> CallOptions {
+    CallOptions::new().header(CLUSTER_ID.clone(), value(cluster_id))
 }
 
 /// Refuses a request to a node of the cluster `own` if it belongs to another one. `own` is `None` while the node

@@ -94,6 +94,11 @@ impl Problems {
         self.texts(ProblemKind::is_own)
     }
 
+    /// The problem of a kind.
+    pub(crate) fn get(&self, kind: ProblemKind) -> Option<String> {
+        self.texts(|it| it == kind)
+    }
+
     /// All problems as one text.
     pub fn all(&self) -> Option<String> {
         self.texts(|_| true)

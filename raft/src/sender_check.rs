@@ -227,6 +227,11 @@ impl SenderRejection {
             _ => None,
         }
     }
+
+    /// An error in which [`Self::from_error`] finds [`Self::OtherCluster`].
+    pub(crate) fn other_cluster(message: String) -> RpcError {
+        RpcError::new(Code::FailedPrecondition, message).with_detail(json!({ REFUSED_SENDER: "cluster_id" }))
+    }
 }
 
 #[cfg(test)]

@@ -3,8 +3,10 @@
 use std::process::Output;
 
 use tokio::process::Command;
-use traitwire::KVError;
+use traitwire::{Code, KVError, Retry, RpcClient};
 use traitwire_kv::call::CallError;
+use traitwire_kv::services::kv::KvStub;
+use traitwire_kv::services::member::{MemberErr, MemberIdArgs, Members as _, MembersStub};
 use traitwire_kv::services::rsm::StatusReply;
 
 use crate::common::machines::{Machines, PATIENCE};
@@ -52,6 +54,38 @@ async fn a_wrong_url_does_not_mix_two_clusters() {
     first.check(&[1, 2, 3]).await;
     assert_eq!(cluster(&first.status(3).await.unwrap()), ids[0]);
     assert_eq!(cluster(&second.status(3).await.unwrap()), ids[1]);
+}
+
+/// The leader reaches the follower, so the follower seems well, but its own URL for the leader is wrong.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_forwards_nothing_to_another_cluster() {
+    let (mut own, mut other) = tokio::join!(Machines::founded(3), Machines::founded(3));
+    own.write(&[1, 2, 3], "own").await;
+    other.write(&[1, 2, 3], "other").await;
+    let leader = own.leader().await;
+    let follower = leader % 3 + 1;
+    let wrong = other.url(other.leader().await);
+    own.kill(follower).await;
+    // With this timeout the follower does not campaign, so only forwarded calls and probes use the wrong URL.
+    let peers = own.peers([1, 2, 3]).replace(&own.url(leader), &wrong);
+    own.start_with_peers(follower, &peers, &["--election-timeout", "10s"]).await;
+    own.problem(follower, &[&format!("node {leader}"), &wrong, "belongs to another cluster"]).await;
+    own.status_when(follower, "a follower", |it| it.leader.is_some()).await;
+
+    let client = RpcClient::builder(own.url(follower)).retry(Retry::only_declared()).build();
+    let (kv, members) = (KvStub::new(client.clone()), MembersStub::new(client));
+    let (put, get, removal) =
+        tokio::join!(own.refused(follower), kv.get("other-0"), members.remove(MemberIdArgs { id: 3 }));
+    assert!(put.message().contains(&wrong), "{put}");
+    assert_eq!(get.unwrap_err().code(), Code::Unavailable);
+    assert!(matches!(removal, Err(MemberErr::NoAnswer { submitted: false, .. })), "{removal:?}");
+    let (status, text) = own.readiness(follower).await;
+    assert!(status == 503 && text.contains("belongs to another cluster"), "{status}: {text}");
+
+    let untouched = MembersStub::new(RpcClient::new(wrong, 0)).list().await.unwrap();
+    assert_eq!(untouched.members.len(), 3);
+    let put = other.client([1, 2, 3]).try_get("refused", PATIENCE).await;
+    assert_eq!(put, Err(CallError::Kv(KVError::NoKey)));
 }
 
 /// New nodes, one of whose URLs leads to a cluster that exists.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use traitwire::{Bytes, Call, CallOptions, Code, RpcClient, RpcResult};
+use traitwire::{Bytes, Call, Code, RpcClient, RpcResult};
 
 use super::batch::Batcher;
 use crate::cluster_header;
@@ -82,7 +82,7 @@ impl Endpoint {
 
     /// Binds the endpoint to a cluster, so that only nodes of that cluster accept its calls.
     pub(super) fn in_cluster(&self, cluster_id: ClusterId) -> Self {
-        let options = CallOptions::new().header(cluster_header::CLUSTER_ID.clone(), cluster_header::value(cluster_id));
+        let options = cluster_header::options(cluster_id);
         let made = Self::new(self.client.with_own_connections(options), self.url.clone(), self.is_given);
         made.set_id(self.id.load(Ordering::Relaxed));
         Self { cluster_id: Some(cluster_id), ..made }

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 use super::others::Others;
 use crate::rsm::{RawStateMachine, RsmHandle, StateMachine, deadline, undecodable};
-use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub, SubmitArgs};
+use crate::{ProblemKind, rules};
 
 /// The pause before a node looks for the leader again.
 const LEADER_PAUSE: Duration = Duration::from_millis(20);
@@ -122,14 +122,17 @@ impl<M: RawStateMachine> LeaderClient<M> {
         }
     }
 
-    /// Adds to "no leader" the reason, if this node has one.
+    /// Says why no leader has answered, if this node knows the reason.
     fn explained(&self, error: ReplyErr) -> ReplyErr {
-        match (&error, self.rsm.raft().problems().own()) {
-            (ReplyErr::WrongLeader { leader: None, submitted }, Some(message)) => {
-                ReplyErr::NoAnswer { message, submitted: *submitted, cause: None }
+        let (leader, problems) = (self.rsm.raft().status().leader, self.rsm.raft().problems());
+        let (reason, submitted) = match error {
+            ReplyErr::WrongLeader { leader: None, submitted } => (problems.own(), submitted),
+            ReplyErr::NoAnswer { submitted, .. } => {
+                (leader.and_then(|leader| problems.get(ProblemKind::OtherCluster(leader))), submitted)
             }
-            _ => error,
-        }
+            _ => return error,
+        };
+        reason.map_or(error, |message| ReplyErr::NoAnswer { message, submitted, cause: None })
     }
 }
 

@@ -125,7 +125,8 @@ impl<M: RawStateMachine> Node<M> {
     }
 
     fn new(rsm: Arc<RsmHandle<M>>, others: Others) -> Self {
-        let (others, lag) = (Arc::new(others), Arc::new(Lag::new()));
+        let others = Arc::new(others.in_cluster(rsm.raft().profile().identity.clone()));
+        let lag = Arc::new(Lag::new());
         let monitor = Monitor::new(rsm.clone(), others.clone(), lag.clone());
         let monitor = tokio::spawn(monitor.run()).abort_handle();
         Self(Arc::new(Parts { rsm, others, lag, monitor, is_stopping: AtomicBool::new(false) }))

@@ -18,7 +18,6 @@ use super::others::Others;
 use crate::contacts::reason;
 use crate::rsm::{RawStateMachine, RsmHandle};
 use crate::services::raft::{Index, Membership, NodeId};
-use crate::services::rsm::Rsm as _;
 use crate::{Contacted, KnownMembership, ProblemKind, RaftHandle, SenderRejection};
 
 /// How often the monitor looks at the node.
@@ -167,13 +166,13 @@ impl<M: RawStateMachine> Monitor<M> {
                 None => {}
             }
             if state.contact.is_probe_due(now)
-                && let Some(stub) = self.others.rsm(*peer)
+                && let Some(probe) = self.others.probe(*peer)
             {
                 // In a task, so that a peer that hangs does not delay the others.
                 let (peer, rsm) = (*peer, self.rsm.clone());
                 tokio::spawn(async move {
                     let late = |_| Err(RpcError::deadline_exceeded("no answer in time"));
-                    let answer = timeout(PROBE_TIMEOUT, stub.status()).await.unwrap_or_else(late);
+                    let answer = timeout(PROBE_TIMEOUT, probe).await.unwrap_or_else(late);
                     rsm.raft().contacts().note(peer, answer.as_ref());
                 });
             }

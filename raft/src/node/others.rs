@@ -1,38 +1,36 @@
 //! The other nodes of the cluster, which this node calls on behalf of its clients.
 
 use std::collections::BTreeMap;
-use std::sync::MutexGuard;
+use std::sync::{Arc, MutexGuard};
 
 use traitwire::sync::{Mutex, RwLock};
-use traitwire::{HttpClientSource, RpcClient};
+use traitwire::{CallOptions, HttpClientSource, RpcClient, RpcResult};
 
 use crate::own_urls::OwnUrls;
 use crate::services::member::MembersStub;
-use crate::services::raft::{Membership, NodeId};
-use crate::services::rsm::RsmStub;
+use crate::services::raft::{ClusterId, Membership, NodeId};
+use crate::services::rsm::{Rsm as _, RsmStub};
+use crate::storage::IdentityFile;
 use crate::transport::node_client;
+use crate::{SenderRejection, cluster_header};
 
 /// The other nodes, as the membership names them.
+///
+/// A wrong URL can lead to a node of another cluster. So calls name this node's cluster, and other clusters refuse
+/// them.
 pub(super) struct Others {
     id: NodeId,
     http: Option<HttpClientSource>,
+    identity: Option<Arc<IdentityFile>>,
     /// URLs from the command line, which take precedence over those in the membership.
     own_urls: Mutex<OwnUrls>,
     nodes: RwLock<BTreeMap<NodeId, Other>>,
 }
 
-#[derive(Clone)]
 struct Other {
     /// Unknown if the caller has made the client.
     url: Option<String>,
-    rsm: RsmStub,
-    members: MembersStub,
-}
-
-impl Other {
-    fn new(url: Option<String>, client: RpcClient) -> Self {
-        Self { url, rsm: RsmStub::new(client.clone()), members: MembersStub::new(client) }
-    }
+    client: RpcClient,
 }
 
 impl Others {
@@ -40,13 +38,18 @@ impl Others {
     pub(super) fn with_urls(id: NodeId, urls: &BTreeMap<NodeId, String>, http: Option<HttpClientSource>) -> Self {
         let others = urls.iter().filter(|(peer, _)| **peer != id);
         let nodes = others.map(|(peer, url)| (*peer, connect(http.as_ref(), id, url))).collect();
-        Self { id, http, own_urls: Mutex::new(OwnUrls::new(urls)), nodes: RwLock::new(nodes) }
+        Self { id, http, identity: None, own_urls: Mutex::new(OwnUrls::new(urls)), nodes: RwLock::new(nodes) }
     }
 
     /// The nodes that these clients reach.
     pub(super) fn with_clients(id: NodeId, clients: impl IntoIterator<Item = (NodeId, RpcClient)>) -> Self {
-        let nodes = clients.into_iter().map(|(peer, client)| (peer, Other::new(None, client))).collect();
-        Self { id, http: None, own_urls: Mutex::default(), nodes: RwLock::new(nodes) }
+        let nodes = clients.into_iter().map(|(peer, client)| (peer, Other { url: None, client })).collect();
+        Self { id, http: None, identity: None, own_urls: Mutex::default(), nodes: RwLock::new(nodes) }
+    }
+
+    /// Keeps the calls to the cluster that this identity names.
+    pub(super) fn in_cluster(self, identity: Option<Arc<IdentityFile>>) -> Self {
+        Self { identity, ..self }
     }
 
     /// Follows a change of the membership. Forgets the nodes that have left, unless the membership is that of an
@@ -71,18 +74,37 @@ impl Others {
         self.own_urls.lock()
     }
 
-    fn get<T>(&self, node: NodeId, stub: impl FnOnce(&Other) -> T) -> Option<T> {
-        self.nodes.read().get(&node).map(stub)
+    fn cluster_id(&self) -> Option<ClusterId> {
+        self.identity.as_ref()?.ids().1
+    }
+
+    /// A client whose calls only a node of this cluster accepts.
+    fn client(&self, node: NodeId) -> Option<RpcClient> {
+        let options = self.cluster_id().map_or_else(CallOptions::new, cluster_header::options);
+        Some(self.nodes.read().get(&node)?.client.with(options))
+    }
+
+    /// Asks a node for its status, and fails if it belongs to another cluster. `None` if the node is unknown.
+    pub(super) fn probe(&self, node: NodeId) -> Option<impl Future<Output = RpcResult<()>> + use<>> {
+        let (own, stub) = (self.cluster_id(), RsmStub::new(self.nodes.read().get(&node)?.client.clone()));
+        Some(async move {
+            match own.zip(stub.status().await?.cluster_id) {
+                Some((own, other)) if own != other => {
+                    Err(SenderRejection::other_cluster(format!("it has the id {other}, and this one {own}")))
+                }
+                Some(_) | None => Ok(()),
+            }
+        })
     }
 
     /// The `rsm` methods of a node.
     pub(super) fn rsm(&self, node: NodeId) -> Option<RsmStub> {
-        self.get(node, |other| other.rsm.clone())
+        self.client(node).map(RsmStub::new)
     }
 
     /// The `member` methods of a node.
     pub(super) fn members(&self, node: NodeId) -> Option<MembersStub> {
-        self.get(node, |other| other.members.clone())
+        self.client(node).map(MembersStub::new)
     }
 
     /// Whether this node is alone.
@@ -100,7 +122,7 @@ impl Others {
 }
 
 fn connect(http: Option<&HttpClientSource>, from: NodeId, url: &str) -> Other {
-    Other::new(Some(url.to_owned()), node_client(http, from, url).build())
+    Other { url: Some(url.to_owned()), client: node_client(http, from, url).build() }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use traitwire::{AllowedHost, HttpServer, Listener, Probe, Services};
 
 use super::{Node, Parts, metrics, service};
 use crate::rsm::RawStateMachine;
-use crate::{Caller, RequireCaller, cluster_header};
+use crate::{Caller, ProblemKind, RequireCaller, cluster_header};
 
 /// A disk that takes this long for one batch hangs: `/livez` fails.
 const DISK_HANGS_AFTER: Duration = Duration::from_secs(10);
@@ -22,9 +22,9 @@ impl<M: RawStateMachine> Node<M> {
     ///
     /// `GET /status` answers with [`Node::status`], and `GET /metrics` with the role and the progress of the node, and
     /// the times that its disk and its peers take. `GET /livez` fails if the disk hangs. `GET /readyz` fails if the
-    /// node knows no leader, is far behind, belongs to no cluster or is stopping. Clients cannot crowd out the other
-    /// nodes, and the host names in the URLs of the nodes are allowed. A client that has used another cluster is
-    /// refused.
+    /// node knows no leader, finds another cluster at the leader's URL, is far behind, belongs to no cluster or is
+    /// stopping. Clients cannot crowd out the other nodes, and the host names in the URLs of the nodes are allowed. A
+    /// client that has used another cluster is refused.
     pub fn server(&self, services: Services) -> HttpServer {
         let [status, hosts] = [(); 2].map(|()| self.0.clone());
         let check = |check: fn(&Parts<M>) -> Result<(), String>| {
@@ -104,7 +104,7 @@ impl<M: RawStateMachine> Parts<M> {
 
     fn check_leader(&self) -> Result<(), String> {
         match self.rsm.raft().status().leader {
-            Some(_) => Ok(()),
+            Some(leader) => self.rsm.raft().problems().get(ProblemKind::OtherCluster(leader)).map_or(Ok(()), Err),
             None => Err("no leader known".to_owned()),
         }
     }
