@@ -1,52 +1,28 @@
 //! The server's side of a call: from an HTTP request to a handler and back.
 
-mod access;
-mod address;
+mod admission;
 mod batch;
-mod bodies;
 mod body;
-mod budget;
 mod connect;
 mod connection;
-mod connections;
-mod content;
-pub(crate) mod descriptors;
-#[cfg(feature = "documents")]
-mod documents;
-#[cfg(not(feature = "documents"))]
-#[path = "server/no_documents.rs"]
-mod documents;
-mod health;
 mod http;
-mod limits;
-mod listener;
-mod load;
-#[cfg(feature = "metrics")]
-mod metrics;
-#[cfg(not(feature = "metrics"))]
-#[path = "server/no_metrics.rs"]
-mod metrics;
 #[cfg(any(test, feature = "testing"))]
 mod network;
-mod positional;
-mod replies;
-mod requests;
+mod pages;
 mod response;
 mod router;
 mod service;
-mod socket;
-mod source;
+pub(crate) mod sockets;
 mod state;
 mod streams;
-mod turns;
 mod websocket;
 
 pub use self::http::{HttpServer, serve};
-pub use address::{AllowedHost, AllowedOrigin, InvalidAddress};
-pub use descriptors::raise_descriptor_limit;
-pub use health::Probe;
-pub use limits::Limits;
-pub use listener::{ClientCertificate, ConnectionInfo, Listener};
+pub use admission::address::{AllowedHost, AllowedOrigin, InvalidAddress};
+pub use admission::limits::Limits;
+pub use pages::health::Probe;
 #[cfg(feature = "metrics")]
-pub use metrics::Reading;
+pub use pages::metrics::Reading;
 pub use service::HttpService;
+pub use sockets::descriptors::raise_descriptor_limit;
+pub use sockets::listener::{ClientCertificate, ConnectionInfo, Listener};

@@ -77,48 +77,38 @@
 //!
 //! There are no leader leases: a clock that runs wrong costs elections, never correctness.
 
+mod access;
 pub mod backup;
 pub mod bugs;
-mod caller;
 pub mod client;
-mod cluster_header;
-mod contacts;
 pub mod core;
-mod digests;
 mod driver;
 mod error;
-mod membership;
-mod metrics;
+mod handle;
+mod inbound;
 pub mod node;
-mod own_urls;
-mod problems;
-mod profile;
-mod propose;
-mod raft;
+mod outbound;
 pub mod replicated;
 pub mod rsm;
 mod rules;
-mod sender_check;
-mod service;
 pub mod services;
-mod snapshot_reader;
+mod shared;
 pub mod storage;
-mod transport;
 pub mod url;
 
-pub use caller::{Caller, RequireCaller, WatchPermit};
-pub use contacts::{Contacted, Contacts};
+pub use access::caller::{Caller, RequireCaller, WatchPermit};
 pub use driver::Status;
 pub use error::{ChangeError, FatalError, RaftError};
-pub use membership::KnownMembership;
-pub use metrics::RaftMetrics;
-pub use problems::{ProblemKind, Problems};
-pub use profile::Profile;
-pub use raft::{ApplyStream, RaftHandle};
-pub use sender_check::SenderRejection;
-pub use service::RaftService;
-pub use snapshot_reader::{SnapshotReader, Superseded};
-pub use transport::{COMMAND_BYTES_MAX, PROTOCOL, PeerTransport, RpcTransport};
+pub use handle::snapshot_reader::{SnapshotReader, Superseded};
+pub use handle::{ApplyStream, RaftHandle};
+pub use inbound::RaftService;
+pub use inbound::sender_check::SenderRejection;
+pub use outbound::{COMMAND_BYTES_MAX, PROTOCOL, PeerTransport, RpcTransport};
+pub use shared::contacts::{Contacted, Contacts};
+pub use shared::membership::KnownMembership;
+pub use shared::metrics::RaftMetrics;
+pub use shared::problems::{ProblemKind, Problems};
+pub use shared::profile::Profile;
 
 /// The annotated services of this crate. An application includes them in its own index: see
 /// [`ServiceIndex::with_index`](https://docs.rs/traitwire-schema).

@@ -16,29 +16,16 @@
 //! - From time to time the nodes compare their replies. A node whose replies differ from those of a majority stops,
 //!   since it would answer wrongly; see `compare`.
 
-mod applied;
 mod apply;
-mod asker;
-mod commands;
-mod compare;
+mod calls;
 mod config;
 mod context;
 mod entry;
 mod error;
-mod founding;
-mod freeze;
-mod identity;
 mod join;
 mod large;
-mod limits;
 mod open;
-mod reads;
-mod replay;
-mod replica;
-mod sessions;
 mod state_machine;
-mod submit;
-mod tally;
 mod waiters;
 
 use std::collections::BTreeSet;
@@ -52,16 +39,16 @@ use tokio::sync::watch;
 use traitwire::CallContext;
 use traitwire::sync::Mutex;
 
-use self::applied::Applied;
 use self::apply::Applier;
-use self::commands::KnownCommands;
+use self::apply::applied::Applied;
+pub(crate) use self::apply::sessions::REPLIES_MAX;
+use self::apply::sessions::SessionNames;
+use self::apply::state::{PanickedCommand, Replica};
+use self::calls::commands::KnownCommands;
 use self::context::LogClock;
 use self::entry::Action;
 pub(crate) use self::entry::runs_command;
 use self::large::LargeAnswers;
-use self::replica::{PanickedCommand, Replica};
-pub(crate) use self::sessions::REPLIES_MAX;
-use self::sessions::SessionNames;
 use self::waiters::Waiters;
 use crate::core::ClientRefusal;
 use crate::rules;
@@ -69,13 +56,13 @@ use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, StateCheck, Ticket};
 use crate::{ApplyStream, FatalError, RaftError, RaftHandle};
 
+pub(crate) use apply::replay::{check_state, replay, skip_head};
+pub use calls::freeze::Frozen;
+pub use calls::limits::{WAIT_MAX, time_for};
+pub(crate) use calls::limits::{deadline, deadline_within};
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use context::ApplyContext;
 pub use error::OpenError;
-pub use freeze::Frozen;
-pub use limits::{WAIT_MAX, time_for};
-pub(crate) use limits::{deadline, deadline_within};
-pub(crate) use replay::{check_state, replay, skip_head};
 pub use state_machine::{InvalidInput, RawStateMachine, Snapshot, StateMachine};
 
 /// A state machine on the log of a [`RaftHandle`] node.

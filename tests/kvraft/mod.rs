@@ -1,5 +1,4 @@
-//! The replicated key-value store. Nodes are processes with simulated networks between them and in front of them, a
-//! crash is a SIGKILL, and each history must be linearizable.
+//! The parts of `tests/kvraft_test.rs`.
 mod basics;
 mod bulk;
 mod faults;

@@ -1,5 +1,4 @@
-//! The key-value service on one server, and the lock that uses it. Each server is a process, each client is behind a
-//! simulated network, and each history must be linearizable.
+//! The parts of `tests/kvsrv_test.rs`.
 
 mod basics;
 mod faults;

@@ -8,6 +8,10 @@
 //! - A batch that does much work must let others run. It yields after each turn of work, and after many turns it pauses
 //!   while others make requests.
 
+pub(super) mod replies;
+pub(super) mod requests;
+pub(super) mod turns;
+
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -21,10 +25,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use traitwire_schema::MethodDescriptor;
 
-use super::replies::{Answer, Reply, ReplyWriter};
-use super::requests::{BatchItem, Envelope, RunningCall, empty_batch, items, single_item, start, text, texts};
+use self::replies::{Answer, Reply, ReplyWriter};
+use self::requests::{BatchItem, Envelope, RunningCall, empty_batch, items, single_item, start, text, texts};
+use self::turns::Turns;
 use super::state::ServerState;
-use super::turns::Turns;
 use crate::error::RpcError;
 use crate::jsonrpc::{self, ErrorObject, Request, RequestId, is_array};
 

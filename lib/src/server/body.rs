@@ -10,9 +10,9 @@ use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use tokio::time::Instant;
 
-use super::bodies::{Bodies, BodyBuffer};
-use super::budget::Reservation;
-use super::limits::Limits;
+use super::admission::bodies::{Bodies, BodyBuffer};
+use super::admission::budget::Reservation;
+use super::admission::limits::Limits;
 use super::response::Rejection;
 use super::state::{ServerState, shutting_down};
 use crate::error::RpcError;

@@ -17,12 +17,12 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::access::LocalAddress;
-use super::connections::{ActiveRequest, CloseRequest, Connection, OpenConnection};
-use super::listener::ConnectionInfo;
+use super::admission::access::LocalAddress;
+use super::admission::source::RequestSource;
 use super::router;
-use super::socket::Socket;
-use super::source::RequestSource;
+use super::sockets::listener::ConnectionInfo;
+use super::sockets::socket::Socket;
+use super::sockets::table::{ActiveRequest, CloseRequest, Connection, OpenConnection};
 use super::state::ServerState;
 
 /// How long a server that shuts down waits for a caller that does not read its reply.

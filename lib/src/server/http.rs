@@ -12,16 +12,16 @@ use http::{Extensions, HeaderMap, HeaderValue, StatusCode};
 use serde::Serialize;
 use tokio::net::TcpListener;
 
-use super::access::Access;
-use super::address::{AllowedHost, AllowedOrigin};
+use super::admission::access::Access;
+use super::admission::address::{AllowedHost, AllowedOrigin};
+use super::admission::limits::Limits;
 use super::connection::serve_connection;
-use super::descriptors;
-use super::documents::DocumentInfo;
-use super::health::{HealthChecks, Probe};
-use super::limits::Limits;
-use super::listener::Listener;
+use super::pages::documents::DocumentInfo;
+use super::pages::health::{HealthChecks, Probe};
 use super::response::{Rejection, json};
 use super::service::HttpService;
+use super::sockets::descriptors;
+use super::sockets::listener::Listener;
 use super::state::{Endpoints, ServerParts, ServerState};
 use crate::dispatch::Server;
 use crate::error::{RpcError, RpcResult};
@@ -210,7 +210,7 @@ impl HttpServer {
     /// ```
     #[cfg(feature = "metrics")]
     #[must_use]
-    pub fn metrics(mut self, register: impl FnOnce(&mut super::metrics::Registry)) -> Self {
+    pub fn metrics(mut self, register: impl FnOnce(&mut super::pages::metrics::Registry)) -> Self {
         register(self.parts.metrics.get_or_insert_default());
         self
     }

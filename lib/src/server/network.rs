@@ -7,9 +7,9 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use tokio::sync::mpsc::{self, UnboundedSender};
 
-use super::access::LocalAddress;
+use super::admission::access::LocalAddress;
+use super::admission::source::RequestSource;
 use super::router;
-use super::source::RequestSource;
 use super::state::ServerState;
 use crate::error::{RpcError, RpcResult};
 use crate::network::{BodyChunks, Network};

@@ -10,16 +10,16 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Status
 use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
-use super::access;
+use super::admission::access;
+use super::admission::budget::UNCOUNTED_BYTES;
+use super::admission::content;
+use super::admission::source::RequestSource;
 use super::batch;
+use super::batch::replies::Answer;
+use super::batch::requests::Envelope;
 use super::body;
-use super::budget::UNCOUNTED_BYTES;
 use super::connect::ConnectCall;
-use super::content;
-use super::replies::Answer;
-use super::requests::Envelope;
 use super::response::{Rejection, error_json, json};
-use super::source::RequestSource;
 use super::state::ServerState;
 use super::streams::{self, Encoding};
 use super::websocket;

@@ -11,9 +11,9 @@ use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use tower_service::Service;
 
-use super::access::LocalAddress;
+use super::admission::access::LocalAddress;
+use super::admission::source::RequestSource;
 use super::router;
-use super::source::RequestSource;
 use super::state::ServerState;
 
 /// An [`HttpServer`](crate::HttpServer) as a `tower::Service`, for applications that own the connections.

@@ -2,6 +2,7 @@
 
 mod callers;
 mod calls;
+pub(super) mod positional;
 mod replies;
 
 use std::collections::HashMap;
@@ -17,17 +18,17 @@ use traitwire_schema::{MethodDescriptor, Parameters};
 pub(super) use self::callers::StreamPermit;
 use self::callers::{Callers, Quota};
 pub(super) use self::calls::ServerCall;
+use self::positional::PositionalArguments;
 pub(super) use self::replies::reply_too_large;
-use super::access::Access;
-use super::bodies::Bodies;
-use super::budget::Budget;
-use super::connections::Connections;
-use super::documents::{DocumentInfo, Documents};
-use super::health::HealthChecks;
-use super::limits::Limits;
-use super::load::Load;
-use super::metrics::{Metrics, Registry};
-use super::positional::PositionalArguments;
+use super::admission::access::Access;
+use super::admission::bodies::Bodies;
+use super::admission::budget::Budget;
+use super::admission::limits::Limits;
+use super::pages::documents::{DocumentInfo, Documents};
+use super::pages::health::HealthChecks;
+use super::pages::load::Load;
+use super::pages::metrics::{Metrics, Registry};
+use super::sockets::table::Connections;
 use crate::dispatch::Server;
 use crate::error::{RpcError, RpcResult};
 use crate::handler::Handler;

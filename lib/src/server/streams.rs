@@ -18,7 +18,7 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use traitwire_schema::StreamDescriptor;
 
-use super::budget::UNCOUNTED_BYTES;
+use super::admission::budget::UNCOUNTED_BYTES;
 use super::connect::ConnectCall;
 use super::response::Rejection;
 use super::state::{ServerState, StreamPermit, shutting_down};

@@ -15,7 +15,8 @@ use tokio_rustls::TlsAcceptor;
 use super::connection::{TlsConnection, refuse_expired};
 use super::files::{Tls, TlsError, uris};
 use crate::log::{LogThrottle, brief};
-use crate::server::{ClientCertificate, ConnectionInfo, Listener, descriptors};
+use crate::server::sockets::descriptors;
+use crate::server::{ClientCertificate, ConnectionInfo, Listener};
 
 /// How long a caller may take for its handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use traitwire::{Bytes, Call, Code, RpcClient, RpcResult};
 
 use super::batch::Batcher;
-use crate::cluster_header;
+use crate::access::cluster_header;
 use crate::services::member::MembersStub;
 use crate::services::raft::{ClusterId, NodeId};
 use crate::services::rsm::{Rsm as _, RsmStub};

@@ -20,7 +20,7 @@ use super::endpoint::Endpoint;
 use super::routing::{Route, Router, Tries};
 use super::session::{OpenTicket, Session};
 use crate::COMMAND_BYTES_MAX;
-use crate::cluster_header::{self, CLUSTER_ID};
+use crate::access::cluster_header::{self, CLUSTER_ID};
 use crate::replicated::{Consistency, LoggedCall, bytes_of, read_outcome};
 use crate::rsm::time_for;
 use crate::rules;

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 use crate::core::{DiskSpace, Op, Persist, Position};
-use crate::metrics::RaftMetrics;
 use crate::services::raft::Entry;
+use crate::shared::metrics::RaftMetrics;
 use crate::storage::{Storage, StorageError};
 
 /// The greatest number of waiting batches. With more, the driver accepts no more work.

@@ -33,17 +33,17 @@ use self::proposals::Proposals;
 use self::state_log::{StateLog, log_received, log_space};
 use self::status::status_of;
 use super::KnownMembership;
-use super::contacts::Contacts;
 use super::core::{
     ChangeResult, Committed, Core, DiskSpace, Effects, Event, Input, Persist, RaftRole, ReadResult, Reply, Request,
     Token,
 };
-use super::digests::Digests;
-use super::metrics::RaftMetrics;
-use super::problems::Problems;
 use super::storage::{EntryAccess, SnapshotAccess, StorageError};
-use super::transport::PeerTransport;
+use crate::outbound::PeerTransport;
 use crate::services::raft::{AppendEntriesReply, Index, NodeId};
+use crate::shared::contacts::Contacts;
+use crate::shared::digests::Digests;
+use crate::shared::metrics::RaftMetrics;
+use crate::shared::problems::Problems;
 
 pub(super) use committed::APPLY_BATCHES_MAX;
 pub(super) use disk::DiskWatch;

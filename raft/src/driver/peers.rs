@@ -11,11 +11,11 @@ use traitwire::log::LogThrottle;
 
 use super::Inbound;
 use crate::KnownMembership;
-use crate::contacts::Contacts;
 use crate::core::{Reply, Request, Sent};
+use crate::outbound::PeerTransport;
 use crate::services::raft::{InstallSnapshotArgs, NodeId, SnapshotProgress};
+use crate::shared::contacts::Contacts;
 use crate::storage::SnapshotAccess;
-use crate::transport::PeerTransport;
 
 /// The greatest number of calls in flight to one node.
 const CALLS_MAX: usize = 64;

@@ -13,7 +13,7 @@ use traitwire::RpcStream;
 
 use self::list::list;
 use super::others::Others;
-use crate::caller::WatchPermit;
+use crate::access::caller::WatchPermit;
 use crate::rsm::{RawStateMachine, RsmHandle, deadline_within};
 use crate::services::member::{
     AddMemberArgs, MemberErr, MemberIdArgs, MemberList, MemberReply, Members, MembersStub, ReplaceMemberArgs,

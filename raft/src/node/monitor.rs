@@ -15,9 +15,9 @@ use traitwire::log::Excerpt;
 pub(super) use self::observations::Lag;
 use self::observations::{ContactChange, PeerContact, Quorum, QuorumChange};
 use super::others::Others;
-use crate::contacts::reason;
 use crate::rsm::{RawStateMachine, RsmHandle};
 use crate::services::raft::{Index, Membership, NodeId};
+use crate::shared::contacts::reason;
 use crate::{Contacted, KnownMembership, ProblemKind, RaftHandle, SenderRejection};
 
 /// How often the monitor looks at the node.

@@ -6,13 +6,14 @@ use std::sync::{Arc, MutexGuard};
 use traitwire::sync::{Mutex, RwLock};
 use traitwire::{CallOptions, HttpClientSource, RpcClient, RpcResult};
 
-use crate::own_urls::OwnUrls;
+use crate::SenderRejection;
+use crate::access::cluster_header;
+use crate::outbound::node_client;
+use crate::outbound::own_urls::OwnUrls;
 use crate::services::member::MembersStub;
 use crate::services::raft::{ClusterId, Membership, NodeId};
 use crate::services::rsm::{Rsm as _, RsmStub};
 use crate::storage::IdentityFile;
-use crate::transport::node_client;
-use crate::{SenderRejection, cluster_header};
 
 /// The other nodes, as the membership names them.
 ///

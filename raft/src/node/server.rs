@@ -8,8 +8,9 @@ use tokio::time::Instant;
 use traitwire::{AllowedHost, HttpServer, Listener, Probe, Services};
 
 use super::{Node, Parts, metrics, service};
+use crate::access::cluster_header;
 use crate::rsm::RawStateMachine;
-use crate::{Caller, ProblemKind, RequireCaller, cluster_header};
+use crate::{Caller, ProblemKind, RequireCaller};
 
 /// A disk that takes this long for one batch hangs: `/livez` fails.
 const DISK_HANGS_AFTER: Duration = Duration::from_secs(10);

@@ -1,6 +1,13 @@
 //! The task that applies committed entries in order, takes snapshots when the log has grown, and ends the waits of
 //! callers.
 
+pub(super) mod applied;
+pub(super) mod compare;
+pub(super) mod replay;
+pub(super) mod sessions;
+pub(super) mod state;
+pub(super) mod tally;
+
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,10 +19,10 @@ use tokio::time::Instant;
 use traitwire::log::LogThrottle;
 use traitwire::sync::Mutex;
 
-use super::applied::Applied;
-use super::compare::Comparison;
+use self::applied::Applied;
+use self::compare::Comparison;
+use self::state::Replica;
 use super::large::LARGE_BYTES;
-use super::replica::Replica;
 use super::waiters::Waiters;
 use super::{RawStateMachine, RsmConfig, deposed, locked, stopping};
 use crate::FatalError;

@@ -2,7 +2,10 @@
 //! was wiped, and announces a new URL. It also ends a node whose folder was copied. `founding.rs` decides what an empty
 //! node does.
 
+pub(super) mod asker;
 mod begin;
+pub(super) mod founding;
+pub(super) mod identity;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,9 +15,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use traitwire::log::Excerpt;
 
-use super::asker::{Asker, CopyWatch};
+use self::asker::{Asker, CopyWatch};
+use self::founding::Answer;
 use super::config::NodeConfig;
-use super::founding::Answer;
 use crate::core::{MembershipChange, RaftRole};
 use crate::services::member::{MemberErr, Members as _};
 use crate::services::raft::{ClusterId, Goal, Member, NodeId};

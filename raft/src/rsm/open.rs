@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use super::apply::state::Replica;
 use super::config::NodeConfig;
 use super::error::OpenError;
 use super::join::Keeper;
-use super::replica::Replica;
-use super::{RawStateMachine, RsmHandle, identity};
+use super::join::identity;
+use super::{RawStateMachine, RsmHandle};
 use crate::core::{RaftConfig, Restored};
 use crate::services::raft::{Membership, NodeId, RunId};
 use crate::storage::wal::{Wal, WalConfig};

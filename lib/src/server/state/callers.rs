@@ -11,9 +11,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{ServerState, Shared};
 use crate::error::{RpcError, RpcResult};
-use crate::server::budget::{Budget, UNCOUNTED_BYTES};
-use crate::server::connections::Connection;
-use crate::server::limits::Limits;
+use crate::server::admission::budget::{Budget, UNCOUNTED_BYTES};
+use crate::server::admission::limits::Limits;
+use crate::server::sockets::table::Connection;
 use crate::sync::Mutex;
 
 /// The callers that have connections.

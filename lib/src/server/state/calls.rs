@@ -18,8 +18,8 @@ use crate::call::{Call, deadline_after};
 use crate::error::{RpcError, RpcResult};
 use crate::handler::RunningHandler;
 use crate::log::Excerpt;
-use crate::server::limits::Limits;
-use crate::server::metrics::MeasuredCall;
+use crate::server::admission::limits::Limits;
+use crate::server::pages::metrics::MeasuredCall;
 
 /// Of this many calls that may run at the same time, one is reserved for urgent methods.
 const CALLS_PER_URGENT: usize = 16;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::ServerState;
 use crate::error::{RpcError, RpcResult};
-use crate::server::budget::{Budget, Reservation};
-use crate::server::limits::Limits;
+use crate::server::admission::budget::{Budget, Reservation};
+use crate::server::admission::limits::Limits;
 
 /// How long after a large reply further ones are expected.
 const LARGE_REPLY_MEMORY: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::error::{RpcError, RpcResult};
-use crate::server::content::{CONNECT_JSON, list_items, media_type};
+use crate::server::admission::content::{CONNECT_JSON, list_items, media_type};
 use crate::stream::StreamItem;
 
 /// The flag of an envelope with a message, and that of the last one, which says how the stream has ended.

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 use super::serve;
 use crate::call::PEER;
 use crate::error::RpcError;
-use crate::server::content::list_items;
-use crate::server::requests::Envelope;
+use crate::server::admission::content::list_items;
+use crate::server::admission::source::RequestSource;
+use crate::server::batch::requests::Envelope;
 use crate::server::response::Rejection;
-use crate::server::source::RequestSource;
 use crate::server::state::ServerState;
 use crate::websocket::{STUB_PROTOCOL, accept_key};
 

@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::server::budget::{Budget, Reservation};
+use crate::server::admission::budget::{Budget, Reservation};
 use crate::server::state::ServerState;
 
 /// Messages of up to this size can always arrive. By default, those of stubs are smaller.

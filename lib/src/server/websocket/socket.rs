@@ -10,7 +10,7 @@ use tokio_websockets::{CloseCode, Limits, Message, ServerBuilder, WebSocketStrea
 
 use super::Disconnect;
 use super::incoming::{Incoming, SMALL_MESSAGE_BYTES};
-use crate::server::budget::UNCOUNTED_BYTES;
+use crate::server::admission::budget::UNCOUNTED_BYTES;
 use crate::server::state::ServerState;
 
 /// How long a caller may take to confirm that the connection is closed.

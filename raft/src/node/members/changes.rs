@@ -10,12 +10,12 @@ use super::admission::{Admission, Cluster, admit};
 use super::list::addresses;
 use crate::ChangeError;
 use crate::core::{ChangeRefusal, MEMBERS_MAX, MembershipChange, URL_BYTES_MAX};
+use crate::outbound::node_client;
 use crate::rsm::RawStateMachine;
 use crate::services::member::{
     ChangeStep, MemberAddress, MemberChange, MemberErr, MemberIdArgs, MemberList, MemberReply,
 };
 use crate::services::raft::{Goal, IdentifyReply, Member, Membership, NodeId, Raft as _, RaftStub};
-use crate::transport::node_client;
 use crate::url::ServerUrl;
 
 /// How long a node may take to identify itself.

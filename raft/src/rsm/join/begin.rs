@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Keeper, waits_to_be_added};
-use crate::rsm::founding::{Answer, Decision, Own, decide, ids};
+use crate::rsm::join::founding::{Answer, Decision, Own, decide, ids};
 use crate::services::raft::{ClusterId, Membership, NodeId};
 use crate::storage::{NodeIdentity, Standing};
 use crate::{KnownMembership, PROTOCOL, ProblemKind};

@@ -1,0 +1,156 @@
+//! The request bodies that a server holds, and which of them make room when there are too many.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::budget::{Budget, Reservation};
+use crate::error::RpcError;
+use crate::sync::Mutex;
+
+/// How long a body may be arriving before it is given up for others when there is no room for all.
+///
+/// Otherwise a few callers that each send a large body, one byte at a time, could keep a server full for good.
+const ARRIVING_MAX: Duration = Duration::from_secs(1);
+
+/// How much memory is allocated at once for a body that announces its size. More follows as the body arrives, since the
+/// announcement may be a lie.
+const ALLOCATED_BYTES_MAX: usize = 256 << 10;
+
+/// The request bodies that a server holds.
+///
+/// A body counts until its last part is dropped, which may be long after the response: a handler can outlive its
+/// caller.
+pub(in crate::server) struct Bodies {
+    budget: Arc<Budget>,
+    /// The bodies of several chunks that are still arriving, oldest first.
+    arriving: Mutex<BTreeMap<u64, Arc<ArrivingBody>>>,
+    next_id: AtomicU64,
+}
+
+struct ArrivingBody {
+    since: Instant,
+    /// `None` once the body was given up to make room for others.
+    buffer: Mutex<Option<Buffer>>,
+}
+
+struct Buffer {
+    bytes: Vec<u8>,
+    /// Covers the capacity of the vector.
+    reservation: Reservation,
+}
+
+impl Bodies {
+    /// Room for bodies of `total_bytes` together, and for two of the largest ones in any case: while one of them is
+    /// being processed, another can arrive.
+    pub(in crate::server) fn new(total_bytes: usize, body_bytes: usize) -> Self {
+        let limit = total_bytes.max(body_bytes.saturating_mul(2));
+        Self { budget: Budget::new(limit), arriving: Mutex::default(), next_id: AtomicU64::new(0) }
+    }
+
+    /// The error of a request for whose body there is no room.
+    pub(in crate::server) fn no_room(&self) -> RpcError {
+        let limit = self.budget.limit();
+        RpcError::resource_exhausted(format!(
+            "the requests under way fill the {limit} bytes that this server holds for request bodies: try again later"
+        ))
+    }
+
+    /// Makes room for a body that arrives in one chunk.
+    pub(in crate::server) fn reserve(&self, bytes: usize) -> Option<Reservation> {
+        let mut reservation = self.budget.reserve(bytes);
+        if reservation.is_none() {
+            let has_room = || {
+                reservation = self.budget.reserve(bytes);
+                reservation.is_some()
+            };
+            self.make_room(has_room, None);
+        }
+        reservation
+    }
+
+    /// Begins a body of several chunks, which has the size `announced` if that is not 0.
+    pub(in crate::server) fn begin(
+        &self,
+        reservation: Reservation,
+        announced: usize,
+        since: Instant,
+    ) -> BodyBuffer<'_> {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let buffer = Mutex::new(Some(Buffer { bytes: Vec::new(), reservation }));
+        let body = Arc::new(ArrivingBody { since, buffer });
+        self.arriving().insert(id, Arc::clone(&body));
+        BodyBuffer { bodies: self, id, body, announced }
+    }
+
+    /// Gives up bodies that have been arriving for too long, the oldest first, until `has_room`. Spares the body
+    /// `except`, which needs the room.
+    fn make_room(&self, mut has_room: impl FnMut() -> bool, except: Option<u64>) -> bool {
+        let mut arriving = self.arriving();
+        while !has_room() {
+            let oldest = arriving.iter().find(|(id, _)| Some(**id) != except);
+            let Some((&id, body)) = oldest.filter(|(_, body)| body.since.elapsed() >= ARRIVING_MAX) else {
+                return false;
+            };
+            drop(body.buffer.lock().take());
+            arriving.remove(&id);
+        }
+        true
+    }
+
+    fn arriving(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<ArrivingBody>>> {
+        self.arriving.lock()
+    }
+}
+
+/// A body that arrives in several chunks.
+pub(in crate::server) struct BodyBuffer<'a> {
+    bodies: &'a Bodies,
+    id: u64,
+    body: Arc<ArrivingBody>,
+    announced: usize,
+}
+
+impl BodyBuffer<'_> {
+    /// Adds a chunk. Returns `false` if there is no room for it.
+    pub(in crate::server) fn push(&self, chunk: &[u8]) -> bool {
+        self.try_push(chunk) || self.bodies.make_room(|| self.try_push(chunk), Some(self.id))
+    }
+
+    fn try_push(&self, chunk: &[u8]) -> bool {
+        let mut buffer = self.body.buffer.lock();
+        let Some(Buffer { bytes, reservation }) = buffer.as_mut() else { return false };
+        let needed = bytes.len() + chunk.len();
+        if needed > bytes.capacity() {
+            // Doubling keeps chunks of one byte from being copied over and over. A body never gets more than it
+            // announced.
+            let doubled = needed.max(bytes.capacity() * 2);
+            let capacity = match self.announced {
+                0 => doubled,
+                announced => doubled.max(announced.min(ALLOCATED_BYTES_MAX)).min(announced.max(needed)),
+            };
+            if !reservation.grow(capacity.saturating_sub(reservation.bytes())) {
+                return false;
+            }
+            bytes.reserve_exact(capacity - bytes.len());
+        }
+        bytes.extend_from_slice(chunk);
+        true
+    }
+
+    /// The whole body; `None` if it was given up to make room for others.
+    pub(in crate::server) fn finish(self) -> Option<Bytes> {
+        let Buffer { bytes, reservation } = self.body.buffer.lock().take()?;
+        Some(reservation.attach_to(Bytes::from(bytes)))
+    }
+}
+
+impl Drop for BodyBuffer<'_> {
+    fn drop(&mut self) {
+        self.bodies.arriving().remove(&self.id);
+    }
+}

@@ -1,0 +1,218 @@
+//! What the path and the headers of a request say about its body. This is checked before the body is read.
+
+use std::borrow::Cow;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, StatusCode, header};
+
+use crate::error::RpcError;
+use crate::log::Excerpt;
+use crate::server::response::Rejection;
+
+static ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
+
+/// The media type of a body with messages in envelopes, which methods with streams accept.
+pub(in crate::server) const CONNECT_JSON: &str = "application/connect+json";
+
+/// Rejects bodies that are not plain JSON, as far as the headers tell. Many clients describe JSON as a form or as text,
+/// and some do not describe it at all; the parser finds out.
+pub(in crate::server) fn check(headers: &HeaderMap, accepts_envelopes: bool) -> Result<(), Rejection> {
+    for encoding in list_items(headers, &header::CONTENT_ENCODING) {
+        if !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity") {
+            let error = RpcError::unimplemented(format!(
+                "the content encoding `{}` is not supported: send the body uncompressed",
+                Excerpt(encoding)
+            ));
+            let rejection = Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, error);
+            return Err(rejection.accepts(header::ACCEPT_ENCODING, "identity"));
+        }
+    }
+    for coding in list_items(headers, &header::TRANSFER_ENCODING) {
+        if !coding.eq_ignore_ascii_case("chunked") {
+            let error = RpcError::unimplemented(format!(
+                "the transfer coding `{}` is not supported: use `chunked`",
+                Excerpt(coding)
+            ));
+            let rejection = Rejection::new(StatusCode::NOT_IMPLEMENTED, error);
+            return Err(rejection.accepts(header::ACCEPT_ENCODING, "identity"));
+        }
+    }
+    for value in headers.get_all(header::CONTENT_TYPE) {
+        let text = value.to_str().unwrap_or("\u{fffd}");
+        let is_accepted = is_json(text) || (accepts_envelopes && media_type(text) == CONNECT_JSON);
+        if !is_accepted {
+            let error = RpcError::invalid_argument(format!(
+                "the content type `{}` is not supported: use `application/json`",
+                Excerpt(text)
+            ));
+            let rejection = Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, error);
+            return Err(rejection.accepts(ACCEPT_POST.clone(), "application/json"));
+        }
+    }
+    Ok(())
+}
+
+/// The media type in `text`, without its parameters.
+pub(in crate::server) fn media_type(text: &str) -> String {
+    text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
+}
+
+/// The items of a comma-separated list in a header.
+pub(in crate::server) fn list_items<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
+    headers.get_all(name).iter().flat_map(|value| value.to_str().unwrap_or("\u{fffd}").split(',')).map(str::trim)
+}
+
+fn is_json(content_type: &str) -> bool {
+    let is_json = match media_type(content_type).as_str() {
+        // By default, curl describes a body as a form, and `fetch` describes it as text.
+        "" | "application/json" | "text/json" | "application/x-www-form-urlencoded" | "text/plain" => true,
+        // These frame each message, even if the messages are JSON.
+        other if other.starts_with("application/connect+") || other.starts_with("application/grpc") => false,
+        other => other.starts_with("application/") && other.ends_with("+json"),
+    };
+    is_json
+        && content_type.split(';').skip(1).filter_map(|parameter| parameter.split_once('=')).all(|(name, value)| {
+            let value = value.trim().trim_matches('"').to_ascii_lowercase();
+            !name.trim().eq_ignore_ascii_case("charset")
+                || ["utf-8", "utf8", "us-ascii", "ascii"].contains(&value.as_str())
+        })
+}
+
+/// The arguments in the query of a GET request; `None` if there are none (Connect protocol, "Unary-Get-Request").
+pub(in crate::server) fn query_message(query: &str) -> Result<Option<Bytes>, RpcError> {
+    let value = |name: &str| query.split('&').filter_map(|pair| pair.split_once('=')).find(|(key, _)| *key == name);
+    let Some((_, message)) = value("message") else { return Ok(None) };
+    for (name, supported) in [("encoding", "json"), ("compression", "identity"), ("connect", "v1")] {
+        if let Some((_, other)) = value(name).filter(|(_, value)| *value != supported) {
+            let other = Excerpt(other);
+            return Err(RpcError::invalid_argument(format!("`{name}={other}` is not supported: use `{supported}`")));
+        }
+    }
+    let message = decode(&message.replace('+', " "), "query")?.into_owned();
+    if value("base64").is_none_or(|(_, value)| value != "1") {
+        return Ok(Some(message.into()));
+    }
+    let decoded = URL_SAFE_NO_PAD.decode(message.trim_end_matches('='));
+    decoded
+        .map(|message| Some(message.into()))
+        .map_err(|_| RpcError::invalid_argument("`message` is not valid base64url"))
+}
+
+/// A path without its leading slashes and with percent-encoded characters decoded.
+pub(in crate::server) fn decode_path(path: &str) -> Result<Cow<'_, str>, RpcError> {
+    decode(path.trim_start_matches('/'), "path")
+}
+
+fn decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, RpcError> {
+    if !text.contains('%') {
+        return Ok(Cow::Borrowed(text));
+    }
+    let invalid = || {
+        RpcError::invalid_argument(format!(
+            "the {what} `{}` is not validly percent-encoded: write % as %25",
+            Excerpt(text)
+        ))
+    };
+    let mut decoded = Vec::with_capacity(text.len());
+    let mut bytes = text.bytes();
+    while let Some(byte) = bytes.next() {
+        if byte == b'%' {
+            let mut digit = || bytes.next().and_then(|digit| char::from(digit).to_digit(16));
+            let (high, low) = (digit(), digit());
+            let value = high.zip(low).and_then(|(high, low)| u8::try_from(high * 16 + low).ok());
+            decoded.push(value.ok_or_else(invalid)?);
+        } else {
+            decoded.push(byte);
+        }
+    }
+    String::from_utf8(decoded).map(Cow::Owned).map_err(|_| invalid())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn status(name: &'static str, value: &str) -> u16 {
+        let headers = HeaderMap::from_iter([(header::HeaderName::from_static(name), value.parse().unwrap())]);
+        check(&headers, false).err().map_or(0, |rejection| rejection.status().as_u16())
+    }
+
+    #[test]
+    fn bodies_that_are_described_as_something_else_are_refused() {
+        for json in [
+            "application/json",
+            "Application/JSON; charset=UTF-8",
+            "application/json;charset=\"utf-8\"; x=y",
+            "text/json",
+            "application/x-www-form-urlencoded",
+            "text/plain;charset=utf-8",
+            "application/vnd.api+json",
+            "",
+        ] {
+            assert_eq!(status("content-type", json), 0, "{json}");
+        }
+        for other in [
+            "application/proto",
+            "application/grpc",
+            "application/grpc+json",
+            "application/grpc-web+json",
+            "application/connect+json",
+            "application/connect+proto",
+            "application/x-protobuf",
+            "application/msgpack",
+            "multipart/form-data; boundary=x",
+            "application/xml",
+            "application/json; charset=utf-16",
+            "application/jsonx",
+        ] {
+            assert_eq!(status("content-type", other), 415, "{other}");
+        }
+        for encoding in ["gzip", "br", "deflate", "zstd", "identity, gzip", "GZIP", "x"] {
+            assert_eq!(status("content-encoding", encoding), 415, "{encoding}");
+        }
+        assert_eq!((status("content-encoding", "Identity"), status("content-encoding", "")), (0, 0));
+        assert_eq!((status("transfer-encoding", "gzip, chunked"), status("transfer-encoding", "chunked")), (501, 0));
+    }
+
+    #[test]
+    fn a_query_can_hold_the_arguments() {
+        let message =
+            |query| query_message(query).map(|message| message.map(|it| String::from_utf8(it.into()).unwrap()));
+        for query in [
+            "message=%7B%22a%22%3A%22b+c%22%7D",
+            "connect=v1&encoding=json&message={%22a%22:%22b%20c%22}&compression=identity",
+            "base64=1&message=eyJhIjoiYiBjIn0",
+            "base64=1&message=eyJhIjoiYiBjIn0%3D",
+        ] {
+            assert_eq!(message(query).unwrap().as_deref(), Some(r#"{"a":"b c"}"#), "{query}");
+        }
+        assert_eq!((message(""), message("verbose"), message("messages=1")), (Ok(None), Ok(None), Ok(None)));
+        for query in ["message=1&encoding=proto", "message=%7", "base64=1&message=*", "message=1&compression=gzip"] {
+            assert!(message(query).is_err(), "{query}");
+        }
+    }
+
+    #[test]
+    fn paths_are_percent_decoded() {
+        for (path, decoded) in [
+            ("/put", "put"),
+            ("//put", "put"),
+            ("/p%75t", "put"),
+            ("/%70%75%74", "put"),
+            ("/%c3%a4", "ä"),
+            ("/a%2fb", "a/b"),
+            ("/a%2Eb", "a.b"),
+            ("/%25", "%"),
+            ("/a+b", "a+b"),
+            ("/%5fschema", "_schema"),
+        ] {
+            assert_eq!(decode_path(path).unwrap(), decoded, "{path}");
+        }
+        for path in ["/%", "/%4", "/%zz", "/%ff", "/%c3", "/%+1"] {
+            assert!(decode_path(path).is_err(), "{path}");
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The documents that a server publishes about itself.
+//!
+//! Their contents are derived when the server starts, which also finds wire names that conflict. Each document is
+//! written when it is requested for the first time: most of them never are.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, OnceLock};
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::{HeaderValue, Response, header};
+use serde_json::{Value, json};
+use tokio::task::spawn_blocking;
+use traitwire_schema::{Catalogue, ServiceDescriptor, html_policy};
+pub(in crate::server) use traitwire_schema::{ConnectMethod, DocumentInfo};
+
+use crate::server::response;
+use crate::sync::RwLock;
+
+/// The type of documents that browsers show as they are.
+const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
+
+/// The documents of a server.
+pub(in crate::server) struct Documents {
+    catalogue: Catalogue,
+    /// Those that have been written, by their paths.
+    written: RwLock<HashMap<String, Document>>,
+    /// Held while a document is written, so that many requests for it do not write it many times.
+    writing: tokio::sync::Mutex<()>,
+    /// The files for Protobuf by their paths, which are made together.
+    protobuf: OnceLock<BTreeMap<String, String>>,
+    /// The methods by their paths in the Connect protocol. They are derived when the first of them is called.
+    connect: OnceLock<HashMap<String, Arc<ConnectMethod>>>,
+}
+
+/// A document as it is sent.
+#[derive(Clone)]
+pub(in crate::server) struct Document {
+    content_type: &'static str,
+    pub(in crate::server) text: Bytes,
+    /// The Content-Security-Policy of a page.
+    policy: Option<HeaderValue>,
+}
+
+impl Documents {
+    /// The documents of `services`.
+    ///
+    /// # Panics
+    /// If wire names conflict. The message names the places and a remedy.
+    pub(in crate::server) fn new(services: &[&'static ServiceDescriptor], info: DocumentInfo) -> Self {
+        match Catalogue::new(services) {
+            Ok(catalogue) => Self {
+                catalogue: catalogue.with_info(info),
+                written: RwLock::default(),
+                writing: tokio::sync::Mutex::default(),
+                protobuf: OnceLock::new(),
+                connect: OnceLock::new(),
+            },
+            Err(error) => panic!("the services of this server do not fit together: {error}"),
+        }
+    }
+
+    /// The document at a path; `None` if there is none. Generating a document takes a while, so it runs on a thread
+    /// that does not serve other requests.
+    pub(in crate::server) async fn at(self: &Arc<Self>, path: &str) -> Option<Document> {
+        if let Some(document) = self.written(path) {
+            return Some(document);
+        }
+        let _one_at_a_time = self.writing.lock().await;
+        // Another request may have written it while this one waited.
+        if let Some(document) = self.written(path) {
+            return Some(document);
+        }
+        // The blocking task stores the document itself, so the work is kept even if this caller leaves.
+        let (documents, path) = (Arc::clone(self), path.to_owned());
+        let writing = spawn_blocking(move || {
+            let document = documents.write(&path)?;
+            documents.written.write().insert(path, document.clone());
+            Some(document)
+        });
+        writing.await.ok().flatten()
+    }
+
+    fn written(&self, path: &str) -> Option<Document> {
+        self.written.read().get(path).cloned()
+    }
+
+    fn write(&self, path: &str) -> Option<Document> {
+        let catalogue = &self.catalogue;
+        Some(match path {
+            "_schema" => json(&catalogue.index()),
+            "_schema/openrpc.json" => json(&catalogue.openrpc()),
+            "_schema/openapi.json" => json(&catalogue.openapi()),
+            "_schema/openapi-3.0.json" => json(&catalogue.openapi_3_0()),
+            "_schema/openapi-3.1.json" => json(&catalogue.openapi_3_1()),
+            "_schema/contract.json" => json(&catalogue.contract()),
+            "_schema/fingerprint" => json(&json!({ "fingerprint": catalogue.fingerprint() })),
+            "_schema/docs" => page(catalogue.html()),
+            "_schema/client.ts" => plain("text/typescript; charset=utf-8", catalogue.typescript()),
+            "_schema/schema.md" => plain("text/markdown; charset=utf-8", catalogue.markdown()),
+            "_schema/proto" => {
+                plain(PLAIN_TEXT, self.protobuf().keys().map(|path| format!("{path}\n")).collect::<String>())
+            }
+            _ => match path.strip_prefix("_schema/proto/") {
+                Some(file) => plain(PLAIN_TEXT, self.protobuf().get(file)?.clone()),
+                None => {
+                    let name = path.strip_prefix("_schema/types/")?.strip_suffix(".json")?;
+                    json(&catalogue.type_document(name)?)
+                }
+            },
+        })
+    }
+
+    fn protobuf(&self) -> &BTreeMap<String, String> {
+        self.protobuf.get_or_init(|| self.catalogue.proto_files().into_iter().collect())
+    }
+
+    /// The method at a path of the Connect protocol; `None` if there is none.
+    pub(in crate::server) fn connect_method(&self, path: &str) -> Option<Arc<ConnectMethod>> {
+        let (service, _) = path.split_once('/')?;
+        if service == "_schema" {
+            return None;
+        }
+        let all = || self.catalogue.connect_methods().into_iter().map(|(path, method)| (path, Arc::new(method)));
+        self.connect.get_or_init(|| all().collect()).get(path).cloned()
+    }
+}
+
+impl Document {
+    /// A response with the document.
+    pub(in crate::server) fn response(&self) -> Response<Body> {
+        if let Some(policy) = &self.policy {
+            return response::page(self.text.clone(), policy.clone());
+        }
+        let mut response = Response::new(Body::from(self.text.clone()));
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
+        headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        response
+    }
+}
+
+fn json(document: &Value) -> Document {
+    plain("application/json", document.to_string())
+}
+
+fn plain(content_type: &'static str, text: String) -> Document {
+    Document { content_type, text: Bytes::from(text), policy: None }
+}
+
+fn page(text: String) -> Document {
+    // Browsers ignore `frame-ancestors` in the page itself, so the header has to say it.
+    let policy = format!("{}; frame-ancestors 'none'", html_policy());
+    let policy = HeaderValue::from_str(&policy).expect("a policy consists of printable characters");
+    Document { policy: Some(policy), ..plain("text/html; charset=utf-8", text) }
+}

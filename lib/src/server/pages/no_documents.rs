@@ -1,0 +1,58 @@
+//! What takes the place of `documents.rs` without the feature `documents`: there are no documents at any path.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::Response;
+use serde_json::Value;
+use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
+
+pub(in crate::server) struct Documents;
+
+/// What documents say about the server. There is nobody to read it.
+#[derive(Default)]
+pub(in crate::server) struct DocumentInfo;
+
+/// A document. There is none.
+pub(in crate::server) struct Document {
+    pub(in crate::server) text: Bytes,
+    nowhere: Infallible,
+}
+
+/// A method at a path of the Connect protocol. There is none, because the types of Protobuf come with the documents.
+pub(in crate::server) struct ConnectMethod {
+    pub(in crate::server) descriptor: &'static MethodDescriptor,
+    nowhere: Infallible,
+}
+
+impl ConnectMethod {
+    pub(in crate::server) fn read_arguments(&self, _: &mut Value) {
+        match self.nowhere {}
+    }
+
+    pub(in crate::server) fn write_reply(&self, _: &mut Value) {
+        match self.nowhere {}
+    }
+}
+
+impl Documents {
+    pub(in crate::server) fn new(_: &[&'static ServiceDescriptor], _: DocumentInfo) -> Self {
+        Self
+    }
+
+    pub(in crate::server) async fn at(&self, _: &str) -> Option<Document> {
+        None
+    }
+
+    pub(in crate::server) fn connect_method(&self, _: &str) -> Option<Arc<ConnectMethod>> {
+        None
+    }
+}
+
+impl Document {
+    pub(in crate::server) fn response(&self) -> Response<Body> {
+        match self.nowhere {}
+    }
+}

@@ -1,0 +1,6 @@
+//! The sockets of a server: its listener, the table of open connections, and the file descriptors that they need.
+
+pub(crate) mod descriptors;
+pub(super) mod listener;
+pub(super) mod socket;
+pub(super) mod table;

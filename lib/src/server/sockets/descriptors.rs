@@ -1,0 +1,52 @@
+//! File descriptors: how many files and sockets the process may open.
+
+/// Raises the number of files and sockets that this process may open to what the system allows, and returns it; `None`
+/// if there is no limit.
+///
+/// A program that serves many connections should call this once when it starts. The usual limit of 1,024 only exists
+/// for the sake of programs that use `select`.
+pub fn raise_descriptor_limit() -> Option<u64> {
+    #[cfg(unix)]
+    {
+        use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+        let limit = getrlimit(Resource::Nofile);
+        if limit.current != limit.maximum {
+            let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+            if let Err(error) = setrlimit(Resource::Nofile, raised) {
+                tracing::debug!(%error, "cannot raise the limit on open files");
+            }
+        }
+    }
+    current()
+}
+
+/// How many connections may be open if the rest of the process keeps `reserved` descriptors.
+pub(crate) fn for_connections(reserved: usize) -> usize {
+    let Some(limit) = current() else { return usize::MAX };
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    limit.saturating_sub(reserved.min(limit / 2)).max(1)
+}
+
+/// Grows the table of descriptors of the process, so that it holds `count`.
+///
+/// Linux doubles that table when it is full, and then waits until every processor has passed a quiescent state. This
+/// would stop a server for tens of milliseconds, again and again, just when many callers arrive.
+pub(in crate::server) fn preallocate(count: usize) {
+    /// A larger table would take megabytes.
+    const PREALLOCATED_MAX: usize = 65_536;
+    let highest = count.min(for_connections(0)).min(PREALLOCATED_MAX).saturating_sub(1);
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest as i32) {
+        tracing::debug!(%error, highest, "cannot grow the table of descriptors");
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _unneeded = highest;
+}
+
+/// The current limit; `None` if there is none.
+fn current() -> Option<u64> {
+    #[cfg(unix)]
+    return rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    #[cfg(not(unix))]
+    None
+}

@@ -1,0 +1,141 @@
+//! The socket of a connection. It notes whether the caller reads what is written, and gives up on callers that do not.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep};
+
+use super::table::Connection;
+
+/// How many bytes a caller must read within the time for a write. A few bytes now and then do not count as progress.
+const PROGRESS_BYTES: usize = 64 << 10;
+
+/// How long a connection keeps reading after a request was answered before its body was read. If the socket were closed
+/// at once, a caller that is still sending would see a broken connection instead of the answer.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// How many bytes are read at once while lingering.
+const LINGER_BYTES: usize = 8 << 10;
+
+/// A socket that reports to its [`Connection`].
+pub(in crate::server) struct Socket<S> {
+    socket: S,
+    connection: Arc<Connection>,
+    write_timeout: Duration,
+    /// Set while the caller does not read.
+    stall: Option<Stall>,
+    linger: Option<Pin<Box<Sleep>>>,
+}
+
+struct Stall {
+    timer: Pin<Box<Sleep>>,
+    /// The bytes written since the timer was set.
+    bytes: usize,
+}
+
+impl<S> Socket<S> {
+    pub(in crate::server) fn new(socket: S, connection: Arc<Connection>, write_timeout: Duration) -> Self {
+        Self { socket, connection, write_timeout, stall: None, linger: None }
+    }
+
+    /// Notes the result of a write, and fails if the caller has not read for too long.
+    fn check_progress(
+        &mut self,
+        context: &mut Context<'_>,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        match written {
+            Poll::Ready(Ok(bytes)) => {
+                if let Some(stall) = &mut self.stall {
+                    stall.bytes += bytes;
+                    if stall.bytes >= PROGRESS_BYTES {
+                        stall.bytes = 0;
+                        stall.timer.as_mut().reset(stall_deadline(self.write_timeout));
+                        self.connection.set_stalled(true);
+                    }
+                }
+                written
+            }
+            Poll::Pending => {
+                let stall = self.stall.get_or_insert_with(|| {
+                    self.connection.set_stalled(true);
+                    Stall { timer: Box::pin(sleep(self.write_timeout)), bytes: 0 }
+                });
+                ready!(stall.timer.as_mut().poll(context));
+                Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the caller does not read its reply")))
+            }
+            Poll::Ready(Err(_)) => written,
+        }
+    }
+}
+
+fn stall_deadline(timeout: Duration) -> Instant {
+    let now = Instant::now();
+    now.checked_add(timeout).unwrap_or(now + Duration::from_secs(u64::from(u32::MAX)))
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_read(context, buffer)
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.socket).poll_write(context, bytes);
+        self.check_progress(context, written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.socket).poll_write_vectored(context, slices);
+        self.check_progress(context, written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    /// Hyper calls this after everything has been written, so the caller is reading again.
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.stall.take().is_some() {
+            self.connection.set_stalled(false);
+        }
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let lingers = self.connection.has_unread_body();
+        if self.linger.is_none() {
+            ready!(Pin::new(&mut self.socket).poll_shutdown(context))?;
+            if !lingers {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        let mut linger = self.linger.take().unwrap_or_else(|| Box::pin(sleep(LINGER)));
+        let mut scratch = [0; LINGER_BYTES];
+        while linger.as_mut().poll(context).is_pending() {
+            let mut buffer = ReadBuf::new(&mut scratch);
+            match Pin::new(&mut self.socket).poll_read(context, &mut buffer) {
+                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {}
+                Poll::Ready(_) => break,
+                Poll::Pending => {
+                    self.linger = Some(linger);
+                    return Poll::Pending;
+                }
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}

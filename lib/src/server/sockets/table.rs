@@ -1,0 +1,393 @@
+//! The open connections: a full server closes those that matter least, and a server that shuts down waits for those
+//! that are in use.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, MutexGuard};
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use tokio::sync::Notify;
+
+use crate::sync::Mutex;
+
+/// How long a caller may hold up its connection, by a slow body or an unread reply, before the connection may be closed
+/// to make room for others.
+const STALL_MAX: Duration = Duration::from_secs(1);
+
+/// If there is no room, one connection in this many is closed, and at least one. Looking for candidates takes time in
+/// proportion to all connections, so a flood of new ones must not cause a search for each.
+const EVICTED_PART: usize = 64;
+
+/// Up to this many connections of peers are never closed to make room. There is a bound because anybody can claim
+/// to be a peer, unless the server checks that.
+const PROTECTED_PEERS_MAX: usize = 64;
+
+/// The open connections.
+pub(in crate::server) struct Connections {
+    since: Instant,
+    open: Mutex<HashMap<u64, Arc<Connection>>>,
+    next_id: AtomicU64,
+    /// Notified whenever a connection has closed.
+    closed: Notify,
+}
+
+/// One open connection. Its task, its socket and the router update this state, and eviction reads it.
+pub(in crate::server) struct Connection {
+    since: Instant,
+    /// When the last request arrived or the last response was sent, in microseconds after `since`.
+    active_us: AtomicU64,
+    /// When the caller stopped reading, in microseconds after `since`; 0 while it reads.
+    stalled_us: AtomicU64,
+    /// The requests whose responses have not been sent completely.
+    requests: AtomicUsize,
+    /// Whether a request body is arriving.
+    is_receiving_body: AtomicBool,
+    /// Whether a response has been sent.
+    has_served: AtomicBool,
+    /// Whether a call has succeeded. If the server checks its callers, strangers cannot achieve that.
+    pub(in crate::server) has_succeeded: Arc<AtomicBool>,
+    /// Whether a request of a peer has arrived.
+    is_peer: AtomicBool,
+    /// Whether a request was answered before its body was read.
+    has_unread_body: AtomicBool,
+    /// Whether the request under way is a WebSocket on which nothing is happening.
+    is_quiet: AtomicBool,
+    is_aborted: AtomicBool,
+    close_requested: Notify,
+    /// What the connection does after HTTP.
+    continuation: Mutex<Option<BoxFuture<'static, ()>>>,
+}
+
+/// How a connection is asked to close.
+pub(in crate::server) enum CloseRequest {
+    /// After the current response.
+    Graceful,
+    /// At once.
+    Abort,
+}
+
+/// Registers a connection as open until this is dropped.
+pub(in crate::server) struct OpenConnection {
+    id: u64,
+    pub(in crate::server) connection: Arc<Connection>,
+    all: Arc<Connections>,
+}
+
+/// Marks a request as active until this is dropped.
+pub(in crate::server) struct ActiveRequest(Arc<Connection>);
+
+impl Connections {
+    pub(in crate::server) fn new() -> Arc<Self> {
+        Arc::new(Self {
+            since: Instant::now(),
+            open: Mutex::default(),
+            next_id: AtomicU64::new(0),
+            closed: Notify::new(),
+        })
+    }
+
+    /// Adds a connection. If there are `limit` already, some that matter least are closed. Returns `None` if all of
+    /// them are in use.
+    pub(in crate::server) fn add(self: &Arc<Self>, limit: usize) -> Option<OpenConnection> {
+        let mut open = self.open();
+        if open.len() >= limit && !evict(&mut open, limit / EVICTED_PART) {
+            return None;
+        }
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let connection = Arc::new(Connection::new(self.since));
+        open.insert(id, Arc::clone(&connection));
+        Some(OpenConnection { id, connection, all: Arc::clone(self) })
+    }
+
+    /// The number of open connections.
+    pub(in crate::server) fn len(&self) -> usize {
+        self.open().len()
+    }
+
+    /// Closes some connections that matter least, because file descriptors have run out. Returns whether there were
+    /// any.
+    pub(in crate::server) fn make_room(&self) -> bool {
+        let mut open = self.open();
+        let count = open.len() / EVICTED_PART;
+        evict(&mut open, count)
+    }
+
+    /// Closes the connection whose caller has not read its reply for the longest time, if that time is long.
+    pub(in crate::server) fn close_most_stalled(&self) {
+        let open = self.open();
+        let stalled = open.values().filter(|one| one.stalled_for() >= STALL_MAX);
+        if let Some(one) = stalled.max_by_key(|one| one.stalled_for()) {
+            one.abort();
+        }
+    }
+
+    /// Asks all connections to close, and waits until none is in use any more.
+    pub(in crate::server) async fn finish(&self) {
+        for one in self.open().values() {
+            one.close_requested.notify_one();
+        }
+        loop {
+            let closed = self.closed.notified();
+            if self.open().values().all(|one| one.is_idle()) {
+                return;
+            }
+            closed.await;
+        }
+    }
+
+    /// Closes all connections at once.
+    pub(in crate::server) fn abort(&self) {
+        for one in self.open().values() {
+            one.abort();
+        }
+    }
+
+    fn open(&self) -> MutexGuard<'_, HashMap<u64, Arc<Connection>>> {
+        self.open.lock()
+    }
+}
+
+/// Closes up to `count` of the connections that matter least, and at least one. Returns `false` if none may be closed.
+fn evict(open: &mut HashMap<u64, Arc<Connection>>, count: usize) -> bool {
+    let peers = open.values().filter(|one| one.is_peer.load(Ordering::Relaxed)).count();
+    let protects_peers = peers <= PROTECTED_PEERS_MAX;
+    // Connections without a successful call go first, so that strangers displace each other and not the clients.
+    let rank = |one: &Connection| Some((one.has_succeeded.load(Ordering::Relaxed), one.eviction_rank(protects_peers)?));
+    let mut candidates: Vec<_> = open.iter().filter_map(|(id, one)| Some((rank(one)?, *id))).collect();
+    if candidates.is_empty() {
+        return false;
+    }
+    let last = count.clamp(1, candidates.len()) - 1;
+    candidates.select_nth_unstable(last);
+    for (_, id) in &candidates[..=last] {
+        if let Some(one) = open.remove(id) {
+            one.abort();
+        }
+    }
+    true
+}
+
+/// The kinds of connections that may be closed to make room. The first kinds are closed first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Evictable {
+    /// It has never been used.
+    Unused,
+    /// It has no request at the moment.
+    Idle,
+    /// Its caller does not read its reply.
+    Stalled,
+    /// Its caller sends its body slowly.
+    SlowBody,
+}
+
+impl Connection {
+    fn new(since: Instant) -> Self {
+        let connection = Self {
+            since,
+            active_us: AtomicU64::new(0),
+            stalled_us: AtomicU64::new(0),
+            requests: AtomicUsize::new(0),
+            is_receiving_body: AtomicBool::new(false),
+            has_served: AtomicBool::new(false),
+            has_succeeded: Arc::default(),
+            is_peer: AtomicBool::new(false),
+            has_unread_body: AtomicBool::new(false),
+            is_quiet: AtomicBool::new(false),
+            is_aborted: AtomicBool::new(false),
+            close_requested: Notify::new(),
+            continuation: Mutex::default(),
+        };
+        connection.touch();
+        connection
+    }
+
+    /// Notes that a request has arrived.
+    pub(in crate::server) fn begin_request(self: &Arc<Self>) -> ActiveRequest {
+        self.touch();
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        ActiveRequest(Arc::clone(self))
+    }
+
+    /// Lets the connection go on with another protocol after the current response.
+    pub(in crate::server) fn continue_with(&self, continuation: BoxFuture<'static, ()>) {
+        *self.continuation.lock() = Some(continuation);
+    }
+
+    pub(in crate::server) fn take_continuation(&self) -> Option<BoxFuture<'static, ()>> {
+        self.continuation.lock().take()
+    }
+
+    pub(in crate::server) fn set_receiving_body(&self, is_receiving: bool) {
+        self.is_receiving_body.store(is_receiving, Ordering::Relaxed);
+    }
+
+    pub(in crate::server) fn set_peer(&self) {
+        self.is_peer.store(true, Ordering::Relaxed);
+    }
+
+    pub(in crate::server) fn set_unread_body(&self) {
+        self.has_unread_body.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_unread_body(&self) -> bool {
+        self.has_unread_body.load(Ordering::Relaxed)
+    }
+
+    /// Notes that a WebSocket has no calls and no streams, or that it has some again.
+    pub(in crate::server) fn set_quiet(&self, is_quiet: bool) {
+        if self.is_quiet.swap(is_quiet, Ordering::Relaxed) != is_quiet {
+            self.touch();
+        }
+    }
+
+    /// Notes that the caller has stopped reading, or has started again.
+    pub(super) fn set_stalled(&self, is_stalled: bool) {
+        self.stalled_us.store(if is_stalled { self.now_us().max(1) } else { 0 }, Ordering::Relaxed);
+    }
+
+    /// How long the caller has not read what is written.
+    pub(in crate::server) fn stalled_for(&self) -> Duration {
+        match self.stalled_us.load(Ordering::Relaxed) {
+            0 => Duration::ZERO,
+            since => Duration::from_micros(self.now_us().saturating_sub(since)),
+        }
+    }
+
+    /// Whether there is no request to answer and no response to read.
+    pub(in crate::server) fn is_idle(&self) -> bool {
+        self.requests.load(Ordering::Relaxed) == 0 && self.stalled_us.load(Ordering::Relaxed) == 0
+    }
+
+    /// Waits until the connection is asked to close.
+    pub(in crate::server) async fn close_requested(&self) -> CloseRequest {
+        self.close_requested.notified().await;
+        if self.is_aborted.load(Ordering::Relaxed) { CloseRequest::Abort } else { CloseRequest::Graceful }
+    }
+
+    fn abort(&self) {
+        self.is_aborted.store(true, Ordering::Relaxed);
+        self.close_requested.notify_one();
+    }
+
+    /// What closing this connection would cost: lower ranks are closed first. `None` if it must not be closed.
+    fn eviction_rank(&self, protects_peers: bool) -> Option<(Evictable, u64)> {
+        if protects_peers && self.is_peer.load(Ordering::Relaxed) {
+            return None;
+        }
+        let active_us = self.active_us.load(Ordering::Relaxed);
+        let stalled_us = self.stalled_us.load(Ordering::Relaxed);
+        if stalled_us > 0 {
+            let is_long = self.stalled_for() >= STALL_MAX;
+            return is_long.then_some((Evictable::Stalled, stalled_us));
+        }
+        if self.requests.load(Ordering::Relaxed) > 0 && !self.is_quiet.load(Ordering::Relaxed) {
+            let is_long = Duration::from_micros(self.now_us().saturating_sub(active_us)) >= STALL_MAX;
+            let is_slow = self.is_receiving_body.load(Ordering::Relaxed) && is_long;
+            return is_slow.then_some((Evictable::SlowBody, active_us));
+        }
+        let has_served = self.has_served.load(Ordering::Relaxed);
+        Some((if has_served { Evictable::Idle } else { Evictable::Unused }, active_us))
+    }
+
+    fn touch(&self) {
+        self.active_us.store(self.now_us(), Ordering::Relaxed);
+    }
+
+    fn now_us(&self) -> u64 {
+        u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX)
+    }
+}
+
+impl Drop for ActiveRequest {
+    fn drop(&mut self) {
+        self.0.has_served.store(true, Ordering::Relaxed);
+        self.0.touch();
+        self.0.requests.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        self.all.open().remove(&self.id);
+        self.all.closed.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn is_aborted(open: &OpenConnection) -> bool {
+        open.connection.is_aborted.load(Ordering::Relaxed)
+    }
+
+    /// Unused connections are closed before idle ones. Connections with a request, and those of peers, stay open.
+    #[test]
+    fn connections_that_matter_least_make_room() {
+        let all = Connections::new();
+        let open: Vec<_> = (0..5).map(|_| all.add(5).unwrap()).collect();
+        let [served, peer, idle, _, _] = open.as_slice() else { panic!("there are five") };
+        let _active = served.connection.begin_request();
+        drop(peer.connection.begin_request());
+        peer.connection.set_peer();
+        drop(idle.connection.begin_request());
+        let aborted = || open.iter().map(is_aborted).collect::<Vec<_>>();
+        let sixth = all.add(5).unwrap();
+        assert_eq!(aborted(), [false, false, false, true, false]);
+        let seventh = all.add(5).unwrap();
+        assert_eq!(aborted(), [false, false, false, true, true], "{}", is_aborted(&sixth));
+        let busy: Vec<_> = [&sixth, &seventh].map(|one| one.connection.begin_request()).into();
+        let eighth = all.add(5).unwrap();
+        assert_eq!(aborted(), [false, false, true, true, true]);
+        let _busy = (busy, eighth.connection.begin_request());
+        assert!(all.add(5).is_none(), "all remaining connections are in use");
+    }
+
+    #[test]
+    fn claimed_peers_are_protected_up_to_a_bound() {
+        let all = Connections::new();
+        let open: Vec<_> = (0..=PROTECTED_PEERS_MAX).map(|_| all.add(100).unwrap()).collect();
+        for one in &open[1..] {
+            one.connection.set_peer();
+        }
+        assert!(all.make_room() && is_aborted(&open[0]));
+        assert!(!all.make_room(), "the rest are peers");
+        let more = all.add(100).unwrap();
+        more.connection.set_peer();
+        assert!(all.make_room(), "there are too many peers to protect them");
+    }
+
+    /// Otherwise a few thousand WebSockets that do nothing could lock out everybody else.
+    #[test]
+    fn quiet_web_sockets_make_room() {
+        let all = Connections::new();
+        let (quiet, busy) = (all.add(2).unwrap(), all.add(2).unwrap());
+        let _sockets = [&quiet, &busy].map(|one| one.connection.begin_request());
+        quiet.connection.set_quiet(true);
+        assert!(all.add(2).is_some() && is_aborted(&quiet) && !is_aborted(&busy));
+        assert!(!quiet.connection.is_idle(), "a shutdown still says goodbye");
+    }
+
+    /// A caller that does not read, or sends slowly, loses its connection only after a while.
+    #[test]
+    fn stalled_connections_make_room_after_a_while() {
+        let since = Instant::now().checked_sub(2 * STALL_MAX).unwrap();
+        let all =
+            Arc::new(Connections { since, open: Mutex::default(), next_id: AtomicU64::new(0), closed: Notify::new() });
+        let (stalled, sending) = (all.add(9).unwrap(), all.add(9).unwrap());
+        let (_one, _two) = (stalled.connection.begin_request(), sending.connection.begin_request());
+        stalled.connection.set_stalled(true);
+        sending.connection.set_receiving_body(true);
+        all.close_most_stalled();
+        assert!(!all.make_room() && !is_aborted(&stalled));
+        let open = [&stalled, &sending].map(|one| Arc::clone(&one.connection));
+        // As if both had stalled when the server started.
+        stalled.connection.stalled_us.store(1, Ordering::Relaxed);
+        sending.connection.active_us.store(1, Ordering::Relaxed);
+        all.close_most_stalled();
+        assert!(is_aborted(&stalled) && !is_aborted(&sending));
+        assert!(all.make_room() && all.make_room() && open.iter().all(|one| one.is_aborted.load(Ordering::Relaxed)));
+    }
+}

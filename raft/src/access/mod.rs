@@ -1,0 +1,4 @@
+//! Which calls a node accepts: the role of the caller, and the cluster that the call is for.
+
+pub(crate) mod caller;
+pub(crate) mod cluster_header;

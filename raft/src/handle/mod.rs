@@ -1,0 +1,350 @@
+//! The handle of a node, with which the rest of a program uses it.
+
+mod propose;
+pub(crate) mod snapshot_reader;
+
+use std::fmt;
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinError;
+use tokio::time::Instant;
+
+use crate::core::{ChangeResult, Committed, Core, EntrySpan, MembershipChange, RaftConfig, RaftRole, ReadResult, Time};
+use crate::driver::{APPLY_BATCHES_MAX, DiskWatch, Driver, Inbound, Inbox, Parts, Status};
+use crate::error::{ChangeError, FatalError, RaftError};
+use crate::inbound::{OwnedCheck, RaftService, ServiceParts};
+use crate::outbound::PeerTransport;
+use crate::services::raft::{Command, Index, Membership, NodeId, Payload, RaftServer, Term};
+use crate::shared::contacts::Contacts;
+use crate::shared::digests::Digests;
+use crate::shared::membership::KnownMembership;
+use crate::shared::metrics::RaftMetrics;
+use crate::shared::problems::Problems;
+use crate::shared::profile::Profile;
+use crate::storage::{EntryAccess, Opened, SnapshotAccess};
+
+/// The longest time in which a leader hands over the leadership.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One node of a cluster. It runs in its own task until [`RaftHandle::stop`] is called, or until this handle and the
+/// [`ApplyStream`] are dropped.
+///
+/// ```
+/// use traitwire_raft::services::raft::Command;
+/// use traitwire_raft::{RaftError, RaftHandle};
+///
+/// async fn append(raft: &RaftHandle, command: Command) -> Result<(), RaftError> {
+///     // Only the leader accepts commands. The `ApplyStream` delivers them once they are committed.
+///     let (index, term) = raft.propose(vec![command]).await?;
+///     println!("proposed entry {index} in term {term}");
+///     Ok(())
+/// }
+/// ```
+pub struct RaftHandle {
+    pub(crate) inbox: Inbox,
+    pub(crate) status: watch::Receiver<Status>,
+    ended: watch::Receiver<Option<Result<(), FatalError>>>,
+    /// The reason if the node stops by itself.
+    end_reason: Arc<OnceLock<FatalError>>,
+    pub(crate) snapshots: SnapshotAccess,
+    entries: EntryAccess,
+    pub(crate) snapshot_check: Arc<OwnedCheck>,
+    digests: Arc<Digests>,
+    id: NodeId,
+    pub(crate) membership: watch::Receiver<Arc<KnownMembership>>,
+    service: Arc<RaftService>,
+    contacts: Arc<Contacts>,
+    profile: Arc<Profile>,
+    problems: Arc<Problems>,
+    disk_watch: DiskWatch,
+    metrics: Arc<RaftMetrics>,
+}
+
+impl fmt::Debug for RaftHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RaftHandle").field("id", &self.id).field("status", &self.status()).finish_non_exhaustive()
+    }
+}
+
+/// The committed entries of a node, in order and each once. A snapshot replaces entries that the log no longer has.
+pub struct ApplyStream(mpsc::Receiver<Committed>);
+
+impl fmt::Debug for ApplyStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ApplyStream").finish_non_exhaustive()
+    }
+}
+
+impl ApplyStream {
+    /// The next batch, or `None` once the node has stopped.
+    pub async fn next(&mut self) -> Option<Committed> {
+        self.0.recv().await
+    }
+}
+
+impl RaftHandle {
+    /// Starts a node from what was found on its disk. Must be called within a tokio runtime. If `config` names the
+    /// members, the name of the cluster is enough as a profile.
+    ///
+    /// # Errors
+    /// If the system cannot start a thread for the disk.
+    ///
+    /// # Panics
+    /// If `opened` contradicts itself; see [`Restored`](crate::core::Restored).
+    pub fn start(
+        profile: impl Into<Profile>,
+        mut config: RaftConfig,
+        opened: Opened,
+        transport: Arc<dyn PeerTransport>,
+    ) -> io::Result<(Arc<Self>, ApplyStream)> {
+        let Opened { storage, restored } = opened;
+        let profile: Arc<Profile> = Arc::new(profile.into());
+        let snapshots = SnapshotAccess::new(&*storage);
+        let entries = EntryAccess::new(&*storage);
+        if !entries.can_read() {
+            config.log_cache_bytes = usize::MAX;
+        }
+        let core = Core::new(config, restored, Time(0));
+        let id = core.id();
+        let contacts = Arc::new(Contacts::default());
+        let (inbox, driver_end) = Inbox::new();
+        let (apply_stream, applied) = mpsc::channel(APPLY_BATCHES_MAX);
+        let digests = Arc::new(Digests::default());
+        let problems = Arc::new(Problems::default());
+        let metrics = Arc::new(RaftMetrics::default());
+        let (driver, status, membership) = Driver::new(Parts {
+            core,
+            digests: digests.clone(),
+            problems: problems.clone(),
+            storage,
+            snapshots: snapshots.clone(),
+            transport,
+            inbox: driver_end,
+            apply_stream,
+            origin: Instant::now(),
+            contacts: contacts.clone(),
+            metrics: metrics.clone(),
+        })?;
+        let disk_watch = driver.disk_watch();
+        let (ended_in, ended) = watch::channel(None);
+        let end_reason = Arc::new(OnceLock::new());
+        let reason = end_reason.clone();
+        tokio::spawn(async move {
+            let result = driver.run().await.map_err(FatalError::Disk);
+            let result = result.and_then(|()| reason.get().cloned().map_or(Ok(()), Err));
+            if let Err(error) = &result {
+                tracing::error!("the node has ended: {error}");
+            }
+            ended_in.send_replace(Some(result));
+        });
+        let snapshot_check = Arc::new(OwnedCheck::new());
+        let service = RaftService::new(ServiceParts {
+            profile: profile.clone(),
+            id,
+            membership: membership.clone(),
+            inbox: inbox.clone(),
+            status: status.clone(),
+            snapshots: snapshots.clone(),
+            snapshot_check: snapshot_check.clone(),
+            digests: digests.clone(),
+        });
+        let raft = Self {
+            inbox,
+            status,
+            ended,
+            end_reason,
+            snapshots,
+            entries,
+            snapshot_check,
+            digests,
+            id,
+            membership,
+            service,
+            contacts,
+            profile,
+            problems,
+            disk_watch,
+            metrics,
+        };
+        Ok((Arc::new(raft), ApplyStream(applied)))
+    }
+
+    /// The id of this node.
+    pub fn id(&self) -> NodeId {
+        self.id
+    }
+
+    /// The name of its cluster.
+    pub fn cluster(&self) -> &str {
+        &self.profile.cluster
+    }
+
+    /// What this node knows of itself before its log says anything.
+    pub fn profile(&self) -> &Profile {
+        &self.profile
+    }
+
+    /// What keeps this node from taking part, and what it has noticed of others.
+    pub fn problems(&self) -> &Problems {
+        &self.problems
+    }
+
+    /// What this node counts.
+    pub fn metrics(&self) -> &RaftMetrics {
+        &self.metrics
+    }
+
+    /// The digests of the states of this node and of the others.
+    pub(crate) fn digests(&self) -> &Arc<Digests> {
+        &self.digests
+    }
+
+    /// The server for the `raft` methods, which the other nodes call.
+    pub fn server(&self) -> RaftServer<RaftService> {
+        RaftServer::from_arc(self.service.clone())
+    }
+
+    /// The `raft` methods for callers in the same process.
+    pub fn service(&self) -> Arc<RaftService> {
+        self.service.clone()
+    }
+
+    /// Returns the index up to which the log must be applied for a read to see everything that is committed now
+    /// (ReadIndex; Raft dissertation, 6.4). Waits until a majority has confirmed that this node leads. The caller must
+    /// bound the wait.
+    ///
+    /// # Errors
+    /// If this node does not lead.
+    pub async fn read_index(&self) -> Result<Index, RaftError> {
+        match self.inbox.request(|answer| Inbound::Read { answer }).await.ok_or(RaftError::Stopped)? {
+            ReadResult::Ready(index) => Ok(index),
+            ReadResult::Refused(refusal) => Err(RaftError::Refused(refusal)),
+        }
+    }
+
+    /// The command that is committed at `index`. `None` if nothing is known to be committed there, if the entry is
+    /// not a command, if a snapshot has replaced it, or if it is evicted and the disk cannot read it. Each call for an
+    /// evicted entry reads a whole segment of the log.
+    pub async fn get_committed(&self, index: Index) -> Option<Command> {
+        let find = move |core: &Core| {
+            (index <= core.commit_index()).then(|| (core.entry(index).cloned(), core.evicted(index)))
+        };
+        let entry = match self.inspect(find).await?? {
+            (_, Some(span)) => self.entries.read(EntrySpan { last: index, ..span }).await.ok()?.pop()?,
+            (entry, None) => entry?,
+        };
+        match entry.payload {
+            Payload::Command(command) => Some(command),
+            Payload::Blank | Payload::Membership(_) => None,
+        }
+    }
+
+    /// The current term, and whether this node believes that it leads.
+    pub fn get_state(&self) -> (Term, bool) {
+        let status = self.status();
+        (status.term, status.role == RaftRole::Leader)
+    }
+
+    /// The current role, term and progress of the node.
+    pub fn status(&self) -> Status {
+        *self.status.borrow()
+    }
+
+    /// A receiver that is notified when the status changes.
+    pub fn watch(&self) -> watch::Receiver<Status> {
+        self.status.clone()
+    }
+
+    /// Whether the other nodes answer this one.
+    pub fn contacts(&self) -> &Contacts {
+        &self.contacts
+    }
+
+    /// How long the disk has been at work on one batch; `None` while it is idle.
+    pub fn disk_busy_for(&self) -> Option<Duration> {
+        self.disk_watch.busy_for()
+    }
+
+    /// Runs `look` on the core between two steps. Returns `None` if the node has stopped.
+    pub async fn inspect<T: Send + 'static>(&self, look: impl FnOnce(&Core) -> T + Send + 'static) -> Option<T> {
+        let look = |answer: oneshot::Sender<T>| {
+            Inbound::Inspect(Box::new(move |core: &Core| {
+                let _gone = answer.send(look(core));
+            }))
+        };
+        self.inbox.request(look).await
+    }
+
+    /// Runs work that may block on the disk, on a thread where it delays nothing else.
+    pub(crate) async fn with_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        self.snapshots.run(|_| work()).await
+    }
+
+    /// Hands over the leadership to the given node, or to the one with the most complete log, and waits until this node
+    /// no longer leads. Returns false if it still does after two seconds.
+    pub async fn transfer(&self, to: Option<NodeId>) -> bool {
+        let transfer = self.inbox.request(|handed_over| Inbound::Transfer { to, handed_over });
+        tokio::time::timeout(TRANSFER_TIMEOUT, transfer).await.is_ok()
+    }
+
+    /// Stops the node after it has handled all earlier requests.
+    pub async fn stop(&self) {
+        let _stopped_before = self.inbox.send(Inbound::Stop).await;
+        let _result = self.join().await;
+    }
+
+    /// Changes the membership if this node leads, and waits until the change is committed; see [`ChangeResult::Done`].
+    /// The caller bounds the wait.
+    ///
+    /// # Errors
+    /// See [`ChangeError`].
+    pub async fn change(&self, change: MembershipChange) -> Result<Index, ChangeError> {
+        match self.inbox.request(|answer| Inbound::Change { change, answer }).await {
+            Some(ChangeResult::Done(index)) => Ok(index),
+            Some(ChangeResult::Refused(refusal)) => Err(ChangeError::Refused(refusal)),
+            Some(ChangeResult::Unknown) | None => Err(ChangeError::Unknown),
+        }
+    }
+
+    /// Founds a cluster with this membership, which must name this node as a voter. Returns `false` and changes nothing
+    /// if this node already has a log, a term or a membership, or has stopped.
+    pub async fn found(&self, membership: Membership) -> bool {
+        self.inbox.request(|answer| Inbound::Found { membership, answer }).await.unwrap_or(false)
+    }
+
+    /// The members of the cluster, to read and to watch for changes.
+    pub fn membership(&self) -> watch::Receiver<Arc<KnownMembership>> {
+        self.membership.clone()
+    }
+
+    /// Whether no other node belongs to the cluster.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.membership.borrow().membership.nodes().len() <= 1
+    }
+
+    /// Stops the node for a reason that forbids it to continue.
+    pub(crate) async fn end(&self, reason: FatalError) {
+        // Only the first reason counts.
+        let _ended_before = self.end_reason.set(reason);
+        self.stop().await;
+    }
+
+    /// Waits until the node has ended.
+    ///
+    /// # Errors
+    /// If it has ended by itself; see [`FatalError`].
+    pub async fn join(&self) -> Result<(), FatalError> {
+        let mut ended = self.ended.clone();
+        match ended.wait_for(Option::is_some).await {
+            Ok(result) => result.clone().unwrap_or(Ok(())),
+            // The task ended without a result: it has panicked, or its runtime has shut down.
+            Err(_) => Err(FatalError::Panicked),
+        }
+    }
+}

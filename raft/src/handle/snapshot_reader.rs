@@ -1,0 +1,108 @@
+//! Saves and reads snapshots, and distinguishes a newer snapshot from a failure.
+
+use std::fmt;
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::RaftHandle;
+use crate::driver::Inbound;
+use crate::services::raft::{Index, SnapshotMeta};
+use crate::storage::{Snapshots, StorageError};
+
+/// The size of one read.
+const SNAPSHOT_READ_BYTES: usize = 1 << 20;
+
+/// Reads the state in a snapshot; see [`RaftHandle::read_snapshot`].
+pub struct SnapshotReader {
+    snapshots: Arc<dyn Snapshots>,
+    meta: SnapshotMeta,
+    offset: u64,
+    piece: bytes::Bytes,
+    is_last: bool,
+    superseded: Superseded,
+}
+
+impl fmt::Debug for SnapshotReader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SnapshotReader").field("meta", &self.meta).field("offset", &self.offset).finish_non_exhaustive()
+    }
+}
+
+/// Whether a read has failed because a newer snapshot has replaced this one.
+#[derive(Clone, Debug, Default)]
+pub struct Superseded(Arc<AtomicBool>);
+
+impl Superseded {
+    /// Whether the snapshot was replaced. [`ApplyStream`](crate::ApplyStream) returns the newer snapshot next.
+    pub fn get(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+impl SnapshotReader {
+    pub(crate) fn new(snapshots: Arc<dyn Snapshots>, meta: SnapshotMeta) -> Self {
+        let (piece, superseded) = (bytes::Bytes::new(), Superseded::default());
+        Self { snapshots, meta, offset: 0, piece, is_last: false, superseded }
+    }
+
+    /// Returns a flag that outlives the reader: whether a newer snapshot has replaced this one.
+    pub fn superseded(&self) -> Superseded {
+        self.superseded.clone()
+    }
+}
+
+impl Read for SnapshotReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.piece.is_empty() && !self.is_last {
+            let piece = self.snapshots.read(&self.meta, self.offset, SNAPSHOT_READ_BYTES);
+            let Some((piece, is_last)) = piece.map_err(io::Error::other)? else {
+                self.superseded.0.store(true, Ordering::Release);
+                return Err(io::Error::other("there is a newer snapshot"));
+            };
+            self.offset += piece.0.len() as u64;
+            (self.piece, self.is_last) = (piece.0, is_last);
+        }
+        let count = self.piece.len().min(buffer.len());
+        buffer[..count].copy_from_slice(&self.piece.split_to(count));
+        Ok(count)
+    }
+}
+
+impl RaftHandle {
+    /// Sets the check for snapshots from a leader. A state that `check` cannot read is refused and removed, and does
+    /// not replace the state of this node. Only the first call has an effect.
+    pub fn check_snapshots(&self, check: impl Fn(&mut dyn Read) -> io::Result<()> + Send + Sync + 'static) {
+        let _set_before = self.snapshot_check.set(Box::new(check));
+    }
+
+    /// Saves the state after the entry at `index` as a snapshot, and compacts the log up to there.
+    ///
+    /// # Errors
+    /// If the disk fails. The previous snapshot stays, and the node continues.
+    pub async fn save_snapshot(&self, index: Index, state: impl Read + Send + 'static) -> Result<(), StorageError> {
+        // Other nodes may have committed entries that are not on the disk of this one yet.
+        let mut status = self.status.clone();
+        let _stopped = status.wait_for(|status| status.durable_index >= index).await.is_err();
+        let meta = self.inspect(move |core| core.snapshot_meta(index)).await.flatten();
+        // A newer snapshot was installed meanwhile, or the node has stopped.
+        let Some(meta) = meta else { return Ok(()) };
+        let logged = self.metrics().logged_bytes.clone();
+        let before = logged.get();
+        match self.snapshots.save(meta, state, move || logged.get() - before).await {
+            Ok(saved) => {
+                let _stopped = self.inbox.send(Inbound::SnapshotSaved(saved?)).await;
+            }
+            Err(panic) if panic.is_panic() => std::panic::resume_unwind(panic.into_panic()),
+            // The runtime is shutting down.
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Reads the state in a snapshot. This blocks. It fails if a newer snapshot has replaced this one, which
+    /// [`ApplyStream`](crate::ApplyStream) returns next; see [`SnapshotReader::superseded`].
+    pub fn read_snapshot(&self, meta: SnapshotMeta) -> SnapshotReader {
+        SnapshotReader::new(self.snapshots.snapshots.clone(), meta)
+    }
+}

@@ -1,0 +1,344 @@
+//! The `raft` methods of a node. They check each message before it reaches the core.
+
+pub(crate) mod sender_check;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, Read};
+use std::ops::RangeInclusive;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use traitwire::http::HeaderValue;
+use traitwire::log::{Excerpt, LogThrottle};
+use traitwire::sync::Mutex;
+use traitwire::{CallContext, RpcError, RpcResult};
+
+use self::sender_check::{Claim, SenderCheck};
+use super::core::{DiskSpace, Reply, Request, TERM_JUMP_MAX};
+use super::driver::{Inbound, Inbox};
+use super::storage::{Completed, SnapshotAccess, StorageError};
+use super::{COMMAND_BYTES_MAX, KnownMembership, Profile, Status};
+use crate::outbound::{PROTOCOL, SCHEMA, TERMS};
+use crate::services::raft::{
+    AppendEntriesArgs, AppendEntriesReply, Entry, IdentifyReply, Index, InstallSnapshotArgs, InstallSnapshotReply,
+    NodeId, Payload, Raft, Sender, SnapshotBytes, SnapshotProgress, TimeoutNowArgs, TimeoutNowReply, VoteArgs,
+    VoteReply,
+};
+use crate::shared::digests::Digests;
+
+/// The greatest credible index. A log with a new entry each nanosecond would take ages to reach it.
+const INDICES: RangeInclusive<Index> = 1..=u64::MAX >> 1;
+
+/// A snapshot may be ahead of the log by this much: 89 years at 100,000 entries a second.
+const INDEX_JUMP_MAX: Index = 1 << 48;
+
+/// A line that another node can cause is logged at most this often.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Checks whether a received state can be restored. Until it is set, every state passes.
+pub(crate) type OwnedCheck = OnceLock<Box<dyn Fn(&mut dyn Read) -> io::Result<()> + Send + Sync>>;
+
+/// Answers the messages of the other nodes. Mount it as `RaftServer::from_arc(service)`.
+pub struct RaftService {
+    parts: ServiceParts,
+    senders: SenderCheck,
+    schema_mismatches: SchemaMismatches,
+    schema_log: LogThrottle,
+    snapshot_log: LogThrottle,
+}
+
+impl fmt::Debug for RaftService {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RaftService").finish_non_exhaustive()
+    }
+}
+
+/// The parts of the service.
+pub(super) struct ServiceParts {
+    pub(super) profile: Arc<Profile>,
+    pub(super) id: NodeId,
+    pub(super) membership: watch::Receiver<Arc<KnownMembership>>,
+    pub(super) inbox: Inbox,
+    pub(super) status: watch::Receiver<Status>,
+    pub(super) snapshots: SnapshotAccess,
+    pub(super) snapshot_check: Arc<OwnedCheck>,
+    pub(super) digests: Arc<Digests>,
+}
+
+/// The peers whose services differ from those of this program, with their fingerprints.
+#[derive(Default)]
+struct SchemaMismatches(Mutex<BTreeMap<NodeId, HeaderValue>>);
+
+impl SchemaMismatches {
+    /// Compares the fingerprint of a peer with that of this program. Returns the number of peers that differ, if it has
+    /// changed.
+    fn compare(&self, from: NodeId, own: &HeaderValue, theirs: &HeaderValue) -> Option<usize> {
+        let mut mismatches = self.0.lock();
+        let has_changed = if theirs == own {
+            mismatches.remove(&from).is_some()
+        } else {
+            mismatches.insert(from, theirs.clone()).as_ref() != Some(theirs)
+        };
+        has_changed.then_some(mismatches.len())
+    }
+}
+
+impl RaftService {
+    pub(super) fn new(parts: ServiceParts) -> Arc<Self> {
+        let ServiceParts { id, profile, membership, status, snapshots, .. } = &parts;
+        let senders = SenderCheck::new(*id, profile.clone(), membership.clone(), status.clone(), snapshots.clone());
+        Arc::new(Self {
+            parts,
+            senders,
+            schema_mismatches: SchemaMismatches::default(),
+            schema_log: LogThrottle::new(LOG_INTERVAL),
+            snapshot_log: LogThrottle::new(LOG_INTERVAL),
+        })
+    }
+
+    /// See [`SenderCheck::claim`].
+    pub(super) fn claim(&self) -> Option<Claim> {
+        self.senders.claim()
+    }
+
+    /// Notes whether a peer has the same services as this program. Earlier versions do not send the header.
+    fn compare_schemas(&self, from: NodeId) {
+        let context = CallContext::current();
+        let theirs = context.as_ref().and_then(|context| context.headers.get(&SCHEMA));
+        if let (Some(own), Some(theirs)) = (&self.parts.profile.schema, theirs)
+            && let Some(peers) = self.schema_mismatches.compare(from, own, theirs)
+            && let Some(suppressed) = self.schema_log.permit()
+        {
+            let theirs = String::from_utf8_lossy(theirs.as_bytes());
+            tracing::warn!(
+                from,
+                theirs = %Excerpt(&theirs),
+                ?own,
+                suppressed,
+                "{peers} of the peers have another schema: see `schema probe`"
+            );
+        }
+    }
+
+    async fn ask(&self, sender: &Sender, request: Request) -> RpcResult<Reply> {
+        self.senders.admit(sender).await?;
+        self.check(sender, &request)?;
+        let reply = self.parts.inbox.ask(sender.from, request).await?;
+        self.senders.note_promise(&reply).await?;
+        Ok(reply)
+    }
+
+    /// Refuses a message that must not reach the core.
+    fn check(&self, sender: &Sender, request: &Request) -> RpcResult<()> {
+        self.compare_schemas(sender.from);
+        self.contradiction(request).map_or(Ok(()), |what| Err(RpcError::invalid_argument(what)))
+    }
+
+    /// The mistake in a message that no correct node sends. The core trusts its messages, and so do its invariants.
+    fn contradiction(&self, request: &Request) -> Option<String> {
+        let term = match request {
+            Request::PreVote(args) | Request::Vote(args) => args.term,
+            Request::Append(args) => args.term,
+            Request::Snapshot(args) => args.term,
+            Request::TimeoutNow(args) => args.term,
+        };
+        if !TERMS.contains(&term) {
+            return Some(format!("`term` {term} is out of range: terms are from 1 to {}", TERMS.end()));
+        }
+        let (own, last_index) = {
+            let status = self.parts.status.borrow();
+            (status.term, status.last_index)
+        };
+        if term > own.saturating_add(TERM_JUMP_MAX) {
+            return Some(format!(
+                "`term` {term} is more than {TERM_JUMP_MAX} ahead of this node's term, {own}: the message is refused"
+            ));
+        }
+        match request {
+            Request::PreVote(args) | Request::Vote(args) => (args.last_term >= args.term)
+                .then(|| format!("`last_term` {} is not below `term` {term}", args.last_term)),
+            Request::TimeoutNow(_) => None,
+            Request::Append(args) => {
+                let entries = args.entries.iter().map(|entry| entry.term);
+                let terms = std::iter::once(args.prev_term).chain(entries).chain([args.term]);
+                if !terms.is_sorted() {
+                    return Some("the terms of `entries` decrease, or exceed `term`".to_owned());
+                }
+                let mut numbered = args.entries.iter().enumerate();
+                numbered.find_map(|(at, entry)| Some(format!("`entries[{at}]`: {}", bad_entry(entry)?)))
+            }
+            Request::Snapshot(InstallSnapshotArgs { snapshot, .. }) => {
+                let index = snapshot.last_index;
+                if snapshot.last_term > term {
+                    Some(format!("the `last_term` of `snapshot`, {}, comes after `term`", snapshot.last_term))
+                } else if !INDICES.contains(&index) || index > last_index.saturating_add(INDEX_JUMP_MAX) {
+                    Some(format!(
+                        "the `last_index` of `snapshot`, {index}, is out of range: this node's log ends at {last_index}"
+                    ))
+                } else {
+                    let what = snapshot.membership.problem()?;
+                    Some(format!("the `membership` of `snapshot` {what}"))
+                }
+            }
+        }
+    }
+
+    /// Writes the last piece of a snapshot to the disk and checks the state. This happens before the core hears that
+    /// the snapshot is complete, because it then replaces everything before it. Returns the answer if there is nothing
+    /// to complete.
+    async fn complete_snapshot(
+        &self,
+        sender: &Sender,
+        args: &InstallSnapshotArgs,
+    ) -> RpcResult<Option<InstallSnapshotReply>> {
+        // An empty piece asks the core about the snapshot. The answer comes once the term and the earlier pieces are on
+        // the disk.
+        let empty = InstallSnapshotArgs { data: SnapshotBytes::default(), last: false, ..args.clone() };
+        let reply = match self.ask(sender, Request::Snapshot(empty)).await? {
+            Reply::Snapshot(reply) => reply,
+            other => return Err(unexpected(other)),
+        };
+        let is_full = self.parts.status.borrow().disk == DiskSpace::Full;
+        if reply.progress != SnapshotProgress::Next(args.offset) || is_full {
+            return Ok(Some(reply));
+        }
+        let (snapshot, offset, data) = (args.snapshot.clone(), args.offset, args.data.clone());
+        let check = self.parts.snapshot_check.clone();
+        let completed = self.parts.snapshots.run(move |snapshots| {
+            let check = |state: &mut dyn Read| check.get().map_or(Ok(()), |check| check(state));
+            snapshots.complete(&snapshot, offset, &data.0, &check)
+        });
+        let completed = match completed.await {
+            Ok(completed) => completed,
+            Err(error) if error.is_panic() => Err(StorageError::Panicked),
+            Err(_) => return Err(RpcError::unavailable("this node is stopping")),
+        };
+        let (index, from) = (args.snapshot.last_index, sender.from);
+        let error = match completed {
+            Ok(Completed::Published) => return Ok(None),
+            Ok(Completed::Busy) => {
+                return Err(RpcError::unavailable("a received snapshot is being checked"));
+            }
+            Ok(Completed::Incomplete) => RpcError::unavailable("the pieces before this one are gone"),
+            Ok(Completed::Refused(error)) => {
+                let error = error.to_string();
+                let error = Excerpt(&error);
+                RpcError::invalid_argument(format!("snapshot {index} cannot be restored: {error}"))
+            }
+            Err(error) if error.is_full() => RpcError::resource_exhausted("the disk is full").not_executed(),
+            Err(error) => RpcError::internal(format!("snapshot {index} cannot be kept: {error}")),
+        };
+        if let Some(suppressed) = self.snapshot_log.permit() {
+            tracing::warn!(from, index, suppressed, "discarded a received snapshot: {error}");
+        }
+        self.parts.inbox.send(Inbound::SnapshotGivenUp).await;
+        Err(error)
+    }
+}
+
+/// The mistake in an entry from another node.
+fn bad_entry(entry: &Entry) -> Option<String> {
+    match &entry.payload {
+        Payload::Blank => None,
+        // A longer entry could not be sent to other nodes.
+        Payload::Command(command) => (command.bytes() > COMMAND_BYTES_MAX)
+            .then(|| format!("a command may have {COMMAND_BYTES_MAX} bytes, not {}", command.bytes())),
+        Payload::Membership(membership) => {
+            let what = membership.problem()?;
+            Some(format!("its `membership` {what}"))
+        }
+    }
+}
+
+fn unexpected(_: Reply) -> RpcError {
+    RpcError::internal("the answer does not match the kind of query")
+}
+
+#[traitwire::async_trait]
+impl Raft for RaftService {
+    async fn pre_vote(&self, sender: Sender, args: VoteArgs) -> RpcResult<VoteReply> {
+        match self.ask(&sender, Request::PreVote(args)).await? {
+            Reply::PreVote(reply) => Ok(reply),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    async fn request_vote(&self, sender: Sender, args: VoteArgs) -> RpcResult<VoteReply> {
+        match self.ask(&sender, Request::Vote(args)).await? {
+            Reply::Vote(reply) => Ok(reply),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    async fn append_entries(&self, sender: Sender, args: AppendEntriesArgs) -> RpcResult<AppendEntriesReply> {
+        match self.ask(&sender, Request::Append(args)).await? {
+            Reply::Append(reply) => Ok(AppendEntriesReply { digest: self.parts.digests.next_report(), ..reply }),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    async fn install_snapshot(&self, sender: Sender, args: InstallSnapshotArgs) -> RpcResult<InstallSnapshotReply> {
+        if args.last
+            && let Some(reply) = self.complete_snapshot(&sender, &args).await?
+        {
+            return Ok(reply);
+        }
+        match self.ask(&sender, Request::Snapshot(args)).await? {
+            Reply::Snapshot(reply) => Ok(reply),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    async fn timeout_now(&self, sender: Sender, args: TimeoutNowArgs) -> RpcResult<TimeoutNowReply> {
+        match self.ask(&sender, Request::TimeoutNow(args)).await? {
+            Reply::TimeoutNow(reply) => Ok(reply),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    async fn identify(&self) -> RpcResult<IdentifyReply> {
+        let ServiceParts { profile, id, status, .. } = &self.parts;
+        let (incarnation, cluster_id) = profile.ids();
+        let has_data = {
+            let status = status.borrow();
+            status.term > 0 || status.last_index > 0
+        };
+        Ok(IdentifyReply {
+            cluster: profile.cluster.clone(),
+            protocol: PROTOCOL,
+            id: *id,
+            incarnation,
+            cluster_id,
+            has_data,
+            peers: profile.peers.keys().copied().collect(),
+            url: profile.peers.get(id).cloned(),
+            bootstrap: profile.bootstrap,
+            joins: profile.joins,
+            run: profile.run,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use traitwire::http::HeaderValue;
+
+    use super::SchemaMismatches;
+
+    #[test]
+    fn peers_with_another_schema_are_counted_and_reported_once() {
+        let mismatches = SchemaMismatches::default();
+        let compare = |from, theirs| {
+            let [own, theirs] = ["own", theirs].map(HeaderValue::from_static);
+            mismatches.compare(from, &own, &theirs)
+        };
+        assert_eq!(compare(2, "own"), None);
+        assert_eq!(compare(2, "other"), Some(1));
+        assert_eq!(compare(2, "other"), None);
+        assert_eq!(compare(3, "other"), Some(2));
+        assert_eq!(compare(2, "own"), Some(1), "node 2 has been upgraded");
+        assert_eq!(compare(3, "third"), Some(1));
+    }
+}

@@ -1,0 +1,246 @@
+//! Sends messages to the other nodes: the trait, and its implementation over RPC.
+
+pub(crate) mod own_urls;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use traitwire::http::{HeaderName, HeaderValue};
+use traitwire::sync::{Mutex, RwLock};
+use traitwire::{CoalesceLimits, HttpClientSource, PEER, Retry, RpcClient, RpcClientBuilder, RpcError, RpcResult};
+
+use self::own_urls::OwnUrls;
+use super::core::{Reply, Request};
+use super::{KnownMembership, Profile};
+use crate::services::raft::{ClusterId, Entry, Incarnation, Index, Member, NodeId, Raft as _, RaftStub, Sender, Term};
+
+/// The version of the protocol.
+pub const PROTOCOL: u32 = 1;
+
+/// The longest command, in bytes of JSON. With its envelope it fits into one message.
+pub const COMMAND_BYTES_MAX: usize = 3 << 20;
+
+/// The header with [`Profile::schema`]. It is not a field of `Sender`, since nothing depends on it.
+pub(super) static SCHEMA: HeaderName = HeaderName::from_static("x-traitwire-schema");
+
+/// The greatest credible term. A cluster with a new term each nanosecond would take ages to reach it. Later terms are
+/// refused, because no term could follow the last one.
+pub(super) const TERMS: RangeInclusive<Term> = 1..=u64::MAX >> 1;
+
+/// Carries messages to the other nodes.
+#[traitwire::async_trait]
+pub trait PeerTransport: Send + Sync {
+    /// Sends a request and waits for the answer. The caller limits the wait.
+    ///
+    /// # Errors
+    /// If there is no answer. The peer may have received the request.
+    async fn send(&self, to: NodeId, request: Request) -> RpcResult<Reply>;
+
+    /// Follows a change of the membership. Later requests are for the incarnations in it. The caller waits, so this
+    /// must be quick.
+    fn follow(&self, known: &KnownMembership) {
+        let _ = known;
+    }
+}
+
+/// Larger entries use a connection of their own, because everything behind them on a slow link is delayed.
+const LARGE_BYTES: usize = 32 << 10;
+
+/// The threshold on a fast link, where the shared WebSocket costs less than a request.
+const FAST_LINK_LARGE_BYTES: usize = 128 << 10;
+
+/// The deadline for large entries. The time limits of the core are shorter.
+const LARGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Calls the `raft` methods of the other nodes.
+pub struct RpcTransport {
+    profile: Profile,
+    from: NodeId,
+    /// URLs that take precedence over those in the membership.
+    own_urls: Mutex<OwnUrls>,
+    /// The ids in messages.
+    ids: RwLock<Arc<Ids>>,
+    peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
+}
+
+impl fmt::Debug for RpcTransport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RpcTransport").finish_non_exhaustive()
+    }
+}
+
+/// The cluster and the incarnations that messages name.
+#[derive(Default)]
+struct Ids {
+    cluster_id: Option<ClusterId>,
+    membership_index: Option<Index>,
+    incarnations: BTreeMap<NodeId, Incarnation>,
+}
+
+/// The clients for one node.
+struct Peer {
+    /// The URL. Unknown if the caller has made the client.
+    url: Option<String>,
+    /// For votes, heartbeats and small entries.
+    small: RaftStub,
+    /// For large entries and pieces of snapshots.
+    large: RaftStub,
+}
+
+impl RpcTransport {
+    /// Creates a transport from the node `from` to the nodes at these URLs, which take precedence over those in the
+    /// membership. The URL of the node itself is not used. The name of a cluster is a sufficient profile, unless nodes
+    /// have identities.
+    pub fn new(profile: impl Into<Profile>, from: NodeId, urls: &BTreeMap<NodeId, String>) -> Self {
+        let profile = profile.into();
+        let peers = urls.iter().map(|(id, url)| (*id, Arc::new(Peer::connect(&profile, from, url)))).collect();
+        let own_urls = Mutex::new(OwnUrls::new(urls));
+        Self { profile, from, own_urls, ids: RwLock::default(), peers: RwLock::new(peers) }
+    }
+
+    fn sender(&self, to: NodeId) -> Sender {
+        let sender = Sender {
+            cluster: self.profile.cluster.clone(),
+            protocol: PROTOCOL,
+            from: self.from,
+            to,
+            ..Sender::default()
+        };
+        if self.profile.identity.is_none() {
+            return sender;
+        }
+        let ids = self.ids.read().clone();
+        let (from_incarnation, own_cluster) = self.profile.ids();
+        Sender {
+            cluster_id: ids.cluster_id.or(own_cluster),
+            from_incarnation,
+            to_incarnation: ids.incarnations.get(&to).copied(),
+            membership_index: ids.membership_index,
+            ..sender
+        }
+    }
+
+    /// Creates a transport over existing clients, one for each node.
+    pub fn with_clients(
+        profile: impl Into<Profile>,
+        from: NodeId,
+        clients: impl IntoIterator<Item = (NodeId, RpcClient)>,
+    ) -> Self {
+        let stub = RaftStub::new;
+        let peer = |client: RpcClient| Peer { url: None, small: stub(client.clone()), large: stub(client) };
+        let peers = clients.into_iter().map(|(id, client)| (id, Arc::new(peer(client)))).collect();
+        let (ids, peers) = (RwLock::default(), RwLock::new(peers));
+        Self { profile: profile.into(), from, own_urls: Mutex::default(), ids, peers }
+    }
+
+    fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
+        self.peers.read().get(&node).cloned()
+    }
+}
+
+/// The settings of the clients with which the node `from` calls others. Its callers decide which calls to repeat.
+pub(crate) fn node_client(http: Option<&HttpClientSource>, from: NodeId, url: &str) -> RpcClientBuilder {
+    let client_id = usize::try_from(from).unwrap_or(usize::MAX);
+    let client = RpcClient::builder(url).client_id(client_id).retry(Retry::only_declared());
+    match http {
+        Some(http) => client.http_client(http.clone()),
+        None => client,
+    }
+}
+
+impl Peer {
+    fn connect(profile: &Profile, from: NodeId, url: &str) -> Self {
+        let builder = || {
+            let client = node_client(profile.http.as_ref(), from, url);
+            let client = client.header(PEER.clone(), HeaderValue::from_static("1"));
+            match &profile.schema {
+                Some(schema) => client.header(SCHEMA.clone(), schema.clone()),
+                None => client,
+            }
+        };
+        let large = builder().coalesce(CoalesceLimits::disabled()).timeout(LARGE_TIMEOUT).build();
+        // The limit leaves room for the JSON around the commands.
+        let limits = CoalesceLimits::default().max_websocket_call_bytes(FAST_LINK_LARGE_BYTES * 3 / 2);
+        let small = builder().coalesce(limits).websockets(1).build();
+        Self { url: Some(url.to_owned()), small: RaftStub::new(small), large: RaftStub::new(large) }
+    }
+}
+
+#[traitwire::async_trait]
+impl PeerTransport for RpcTransport {
+    async fn send(&self, to: NodeId, request: Request) -> RpcResult<Reply> {
+        let unknown = || RpcError::unavailable(format!("no URL is known for node {to}"));
+        let peer = self.peer(to).ok_or_else(unknown)?;
+        let peer = if is_large(&request) { &peer.large } else { &peer.small };
+        let sender = self.sender(to);
+        let reply = match request {
+            Request::PreVote(args) => Reply::PreVote(peer.pre_vote(sender, args).await?),
+            Request::Vote(args) => Reply::Vote(peer.request_vote(sender, args).await?),
+            Request::Append(args) => {
+                let json = args.encode(&sender).map_err(|error| RpcError::internal(error.to_string()))?;
+                drop(args);
+                Reply::Append(peer.client().invoke_json(RaftStub::APPEND_ENTRIES, json).await?)
+            }
+            Request::Snapshot(args) => Reply::Snapshot(peer.install_snapshot(sender, args).await?),
+            Request::TimeoutNow(args) => Reply::TimeoutNow(peer.timeout_now(sender, args).await?),
+        };
+        let term = term_of(&reply);
+        // A node may be in term 0 until it has answered something.
+        if term > *TERMS.end() {
+            return Err(RpcError::internal(format!("node {to} is in term {term}, which no cluster can reach")));
+        }
+        Ok(reply)
+    }
+
+    fn follow(&self, known: &KnownMembership) {
+        let members = known.membership.members.iter().chain(&known.leaving);
+        let incarnation = |member: &Member| Some((member.id, member.incarnation?));
+        // The members come last, and so replace those that are leaving.
+        let leaving_first = known.leaving.iter().chain(&known.membership.members);
+        let ids = Ids {
+            cluster_id: known.membership.cluster_id,
+            membership_index: Some(known.index),
+            incarnations: leaving_first.filter_map(incarnation).collect(),
+        };
+        *self.ids.write() = Arc::new(ids);
+        let mut own_urls = self.own_urls.lock();
+        own_urls.follow(&known.membership);
+        let mut peers = self.peers.write();
+        for member in members.filter(|member| member.id != self.from) {
+            let url = own_urls.url(member);
+            match peers.get(&member.id) {
+                Some(peer) if peer.url.as_ref().is_none_or(|known| *known == *url) => {}
+                Some(_) | None => {
+                    peers.insert(member.id, Arc::new(Peer::connect(&self.profile, self.from, url)));
+                }
+            }
+        }
+        // A membership from an earlier version has no URLs.
+        if !known.membership.members.is_empty() {
+            peers.retain(|node, _| known.membership.has(*node) || known.addressee(*node).is_some());
+        }
+    }
+}
+
+fn is_large(request: &Request) -> bool {
+    match request {
+        Request::Append(args) => {
+            let large = if args.delay.is_none() { FAST_LINK_LARGE_BYTES } else { LARGE_BYTES };
+            args.entries.iter().map(Entry::command_bytes).sum::<usize>() >= large
+        }
+        Request::Snapshot(_) => true,
+        Request::PreVote(_) | Request::Vote(_) | Request::TimeoutNow(_) => false,
+    }
+}
+
+fn term_of(reply: &Reply) -> Term {
+    match reply {
+        Reply::PreVote(reply) | Reply::Vote(reply) => reply.term,
+        Reply::Append(reply) => reply.term,
+        Reply::Snapshot(reply) => reply.term,
+        Reply::TimeoutNow(reply) => reply.term,
+    }
+}

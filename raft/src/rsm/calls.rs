@@ -1,0 +1,7 @@
+//! What callers ask of a running state machine: commands, queries and frozen states, and the limits on them.
+
+pub(super) mod commands;
+pub(super) mod freeze;
+pub(super) mod limits;
+pub(super) mod reads;
+pub(super) mod submit;

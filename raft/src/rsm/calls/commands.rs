@@ -1,0 +1,131 @@
+//! Which commands every voter understands. During a rolling upgrade, a command that an older version could not apply
+//! must not get into the log.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use traitwire::sync::RwLock;
+
+use crate::rsm::entry::Action;
+use crate::rsm::{RawStateMachine, RsmHandle, entry_id};
+use crate::rules;
+use crate::services::rsm::ReplyErr;
+
+/// The names of the commands that every voter knows, according to the log. Shared by the state, which learns them from
+/// the log, and by the tasks that submit commands.
+///
+/// An entry with the name of a command comes before the first such command. Without any, no such command has run.
+#[derive(Clone, Debug, Default)]
+pub(in crate::rsm) struct KnownCommands(Arc<RwLock<Option<BTreeSet<String>>>>);
+
+impl KnownCommands {
+    /// Whether every voter knows a command. `None` if no entry that this node has applied names any.
+    fn has(&self, name: &str) -> Option<bool> {
+        self.0.read().as_ref().map(|names| names.contains(name))
+    }
+
+    /// Whether the log has named any commands.
+    pub(super) fn are_named(&self) -> bool {
+        self.0.read().is_some()
+    }
+
+    /// Whether the log says that every voter knows all these commands.
+    pub(super) fn has_all(&self, names: &[&str]) -> bool {
+        self.0.read().as_ref().is_some_and(|known| names.iter().all(|name| known.contains(*name)))
+    }
+
+    /// Adds commands that every voter knows. An entry without any says nothing about commands.
+    pub(in crate::rsm) fn add(&self, names: Vec<String>) {
+        if !names.is_empty() {
+            self.0.write().get_or_insert_default().extend(names);
+        }
+    }
+
+    pub(in crate::rsm) fn get(&self) -> Option<BTreeSet<String>> {
+        self.0.read().clone()
+    }
+
+    /// Takes over those of a snapshot.
+    pub(in crate::rsm) fn restore(&self, names: Option<BTreeSet<String>>) {
+        *self.0.write() = names;
+    }
+}
+
+impl<M: RawStateMachine> RsmHandle<M> {
+    /// Refuses a command that some voter may not know. Applying it would stop that voter.
+    pub(super) async fn check_every_voter_knows(&self, name: &str) -> Result<(), ReplyErr> {
+        if self.commands.has(name).is_none() {
+            Box::pin(self.name_first_commands()).await?;
+        }
+        // A state machine that lists no commands decides itself which ones it understands.
+        if self.commands.has(name).unwrap_or(true) || !rules::refuses_unknown_commands() {
+            return Ok(());
+        }
+        let message = format!("not every voter knows `{name}` yet: upgrade the remaining nodes");
+        Err(ReplyErr::NotYetKnown(message))
+    }
+
+    /// Records in the log of a new cluster which commands this version has. The nodes of a new cluster run the same
+    /// version; from then on a leader with a newer one must ask them.
+    ///
+    /// # Errors
+    /// If this node does not lead, or cannot confirm that in time. The log may get the entry nevertheless.
+    pub(crate) async fn name_first_commands(&self) -> Result<(), ReplyErr> {
+        let names = M::command_names();
+        if names.is_empty() {
+            return Ok(());
+        }
+        // This node may have just started, and not have applied the entry that names them yet.
+        self.confirm_read().await?;
+        if self.commands.are_named() {
+            return Ok(());
+        }
+        self.know_commands(&names).await.map_err(|error| match error {
+            // What the caller wants to submit comes after this.
+            ReplyErr::WrongLeader { leader, .. } => ReplyErr::WrongLeader { leader, submitted: false },
+            ReplyErr::NoAnswer { message, cause, .. } => ReplyErr::NoAnswer { message, submitted: false, cause },
+            other => other,
+        })
+    }
+
+    /// Whether the log says that every voter understands these commands.
+    pub(crate) fn has_known_commands(&self, names: &[&str]) -> bool {
+        self.commands.has_all(names)
+    }
+
+    /// Records in the log that every voter understands these commands.
+    pub(crate) async fn know_commands(&self, names: &[&str]) -> Result<(), ReplyErr> {
+        let names = names.iter().copied().map(str::to_owned).collect();
+        self.act(entry_id(), None, Action::KnowCommands(names)).await.map(drop)
+    }
+
+    /// How much time has passed on the clock of this leader since the last applied entry. It would be lost with the
+    /// leader.
+    pub(crate) fn time_since_last_entry(&self) -> Option<Duration> {
+        self.log_time().map(|now| now.saturating_sub(Duration::from_millis(self.clock.applied_ms())))
+    }
+
+    /// Appends an entry that only records the current time.
+    pub(crate) async fn note_time(&self) -> Result<(), ReplyErr> {
+        self.know_commands(&[]).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_without_commands_says_nothing_and_others_add_up() {
+        let known = KnownCommands::default();
+        assert!(known.has("add").is_none() && !known.has_all(&["add"]));
+        known.add(Vec::new());
+        assert!(known.has("add").is_none());
+        known.add(vec!["add".to_owned()]);
+        assert_eq!((known.has("add"), known.has("reset")), (Some(true), Some(false)));
+        assert!(known.has_all(&["add"]) && !known.has_all(&["add", "reset"]));
+        known.add(vec!["reset".to_owned()]);
+        assert!(known.has_all(&["add", "reset"]));
+    }
+}

@@ -1,0 +1,129 @@
+//! Reads of the state, which do not pass through the log.
+
+use std::time::Duration;
+
+use serde_json::value::RawValue;
+use tokio::time::Instant;
+
+use crate::rsm::large::LargeAnswers;
+use crate::rsm::{ApplyContext, RawStateMachine, RsmHandle, deadline, locked, refused, undecodable};
+use crate::rules;
+use crate::services::raft::Index;
+use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
+
+/// How long a follower tries to reach the state of the leader before it lets the leader answer.
+const CATCH_UP_TIME: Duration = Duration::from_millis(200);
+
+/// How long the queries of a batch may occupy the node's thread: a tenth of the default election timeout.
+const BATCH_TIME: Duration = Duration::from_millis(20);
+
+impl<M: RawStateMachine> RsmHandle<M> {
+    /// Like [`RsmHandle::query`], with a query and an answer in JSON.
+    ///
+    /// # Errors
+    /// See [`RsmHandle::query`]. A query that [`RawStateMachine::query_raw`] refuses is [`ReplyErr::Invalid`], and the
+    /// error of the query itself is [`ReplyErr::Failed`].
+    pub async fn query_raw(&self, query: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
+        self.confirm_read().await?;
+        self.answer_raw(query.get()).await
+    }
+
+    /// Answers queries after a single confirmation. It omits those whose last answer was large, and all that remain
+    /// once the reply is full or the time is over.
+    pub(crate) async fn query_batch(&self, queries: &[Box<RawValue>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
+        self.raft.metrics().batched_queries.inc_by(queries.len() as u64);
+        self.confirm_read().await?;
+        // Other tasks get their turn first. Answers that waited here would not count in any limit of the server.
+        for _ in queries {
+            tokio::task::coop::consume_budget().await;
+        }
+        self.peek(|machine| machine.prefetch(&mut queries.iter().map(|query| query.get())));
+        let (mut outcomes, mut bytes, began) = (Vec::with_capacity(queries.len()), 0, Instant::now());
+        for query in queries.iter().map(|query| query.get()) {
+            let omits = bytes >= BATCH_REPLY_BYTES || began.elapsed() >= BATCH_TIME || self.large.expects(&query);
+            let outcome = if omits { BatchOutcome::Omitted } else { self.answer_raw(query).await.into() };
+            bytes += outcome.bytes();
+            outcomes.push(outcome);
+        }
+        Ok(outcomes)
+    }
+
+    async fn answer_raw(&self, query: &str) -> Result<Box<RawValue>, ReplyErr> {
+        let answer = self.answer(&query, |cx, machine| machine.query_raw(cx, query)).await??;
+        let answer = answer.map_err(ReplyErr::Failed)?;
+        RawValue::from_string(answer).map_err(|error| undecodable(&error, false))
+    }
+
+    /// Reads the state, which contains every command acknowledged before this call.
+    ///
+    /// # Errors
+    /// If this node does not lead, or cannot confirm that in time.
+    pub async fn read<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, ReplyErr> {
+        self.read_at(|_, machine| look(machine)).await
+    }
+
+    /// The same, with the revision and the time of the state.
+    ///
+    /// # Errors
+    /// As [`RsmHandle::read`].
+    pub async fn read_at<T>(&self, look: impl FnOnce(&ApplyContext, &M) -> T) -> Result<T, ReplyErr> {
+        self.confirm_read().await?;
+        Ok(self.peek_at(look))
+    }
+
+    /// The index up to which a node must have applied the log to see every command acknowledged before this call.
+    ///
+    /// # Errors
+    /// As [`RsmHandle::read`].
+    pub async fn read_index(&self) -> Result<Index, ReplyErr> {
+        let late = |_| ReplyErr::NoAnswer {
+            message: "no majority has answered in time".into(),
+            submitted: false,
+            cause: None,
+        };
+        tokio::time::timeout_at(deadline(0), self.raft.read_index()).await.map_err(late)?.map_err(refused)
+    }
+
+    /// Waits until this node has applied everything that was committed before this call.
+    pub(crate) async fn confirm_read(&self) -> Result<(), ReplyErr> {
+        let confirmed = async {
+            if !rules::confirms_leadership_for_reads() && self.raft.get_state().1 {
+                return Ok(());
+            }
+            let index = self.raft.read_index().await.map_err(refused)?;
+            if !rules::reads_wait_for_apply() || self.applied.reach(index).await {
+                Ok(())
+            } else {
+                Err(ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None })
+            }
+        };
+        let late = |_| ReplyErr::NoAnswer {
+            message: "no majority has answered in time".into(),
+            submitted: false,
+            cause: None,
+        };
+        tokio::time::timeout_at(deadline(0), confirmed).await.map_err(late)?
+    }
+
+    /// Waits briefly for this node to apply the log up to `index`. Returns whether it has, and can take part.
+    pub(crate) async fn catches_up(&self, index: Index) -> bool {
+        let caught_up = tokio::time::timeout(CATCH_UP_TIME, self.applied.reach(index)).await == Ok(true);
+        caught_up && self.raft.problems().own().is_none()
+    }
+
+    /// Reads the state of this node, which may be behind.
+    pub fn peek<T>(&self, look: impl FnOnce(&M) -> T) -> T {
+        self.peek_at(|_, machine| look(machine))
+    }
+
+    /// The same, with the revision and the time of the state.
+    pub fn peek_at<T>(&self, look: impl FnOnce(&ApplyContext, &M) -> T) -> T {
+        let replica = locked(&self.replica);
+        look(&replica.context(), &replica.machine)
+    }
+
+    /// What is known of answers that take long.
+    pub(crate) fn large(&self) -> &LargeAnswers {
+        &self.large
+    }
+}

@@ -1,0 +1,131 @@
+//! Commands on their way into the log, and the wait for their replies.
+
+use serde_json::value::RawValue;
+
+use crate::RaftError;
+use crate::core::ProposalResult;
+use crate::rsm::entry::{self, Action, RunEntry};
+use crate::rsm::waiters::NoPlace;
+use crate::rsm::{RawStateMachine, RsmHandle, deadline, entry_id, refused, stopping};
+use crate::services::raft::{Command, Index};
+use crate::services::rsm::{BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
+
+impl<M: RawStateMachine> RsmHandle<M> {
+    /// Like [`RsmHandle::submit`], with a command and a reply in JSON.
+    ///
+    /// # Errors
+    /// See [`RsmHandle::submit`]. A command that [`RawStateMachine::check_command`] refuses is [`ReplyErr::Invalid`].
+    pub async fn submit_raw(&self, command: &RawValue, ticket: Option<Ticket>) -> Result<Box<RawValue>, ReplyErr> {
+        let name = M::check_command(command.get())?;
+        self.submit_checked(name, command, ticket).await
+    }
+
+    /// The same for a command that was checked before. An invalid one can end every node of the cluster.
+    pub(crate) async fn submit_checked(
+        &self,
+        name: Option<&str>,
+        command: &RawValue,
+        ticket: Option<Ticket>,
+    ) -> Result<Box<RawValue>, ReplyErr> {
+        if let Some(name) = name {
+            self.check_every_voter_knows(name).await?;
+        }
+        let ticket = match ticket {
+            Some(ticket) => Some(Ticket { session: self.session(ticket.session).await?, ..ticket }),
+            None => None,
+        };
+        let id = entry_id();
+        let entries = RunEntry::encode(&[RunEntry { id, at: self.now_ms(), ticket, command: command.get() }]);
+        only_outcome(self.propose(vec![id], entries).await?)
+    }
+
+    /// Submits commands as consecutive entries. If one of them is malformed or unknown, none is submitted.
+    pub(crate) async fn submit_batch(&self, batch: SubmitBatchArgs) -> Result<Vec<BatchOutcome>, ReplyErr> {
+        let SubmitBatchArgs { session, answered_below, commands } = batch;
+        self.raft.metrics().batched_commands.inc_by(commands.len() as u64);
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
+        for NumberedCommand { command, .. } in &commands {
+            if let Some(name) = M::check_command(command.get())? {
+                self.check_every_voter_knows(name).await?;
+            }
+        }
+        let (session, at) = (self.session(session).await?, self.now_ms());
+        let entries = commands.iter().map(|NumberedCommand { number, command }| {
+            let ticket = Some(Ticket { session, number: *number, answered_below });
+            RunEntry { id: entry_id(), at, ticket, command: command.get() }
+        });
+        let entries: Vec<_> = entries.collect();
+        let (ids, entries) = (entries.iter().map(|entry| entry.id).collect(), RunEntry::encode(&entries));
+        drop(commands);
+        self.propose(ids, entries).await
+    }
+
+    /// Carries out an action of the node itself.
+    pub(in crate::rsm) async fn act(
+        &self,
+        id: u64,
+        owner: Option<u64>,
+        action: Action<'_>,
+    ) -> Result<Box<RawValue>, ReplyErr> {
+        only_outcome(self.propose(vec![id], vec![entry::encode(id, owner, self.now_ms(), &action)]).await?)
+    }
+
+    /// The id of the session with this name.
+    async fn session(&self, name: u64) -> Result<Index, ReplyErr> {
+        if let Some(session) = self.sessions.find(name) {
+            return Ok(session);
+        }
+        // A new leader may not have applied the entry that opened it yet.
+        Box::pin(self.confirm_read()).await?;
+        self.sessions.find(name).ok_or(ReplyErr::NoSession)
+    }
+
+    /// The time for a new entry.
+    fn now_ms(&self) -> u64 {
+        self.clock.stamp(self.raft.status().term)
+    }
+
+    /// Proposes entries with these ids, and counts those that fail. The answer that another node leads does not count.
+    async fn propose(&self, ids: Vec<u64>, entries: Vec<Command>) -> Result<Vec<BatchOutcome>, ReplyErr> {
+        let count = ids.len();
+        let outcomes = self.outcomes_of(ids, entries).await;
+        let failed = match &outcomes {
+            Ok(outcomes) => outcomes.iter().filter(|outcome| matches!(outcome, BatchOutcome::Error(_))).count(),
+            Err(ReplyErr::WrongLeader { submitted: false, .. }) => 0,
+            // The client sends each command of this batch again, alone.
+            Err(ReplyErr::Exhausted(_)) if count > 1 => 0,
+            Err(_) => count,
+        };
+        self.raft.metrics().failed_proposals.inc_by(failed as u64);
+        outcomes
+    }
+
+    async fn outcomes_of(&self, ids: Vec<u64>, entries: Vec<Command>) -> Result<Vec<BatchOutcome>, ReplyErr> {
+        let end = deadline(entries.iter().map(Command::bytes).sum());
+        let first = ids[0];
+        let mut place = self.waiters.enter(ids).map_err(|error| match error {
+            NoPlace::Closed => {
+                ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None }
+            }
+            NoPlace::Full => ReplyErr::Exhausted("too many commands wait".into()),
+        })?;
+        let waiters = self.waiters.clone();
+        let callback = move |proposed| match proposed {
+            // This runs before anyone can see that this node has stopped leading in that term.
+            ProposalResult::Accepted { term, .. } => waiters.entry_has_term(first, term),
+            ProposalResult::Refused(refusal) => waiters.refuse(first, refused(RaftError::Refused(refusal))),
+        };
+        let replied = async {
+            self.raft.propose_then(entries, callback).await.map_err(refused)?;
+            place.outcomes().await.unwrap_or_else(|| Err(stopping()))
+        };
+        let late = |_| ReplyErr::NoAnswer { message: "not committed in time".into(), submitted: true, cause: None };
+        tokio::time::timeout_at(end, replied).await.map_err(late)?
+    }
+}
+
+fn only_outcome(mut outcomes: Vec<BatchOutcome>) -> Result<Box<RawValue>, ReplyErr> {
+    outcomes.pop().and_then(BatchOutcome::into_result).expect("the first outcome is never omitted")
+}

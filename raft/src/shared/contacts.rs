@@ -1,0 +1,124 @@
+//! Knows whether the other nodes answer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use traitwire::sync::{Mutex, RwLock};
+use traitwire::{Code, RpcError};
+
+use crate::services::raft::NodeId;
+
+/// The outcomes of the requests to each of the other nodes since the last check. Noting one does not read a clock.
+#[derive(Debug, Default)]
+pub struct Contacts(RwLock<BTreeMap<NodeId, Arc<Contact>>>);
+
+#[derive(Debug, Default)]
+struct Contact {
+    has_answered: AtomicBool,
+    has_failed: AtomicBool,
+    /// The first error since the last check.
+    error: Mutex<Option<RpcError>>,
+}
+
+/// The outcome of the requests to a node.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Contacted {
+    /// Nothing was sent.
+    Not,
+    /// The node has answered at least one.
+    Answered,
+    /// The node has answered none, for this reason.
+    Failed(RpcError),
+}
+
+impl Contacts {
+    /// Follows a change of the membership. Keeps the outcomes for nodes that stay.
+    pub(crate) fn set_nodes(&self, nodes: &[NodeId]) {
+        let mut contacts = self.0.write();
+        contacts.retain(|node, _| nodes.contains(node));
+        for node in nodes {
+            contacts.entry(*node).or_default();
+        }
+    }
+
+    fn get(&self, node: NodeId) -> Option<Arc<Contact>> {
+        self.0.read().get(&node).cloned()
+    }
+
+    /// Notes the outcome of a request.
+    pub fn note<T>(&self, to: NodeId, outcome: Result<&T, &RpcError>) {
+        let Some(contact) = self.get(to) else { return };
+        match outcome.err().filter(|error| !is_answer(error)) {
+            // The flag is read before it is written, because a cache line that is only read stays shared.
+            None if contact.has_answered.load(Ordering::Relaxed) => {}
+            None => contact.has_answered.store(true, Ordering::Relaxed),
+            Some(_) if contact.has_failed.swap(true, Ordering::Relaxed) => {}
+            Some(error) => {
+                *contact.error.lock() = Some(error.clone());
+            }
+        }
+    }
+
+    /// The outcome of the requests to a node since the last call.
+    pub fn take(&self, to: NodeId) -> Contacted {
+        let Some(contact) = self.get(to) else { return Contacted::Not };
+        let error = contact.error.lock().take();
+        contact.has_failed.store(false, Ordering::Relaxed);
+        match (contact.has_answered.swap(false, Ordering::Relaxed), error) {
+            (true, _) => Contacted::Answered,
+            (false, Some(error)) => Contacted::Failed(error),
+            (false, None) => Contacted::Not,
+        }
+    }
+}
+
+/// Whether an error comes from a working peer with too much to do. A peer that refuses messages, because it belongs to
+/// another cluster or is not a node at all, counts as unreachable, and the error says why.
+fn is_answer(error: &RpcError) -> bool {
+    error.code() == Code::ResourceExhausted
+}
+
+/// The message without the URL that the HTTP client puts before it. Log lines already contain the URL.
+pub(crate) fn reason(message: &str) -> &str {
+    let after_url = message.strip_prefix("error sending request for url (").and_then(|rest| rest.split_once("): "));
+    after_url.map_or(message, |(_, reason)| reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outcome_is_reported_once_and_an_answer_outweighs_failures() {
+        let contacts = Contacts::default();
+        contacts.set_nodes(&[2]);
+        let (gone, late) = (RpcError::unavailable("refused"), RpcError::deadline_exceeded("late"));
+        assert_eq!(contacts.take(2), Contacted::Not);
+        contacts.note::<()>(2, Err(&gone));
+        contacts.note::<()>(2, Err(&late));
+        assert_eq!((contacts.take(2), contacts.take(2)), (Contacted::Failed(gone.clone()), Contacted::Not));
+        contacts.note::<()>(2, Err(&late));
+        contacts.note(2, Ok(&()));
+        assert_eq!((contacts.take(2), contacts.take(2)), (Contacted::Answered, Contacted::Not));
+        contacts.note::<()>(2, Err(&RpcError::resource_exhausted("busy")));
+        assert_eq!(contacts.take(2), Contacted::Answered);
+        let stranger = RpcError::unimplemented("HTTP 404");
+        contacts.note::<()>(2, Err(&stranger));
+        assert_eq!(contacts.take(2), Contacted::Failed(stranger));
+        contacts.note(3, Ok(&()));
+        assert_eq!(contacts.take(3), Contacted::Not);
+    }
+
+    #[test]
+    fn contacts_follow_the_nodes_of_the_cluster() {
+        let contacts = Contacts::default();
+        contacts.set_nodes(&[2, 3]);
+        contacts.note(2, Ok(&()));
+        contacts.note(3, Ok(&()));
+        contacts.set_nodes(&[3, 4]);
+        contacts.note(2, Ok(&()));
+        contacts.note(4, Ok(&()));
+        assert_eq!([2, 3, 4].map(|node| contacts.take(node) == Contacted::Answered), [false, true, true]);
+    }
+}

@@ -1,0 +1,8 @@
+//! Clusters of processes as an operator runs them: members, identity, backups, certificates and slow links.
+
+mod backup;
+mod identity;
+mod links;
+mod member;
+pub(crate) mod secure;
+mod synced;

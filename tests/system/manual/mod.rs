@@ -1,0 +1,6 @@
+//! The README and the guide work as printed.
+
+mod guide;
+mod operating;
+mod readme;
+mod restore_page;

@@ -1,0 +1,10 @@
+//! The program `traitwire`: its commands, processes and pages.
+
+mod call;
+mod cli;
+mod compat;
+mod debug_wal;
+mod foreign;
+mod page;
+mod process;
+mod schema;
