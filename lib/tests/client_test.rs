@@ -1,15 +1,11 @@
 //! What a client does by itself: retries, hedging, deadlines and traces that travel, layers, and typed errors.
-#![allow(clippy::unwrap_used)]
-
-mod common;
-#[path = "common/way.rs"]
-mod way;
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::soon;
+use crate::common::soon;
+use crate::way::{Arrival, WayServer, over_websocket};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -18,7 +14,6 @@ use traitwire::{
     Backoff, Bytes, Call, CallContext, Code, Executed, InProcessTransport, Layer, Next, Retry, RpcClient, RpcError,
     RpcResult, Services, TRACEPARENT, Transport,
 };
-use way::{Arrival, WayServer, over_websocket};
 
 /// One method of each kind.
 #[traitwire::service(name = "work")]

@@ -1,15 +1,12 @@
 //! What handlers learn about their callers and tell them besides the reply, whichever way a call arrives; and what a
 //! caller can set for a single call.
-#![allow(clippy::unwrap_used)]
-
-mod common;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use common::soon;
+use crate::common::soon;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

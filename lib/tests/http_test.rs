@@ -1,14 +1,11 @@
 //! A hand-written server behind HTTP and JSON-RPC on real sockets, and what bad input gets.
-#![allow(clippy::unwrap_used)]
-
-mod common;
 
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use common::soon;
+use crate::common::soon;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

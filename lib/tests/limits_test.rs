@@ -1,13 +1,10 @@
 //! Whatever callers send, they cannot make a server work, hold memory or refuse others beyond its limits.
-#![allow(clippy::unwrap_used)]
-
-mod common;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use common::soon;
+use crate::common::soon;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -1,11 +1,7 @@
 //! A message arrives as it was sent, whatever JSON it is: with a single call, in a batch, over a WebSocket, in process
 //! and by hand-written JSON-RPC, at generated and at hand-written servers.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-#[path = "common/way.rs"]
-mod way;
-
+use crate::way;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

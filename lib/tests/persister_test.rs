@@ -1,5 +1,4 @@
 //! Whatever happens, a persister reads a complete state that was saved.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 

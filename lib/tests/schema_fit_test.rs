@@ -1,6 +1,5 @@
 //! A server accepts exactly what the schemas of its messages allow, and what JSON cannot hold is an error on either
 //! side.
-#![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,6 +1,5 @@
 //! TLS with certificates from files: which connections are accepted, and what happens when a file is replaced.
 #![cfg(feature = "tls")]
-#![allow(clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,15 +1,11 @@
 //! JSON-RPC over a WebSocket: what clients written by others do not show, and what bad input gets.
-#![allow(clippy::unwrap_used)]
-
-mod common;
-#[path = "common/way.rs"]
-mod way;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use common::soon;
+use crate::common::soon;
+use crate::way::{Arrival, Way, WayServer, WayStub, over_websocket};
 use futures_util::{SinkExt, StreamExt};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
@@ -22,7 +18,6 @@ use traitwire::{
     CallContext, CallOptions, CoalesceLimits, Code, Executed, HttpServer, Limits, RpcClient, RpcError, RpcResult,
     Services,
 };
-use way::{Arrival, Way, WayServer, WayStub, over_websocket};
 
 #[traitwire::service]
 trait Numbers: Send + Sync {

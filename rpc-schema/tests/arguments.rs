@@ -1,10 +1,8 @@
 //! Which fields a method's message has, in their order: the positions of a call by position.
 
-mod common;
-
 use std::collections::BTreeMap;
 
-use common::METHOD;
+use crate::common::METHOD;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use traitwire_schema::{MethodDescriptor, Parameters, SchemaOf, argument_fields, schema_of};

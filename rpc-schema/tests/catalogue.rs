@@ -1,12 +1,10 @@
 //! Which types a catalogue holds under which names, and what it refuses.
-#![allow(clippy::unwrap_used)]
 #![allow(dead_code, reason = "most types here are looked at only through their schemas")]
-
-mod common;
 
 use std::collections::BTreeMap;
 
-use common::{METHOD, SERVICE, assert_references_resolve, catalogue, service};
+use crate::common;
+use crate::common::{METHOD, SERVICE, assert_references_resolve, catalogue, service};
 use expect_test::{Expect, expect};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

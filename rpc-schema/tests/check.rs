@@ -1,11 +1,8 @@
 //! What is said of values that do not fit: all that JSON Schema refuses is refused, what Rust reads is not, and what is
 //! said names the field and what was meant.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
-use common::hard::{hard, samples};
-use common::small::kv;
+use crate::common::hard::{hard, samples};
+use crate::common::small::kv;
 use expect_test::expect;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,18 +1,10 @@
 //! What `diff` finds between two contracts, and what it must not find.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-#[path = "diff/golden.rs"]
 mod golden;
-#[path = "diff/hidden.rs"]
 mod hidden;
-#[path = "diff/lock.rs"]
 mod lock;
-#[path = "diff/random.rs"]
 mod random;
-#[path = "diff/trivial.rs"]
 mod trivial;
-#[path = "diff/types.rs"]
 mod types;
 
 use serde_json::{Value, json};

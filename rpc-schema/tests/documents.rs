@@ -1,12 +1,10 @@
 //! The documents made from a catalogue, on one small service that has something of everything.
-#![allow(clippy::unwrap_used)]
 #![allow(dead_code, reason = "types are looked at only through their schemas")]
 
-mod common;
-
-use common::feed::feed;
-use common::small::{KV, KvError, PutArgs, kv};
-use common::{METHOD, SERVICE, assert_references_resolve};
+use crate::common;
+use crate::common::feed::feed;
+use crate::common::small::{KV, KvError, PutArgs, kv};
+use crate::common::{METHOD, SERVICE, assert_references_resolve};
 use expect_test::{expect, expect_file};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,12 +1,9 @@
 //! Examples are valid: each deserialises into the type that its schema came from.
-#![allow(clippy::unwrap_used)]
-
-mod common;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::{NonZeroI32, NonZeroU64};
 
-use common::{METHOD, catalogue};
+use crate::common::{METHOD, catalogue};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,5 @@
 //! Golden expansions of small annotated traits. `UPDATE_EXPECT=1` updates them. Keep a difference only if you can
 //! explain it.
-#![allow(clippy::unwrap_used)]
 
 use std::path::PathBuf;
 

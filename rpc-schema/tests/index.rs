@@ -1,5 +1,4 @@
 //! The source scan, on trees of its own in `tests/fixtures`.
-#![allow(clippy::unwrap_used)]
 
 use expect_test::{Expect, expect};
 use traitwire_schema::SchemaError;

@@ -1,14 +1,12 @@
 //! The OpenAPI and OpenRPC documents keep to the official meta-schemas, and their schemas accept what is sent.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
-use common::awkward::awkward;
-use common::feed::feed;
-use common::hard::{self, hard, samples};
-use common::many::many;
-use common::small::kv;
-use common::{METHOD, assert_references_resolve, catalogue};
+use crate::common;
+use crate::common::awkward::awkward;
+use crate::common::feed::feed;
+use crate::common::hard::{self, hard, samples};
+use crate::common::many::many;
+use crate::common::small::kv;
+use crate::common::{METHOD, assert_references_resolve, catalogue};
 use expect_test::expect_file;
 use jsonschema::{Draft, Registry, Validator};
 use schemars::JsonSchema;
@@ -248,20 +246,6 @@ fn openapi_3_0_accepts_what_serde_writes() {
         let refused = sample.wrong.iter().filter(|value| !validator.is_valid(value)).count();
         assert!(refused > 0, "{} allows everything", sample.method);
     }
-}
-
-/// `.ci/foreign` has generators of clients read these documents.
-#[test]
-fn documents_are_written_where_they_are_asked_for() {
-    let Some(folder) = std::env::var_os("TRAITWIRE_DOCUMENTS") else { return };
-    let folder = std::path::PathBuf::from(folder);
-    std::fs::create_dir_all(&folder).unwrap();
-    for (name, catalogue) in ["small", "hard", "many", "awkward"].into_iter().zip(all()) {
-        std::fs::write(folder.join(format!("{name}.json")), format!("{:#}", catalogue.openapi())).unwrap();
-        std::fs::write(folder.join(format!("{name}-3.0.json")), format!("{:#}", catalogue.openapi_3_0())).unwrap();
-        std::fs::write(folder.join(format!("{name}.ts")), catalogue.typescript()).unwrap();
-    }
-    std::fs::write(folder.join("feed.ts"), feed().typescript()).unwrap();
 }
 
 #[test]

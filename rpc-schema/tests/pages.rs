@@ -1,12 +1,9 @@
 //! The documents for people and for TypeScript: TypeScript, Markdown, HTML. Each is whole, and right for hard types.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
-use common::hard::hard;
-use common::many::{METHODS, SERVICES, many};
-use common::sha256::sha256_base64;
-use common::small::kv;
+use crate::common::hard::hard;
+use crate::common::many::{METHODS, SERVICES, many};
+use crate::common::sha256::sha256_base64;
+use crate::common::small::kv;
 use expect_test::{ExpectFile, expect_file};
 use traitwire_schema::{Catalogue, html_policy};
 

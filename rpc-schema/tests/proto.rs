@@ -1,27 +1,21 @@
 //! `.proto` files: Protobuf's own rules accept them, and its JSON is that of serde.
-#![allow(clippy::unwrap_used)]
 #![allow(dead_code, reason = "types are looked at only through their schemas")]
 
-mod common;
-#[path = "proto/versions.rs"]
-mod versions;
-
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
-use common::awkward::awkward;
-use common::feed::feed;
-use common::hard::{hard, samples};
-use common::many::many;
-use common::small::{KV, kv};
-use common::{METHOD, SERVICE, catalogue};
+use crate::common::awkward::awkward;
+use crate::common::feed::feed;
+use crate::common::hard::{hard, samples};
+use crate::common::many::many;
+use crate::common::small::{KV, kv};
+use crate::common::versions::{self, Version, contract};
+use crate::common::{METHOD, SERVICE, catalogue};
 use expect_test::{expect, expect_file};
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor as ProtoMethod};
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 use schemars::JsonSchema;
 use serde_json::{Value, json};
 use traitwire_schema::{Catalogue, Contract, ContractLock, MethodDescriptor, ServiceDescriptor, check, schema_of};
-use versions::{Version, contract};
 
 /// Files that are only in memory.
 struct Files(BTreeMap<String, String>);
@@ -297,26 +291,4 @@ fn recursive_types_have_an_end() {
     let message = pool.get_message_by_name("traitwire.service.Endless").unwrap();
     assert_eq!(message.get_field_by_name("bounded").unwrap().kind().as_message(), Some(&message));
     assert!(catalogue.proto_gaps().iter().any(|gap| gap.lost.contains("deep inside")));
-}
-
-/// `.ci/foreign` has `buf` check these files.
-#[test]
-fn files_are_written_where_they_are_asked_for() {
-    let Some(folder) = std::env::var_os("TRAITWIRE_PROTO") else { return };
-    let write = |name: &str, files: Vec<(String, String)>| {
-        for (path, text) in files {
-            let path = PathBuf::from(&folder).join(name).join(path);
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(path, text).unwrap();
-        }
-    };
-    for (name, catalogue) in [("small", kv()), ("hard", hard()), ("awkward", awkward()), ("feed", feed())] {
-        write(name, catalogue.proto_files());
-    }
-    let lock = ContractLock::new(contract(Version::First), "1");
-    write("lock", lock.proto_files());
-    for (name, version) in [("compatible", Version::Second), ("breaking", Version::Broken)] {
-        let catalogue = versions::catalogue(version).with_field_numbers(lock.field_numbers.clone());
-        write(name, catalogue.proto_files());
-    }
 }

@@ -1,12 +1,9 @@
 //! The assertions for tests of applications fail with a message that names the remedy.
-#![allow(clippy::unwrap_used)]
-
-mod common;
 
 use std::fs;
 use std::path::Path;
 
-use common::{METHOD, service};
+use crate::common::{METHOD, service};
 use traitwire_schema::testing::{assert_contract_is_kept, assert_documents_are_fresh};
 use traitwire_schema::{
     Catalogue, Contract, ContractLock, DocumentInfo, MethodDescriptor, ServiceDescriptor, schema_of,

@@ -1,10 +1,7 @@
 //! Types that give themselves the same name get names of their own, and every document describes them all.
-#![allow(clippy::unwrap_used)]
 #![allow(dead_code, reason = "most types here are looked at only through their schemas")]
 
-mod common;
-
-use common::{METHOD, SERVICE, assert_references_resolve, service};
+use crate::common::{METHOD, SERVICE, assert_references_resolve, service};
 use schemars::JsonSchema;
 use serde_json::{Value, json};
 use traitwire_schema::{Catalogue, MethodDescriptor, SchemaOf, ServiceDescriptor, schema_of};

@@ -133,7 +133,7 @@ impl Bed {
     }
 
     fn attacker_arguments(&self, attack: Attack, time: Duration) -> Vec<String> {
-        let nodes = self.cluster.nodes.iter();
+        let nodes = self.cluster.machines.running.iter();
         let targets: Vec<_> =
             nodes.filter_map(|(id, node)| Some(format!("{id}={}", node.url().split_once("://")?.1))).collect();
         let (attack, leader, term) = (attack.name(), self.leader.to_string(), self.term.to_string());
@@ -155,7 +155,7 @@ impl Bed {
     /// The nodes that have ended.
     fn faults(&mut self) -> Vec<String> {
         let mut faults = Vec::new();
-        for (id, node) in &mut self.cluster.nodes {
+        for (id, node) in &mut self.cluster.machines.running {
             if !node.is_running() {
                 faults.push(format!("node {id} has ended; its log ends with {:?}", node.lines().last()));
             }
@@ -182,7 +182,7 @@ impl Bed {
 
     /// The memory of the nodes that run.
     fn memory(&self) -> BTreeMap<u64, u64> {
-        let nodes = self.cluster.nodes.iter();
+        let nodes = self.cluster.machines.running.iter();
         nodes.filter_map(|(id, node)| Some((*id, node.resident_bytes()?))).collect()
     }
 

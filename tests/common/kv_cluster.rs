@@ -1,14 +1,12 @@
-//! Nodes of the store as processes, with a network between each two and one in front of each.
+//! Machines that run the store, with a network between each two and one in front of each, and the history of their
+//! clients.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use tempfile::TempDir;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use traitwire::{KVError, KvClient, RpcClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
@@ -17,41 +15,32 @@ use traitwire_kv::services::rsm::{Rsm, RsmStub, StatusReply};
 
 use super::credentials::{Connect, Credentials};
 use super::history::{RecordedClient, Recorder};
+use super::machines::{Machines, Program};
 use super::network::NetworkConfig;
-use super::process::{ServerProcess, free_ports};
+use super::process::{ServerProcess, traitwire};
 use super::proxy::Proxy;
 use super::wait::{promised, until, within};
 
 /// How long it may take until there is a leader, once a majority can talk.
-pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a node may take to catch up with the others.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a node may take to report its status. A node that is stopped never does.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long clients may take to end their last calls once the faults are over.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// The target of a proxy until its node listens. Nothing listens there.
-const NOWHERE: &str = "http://127.0.0.1:9";
 /// How often a status is asked for while a test waits for it to change.
 const STATUS_EVERY: Duration = Duration::from_millis(20);
 
-/// Limits the nodes that run at the same time, of all tests: with more of them per core, heartbeats come late.
-static NODES: LazyLock<Semaphore> = LazyLock::new(|| {
-    let cores = std::thread::available_parallelism().map_or(2, usize::from);
-    Semaphore::new((5 * cores).max(7))
-});
-
 /// A cluster of nodes 1 to n, and the record of its clients.
 pub(crate) struct Cluster {
-    pub(crate) nodes: BTreeMap<u64, ServerProcess>,
+    pub(crate) machines: Machines,
     links: BTreeMap<(u64, u64), Proxy>,
     fronts: BTreeMap<u64, Proxy>,
     pub(crate) recorder: Arc<Recorder>,
     clients: AtomicU64,
     /// How clients reach nodes that know callers by tokens.
     connect: Option<Connect>,
-    folder: TempDir,
-    _permit: SemaphorePermit<'static>,
 }
 
 impl Cluster {
@@ -67,30 +56,14 @@ impl Cluster {
         in_front: NetworkConfig,
         arguments: &[&str],
     ) -> Self {
-        let permit = NODES.acquire_many(u32::try_from(nodes).unwrap()).await.unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let (mut links, mut fronts) = (BTreeMap::new(), BTreeMap::new());
-        for from in 1..=nodes {
-            fronts.insert(from, Proxy::start(NOWHERE, in_front.clone()).await);
-            for to in (1..=nodes).filter(|to| *to != from) {
-                links.insert((from, to), Proxy::start(NOWHERE, between.clone()).await);
-            }
+        let mut machines = Machines::with_room(nodes, Program::Store(traitwire())).await;
+        let links = machines.link(async |url| Proxy::start(url, between.clone()).await, Proxy::url).await;
+        let mut fronts = BTreeMap::new();
+        for id in machines.ids() {
+            fronts.insert(id, Proxy::start(&machines.url(id), in_front.clone()).await);
         }
-        let mut starting = JoinSet::new();
-        for id in 1..=nodes {
-            // Nothing listens there either, but no two nodes may have the same URL.
-            let mut peers = vec![format!("{id}=http://127.0.0.1:{id}")];
-            let others = links.iter().filter(|((from, _), _)| *from == id);
-            peers.extend(others.map(|((_, to), link)| format!("{to}={}", link.url())));
-            let data = folder.path().join(id.to_string());
-            let mut all: Vec<OsString> = vec!["--id".into(), id.to_string().into(), "--peers".into()];
-            all.extend([peers.join(",").into(), "--data".into(), data.into()]);
-            all.extend(arguments.iter().map(Into::into));
-            starting.spawn(ServerProcess::start(all));
-        }
-        let cluster = Self::from_processes(starting, links, fronts, folder, permit).await;
-        cluster.nodes.keys().for_each(|id| cluster.connect(*id));
-        cluster
+        machines.start_all(arguments).await;
+        Self { links, fronts, ..Self::without_networks(machines) }
     }
 
     /// A cluster without simulated networks: nodes and clients reach each other directly. Each node may have this
@@ -100,42 +73,19 @@ impl Cluster {
         descriptors_max: usize,
         credentials: Option<(&Credentials, &str)>,
     ) -> Self {
-        let permit = NODES.acquire_many(u32::try_from(nodes).unwrap()).await.unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let count = u16::try_from(nodes).unwrap();
-        let ports = free_ports(count);
-        let addresses: Vec<_> = (ports..ports + count).map(|port| format!("127.0.0.1:{port}")).collect();
-        let scheme = if credentials.is_some() { "https" } else { "http" };
-        let peers: Vec<_> = (1..).zip(&addresses).map(|(id, at)| format!("{id}={scheme}://{at}")).collect();
-        let mut starting = JoinSet::new();
-        for (id, address) in (1_u64..).zip(addresses) {
-            let mut arguments: Vec<OsString> = vec!["serve".into(), "--id".into(), id.to_string().into()];
-            arguments.extend(["--listen".into(), address.into()]);
-            arguments.extend(["--peers".into(), peers.join(",").into()]);
-            arguments.extend(["--data".into(), folder.path().join(id.to_string()).into()]);
-            arguments.extend(credentials.iter().flat_map(|(files, _)| files.arguments(id)));
-            starting.spawn(ServerProcess::start_limited(descriptors_max, arguments));
+        let mut machines = Machines::with_room(nodes, Program::LimitedStore(descriptors_max)).await;
+        if credentials.is_some() {
+            machines = machines.with_certificates();
         }
+        let security = |id| credentials.map(|(files, _)| files.arguments(id)).unwrap_or_default();
+        machines.start_together(&machines.ids(), security).await;
         let connect = credentials.map(|(files, token)| files.connect_with_token(token));
-        Self { connect, ..Self::from_processes(starting, BTreeMap::new(), BTreeMap::new(), folder, permit).await }
+        Self { connect, ..Self::without_networks(machines) }
     }
 
-    async fn from_processes(
-        starting: JoinSet<ServerProcess>,
-        links: BTreeMap<(u64, u64), Proxy>,
-        fronts: BTreeMap<u64, Proxy>,
-        folder: TempDir,
-        permit: SemaphorePermit<'static>,
-    ) -> Self {
-        let nodes = starting.join_all().await.into_iter().map(|node| (node.id(), node)).collect();
-        let (recorder, clients) = (Recorder::new(), AtomicU64::new(0));
-        Self { nodes, links, fronts, recorder, clients, connect: None, folder, _permit: permit }
-    }
-
-    fn connect(&self, id: u64) {
-        let url = self.nodes[&id].url();
-        self.fronts.get(&id).into_iter().for_each(|front| front.retarget(url));
-        self.links.iter().filter(|((_, to), _)| *to == id).for_each(|(_, link)| link.retarget(url));
+    fn without_networks(machines: Machines) -> Self {
+        let (links, fronts, clients) = Default::default();
+        Self { machines, links, fronts, recorder: Recorder::new(), clients, connect: None }
     }
 
     /// A new client of all nodes, recorded, behind the networks in front.
@@ -148,12 +98,12 @@ impl Cluster {
         self.recorder.client(id, kv)
     }
 
-    /// Where clients reach the nodes, in the order of their ids: the networks in front of them, which stay where they
-    /// are when nodes move, or the nodes themselves if there are no networks.
+    /// Where clients reach the nodes, in the order of their ids: the networks in front of them, or the nodes
+    /// themselves if there are no networks.
     pub(crate) fn urls(&self) -> Vec<String> {
         let front =
             |(id, node): (&u64, &ServerProcess)| self.fronts.get(id).map_or(node.url(), |front| front.url()).to_owned();
-        self.nodes.iter().map(front).collect()
+        self.machines.running.iter().map(front).collect()
     }
 
     /// A new client of one node alone, recorded, which knows nothing of clusters. No network is in front of it.
@@ -164,13 +114,13 @@ impl Cluster {
 
     /// A client of one node, without a network between them.
     pub(crate) fn line(&self, id: u64) -> RpcClient {
-        let url = self.nodes[&id].url();
+        let url = self.machines.running[&id].url();
         self.connect.as_ref().map_or_else(|| RpcClient::new(url.to_owned(), 0), |connect| connect(url))
     }
 
     /// The folder of a node's data.
     pub(crate) fn data(&self, id: u64) -> PathBuf {
-        self.folder.path().join(id.to_string())
+        self.machines.data(id)
     }
 
     pub(crate) async fn status(&self, id: u64) -> Option<StatusReply> {
@@ -192,7 +142,7 @@ impl Cluster {
     }
 
     pub(crate) fn ids(&self) -> Vec<u64> {
-        self.nodes.keys().copied().collect()
+        self.machines.running.keys().copied().collect()
     }
 
     pub(crate) async fn leader(&self) -> u64 {
@@ -224,7 +174,7 @@ impl Cluster {
             let is_same = |it: &StatusReply| {
                 first == Some((it.term, it.leader, it.commit_index)) && it.applied_index == it.commit_index
             };
-            if statuses.len() == self.nodes.len() && statuses.iter().all(is_same) {
+            if statuses.len() == self.machines.running.len() && statuses.iter().all(is_same) {
                 return statuses;
             }
             promised!(Instant::now() < end, "the nodes do not agree: {statuses:?}");
@@ -273,12 +223,11 @@ impl Cluster {
     }
 
     pub(crate) async fn kill(&mut self, id: u64) {
-        self.nodes.get_mut(&id).unwrap().kill().await;
+        self.machines.running.get_mut(&id).unwrap().kill().await;
     }
 
     pub(crate) async fn restart(&mut self, id: u64) {
-        self.nodes.get_mut(&id).unwrap().restart().await;
-        self.connect(id);
+        self.machines.crash_and_restart(id).await;
     }
 
     /// Heals all links. Asserts that all nodes still run, and that they reach the same index. Returns their statuses.
@@ -286,7 +235,7 @@ impl Cluster {
         self.heal();
         self.leader().await;
         let statuses = self.agreed().await;
-        for (id, node) in &mut self.nodes {
+        for (id, node) in &mut self.machines.running {
             promised!(node.is_running(), "node {id} has ended by itself");
         }
         statuses
@@ -300,7 +249,7 @@ impl Cluster {
 
     /// Kills all nodes at once, and then starts them again.
     pub(crate) async fn restart_all(&mut self) {
-        for node in self.nodes.values_mut() {
+        for node in self.machines.running.values_mut() {
             node.kill().await;
         }
         for id in self.ids() {

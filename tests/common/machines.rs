@@ -1,19 +1,22 @@
-//! Machines with a node each, which a test operates as an operator would: it chooses the arguments, the ports stay the
-//! same, and it can wipe the folders.
+//! Machines with a node each, which a test operates as an operator would: it chooses the program and the arguments, the
+//! ports stay the same, and it can wipe the folders. Every test of a cluster on sockets starts its nodes here.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Output;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::process::Command;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::JoinSet;
 use traitwire::RpcClient;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::rsm::{NodeRole, Rsm, RsmStub, StatusReply};
 
-use super::process::{ServerProcess, free_ports};
+use super::process::{ServerProcess, example, free_ports, traitwire};
 use super::wait::{promised, until, within};
 
 /// How long anything may take before a test fails instead of hanging.
@@ -25,6 +28,25 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a test asks for a status.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Limits the nodes of all tests that watch elections: with more of them per core, heartbeats come late.
+static NODES: LazyLock<Semaphore> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(2, usize::from);
+    Semaphore::new((5 * cores).max(7))
+});
+
+/// What a machine runs.
+#[derive(Clone, Debug)]
+pub(crate) enum Program {
+    /// `traitwire serve` of the program at this path.
+    Store(PathBuf),
+    /// `traitwire serve`, with at most this number of open descriptors.
+    LimitedStore(usize),
+    /// The example `raft_log`.
+    RaftLog,
+    /// The example of a replicated service with this name.
+    Service(&'static str),
+}
+
 /// Machines 1 to n, and the writes that were acknowledged.
 pub(crate) struct Machines {
     ports: BTreeMap<u64, u16>,
@@ -32,6 +54,12 @@ pub(crate) struct Machines {
     pub(crate) running: BTreeMap<u64, ServerProcess>,
     acknowledged: BTreeMap<String, String>,
     scheme: &'static str,
+    /// What the nodes run from their next start on.
+    pub(crate) program: Program,
+    /// The URLs by which nodes reach each other, if that is not directly.
+    routes: BTreeMap<(u64, u64), String>,
+    // After the processes, which end first.
+    permit: Option<SemaphorePermit<'static>>,
 }
 
 /// Copies the files of a data folder to another one, whose earlier files are removed.
@@ -51,22 +79,80 @@ impl Machines {
         let folder = tempfile::tempdir().unwrap();
         let first = free_ports(u16::try_from(count).unwrap());
         let ports = (1..=count).zip(first..).collect();
-        Self { ports, folder, running: BTreeMap::new(), acknowledged: BTreeMap::new(), scheme: "http" }
+        let (running, acknowledged, routes) = Default::default();
+        let program = Program::Store(traitwire());
+        Self { ports, folder, running, acknowledged, scheme: "http", program, routes, permit: None }
+    }
+
+    /// Machines for this program, as soon as few enough nodes of other tests run.
+    pub(crate) async fn with_room(count: u64, program: Program) -> Self {
+        let permit = NODES.acquire_many(u32::try_from(count).unwrap()).await.unwrap();
+        Self { program, permit: Some(permit), ..Self::new(count) }
+    }
+
+    /// Puts a link from each machine to each other one. `start` makes one that leads to a URL, and `url` says where it
+    /// listens.
+    pub(crate) async fn link<L>(
+        &mut self,
+        start: impl AsyncFn(&str) -> L,
+        url: fn(&L) -> &str,
+    ) -> BTreeMap<(u64, u64), L> {
+        let mut links = BTreeMap::new();
+        for from in self.ids() {
+            // Nothing listens there, so no client that learns this URL gets around the networks of the test.
+            self.routes.insert((from, from), format!("http://127.0.0.1:{from}"));
+            for to in self.ids().into_iter().filter(|to| *to != from) {
+                let link = start(&self.url(to)).await;
+                self.routes.insert((from, to), url(&link).to_owned());
+                links.insert((from, to), link);
+            }
+        }
+        links
     }
 
     /// Machines whose nodes are started with certificates.
     pub(crate) fn secured(count: u64) -> Self {
-        Self { scheme: "https", ..Self::new(count) }
+        Self::new(count).with_certificates()
+    }
+
+    pub(crate) fn with_certificates(self) -> Self {
+        Self { scheme: "https", ..self }
+    }
+
+    /// Starts these nodes at the same time, each as one of a cluster of all machines, and with the arguments that
+    /// `more` gives for its id.
+    pub(crate) async fn start_together(&mut self, ids: &[u64], more: impl Fn(u64) -> Vec<OsString>) {
+        let mut starting = JoinSet::new();
+        for id in ids.iter().copied() {
+            let (program, arguments) = self.command(id, [self.membership(id), more(id)].concat());
+            starting.spawn(async move { (id, ServerProcess::start_program(program, arguments).await) });
+        }
+        self.running.extend(starting.join_all().await);
+    }
+
+    /// Starts all nodes at the same time, with the same arguments.
+    pub(crate) async fn start_all(&mut self, more: &[&str]) {
+        self.start_together(&self.ids(), |_| more.iter().map(Into::into).collect()).await;
+    }
+
+    /// The arguments that say which node this is, and how it reaches the others.
+    fn membership(&self, id: u64) -> Vec<OsString> {
+        let url = |to: u64| self.routes.get(&(id, to)).cloned().unwrap_or_else(|| self.url(to));
+        let peers = self.ids().into_iter().filter(|to| *to != id || !matches!(self.program, Program::RaftLog));
+        let arguments: Vec<_> = match self.program {
+            Program::Service(_) => [id.to_string()].into_iter().chain(peers.map(url)).collect(),
+            Program::Store(_) | Program::LimitedStore(_) | Program::RaftLog => {
+                let peers = peers.map(|to| format!("--peers={to}={}", url(to)));
+                [format!("--id={id}")].into_iter().chain(peers).collect()
+            }
+        };
+        arguments.into_iter().map(Into::into).collect()
     }
 
     /// Machines whose nodes were all started with each other's URLs and have founded a cluster.
     pub(crate) async fn founded(count: u64) -> Self {
         let mut machines = Self::new(count);
-        let peers = machines.peers(machines.ids());
-        for id in machines.ids() {
-            machines.start_with_peers(id, &peers, &[]).await;
-        }
-        machines.leader().await;
+        machines.start_cluster(count).await;
         machines
     }
 
@@ -97,6 +183,10 @@ impl Machines {
         format!("{}://127.0.0.1:{}", self.scheme, self.ports[&id])
     }
 
+    pub(crate) fn urls(&self) -> Vec<String> {
+        self.ids().into_iter().map(|id| self.url(id)).collect()
+    }
+
     pub(crate) fn data(&self, id: u64) -> PathBuf {
         self.folder.path().join(id.to_string())
     }
@@ -107,18 +197,26 @@ impl Machines {
         peers.join(",")
     }
 
-    fn arguments(&self, id: u64, more: &[&str]) -> Vec<OsString> {
+    /// The program of a machine and its arguments: where it listens, where its data is, and `more`.
+    fn command(&self, id: u64, more: Vec<OsString>) -> (PathBuf, Vec<OsString>) {
         let listen = format!("127.0.0.1:{}", self.ports[&id]);
-        let mut arguments: Vec<OsString> = vec!["serve".into(), "--listen".into(), listen.into()];
-        arguments.extend(["--data".into(), self.data(id).into()]);
-        arguments.extend(more.iter().map(Into::into));
-        arguments
+        let place: Vec<OsString> = vec!["--listen".into(), listen.into(), "--data".into(), self.data(id).into()];
+        let (program, first) = match &self.program {
+            Program::Store(program) => (program.clone(), [vec!["serve".into()], place].concat()),
+            Program::LimitedStore(descriptors) => {
+                let script = format!("ulimit -n {descriptors} && exec \"$0\" serve \"$@\"");
+                ("sh".into(), [vec!["-c".into(), script.into(), traitwire().into()], place].concat())
+            }
+            Program::RaftLog => (example("raft_log"), place),
+            Program::Service(name) => (example(name), vec![self.data(id).into()]),
+        };
+        (program, [first, more].concat())
     }
 
     /// Starts the node of a machine with these arguments beside those that say where it listens and where its data is.
     pub(crate) async fn start(&mut self, id: u64, more: &[&str]) {
-        let process = ServerProcess::start_traitwire(self.arguments(id, more)).await;
-        self.running.insert(id, process);
+        let (program, arguments) = self.command(id, more.iter().map(Into::into).collect());
+        self.running.insert(id, ServerProcess::start_program(program, arguments).await);
     }
 
     pub(crate) async fn start_with_peers(&mut self, id: u64, peers: &str, more: &[&str]) {
@@ -129,8 +227,9 @@ impl Machines {
 
     /// Starts a node that must refuse to run, and returns its exit code and its error message.
     pub(crate) async fn fails_to_start(&self, id: u64, more: &[&str]) -> (i32, String) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
-        command.args(self.arguments(id, more)).kill_on_drop(true);
+        let (program, arguments) = self.command(id, more.iter().map(Into::into).collect());
+        let mut command = Command::new(program);
+        command.args(arguments).kill_on_drop(true);
         let output = within(PATIENCE, "a start to be refused", command.output()).await;
         let Output { status, stderr, .. } = output.unwrap();
         (status.code().unwrap(), String::from_utf8(stderr).unwrap())

@@ -31,8 +31,3 @@ pub(crate) fn http_client() -> reqwest::Client {
     let client = reqwest::Client::builder().no_proxy().timeout(wait::PATIENCE);
     client.build().expect("the settings are valid")
 }
-
-/// Whether a test that needs strace must fail where it cannot be used.
-pub(crate) fn strace_is_required() -> bool {
-    std::env::var("TRAITWIRE_STRACE").is_ok_and(|it| it == "required")
-}

@@ -22,7 +22,6 @@ const CHUNKS_MAX: usize = 16;
 /// A link to one server. It ends, with all connections, when it is dropped.
 pub(crate) struct Link {
     url: String,
-    target: Arc<Mutex<String>>,
     accepting: AbortHandle,
 }
 
@@ -43,24 +42,18 @@ struct Direction {
 }
 
 impl Link {
-    /// A link to the address that [`Link::retarget`] names.
-    pub(crate) async fn start(config: LinkConfig) -> Self {
+    /// A link to the server at `target`.
+    pub(crate) async fn start(target: &str, config: LinkConfig) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("a bound socket has an address"));
-        let target = Arc::<Mutex<String>>::default();
-        let accepting = tokio::spawn(accept(listener, Arc::clone(&target), config)).abort_handle();
-        Self { url, target, accepting }
+        let target = target.strip_prefix("http://").expect("servers have such URLs").to_owned();
+        let accepting = tokio::spawn(accept(listener, target, config)).abort_handle();
+        Self { url, accepting }
     }
 
     /// Where clients find the server.
     pub(crate) fn url(&self) -> &str {
         &self.url
-    }
-
-    /// Connects to the server at this URL from now on.
-    pub(crate) fn retarget(&self, url: &str) {
-        let address = url.strip_prefix("http://").expect("servers have such URLs");
-        *self.target.lock().expect("nothing panics under this lock") = address.to_owned();
     }
 }
 
@@ -70,7 +63,7 @@ impl Drop for Link {
     }
 }
 
-async fn accept(listener: TcpListener, target: Arc<Mutex<String>>, config: LinkConfig) {
+async fn accept(listener: TcpListener, target: String, config: LinkConfig) {
     let direction = || Arc::new(Direction { config, busy_until: Mutex::new(Instant::now()) });
     let (there, back) = (direction(), direction());
     let mut connections = JoinSet::new();
@@ -81,7 +74,7 @@ async fn accept(listener: TcpListener, target: Arc<Mutex<String>>, config: LinkC
         };
         let Ok((client, _)) = accepted else { continue };
         let (there, back) = (Arc::clone(&there), Arc::clone(&back));
-        let target = target.lock().expect("nothing panics under this lock").clone();
+        let target = target.clone();
         connections.spawn(async move {
             tokio::time::sleep(2 * config.delay).await;
             let Ok(server) = TcpStream::connect(&target).await else { return };

@@ -110,7 +110,7 @@ async fn twenty_thousand_clients_are_served_and_forgotten() {
     cluster.leader().await;
     let connections = connections(&cluster);
     let began = Instant::now();
-    let resident = || cluster.nodes.values().map(|node| node.resident_bytes().unwrap()).collect::<Vec<_>>();
+    let resident = || cluster.machines.running.values().map(|node| node.resident_bytes().unwrap()).collect::<Vec<_>>();
     let (mut sessions, mut clients) = (Vec::new(), Vec::new());
     let at_first = resident();
     for number in 0..WAVES {
@@ -149,7 +149,7 @@ async fn twenty_thousand_clients_are_served_and_forgotten() {
     }
     println!("all after {:?}: resident {:?}", began.elapsed(), resident());
     for (at_first, id) in at_first.into_iter().zip(cluster.ids()) {
-        let resident = cluster.nodes[&id].resident_bytes().unwrap();
+        let resident = cluster.machines.running[&id].resident_bytes().unwrap();
         assert!(
             resident <= at_first + GROWTH_BYTES_MAX + KEPT_BYTES_MAX as u64,
             "node {id}: {at_first} bytes became {resident}"

@@ -60,12 +60,11 @@ async fn has_grown(cluster: &Cluster, node: u64, before: u64) {
     soon(grown).await;
 }
 
-/// A leader that only clients reach appends their puts to its log. It acknowledges none of them. Within a second after
+/// A leader that only clients reach appends their puts to its log. It acknowledges none of them. After
 /// the network heals, all of them are answered as perhaps executed, and none takes effect, since another node leads by
 /// then.
 #[tokio::test]
 async fn a_leader_that_is_cut_off_acknowledges_nothing() {
-    const ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
     let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
     assert_eq!(soon(cluster.client().put("k", "x", 0)).await, Ok(()));
     let leader = cluster.leader().await;
@@ -75,7 +74,7 @@ async fn a_leader_that_is_cut_off_acknowledges_nothing() {
     has_grown(&cluster, leader, before).await;
     cluster.leader_among(&cluster.others(leader)).await;
     cluster.heal();
-    let answers = tokio::time::timeout(ANSWER_TIME_MAX, puts.join_all()).await.expect("all are answered in time");
+    let answers = soon(puts.join_all()).await;
     for answer in answers {
         let error = answer.expect_err("a put that no majority has was acknowledged");
         assert_eq!((error.code(), error.executed()), (Code::Unavailable, Executed::Unknown), "{error}");
@@ -87,8 +86,6 @@ async fn a_leader_that_is_cut_off_acknowledges_nothing() {
 /// A node gets a SIGTERM, or is killed, while a hundred puts wait in it that cannot be committed. All of them return.
 #[tokio::test]
 async fn a_node_that_ends_leaves_nobody_waiting() {
-    const ANSWER_TIME_MAX: Duration = Duration::from_secs(11);
-    const END_TIME_MAX: Duration = Duration::from_secs(5);
     for is_killed in [false, true] {
         let mut cluster = Cluster::start(3, NetworkConfig::reliable()).await;
         assert_eq!(soon(cluster.client().put("k", "x", 0)).await, Ok(()));
@@ -97,49 +94,38 @@ async fn a_node_that_ends_leaves_nobody_waiting() {
         cluster.cut(leader);
         let puts = puts_at(&cluster, leader);
         has_grown(&cluster, leader, before).await;
-        let began = Instant::now();
         if is_killed {
             cluster.kill(leader).await;
         } else {
-            cluster.nodes[&leader].signal("TERM").await;
+            cluster.machines.running[&leader].signal("TERM").await;
         }
-        let answers = tokio::time::timeout(ANSWER_TIME_MAX, puts.join_all()).await.expect("all return");
-        println!("killed: {is_killed}; the last put returned after {:?}", began.elapsed());
+        let answers = soon(puts.join_all()).await;
         for answer in answers {
             let error = answer.expect_err("a put that no majority has was acknowledged");
             assert_eq!(error.executed(), Executed::Unknown, "{error}");
         }
         if !is_killed {
-            let node = cluster.nodes.get_mut(&leader).unwrap();
-            let code = tokio::time::timeout_at((began + END_TIME_MAX).into(), node.ended()).await;
-            assert_eq!(code.expect("it ends in time"), Some(0));
+            let node = cluster.machines.running.get_mut(&leader).unwrap();
+            assert_eq!(node.ended().await, Some(0));
         }
         cluster.restart(leader).await;
         cluster.finish().await;
     }
 }
 
-/// Half of all requests and half of all replies are lost everywhere. Of twenty puts, nineteen take at most five seconds
-/// each.
+/// Half of all requests and half of all replies are lost everywhere. Twenty puts end all the same.
 #[tokio::test]
 async fn half_of_everything_is_lost() {
-    const PUT_TIME_MAX: Duration = Duration::from_secs(5);
     let cluster = Cluster::start(5, NetworkConfig::unreliable()).await;
     let client = cluster.client();
-    let mut times = Vec::new();
     let mut version = 0;
     for put in 0..20 {
-        let began = Instant::now();
         match soon(client.put("k", &put.to_string(), version)).await {
             Ok(()) => version += 1,
             Err(KVError::Maybe) => version = soon(client.get("k")).await.map_or(0, |(_, version)| version),
             Err(other) => panic!("the only client was refused: {other:?}"),
         }
-        times.push(began.elapsed());
     }
-    times.sort_unstable();
-    println!("half is lost: p50 {:?}, p95 {:?}", times[10], times[18]);
-    assert!(times[18] <= PUT_TIME_MAX, "{times:?}");
     cluster.finish().await;
 }
 
@@ -197,7 +183,7 @@ async fn a_leader_that_sleeps_answers_nothing_stale() {
             // From now on each has a connection.
             soon(reader.get("k")).await.unwrap();
         }
-        cluster.nodes[&leader].signal("STOP").await;
+        cluster.machines.running[&leader].signal("STOP").await;
         cluster.leader_among(&cluster.others(leader)).await;
         let new = format!("{version}, overwritten");
         assert_eq!(soon(writer.put("k", &new, version * 2 + 1)).await, Ok(()));
@@ -206,7 +192,7 @@ async fn a_leader_that_sleeps_answers_nothing_stale() {
             reading.spawn(async move { reader.get("k").await });
         }
         tokio::time::sleep(SEND_TIME).await;
-        cluster.nodes[&leader].signal("CONT").await;
+        cluster.machines.running[&leader].signal("CONT").await;
         while let Some(answer) = soon(reading.join_next()).await {
             assert_eq!(answer.unwrap(), Ok((new.clone(), version * 2 + 2)));
         }

@@ -86,20 +86,16 @@ async fn contend_in_chaos(network: NetworkConfig, clients: usize) {
     cluster.finish().await;
 }
 
-/// A lock outlives a crash of the leader. Once released, it has its next holder within five seconds.
+/// A lock outlives a crash of the leader. Once released, it has its next holder.
 #[tokio::test]
 async fn a_lock_is_held_over_a_crash_of_the_leader() {
-    const HAND_OVER_MAX: Duration = Duration::from_secs(5);
     let mut cluster = Cluster::start(5, NetworkConfig::reliable()).await;
     let [one, other] = [(); 2].map(|()| Lock::new(cluster.client(), "l"));
     let first = soon(one.acquire()).await;
     let leader = cluster.leader().await;
     cluster.kill(leader).await;
-    let began = Instant::now();
     assert_eq!(soon(one.release()).await, Released::Freed);
     assert!(soon(other.acquire()).await > first, "the tokens do not rise");
-    println!("the leader was killed; freed and handed over after {:?}", began.elapsed());
-    assert!(began.elapsed() <= HAND_OVER_MAX, "it took {:?}", began.elapsed());
     cluster.restart(leader).await;
     cluster.finish().await;
 }

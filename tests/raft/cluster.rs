@@ -1,36 +1,25 @@
-//! Nodes as processes, with a network between each two of them.
+//! Machines that run a bare Raft log, with a network between each two, and a witness of all that they commit.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
-use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use tempfile::TempDir;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use traitwire_kv::services::raft::{Index, NodeId, Term};
 
+use crate::common::machines::{Machines, Program};
 use crate::common::network::NetworkConfig;
-use crate::common::process::{ServerProcess, example};
 use crate::common::proxy::Proxy;
 use crate::raft::client::{AGREEMENT_TIMEOUT, Client};
 use crate::raft::log_node::{LogNode, Place, State};
 use crate::raft::witness::{Process, Side, View, Witness};
 
 /// How long it may take until there is a leader, once a majority can talk.
-pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a leader may keep its role without a majority.
-const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(3);
-/// The target of a proxy until its node listens. Nothing listens there.
-const NOWHERE: &str = "http://127.0.0.1:9";
-
-/// Limits the nodes that run at the same time, of all tests: with more of them per core, heartbeats come late.
-static NODES: LazyLock<Semaphore> = LazyLock::new(|| {
-    let cores = std::thread::available_parallelism().map_or(2, usize::from);
-    Semaphore::new((6 * cores).max(7))
-});
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The traffic between the nodes.
 #[derive(Clone, Copy, Debug)]
@@ -41,13 +30,11 @@ pub(crate) struct Traffic {
 
 /// A cluster, of nodes 1 to n. A test ends with [`Cluster::finish`].
 pub(crate) struct Cluster {
-    processes: BTreeMap<NodeId, ServerProcess>,
+    machines: Machines,
     links: BTreeMap<(NodeId, NodeId), Proxy>,
     pub(crate) client: Client,
     _watching: JoinSet<()>,
-    _folder: TempDir,
     finished: bool,
-    _permit: SemaphorePermit<'static>,
 }
 
 impl Cluster {
@@ -57,43 +44,24 @@ impl Cluster {
 
     /// Starts nodes with more arguments.
     pub(crate) async fn start_with(nodes: usize, config: NetworkConfig, arguments: &[&str]) -> Self {
-        let permit = NODES.acquire_many(u32::try_from(nodes).unwrap()).await.unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let ids = 1..=nodes as NodeId;
-        let mut links = BTreeMap::new();
-        for (from, to) in ids.clone().flat_map(|from| ids.clone().map(move |to| (from, to))) {
-            if from != to {
-                links.insert((from, to), Proxy::start(NOWHERE, config.clone()).await);
-            }
-        }
-        let mut starting = JoinSet::new();
-        for id in ids {
-            let peers = links.iter().filter(|((from, _), _)| *from == id);
-            let peers = peers.map(|((_, to), link)| (*to, link.url().to_owned())).collect();
-            let mut all = node_arguments(id, &peers, &folder.path().join(id.to_string()));
-            all.extend(arguments.iter().map(Into::into));
-            starting.spawn(ServerProcess::start_program(example("raft_log"), all));
-        }
+        let mut machines = Machines::with_room(nodes as u64, Program::RaftLog).await;
+        let links = machines.link(async |url| Proxy::start(url, config.clone()).await, Proxy::url).await;
+        machines.start_all(arguments).await;
         let witness = Witness::new();
-        let mut processes = BTreeMap::new();
-        while let Some(process) = starting.join_next().await {
-            let process = process.unwrap();
-            connect(&links, &process);
-            witness.started(process.id(), process.url());
-            processes.insert(process.id(), process);
+        for id in machines.ids() {
+            witness.started(id, &machines.url(id));
         }
         let watching = witness.watch();
-        let client = Client(witness);
-        Self { processes, links, client, _watching: watching, _folder: folder, finished: false, _permit: permit }
+        Self { machines, links, client: Client(witness), _watching: watching, finished: false }
     }
 
     /// The ids of all nodes.
     pub(crate) fn ids(&self) -> Vec<NodeId> {
-        self.processes.keys().copied().collect()
+        self.machines.running.keys().copied().collect()
     }
 
     pub(crate) fn size(&self) -> usize {
-        self.processes.len()
+        self.machines.running.len()
     }
 
     /// Others than these, from the one with the next id on.
@@ -210,19 +178,15 @@ impl Cluster {
     /// Kills a node.
     pub(crate) async fn kill(&mut self, id: NodeId) {
         self.client.0.ends(id);
-        self.processes.get_mut(&id).unwrap().kill().await;
+        self.machines.running.get_mut(&id).unwrap().kill().await;
     }
 
-    /// Starts a node again, after a SIGKILL if it still runs. Returns how long it took until it listened.
-    pub(crate) async fn restart(&mut self, id: NodeId) -> Duration {
+    /// Starts a node again, after a SIGKILL if it still runs.
+    pub(crate) async fn restart(&mut self, id: NodeId) {
         self.kill(id).await;
-        let started_at = Instant::now();
-        let process = self.processes.get_mut(&id).unwrap();
+        let process = self.machines.running.get_mut(&id).unwrap();
         process.restart().await;
-        let time = started_at.elapsed();
-        connect(&self.links, process);
         self.client.0.started(id, process.url());
-        time
     }
 
     /// Ends all nodes, and starts them again.
@@ -238,12 +202,12 @@ impl Cluster {
     /// Stops the process of a node. Its connections stay open, but it does not answer.
     pub(crate) async fn pause(&self, id: NodeId) {
         self.client.0.change(id, |node| node.process = Process::Paused);
-        self.processes[&id].signal("STOP").await;
+        self.machines.running[&id].signal("STOP").await;
     }
 
     /// Lets a stopped node continue.
     pub(crate) async fn resume(&self, id: NodeId) {
-        self.processes[&id].signal("CONT").await;
+        self.machines.running[&id].signal("CONT").await;
         self.client.0.change(id, |node| node.process = Process::Running);
     }
 
@@ -255,7 +219,7 @@ impl Cluster {
     /// Lets a node run that is down or stopped.
     pub(crate) async fn bring_back(&mut self, id: NodeId) {
         match self.process(id) {
-            Process::Down => drop(self.restart(id).await),
+            Process::Down => self.restart(id).await,
             Process::Paused => self.resume(id).await,
             Process::Running => {}
         }
@@ -284,7 +248,7 @@ impl Cluster {
         }
         let last = self.agree("the last record", self.size()).await;
         self.applied(&self.ids(), self.see(View::last_committed).max(last)).await;
-        for (id, process) in &mut self.processes {
+        for (id, process) in &mut self.machines.running {
             assert!(process.is_running(), "node {id} has ended by itself");
         }
         self.finished = true;
@@ -305,13 +269,4 @@ pub(crate) fn node_arguments(id: NodeId, peers: &BTreeMap<NodeId, String>, data:
         arguments.extend(["--peers".into(), format!("{id}={url}").into()]);
     }
     arguments
-}
-
-/// Redirects the links to a node to its current address.
-fn connect(links: &BTreeMap<(NodeId, NodeId), Proxy>, process: &ServerProcess) {
-    for ((_, to), link) in links {
-        if *to == process.id() {
-            link.retarget(process.url());
-        }
-    }
 }

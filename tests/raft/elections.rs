@@ -1,6 +1,6 @@
-//! Elections: which node leads, and how soon a lost leader is replaced.
+//! Elections: which node leads, and which one replaces it. The simulator has the bounds on how long that takes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use traitwire_kv::services::raft::NodeId;
 
@@ -25,11 +25,8 @@ async fn term_stays(cluster: &Cluster, term: u64, time: Duration) {
 /// A cluster elects a leader, which stays.
 #[tokio::test]
 async fn a_leader_is_elected_and_stays() {
-    const FIRST_LEADER_TIMEOUT: Duration = Duration::from_millis(1_500);
     let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
-    let started_at = Instant::now();
     let (_, term) = cluster.leader().await;
-    assert!(started_at.elapsed() <= FIRST_LEADER_TIMEOUT, "it took {:?}", started_at.elapsed());
     term_stays(&cluster, term, STABLE_TIME).await;
     cluster.finish().await;
 }
@@ -97,29 +94,19 @@ async fn any_three_of_seven_can_be_missed() {
     cluster.finish().await;
 }
 
-/// The leader is killed repeatedly: `RAFT_KILLS` sets how often. The test prints the times without a leader.
+/// The leader is killed repeatedly: `RAFT_KILLS` sets how often.
 #[tokio::test]
-async fn a_killed_leader_is_replaced_soon() {
-    const MEDIAN_MAX: Duration = Duration::from_millis(600);
-    const SLOWEST_MAX: Duration = Duration::from_secs(2);
+async fn a_killed_leader_is_replaced() {
     let kills = crate::raft::count("RAFT_KILLS", 12);
     let mut cluster = Cluster::start(5, NetworkConfig::reliable()).await;
-    let mut times = Vec::new();
     for _ in 0..kills {
         let (leader, term) = cluster.leader().await;
         cluster.kill(leader).await;
-        let killed_at = Instant::now();
         let (_, next_term) = cluster.leader().await;
-        times.push(killed_at.elapsed());
         assert!(next_term > term);
         cluster.restart(leader).await;
     }
     cluster.finish().await;
-    times.sort_unstable();
-    let at = |share: usize| times[(times.len() * share / 100).min(times.len() - 1)];
-    let (median, slowest) = (at(50), at(99));
-    println!("a new leader after {kills} kills: p50 {median:?}, p99 {slowest:?}");
-    assert!(median <= MEDIAN_MAX && slowest <= SLOWEST_MAX, "p50 {median:?}, p99 {slowest:?}");
 }
 
 /// A leader that is stopped for a while, as when its machine pauses, is replaced. It follows when it continues.
@@ -146,7 +133,7 @@ async fn a_node_that_misses_the_leader_alone_disturbs_nobody() {
     cluster.applied(&cluster.ids(), cluster.agree("first", 3).await).await;
     let follower = cluster.others(&[leader])[0];
     cluster.cut_between(leader, follower);
-    term_stays(&cluster, term, ELECTION_TIMEOUT / 2).await;
+    term_stays(&cluster, term, STABLE_TIME).await;
     assert_eq!(cluster.leader().await, (leader, term));
     cluster.agree("second", 2).await;
     cluster.heal(&[follower]);

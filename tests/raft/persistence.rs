@@ -155,24 +155,17 @@ async fn keep_submitting(client: Client, submitter: usize) {
     }
 }
 
-/// A node with a long log starts quickly. The test prints the times.
+/// A node with a long log starts again and again, and applies all of it.
 #[tokio::test]
-async fn a_node_with_a_long_log_starts_quickly() {
+async fn a_node_with_a_long_log_starts() {
     const ENTRIES: Index = 10_000;
     const RESTARTS: usize = 10;
-    /// Far above the usual time, since this is not a benchmark.
-    const READY_TIME_MAX: Duration = Duration::from_secs(5);
     let mut cluster = Cluster::start(3, NetworkConfig::reliable()).await;
     fill(&cluster, ENTRIES).await;
-    let mut times = Vec::new();
     for restart in 0..RESTARTS {
         let id = (restart % cluster.size()) as NodeId + 1;
-        times.push(cluster.restart(id).await);
+        cluster.restart(id).await;
     }
-    times.sort_unstable();
-    let slowest = times[RESTARTS - 1];
-    println!("ready with {ENTRIES} entries: median {:?}, slowest {slowest:?}", times[RESTARTS / 2]);
-    assert!(slowest <= READY_TIME_MAX, "{slowest:?}");
     cluster.applied(&cluster.ids(), ENTRIES).await;
     cluster.finish().await;
 }

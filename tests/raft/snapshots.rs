@@ -107,7 +107,7 @@ async fn miss_and_return(config: NetworkConfig, absence: Absence, rounds: u32) {
         cluster.client.0.wait(AGREEMENT_TIMEOUT, "what it missed is gone", gone).await;
         match absence {
             Absence::Cut => cluster.heal(&[missing]),
-            Absence::Crash => drop(cluster.restart(missing).await),
+            Absence::Crash => cluster.restart(missing).await,
         }
         cluster.agree(format!("{round}, all again"), 3).await;
         let base = cluster.state(missing).await.base_index;

@@ -225,7 +225,7 @@ impl Soak {
 
     async fn measure_nodes(&self) -> Vec<NodeMeasured> {
         let mut nodes = Vec::new();
-        for (id, process) in &self.cluster.nodes {
+        for (id, process) in &self.cluster.machines.running {
             let data = self.cluster.data(*id);
             let end = Instant::now() + TIDY_TIMEOUT;
             let data_bytes = loop {

@@ -155,8 +155,8 @@ async fn crash(cluster: &mut Cluster, random: &mut Rng, count: usize) {
 
 /// Stops a process with its connections open, and lets it continue after a while.
 async fn stop(cluster: &Cluster, node: u64, random: &mut Rng) {
-    cluster.nodes[&node].signal("STOP").await;
+    cluster.machines.running[&node].signal("STOP").await;
     pause(random, 200..1_500).await;
-    cluster.nodes[&node].signal("CONT").await;
+    cluster.machines.running[&node].signal("CONT").await;
     pause(random, 50..300).await;
 }

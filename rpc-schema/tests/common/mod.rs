@@ -7,6 +7,7 @@ pub(crate) mod hard;
 pub(crate) mod many;
 pub(crate) mod sha256;
 pub(crate) mod small;
+pub(crate) mod versions;
 
 use serde_json::Value;
 use traitwire_schema::{Catalogue, Compat, Idempotency, MethodDescriptor, Parameters, ServiceDescriptor, schema_of};

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use traitwire_schema::diff::{History, compare};
 use traitwire_schema::{Contract, MethodDescriptor, SchemaOf, schema_of};
 
-use super::common::{METHOD, catalogue};
+use crate::common::{METHOD, catalogue};
 
 fn contract_with(arguments: SchemaOf, reply: SchemaOf) -> Contract {
     let method = MethodDescriptor { name: "m", arguments, reply, ..METHOD };

@@ -1,10 +1,8 @@
 //! Three deciders that share little must agree: the fast one, the search, and brute force on small histories.
 
-mod support;
-
+use crate::support::generate::{Load, corrupt, legal, random};
+use crate::support::{brute, generate};
 use fastrand::Rng;
-use support::generate::{Load, corrupt, legal, random};
-use support::{brute, generate};
 use traitwire_checker::{History, Verdict, check, search};
 
 const STEPS_MAX: u64 = 1_000_000;

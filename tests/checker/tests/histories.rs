@@ -1,9 +1,7 @@
 //! Histories whose verdict a reader can see, each drawn as a time line.
 
-mod support;
-
-use support::brute;
-use support::timeline::draw;
+use crate::support::brute;
+use crate::support::timeline::draw;
 use traitwire_checker::{History, Input, Outcome, Verdict, check, search};
 
 const STEPS_MAX: u64 = 10_000;

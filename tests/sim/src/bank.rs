@@ -2,6 +2,7 @@
 //! bugs.
 
 use std::fmt::Write as _;
+use std::ops::RangeInclusive;
 
 use traitwire_kv::bugs::ServiceBug;
 use traitwire_raft::bugs::RsmBug;
@@ -26,7 +27,7 @@ const SCENARIO_SEEDS_MAX: u64 = 50;
 pub struct Detection {
     /// The kind of random runs, or the name of a scenario.
     pub by: &'static str,
-    /// How many seeds it took.
+    /// The seed that found it. A search begins with seed 1, so this is also how many seeds it took.
     pub seeds: u64,
     /// The rule that was broken.
     pub violation: Violation,
@@ -94,26 +95,29 @@ fn needs_changes(bug: SeededBug) -> bool {
 
 /// Looks for a bug.
 pub fn find(bug: SeededBug, seeds_max: u64) -> BugResult {
+    find_among(bug, 1..=if scenario_for(bug).is_some() { SCENARIO_SEEDS_MAX } else { seeds_max })
+}
+
+/// Looks for a bug with these seeds, in their order.
+pub fn find_among(bug: SeededBug, seeds: RangeInclusive<u64>) -> BugResult {
     let detection = match scenario_for(bug) {
-        Some((by, scenario)) => first(by, SCENARIO_SEEDS_MAX, |seed| guard(|| scenario(seed, Some(bug))).err()),
+        Some((by, scenario)) => first(by, seeds, |seed| guard(|| scenario(seed, Some(bug))).err()),
         None => match bug {
             SeededBug::Core(_) | SeededBug::Host(_) if needs_changes(bug) => {
-                first("runs with changes of the membership", seeds_max, |seed| {
-                    run_with_changes(seed, Some(bug)).violation
-                })
+                first("runs with changes of the membership", seeds, |seed| run_with_changes(seed, Some(bug)).violation)
             }
             SeededBug::Core(_) | SeededBug::Host(_) => {
-                first("random runs", seeds_max, |seed| run_seed(seed, Some(bug)).violation)
+                first("random runs", seeds, |seed| run_seed(seed, Some(bug)).violation)
             }
             SeededBug::Rsm(bug) if RsmBug::OF_SERVICES.contains(&bug) => {
-                first("upgrades of a replicated service", seeds_max, |seed| counters::run_with_bug(seed, Some(bug)))
+                first("upgrades of a replicated service", seeds, |seed| counters::run_with_bug(seed, Some(bug)))
             }
             SeededBug::Service(watch) if ServiceBug::OF_WATCHES.contains(&watch) => {
-                first("random runs with watchers", seeds_max, |seed| {
+                first("random runs with watchers", seeds, |seed| {
                     stack::run_with_bug(&StackPlan::draw_with_watchers(seed), bug, false).violation
                 })
             }
-            SeededBug::Rsm(_) | SeededBug::Service(_) => first("random runs of whole nodes", seeds_max, |seed| {
+            SeededBug::Rsm(_) | SeededBug::Service(_) => first("random runs of whole nodes", seeds, |seed| {
                 stack::run_with_bug(&StackPlan::draw(seed), bug, false).violation
             }),
         },
@@ -121,17 +125,22 @@ pub fn find(bug: SeededBug, seeds_max: u64) -> BugResult {
     BugResult { bug, detection }
 }
 
-fn first(by: &'static str, seeds_max: u64, run: impl Fn(u64) -> Option<Violation>) -> Option<Detection> {
-    (1..=seeds_max).find_map(|seed| run(seed).map(|violation| Detection { by, seeds: seed, violation }))
+fn first(
+    by: &'static str,
+    mut seeds: RangeInclusive<u64>,
+    run: impl Fn(u64) -> Option<Violation>,
+) -> Option<Detection> {
+    seeds.find_map(|seed| run(seed).map(|violation| Detection { by, seeds: seed, violation }))
 }
 
 /// The whole bank as a page.
 pub fn page(results: &[BugResult]) -> String {
     let mut page = String::from(
         "# The bank of bugs\n\n\
-        Each bug was switched on alone, in the code that serves, and run until something found it. Written by\n\
+        Each bug was switched on alone, in the code that serves, and run with the seeds from 1 on until a rule was\n\
+        broken. The simulator's tests repeat each with its seed. Written by\n\
         `cargo run --release -p traitwire-sim -- bugs --write`.\n\n\
-        | bug | what it is | found by | seeds | rule that was broken |\n\
+        | bug | what it is | found by | seed | rule that was broken |\n\
         |---|---|---|---|---|\n",
     );
     for BugResult { bug, detection } in results {

@@ -50,7 +50,7 @@ pub enum Rule {
     Watches,
     /// A node stops only if it is made to.
     StaysUp,
-    /// A scenario meets its bar.
+    /// A scenario ends as it expects, and within its bounds.
     Bar,
     /// The code's own assertions hold.
     NoPanic,
@@ -82,7 +82,7 @@ impl Rule {
             Self::MutualExclusion => "mutual exclusion",
             Self::Watches => "watches are complete",
             Self::StaysUp => "nodes stay up",
-            Self::Bar => "bar",
+            Self::Bar => "the expectation of the scenario",
             Self::NoPanic => "an assertion of the code",
         }
     }

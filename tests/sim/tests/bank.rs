@@ -1,7 +1,6 @@
 //! The bank of bugs: its table is complete and correct.
-#![allow(clippy::unwrap_used)]
 
-use traitwire_sim::bank::{all, find, name};
+use traitwire_sim::bank::{all, find_among, name};
 
 const TABLE: &str = include_str!("../BUGS.md");
 
@@ -25,17 +24,14 @@ fn the_table_has_every_bug_and_what_found_it() {
     assert_eq!(rows, all().len(), "the table has bugs that are not there any more");
 }
 
-/// Bugs that need few seeds are found again.
+/// Each bug is found again by its recorded seed, and breaks the same rule.
 #[test]
-fn bugs_that_need_few_seeds_are_found() {
-    let mut found = 0;
-    for bug in all() {
-        let seeds: u64 = row(&name(bug))[4].parse().unwrap();
-        if seeds <= 10 {
-            let result = find(bug, 2 * seeds);
-            assert!(result.detection.is_some(), "{} was found in {seeds} seeds once", name(bug));
-            found += 1;
-        }
-    }
-    assert!(found >= 15, "only {found} bugs need few seeds");
+fn every_bug_is_found_by_its_seed() {
+    let is_missed = |bug: &_| {
+        let cells = row(&name(*bug));
+        let seed = cells[4].parse().unwrap();
+        find_among(*bug, seed..=seed).detection.is_none_or(|found| found.violation.rule.name() != cells[5])
+    };
+    let missed: Vec<_> = all().into_iter().filter(is_missed).map(name).collect();
+    assert!(missed.is_empty(), "{missed:?} are not found as BUGS.md says; if runs have changed, run `bugs --write`");
 }

@@ -1,5 +1,4 @@
 //! Elections in simulated clusters.
-#![allow(clippy::unwrap_used)]
 
 use traitwire_sim::network::Span;
 use traitwire_sim::plan::SECOND_US;

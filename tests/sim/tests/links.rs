@@ -1,5 +1,4 @@
 //! Slow, distant and reordering links in simulated clusters.
-#![allow(clippy::unwrap_used)]
 
 use traitwire_sim::network::{Profile, Span};
 use traitwire_sim::scenarios::{

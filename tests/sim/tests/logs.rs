@@ -1,5 +1,4 @@
 //! Logs in simulated clusters.
-#![allow(clippy::unwrap_used)]
 
 use traitwire_sim::network::Profile;
 use traitwire_sim::scenarios::{

@@ -1,5 +1,4 @@
 //! Random runs with all faults.
-#![allow(clippy::unwrap_used)]
 
 use traitwire_sim::run::{run_seed, run_with_changes};
 

@@ -1,5 +1,4 @@
 //! Simulations of replicated services find the mistakes that their authors can make.
-#![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};

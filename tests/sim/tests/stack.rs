@@ -1,5 +1,4 @@
 //! Whole nodes in virtual time: the state machine, the clients and the lock that serve, under faults.
-#![allow(clippy::unwrap_used)]
 
 use traitwire_kv::services::kv::{Condition, KeyRange, KvCalls, KvStub, Operation, Range, Txn};
 use traitwire_kv::state::KvState;

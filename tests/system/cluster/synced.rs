@@ -1,6 +1,6 @@
 //! A majority syncs each put before it is acknowledged: the system calls of the nodes show it.
 //!
-//! The test is skipped if strace is not installed or may not trace. `TRAITWIRE_STRACE=required` makes that a failure.
+//! The test runs with `--ignored`, and needs strace.
 use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,7 +14,6 @@ use traitwire::KvClient;
 use crate::common::kv_cluster::Cluster;
 use crate::common::network::NetworkConfig;
 use crate::common::process::signal;
-use crate::common::strace_is_required;
 use crate::common::wait::soon;
 
 /// How many clients put at the same time, and how often each of them.
@@ -31,19 +30,20 @@ struct Tracer {
 }
 
 impl Tracer {
-    /// Begins to trace; `None` if that is not possible here.
-    async fn attach(pid: u32, folder: &TempDir) -> Option<Self> {
+    /// Begins to trace.
+    async fn attach(pid: u32, folder: &TempDir) -> Self {
         let file = folder.path().join(pid.to_string());
         let mut command = Command::new("strace");
         // All threads, wall time, durations, and enough of what is written to find values in it.
         command.args(["-f", "-ttt", "-T", "-s", "1000000", "-e", "trace=pwrite64,fdatasync", "-o"]);
         command.arg(&file).arg("-p").arg(pid.to_string());
-        let mut process = command.stderr(Stdio::piped()).kill_on_drop(true).spawn().ok()?;
+        let mut process = command.stderr(Stdio::piped()).kill_on_drop(true).spawn().expect("strace is installed");
         let mut lines = BufReader::new(process.stderr.take().unwrap()).lines();
         let first = soon(lines.next_line()).await.unwrap().unwrap_or_default();
         // The tracer reports each thread, and a full pipe would stop it.
         tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
-        first.contains("attached").then_some(Self { process, file })
+        assert!(first.contains("attached"), "strace may not trace: {first}");
+        Self { process, file }
     }
 
     /// Ends the trace and returns it.
@@ -90,18 +90,14 @@ fn now() -> Seconds {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs strace"]
 async fn a_majority_has_synced_each_put_before_it_is_acknowledged() {
     let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
     cluster.leader().await;
     let folder = tempfile::tempdir().unwrap();
     let mut tracers = Vec::new();
-    for node in cluster.nodes.values() {
-        let Some(tracer) = Tracer::attach(node.pid(), &folder).await else {
-            assert!(!strace_is_required(), "strace is not installed, or may not trace");
-            eprintln!("skipped: strace is not installed, or may not trace");
-            return;
-        };
-        tracers.push(tracer);
+    for node in cluster.machines.running.values() {
+        tracers.push(Tracer::attach(node.pid(), &folder).await);
     }
     let mut putting = JoinSet::new();
     for place in 0..CLIENTS {

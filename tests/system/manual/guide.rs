@@ -35,16 +35,16 @@ fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(root().join(path)).unwrap()
 }
 
-/// Runs the commands of a page, and returns what they have printed.
+/// Runs the commands of a page, and returns their standard output. Standard error repeats the commands themselves.
 async fn run(page: &str) -> String {
     assert!(PAGES.contains(&page), "{page} is not listed above");
     let port = free_ports(3);
     let folder = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(root().join("rpc-schema"), folder.path().join("rpc-schema")).unwrap();
     let script = local_script(&read(Path::new("docs").join(page)), port);
-    let (out, err) = run_script(&script, folder.path(), port).await;
+    let (out, _) = run_script(&script, folder.path(), port).await;
     std::net::TcpListener::bind(("127.0.0.1", port)).expect("nothing is left running");
-    format!("{out}\n---\n{err}")
+    out
 }
 
 fn assert_contains(out: &str, parts: &[&str]) {
@@ -60,17 +60,17 @@ async fn clients() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn documents() {
-    assert_contains(&run("documents.md").await, &["openrpc", "Writes a key if its version"]);
+    assert_contains(&run("documents.md").await, &[r#""openrpc":"#, "Writes a key if its version"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compatibility() {
-    assert_contains(&run("compatibility.md").await, &["schema probe"]);
+    assert_contains(&run("compatibility.md").await, &["compatible: nothing relevant has changed"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn store() {
-    assert_contains(&run("store.md").await, &["red", "token "]);
+    assert_contains(&run("store.md").await, &["\nred\n", "\ntoken "]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,6 +106,7 @@ fn carried_out(page: &str) -> String {
 
 /// The crate that the page makes depends on this repository, and shares its lock.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "compiles a crate of its own"]
 async fn first_service() {
     let port = free_ports(1);
     let folder = tempfile::tempdir().unwrap();
@@ -114,6 +115,12 @@ async fn first_service() {
     std::fs::write(cargo.join("config.toml"), cargo_config()).unwrap();
     std::os::unix::fs::symlink(root(), folder.path().join("traitwire")).unwrap();
     let mut script = carried_out(&read(Path::new("docs").join(FIRST_SERVICE)));
+    // By path, so that the page is tried with the code of this folder and not with that of the last commit.
+    for (name, folder) in [("traitwire", "lib"), ("traitwire-schema", "rpc-schema")] {
+        let by_git = format!(r#"{name} = {{ git = "REPOSITORY_URL""#);
+        assert!(script.contains(&by_git), "the page does not depend on {name} by its URL");
+        script = script.replace(&by_git, &format!(r#"{name} = {{ path = "../traitwire/{folder}""#));
+    }
     script = script.replace("cd greeter\n", &format!("cd greeter\ncp {}/Cargo.lock .\n", root().display()));
     script = script.replace("7101", &port.to_string()).replace("curl ", "curl --fail --silent --show-error ");
     let (out, err) = run_script_within(FIRST_SERVICE_TIMEOUT, &script, folder.path(), port).await;

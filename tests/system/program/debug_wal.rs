@@ -131,7 +131,8 @@ fn a_huge_file_is_refused_at_once() {
         let (code, _, error) = debug_wal(folder.path(), &[]);
         assert_eq!(code, 1);
         assert!(error.contains(name) && error.contains(&bytes.to_string()), "{error}");
-        assert!(began.elapsed() < std::time::Duration::from_secs(5), "{:?}", began.elapsed());
+        // Reading such a file would take minutes.
+        assert!(began.elapsed() < crate::common::machines::PATIENCE, "{:?}", began.elapsed());
         file.set_len(before).unwrap();
     }
     assert_eq!(debug_wal(folder.path(), &[]).0, 0);

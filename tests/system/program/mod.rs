@@ -4,7 +4,6 @@ mod call;
 mod cli;
 mod compat;
 mod debug_wal;
-mod foreign;
 mod page;
 mod process;
 mod schema;

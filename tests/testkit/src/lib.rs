@@ -10,6 +10,7 @@
 //! this crate, so they have a harness of their own (`src/cli/child.rs`): its servers stop in order when the command
 //! ends, and errors are messages for a user. Here a process is killed, and errors fail a test.
 
+mod built;
 pub mod disk;
 pub mod output;
 pub mod process;

@@ -3,13 +3,17 @@
 use std::ffi::OsString;
 use std::io;
 use std::net::TcpListener;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::process::{Child, ChildStdin, Command};
 
+use crate::built::built;
+pub use crate::built::example;
 use crate::output::Output;
 use crate::usage;
 use crate::wait::{BROKEN_PROMISE, promised, soon, within};
@@ -174,13 +178,6 @@ impl ServerProcess {
     /// Starts `traitwire` with these arguments and waits until it listens.
     pub async fn start_traitwire(arguments: Vec<OsString>) -> Self {
         Self::start_program(traitwire(), arguments).await
-    }
-
-    /// Starts `traitwire` with these arguments, which include where to listen, under a limit of open descriptors.
-    pub async fn start_limited(descriptors_max: usize, arguments: Vec<OsString>) -> Self {
-        let script = format!("ulimit -n {descriptors_max} && exec \"$0\" \"$@\"");
-        let shell = ["-c".into(), script.into(), traitwire().into()];
-        Self::start_program("sh".into(), shell.into_iter().chain(arguments).collect()).await
     }
 
     /// Starts a program with these arguments and waits until it listens.
@@ -355,29 +352,20 @@ pub fn traitwire() -> PathBuf {
     std::env::var_os("TRAITWIRE_BIN").map_or_else(|| built("traitwire"), PathBuf::from)
 }
 
-/// An example of this workspace.
-#[must_use]
-pub fn example(name: &str) -> PathBuf {
-    built(&format!("examples/{name}"))
-}
-
-/// A program of the same build as the running test.
-fn built(path: &str) -> PathBuf {
-    let test = std::env::current_exe().expect("a test is a program");
-    // Tests are in the folder `deps` of the build.
-    let program = test.ancestors().nth(2).expect("a test is in a folder of the build").join(path);
-    assert!(program.exists(), "{} does not exist: run `cargo build --examples --bins`", program.display());
-    program
-}
-
 /// Returns the first of some consecutive free ports, below those that the system assigns by itself.
 #[must_use]
 pub fn free_ports(count: u16) -> u16 {
-    loop {
-        let first = fastrand::u16(20_000..32_000);
-        let held: Vec<_> = (first..first + count).map(|port| TcpListener::bind(("127.0.0.1", port))).collect();
-        if held.iter().all(Result::is_ok) {
+    const PORTS: Range<u16> = 20_000..32_000;
+    // The ports take turns: a node that is down for a moment must not lose its port to another test.
+    static NEXT: Mutex<Option<u16>> = Mutex::new(None);
+    let mut next = NEXT.lock().unwrap_or_else(PoisonError::into_inner);
+    for _ in PORTS {
+        let first = next.unwrap_or_else(|| fastrand::u16(PORTS));
+        let first = if first + count <= PORTS.end { first } else { PORTS.start };
+        *next = Some(first + count);
+        if (first..first + count).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
             return first;
         }
     }
+    panic!("there are no {count} free ports in {PORTS:?}");
 }

@@ -10,6 +10,7 @@
 //! - `program.rs` hides which service the machines run. `log.rs` keeps the trace of a run.
 //! - `run.rs` runs a plan of the key-value store and its lock, and checks the results. `load.rs` contains their
 //!   clients, and `history.rs` records the calls. `watchers.rs` contains clients that watch.
+//! - [`timing`] measures how long callers wait while a cluster fails and recovers.
 //! - `simulate.rs` does the same for any replicated service. `witness.rs` records what its nodes and clients see.
 //!
 //! Virtual time cannot pause a single process, since its timers continue. Pauses are left to the simulator of cores and
@@ -24,6 +25,7 @@ mod program;
 mod run;
 pub mod scripts;
 mod simulate;
+pub mod timing;
 mod watchers;
 mod wire;
 mod witness;

@@ -232,11 +232,11 @@ fn last_client(world: &World) -> u64 {
     world.plan.nodes + world.plan.all_clients()
 }
 
-fn cluster_client(world: &World, id: u64) -> ClusterKvClient {
+pub(super) fn cluster_client(world: &World, id: u64) -> ClusterKvClient {
     ClusterKvClient::with_clients(world.net.clients(id))
 }
 
-fn single_client(world: &World, id: u64, node: u64) -> SingleKvClient {
+pub(super) fn single_client(world: &World, id: u64, node: u64) -> SingleKvClient {
     SingleKvClient::new(world.net.client(id, None, node))
 }
 

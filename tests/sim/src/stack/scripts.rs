@@ -71,7 +71,7 @@ fn node(world: &World, id: NodeId) -> &Arc<dyn Node> {
 }
 
 /// Puts a key that does not exist at a node, without a client.
-fn submit(world: &World, id: NodeId, key: &str) -> JoinHandle<Submitted> {
+pub(super) fn submit(world: &World, id: NodeId, key: &str) -> JoinHandle<Submitted> {
     let node = node(world, id).clone();
     let command = serde_json::json!({ "put": { "key": key, "value": "", "version": 0 } });
     let command = serde_json::value::to_raw_value(&command).expect("it has string keys");

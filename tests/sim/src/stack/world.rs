@@ -315,7 +315,7 @@ impl World {
         self.add(after_us, Event::PowerIsGone(id));
     }
 
-    async fn stop(&mut self, id: NodeId) -> Result<(), Violation> {
+    pub(super) async fn stop(&mut self, id: NodeId) -> Result<(), Violation> {
         let net = self.net.clone();
         let stopped = tokio::time::timeout(STOP_MAX, self.host(id).stop(&net)).await;
         ensure(stopped.is_ok(), Rule::Liveness, || format!("node {id} does not stop in {STOP_MAX:?}"))?;

@@ -10,7 +10,6 @@ use tokio::task::JoinSet;
 
 use super::{Desk, fs, put_all, single, soon};
 use crate::common::machines::copy_folder;
-use crate::common::strace_is_required;
 
 /// The system calls that change a folder.
 const CALLS: [&str; 5] = ["pwrite64", "fdatasync", "fsync", "rename", "unlink"];
@@ -20,17 +19,6 @@ const CALLS_MAX: usize = 100;
 
 /// How many keys the folders have.
 const KEYS: usize = 20;
-
-/// Whether this machine can kill a program at a system call.
-async fn can_trace(desk: &Desk) -> bool {
-    let traces = soon(desk.command("strace", &["-qq", "-o", "/dev/null", "true"]).output()).await;
-    let traces = traces.is_ok_and(|output| output.status.success());
-    assert!(traces || !strace_is_required(), "strace is not installed, or may not trace");
-    if !traces {
-        eprintln!("skipped: strace is not installed, or may not trace");
-    }
-    traces
-}
 
 /// How many equal writes of zeros allocate one step of a segment, and how strace shows the length of each. A command is
 /// killed at the first of them only.
@@ -124,25 +112,26 @@ async fn desk() -> Arc<Desk> {
     Arc::new(desk)
 }
 
-/// Runs `attempt` for each system call, with a desk that all of them share. Does nothing if strace cannot be used.
+/// Runs `attempt` for each system call, with a desk that all of them share.
 async fn with_each_call<F>(attempt: impl Fn(Arc<Desk>, &'static str) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
     let desk = desk().await;
-    if !can_trace(&desk).await {
-        return;
-    }
+    let traced = soon(desk.command("strace", &["-qq", "-o", "/dev/null", "true"]).output()).await;
+    assert!(traced.expect("strace is installed").status.success(), "strace may not trace");
     let running: JoinSet<_> = CALLS.into_iter().map(|call| attempt(desk.clone(), call)).collect();
     running.join_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs strace"]
 async fn a_recovery_that_is_killed_anywhere_is_run_again() {
     with_each_call(|desk, call| async move { recovery_is_killed(&desk, call).await }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs strace"]
 async fn a_restore_that_is_killed_anywhere_is_run_again() {
     with_each_call(|desk, call| async move { restore_is_killed(&desk, call).await }).await;
 }

@@ -23,9 +23,6 @@ use crate::common::network::NetworkConfig;
 use crate::common::process::ServerProcess;
 use crate::common::wait::soon;
 
-/// How soon a restored cluster must serve.
-const SERVES_WITHIN: Duration = Duration::from_secs(10);
-
 /// A folder with room for files, and the endpoints of a cluster.
 struct Desk {
     folder: TempDir,
@@ -181,10 +178,8 @@ async fn backups_under_load_are_one_state_with_everything_acknowledged_before() 
         let data = format!("data of {name}");
         let restored = desk.json(&["restore", name, "--data", &data, "--json"]).await;
         assert_eq!(restored["revision"], report["revision"]);
-        let began = Instant::now();
         let node = desk.serve(&data, "1").await;
         soon(client(node.url()).get("order 0")).await.unwrap();
-        assert!(began.elapsed() < SERVES_WITHIN, "{:?}", began.elapsed());
         let found = in_order(node.url(), after).await;
         assert!((before..=after).contains(&found), "{found} keys, {before} before and {after} after");
         assert_eq!(shown["keys"], found);

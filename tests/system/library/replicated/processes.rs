@@ -1,6 +1,5 @@
 //! The examples as clusters of three processes, whose leaders are killed.
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,48 +9,24 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::task::JoinSet;
 use traitwire::{CallOptions, Executed, RpcError, ServiceError};
-use traitwire_kv::services::rsm::{NodeRole, Rsm as _, RsmStub};
-use traitwire_testkit::process::{ServerProcess, example, free_ports};
 use traitwire_testkit::wait::{soon, until};
+
+use crate::common::machines::{Machines, Program};
 
 const LEADER_TIME: Duration = Duration::from_secs(60);
 
-/// An example on three nodes.
-struct Cluster {
-    urls: Vec<String>,
-    nodes: Vec<ServerProcess>,
-    _folder: tempfile::TempDir,
+/// Starts an example on three machines.
+async fn start(example: &'static str) -> Machines {
+    let mut machines = Machines::with_room(3, Program::Service(example)).await;
+    machines.start_all(&[]).await;
+    machines
 }
 
-impl Cluster {
-    async fn from_example(name: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let port = free_ports(3);
-        let urls: Vec<String> = (0..3).map(|node| format!("http://127.0.0.1:{}", port + node)).collect();
-        let mut nodes = Vec::new();
-        for id in 1..=3 {
-            let own = [folder.path().join(id.to_string()).into(), id.to_string().into()];
-            let arguments: Vec<OsString> = own.into_iter().chain(urls.iter().map(Into::into)).collect();
-            nodes.push(ServerProcess::start_program(example(name), arguments).await);
-        }
-        Self { urls, nodes, _folder: folder }
-    }
-
-    /// Kills the leader, and returns its place.
-    async fn kill_leader(&mut self) -> usize {
-        let leader = until(LEADER_TIME, "a leader", || async {
-            for (place, url) in self.urls.iter().enumerate() {
-                let status = RsmStub::connect(url.clone()).status().await;
-                if status.is_ok_and(|status| status.role == NodeRole::Leader) {
-                    return Some(place);
-                }
-            }
-            None
-        })
-        .await;
-        self.nodes[leader].kill().await;
-        leader
-    }
+/// Kills the leader, and returns its id.
+async fn kill_leader(machines: &mut Machines) -> u64 {
+    let leader = machines.leader().await;
+    machines.kill(leader).await;
+    leader
 }
 
 /// Clients should not give up while there is no leader.
@@ -77,12 +52,12 @@ trait Counter {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_command_takes_effect_once_although_leaders_die() {
     let kills = std::env::var("TRAITWIRE_LEADER_KILLS").map_or(4, |kills| kills.parse().unwrap());
-    let mut cluster = Cluster::from_example("counter").await;
+    let mut cluster = start("counter").await;
     let (acknowledged, uncertain) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let is_stopped = Arc::new(AtomicBool::new(false));
     let mut workers = JoinSet::new();
     for _ in 0..4 {
-        let counter = CounterStub::cluster(cluster.urls.clone()).with(patient());
+        let counter = CounterStub::cluster(cluster.urls()).with(patient());
         let (acknowledged, uncertain) = (acknowledged.clone(), uncertain.clone());
         let is_stopped = is_stopped.clone();
         workers.spawn(async move {
@@ -97,14 +72,14 @@ async fn each_command_takes_effect_once_although_leaders_die() {
     }
     for _ in 0..kills {
         progress(&acknowledged).await;
-        let killed = cluster.kill_leader().await;
+        let killed = kill_leader(&mut cluster).await;
         progress(&acknowledged).await;
-        cluster.nodes[killed].restart().await;
+        cluster.start_together(&[killed], |_| Vec::new()).await;
     }
     is_stopped.store(true, Ordering::SeqCst);
     soon(workers.join_all()).await;
 
-    let counter = CounterStub::cluster(cluster.urls.clone());
+    let counter = CounterStub::cluster(cluster.urls());
     let count = soon(counter.value("n")).await.unwrap().unwrap();
     // A method that is called by name reaches the leader too.
     let by_name = soon(counter.client().try_call::<_, i64>("counter.value", &json!({"name": "n"}))).await;
@@ -169,8 +144,8 @@ async fn work(jobs: JobsStub, finished: Arc<AtomicU64>) -> Done {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_job_is_finished_once_although_the_leader_dies() {
     const JOBS: usize = 1_000;
-    let mut cluster = Cluster::from_example("jobs").await;
-    let jobs = JobsStub::cluster(cluster.urls.clone()).with(patient());
+    let mut cluster = start("jobs").await;
+    let jobs = JobsStub::cluster(cluster.urls()).with(patient());
     let adding: JoinSet<_> = (0..JOBS)
         .map(|task| {
             let jobs = jobs.clone();
@@ -181,10 +156,10 @@ async fn each_job_is_finished_once_although_the_leader_dies() {
     assert_eq!(added, (1..=JOBS as u64).collect());
 
     let finished = Arc::new(AtomicU64::new(0));
-    let worker = || work(JobsStub::cluster(cluster.urls.clone()).with(patient()), finished.clone());
+    let worker = || work(JobsStub::cluster(cluster.urls()).with(patient()), finished.clone());
     let workers: JoinSet<_> = (0..4).map(|_| worker()).collect();
     progress(&finished).await;
-    cluster.kill_leader().await;
+    kill_leader(&mut cluster).await;
     progress(&finished).await;
     let (mut once, mut uncertain) = (BTreeSet::new(), 0);
     for done in soon(workers.join_all()).await {

@@ -3,35 +3,33 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use traitwire::{Code, Executed};
 use traitwire_raft::replicated::{Replica, Replicated};
 use traitwire_raft::rsm::NodeConfig;
-use traitwire_testkit::process::free_ports;
 use traitwire_testkit::wait::{PATIENCE, soon, until};
 
 use super::{NotesReplica, NotesStub, Texts, later};
+use crate::common::machines::Machines;
 
-/// Three nodes in this process, on ports of their own.
+/// Three nodes in this process, with the ports and folders of machines.
 pub(super) struct Nodes {
     pub(super) urls: Vec<String>,
     running: [Option<(oneshot::Sender<()>, JoinHandle<()>)>; 3],
-    folder: TempDir,
+    machines: Machines,
 }
 
 impl Nodes {
     pub(super) fn new() -> Self {
-        let port = free_ports(3);
-        let urls = (0..3).map(|place| format!("http://127.0.0.1:{}", port + place)).collect();
-        Self { urls, running: Default::default(), folder: tempfile::tempdir().unwrap() }
+        let machines = Machines::new(3);
+        Self { urls: machines.urls(), running: Default::default(), machines }
     }
 
     pub(super) fn config(&self, place: usize) -> NodeConfig {
-        let data = self.folder.path().join(place.to_string());
-        let config = NodeConfig::new("notes", place as u64 + 1, data);
+        let id = place as u64 + 1;
+        let config = NodeConfig::new("notes", id, self.machines.data(id));
         (1..).zip(&self.urls).fold(config, |config, (id, url)| config.peer(id, url))
     }
 

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use traitwire_kv::kv_raft::raft::FatalError;
 use traitwire_kv::kv_raft::rsm::{RsmConfig, RsmHandle};
 use traitwire_kv::services::rsm::{ReplyErr, Ticket};
+use traitwire_testkit::wait::soon;
 
 /// A thousand equal commands are submitted at once. Each takes effect once, and each gets a count of its own.
 #[tokio::test]
@@ -47,11 +48,9 @@ async fn a_leader_that_is_cut_off_answers_its_callers() {
         let old = old.clone();
         lost.spawn(async move { old.submit_raw(&number(1_000), None).await });
     }
-    let began = Instant::now();
-    for outcome in lost.join_all().await {
+    for outcome in soon(lost.join_all()).await {
         assert!(outcome.is_err_and(|error| error.may_be_submitted()));
     }
-    assert!(began.elapsed() < Duration::from_secs(2), "the last caller was answered after {:?}", began.elapsed());
     assert!(matches!(old.read(|count| count.count).await, Err(ReplyErr::WrongLeader { submitted: false, .. })));
     assert_eq!(cluster.add(1).await, 2);
     cluster.heal();
@@ -135,7 +134,7 @@ async fn a_node_that_stops_answers_its_callers() {
     }
     tokio::task::yield_now().await;
     leader.stop().await;
-    let returned = tokio::time::timeout(Duration::from_secs(1), waiting.join_all()).await.unwrap();
+    let returned = soon(waiting.join_all()).await;
     assert!(returned.iter().all(Result::is_err));
     assert!(leader.submit_raw(&number(1), None).await.is_err());
 }

@@ -124,6 +124,7 @@ async fn timeouts_hold_for_every_command() {
         let began = std::time::Instant::now();
         let (code, _, error) = traitwire(&url, &arguments).await;
         assert_eq!(code, expected, "{arguments:?}: {error}");
-        assert!(began.elapsed().as_millis() < 2_000, "{arguments:?} took {:?}", began.elapsed());
+        // Without the option, a call waits for five seconds or more.
+        assert!(began.elapsed().as_secs() < 5, "{arguments:?} took {:?}", began.elapsed());
     }
 }

@@ -1,6 +1,5 @@
 //! A headless Chromium, driven through chromedriver by the WebDriver protocol (<https://www.w3.org/TR/webdriver2/>).
 
-use std::io::Write as _;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -46,9 +45,8 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Starts a browser. Without chromedriver there is none: that is said, and is a failure if `TRAITWIRE_BROWSER` is
-    /// `required`.
-    pub(crate) async fn start() -> Option<Self> {
+    /// Starts a browser.
+    pub(crate) async fn start() -> Self {
         // With port 0, chromedriver gets a free IPv6 port, and exits if another test uses that number for IPv4.
         let port = free_ports(1);
         let driver = Command::new("chromedriver")
@@ -58,19 +56,7 @@ impl Browser {
             .stderr(Stdio::null())
             .kill_on_drop(true)
             .spawn();
-        let mut driver = match driver {
-            Ok(driver) => driver,
-            Err(error) => {
-                let missing =
-                    format!("chromedriver cannot be started ({error}): on Debian, install `chromium chromium-driver`");
-                let is_required = std::env::var("TRAITWIRE_BROWSER").is_ok_and(|value| value == "required");
-                assert!(!is_required, "{missing}");
-                // Written past the test harness, which shows only what failed tests print.
-                let mut out = std::io::stderr();
-                writeln!(out, "\nNOT RUN: the page was not tried in a browser: {missing}").unwrap();
-                return None;
-            }
-        };
+        let mut driver = driver.expect("chromedriver can be started: on Debian, install `chromium chromium-driver`");
         tokio::time::timeout(START_TIMEOUT, listens(&mut driver)).await.expect("chromedriver listens in time");
         let profile = tempfile::tempdir().unwrap();
         let http = Client::builder().no_proxy().timeout(START_TIMEOUT).build().unwrap();
@@ -92,7 +78,7 @@ impl Browser {
             .await;
         let id = created["sessionId"].as_str().unwrap_or_else(|| panic!("no browser has started: {created}"));
         browser.session = format!("{}/{id}", browser.session);
-        Some(browser)
+        browser
     }
 
     /// Ends the browser. Its driver ends when this is dropped.

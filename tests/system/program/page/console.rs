@@ -14,6 +14,7 @@ fn shows(selector: &str, text: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a browser"]
 async fn the_console_shows_the_cluster_and_its_keys() {
     with_browser(cluster).await;
 }
@@ -51,6 +52,7 @@ async fn cluster(browser: Arc<Browser>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a browser"]
 async fn the_console_asks_for_a_token() {
     with_browser(tokens).await;
 }

@@ -1,7 +1,6 @@
 //! The page of documentation in a real browser: from a live server, and as a file.
 //!
-//! The tests are skipped if chromedriver is not installed (on Debian: `chromium chromium-driver`).
-//! `TRAITWIRE_BROWSER=required` makes that a failure.
+//! The tests run with `--ignored`, and need chromedriver (on Debian: `chromium chromium-driver`).
 mod browser;
 mod console;
 
@@ -22,10 +21,9 @@ const ESCAPE: &str = "\u{e00c}";
 const SHOWN: &str = "const articles = [...document.querySelectorAll('article')];
     return articles.filter((article) => article.checkVisibility()).map(({ id }) => id)";
 
-/// Runs `steps` with a browser, if there is one, and ends it whatever comes of them.
+/// Runs `steps` with a browser, and ends it whatever comes of them.
 async fn with_browser<F: Future<Output = ()> + Send + 'static>(steps: impl FnOnce(Arc<Browser>) -> F) {
-    let Some(browser) = Browser::start().await else { return };
-    let browser = Arc::new(browser);
+    let browser = Arc::new(Browser::start().await);
     let ended = tokio::spawn(steps(Arc::clone(&browser))).await;
     browser.quit().await;
     if let Err(error) = ended {
@@ -58,6 +56,7 @@ async fn call(browser: &Browser, method: &str, arguments: &str, expected: &[&str
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a browser"]
 async fn a_live_page_is_searched_followed_and_calls_its_server() {
     with_browser(live).await;
 }
@@ -96,6 +95,7 @@ async fn live(browser: Arc<Browser>) {
 
 /// The example whose page shows a stream, and the documents of that stream.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a browser"]
 async fn a_page_follows_a_stream() {
     with_browser(streams).await;
 }
@@ -165,6 +165,7 @@ async fn calls(browser: &Browser, url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a browser"]
 async fn the_exported_page_works_without_a_server() {
     with_browser(offline).await;
 }

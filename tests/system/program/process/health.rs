@@ -9,7 +9,6 @@ use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_single::client::SingleKvClient;
 
 use crate::common::process::{Process, free_ports};
-use crate::common::strace_is_required;
 use crate::common::wait::{PATIENCE, soon, until};
 use crate::program::process::traitwire;
 
@@ -135,6 +134,7 @@ async fn a_snapshot_that_is_sent_is_logged_on_both_sides() {
 
 /// `strace` delays each sync for a minute, as a hanging disk would.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs strace"]
 async fn a_hung_disk_fails_the_liveness_check() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = traitwire(["serve", "--listen", "127.0.0.1:0", "--data", folder.path().to_str().unwrap()]);
@@ -144,16 +144,10 @@ async fn a_hung_disk_fails_the_liveness_check() {
     let inject = "inject=fdatasync,fsync:delay_enter=60000000";
     let mut strace = Command::new("strace");
     strace.args(["-f", "-e", "trace=fdatasync,fsync", "-e", inject, "-p", &pid]).kill_on_drop(true);
-    let Ok(mut strace) = strace.stdout(Stdio::null()).stderr(Stdio::piped()).spawn() else {
-        assert!(!strace_is_required(), "strace is not installed");
-        return eprintln!("skipped: strace is not installed");
-    };
+    let mut strace = strace.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("strace is installed");
     let mut lines = tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(strace.stderr.take().unwrap()));
     let first = soon(lines.next_line()).await.unwrap().unwrap_or_default();
-    if !first.contains("attached") {
-        assert!(!strace_is_required(), "strace may not trace: {first}");
-        return eprintln!("skipped: strace may not trace");
-    }
+    assert!(first.contains("attached"), "strace may not trace: {first}");
     tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
     assert_eq!(get(&url, "/livez").await.0, 200);
     let put = tokio::spawn({

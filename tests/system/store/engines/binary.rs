@@ -14,6 +14,7 @@ use crate::common::wait::soon;
 const WRITTEN: [(&[u8], &[u8]); 4] = [(b"a\xfe", b"1"), (b"a\xff", b"2"), (b"b", b"\xff"), (b"c", b"text")];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn lists_and_watches_go_on_after_what_is_not_text() {
     for program in programs() {
         let etcd = Etcd::start(&program, 1).await;

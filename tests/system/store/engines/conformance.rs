@@ -38,6 +38,7 @@ async fn a_cluster_conforms() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn etcd_conforms() {
     for program in programs() {
         println!("{}", program.display());

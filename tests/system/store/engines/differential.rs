@@ -46,6 +46,7 @@ enum Step {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn etcd_and_the_store_agree() {
     let seed = crate::common::seed();
     let steps = std::env::var("TRAITWIRE_ETCD_STEPS").map_or(STEPS, |steps| steps.parse().unwrap());

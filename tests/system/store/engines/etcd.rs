@@ -19,13 +19,8 @@ pub(crate) struct Etcd {
 
 /// The programs that this run is to use.
 pub(crate) fn programs() -> Vec<PathBuf> {
-    match std::env::var_os("TRAITWIRE_ETCD") {
-        None => {
-            eprintln!("there is no etcd to test with: name one with TRAITWIRE_ETCD");
-            Vec::new()
-        }
-        Some(programs) => std::env::split_paths(&programs).collect(),
-    }
+    let programs = std::env::var_os("TRAITWIRE_ETCD").filter(|programs| !programs.is_empty());
+    std::env::split_paths(&programs.expect("there is no etcd to test with: name one with TRAITWIRE_ETCD")).collect()
 }
 
 impl Etcd {

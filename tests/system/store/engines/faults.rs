@@ -19,6 +19,7 @@ use crate::common::wait::{PATIENCE, soon};
 
 /// What clients of etcd see is linearizable, also where they cannot know whether a put took effect.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn etcd_is_linearizable_behind_a_lossy_network() {
     for program in programs() {
         let etcd = Etcd::start(&program, 1).await;
@@ -33,6 +34,7 @@ async fn etcd_is_linearizable_behind_a_lossy_network() {
 
 /// A lock on etcd has one holder at a time.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn a_lock_on_etcd_has_one_holder_behind_a_lossy_network() {
     for program in programs() {
         let etcd = Etcd::start(&program, 1).await;
@@ -46,6 +48,7 @@ async fn a_lock_on_etcd_has_one_holder_behind_a_lossy_network() {
 
 /// The answer to a release is lost. A second request alone finds nothing to release.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn a_lock_on_etcd_is_freed_although_the_answer_is_lost() {
     for program in programs() {
         let etcd = Etcd::start(&program, 1).await;
@@ -62,6 +65,7 @@ async fn a_lock_on_etcd_is_freed_although_the_answer_is_lost() {
 
 /// A machine hangs: its member accepts connections and never answers. Everything goes on at the others.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn a_member_of_etcd_that_hangs_stops_nobody() {
     for program in programs() {
         let etcd = Etcd::start(&program, 3).await;

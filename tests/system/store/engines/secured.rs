@@ -20,6 +20,7 @@ async fn traitwire(arguments: &[&str], folder: &Path, endpoint: &str) -> (Option
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn users_log_in_to_etcd_over_tls() {
     for program in programs() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,0 +1,18 @@
+//! The tests of the runtime, in one program: what they share is compiled and linked once.
+#![allow(clippy::unwrap_used)]
+
+mod common;
+#[path = "common/way.rs"]
+mod way;
+
+mod client_test;
+mod context_test;
+mod fail;
+mod http_test;
+mod limits_test;
+mod messages_test;
+mod persister_test;
+mod schema_fit_test;
+mod stream_test;
+mod tls_test;
+mod websocket_test;

@@ -1,0 +1,60 @@
+//! Writes the documents and the `.proto` files of the tests' services, for the tools that `.ci/foreign` runs:
+//! `cargo run --example export_samples DOCUMENTS_FOLDER PROTO_FOLDER`.
+
+#[path = "../tests/common/mod.rs"]
+mod common;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use traitwire_schema::ContractLock;
+
+use self::common::awkward::awkward;
+use self::common::feed::feed;
+use self::common::hard::hard;
+use self::common::many::many;
+use self::common::small::kv;
+use self::common::versions::{self, Version};
+
+fn main() -> io::Result<()> {
+    let folders: Vec<_> = std::env::args_os().skip(1).map(PathBuf::from).collect();
+    let [documents, proto] = &folders[..] else {
+        return Err(io::Error::other("name a folder for the documents, and one for the .proto files"));
+    };
+    write_documents(documents)?;
+    write_proto(proto)
+}
+
+fn write_documents(folder: &Path) -> io::Result<()> {
+    for (name, catalogue) in [("small", kv()), ("hard", hard()), ("many", many()), ("awkward", awkward())] {
+        let files = [
+            (format!("{name}.json"), format!("{:#}", catalogue.openapi())),
+            (format!("{name}-3.0.json"), format!("{:#}", catalogue.openapi_3_0())),
+            (format!("{name}.ts"), catalogue.typescript()),
+        ];
+        write(folder, files)?;
+    }
+    write(folder, [("feed.ts".to_owned(), feed().typescript())])
+}
+
+fn write_proto(folder: &Path) -> io::Result<()> {
+    for (name, catalogue) in [("small", kv()), ("hard", hard()), ("awkward", awkward()), ("feed", feed())] {
+        write(&folder.join(name), catalogue.proto_files())?;
+    }
+    let lock = ContractLock::new(versions::contract(Version::First), "1");
+    write(&folder.join("lock"), lock.proto_files())?;
+    for (name, version) in [("compatible", Version::Second), ("breaking", Version::Broken)] {
+        let catalogue = versions::catalogue(version).with_field_numbers(lock.field_numbers.clone());
+        write(&folder.join(name), catalogue.proto_files())?;
+    }
+    Ok(())
+}
+
+fn write(folder: &Path, files: impl IntoIterator<Item = (String, String)>) -> io::Result<()> {
+    for (name, text) in files {
+        let path = folder.join(name);
+        std::fs::create_dir_all(path.parent().unwrap_or(folder))?;
+        std::fs::write(path, text)?;
+    }
+    Ok(())
+}

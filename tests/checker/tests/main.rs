@@ -1,0 +1,7 @@
+//! The tests of the checker, in one program.
+#![allow(clippy::unwrap_used)]
+
+mod support;
+
+mod agreement;
+mod histories;
