@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 use traitwire::{KVError, KvClient};
 
 use crate::common::network::{Fate, NetworkConfig};

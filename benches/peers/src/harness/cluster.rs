@@ -47,7 +47,7 @@ impl Program {
             return Ok(());
         }
         bail!(
-            "there is no program at {}: build it with `cargo build --profile dist` in the folder of the project, or \
+            "there is no program at {}: build it with `cargo build --profile dist -p traitwire-kv` in the project, or \
              name it with --traitwire or TRAITWIRE_BIN",
             self.traitwire.display()
         )

@@ -6,7 +6,7 @@ mod schedule;
 mod states;
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cluster::{Cluster, Count, NODES, PATIENCE, number};
 use tokio::task::JoinSet;

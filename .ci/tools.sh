@@ -1,0 +1,29 @@
+# shellcheck shell=bash
+# What the steps of the gate know about the programs of others.
+
+# The commit whose program and API the guards compare with today's.
+# shellcheck disable=SC2034
+LAST_RELEASE=e36efbb
+
+# Where the gate keeps what it installs and what it builds of others, for all clones on this machine.
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/traitwire
+mkdir -p "$cache"
+
+# `need PROGRAM... -- PACKAGE...` installs the Debian packages if a program is missing, and fails if one still is.
+need() {
+    local programs=() log=$cache/install.log
+    while [ "$1" != -- ]; do
+        programs+=("$1")
+        shift
+    done
+    shift
+    hash "${programs[@]}" 2>/dev/null && return
+    if command -v apt-get >/dev/null && [ "$(id -u)" = 0 ]; then
+        echo "installing $*"
+        # Another step may be installing too.
+        DEBIAN_FRONTEND=noninteractive flock "$cache/install.lock" timeout 600 \
+            sh -c 'apt-get update && apt-get install --yes --no-install-recommends "$@"' sh "$@" \
+            >"$log" 2>&1 </dev/null || tail -n 5 "$log"
+    fi
+    hash "${programs[@]}" || { echo "install what is missing; on Debian, the packages are: $*" && return 1; }
+}
