@@ -394,7 +394,7 @@ impl Machines {
 
     /// The status and the text of `/readyz`.
     pub(crate) async fn readiness(&self, id: u64) -> (u16, String) {
-        let client = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(5)).build().unwrap();
+        let client = super::http_client();
         let response = client.get(format!("{}/readyz?verbose", self.url(id))).send().await.unwrap();
         (response.status().as_u16(), response.text().await.unwrap())
     }

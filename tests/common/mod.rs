@@ -26,8 +26,13 @@ pub(crate) fn seed() -> u64 {
     }
 }
 
+/// The settings of an HTTP client without TLS. Reading the system's authorities would cost more than most tests.
+pub(crate) fn plain_http() -> reqwest::ClientBuilder {
+    reqwest::Client::builder().no_proxy().tls_certs_only([])
+}
+
 /// An HTTP client whose calls end with an error after [`wait::PATIENCE`].
 pub(crate) fn http_client() -> reqwest::Client {
-    let client = reqwest::Client::builder().no_proxy().timeout(wait::PATIENCE);
+    let client = plain_http().timeout(wait::PATIENCE);
     client.build().expect("the settings are valid")
 }

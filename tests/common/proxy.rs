@@ -101,8 +101,7 @@ impl Proxy {
                 cut: false,
                 counts: Counts::default(),
             }),
-            client: reqwest::Client::builder()
-                .no_proxy()
+            client: super::plain_http()
                 .tcp_nodelay(true)
                 .timeout(SERVER_TIMEOUT)
                 .pool_idle_timeout(IDLE_TIMEOUT)

@@ -70,7 +70,7 @@ async fn compatibility() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn store() {
-    assert_contains(&run("store.md").await, &["\nred\n", "\ntoken "]);
+    assert_contains(&run("store.md").await, &["colour\t2\tred\n", "\ntoken "]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

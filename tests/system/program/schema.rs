@@ -12,7 +12,7 @@ use traitwire_schema::testing::assert_documents_are_fresh;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn http_client() -> reqwest::Client {
-    reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).build().unwrap()
+    crate::common::plain_http().timeout(REQUEST_TIMEOUT).build().unwrap()
 }
 
 #[test]

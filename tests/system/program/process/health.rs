@@ -13,7 +13,7 @@ use crate::common::wait::{PATIENCE, soon, until};
 use crate::program::process::traitwire;
 
 async fn get(url: &str, path: &str) -> (u16, String) {
-    let client = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(5)).build().unwrap();
+    let client = crate::common::plain_http().timeout(Duration::from_secs(5)).build().unwrap();
     let response = client.get(format!("{url}{path}")).send().await.unwrap();
     (response.status().as_u16(), response.text().await.unwrap())
 }
