@@ -58,7 +58,7 @@ fn without_version(document: &mut Value) {
 /// The lock is found from any folder of the workspace.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_contract_is_checked_from_any_folder_below_its_lock() {
-    for folder in ["rpc-schema/src", "tests/cli", "."] {
+    for folder in ["rpc-schema/src", "tests/system/program", "."] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
         command.args(["schema", "check"]).current_dir(format!("{}/{folder}", env!("CARGO_MANIFEST_DIR")));
         let output = soon(command.kill_on_drop(true).output()).await.unwrap();

@@ -23,9 +23,13 @@ const HOLDS: &str = "holds all locks";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_was_stopped_writes_nothing() {
+    // The test starts itself once more, as the holder.
+    if let Ok(nodes) = std::env::var(NODES) {
+        return stopped_holder(&nodes).await;
+    }
     let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "leases::late_writers::stopped_holder", "--ignored", "--nocapture"]);
+    command.args(["::a_holder_that_was_stopped_writes_nothing", "--nocapture"]);
     let mut holder = Process::start(command.env(NODES, cluster.urls().join(","))).unwrap();
     while !holder.next_line().await.expect("it ends after it has written").contains(HOLDS) {}
 
@@ -46,10 +50,7 @@ async fn a_holder_that_was_stopped_writes_nothing() {
 }
 
 /// The process that is stopped. It goes on when its standard input ends.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "another test starts it"]
-async fn stopped_holder() {
-    let nodes = std::env::var(NODES).expect("the test that starts this names the nodes");
+async fn stopped_holder(nodes: &str) {
     let kv = ClusterKvClient::new(nodes.split(',').map(str::to_owned), 2);
     let guards = hold_all(&kv).await;
     for (place, guard) in guards.iter().enumerate() {
