@@ -1,0 +1,219 @@
+//! Today's program opens what the programs of the releases have written, and reads in it what they read.
+
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use crate::common::credentials::Credentials;
+use crate::common::http_client;
+use crate::common::machines::{Machines, PATIENCE, Program};
+use crate::common::process::traitwire;
+use crate::common::wait::{promised, until};
+use crate::{program, releases, succeed, unpack};
+
+/// The frozen logs go beyond this index, at which the nodes of a cluster compare their states.
+const COMPARED_INDEX: u64 = 4_096;
+
+/// A call, and the answer of the release.
+#[derive(Deserialize)]
+struct Recorded {
+    caller: Option<String>,
+    token: Option<String>,
+    method: String,
+    /// A session recognizes a repeated command by its exact text.
+    arguments: Box<RawValue>,
+    status: u16,
+    reply: Value,
+}
+
+/// The calls that show what frozen files contain.
+struct Contents {
+    path: PathBuf,
+    calls: Vec<Recorded>,
+    http: reqwest::Client,
+}
+
+#[tokio::test]
+async fn the_folder_of_one_node_opens_whole() {
+    for release in releases() {
+        open_folders(&release, "one-node", 1).await;
+    }
+}
+
+#[tokio::test]
+async fn the_folders_of_three_nodes_open_whole() {
+    for release in releases() {
+        open_folders(&release, "three-nodes", 3).await;
+    }
+}
+
+#[tokio::test]
+async fn a_backup_is_restored_whole() {
+    for release in releases_with("backup") {
+        let mut machines = Machines::with_room(1, Program::Store(traitwire())).await;
+        succeed(program().arg("restore").arg(release.join("backup")).arg("--data").arg(machines.data(1))).await;
+        start(&mut machines, &[]).await;
+        check_and_go_on(&mut machines, &Contents::read(&release, "backup")).await;
+    }
+}
+
+#[tokio::test]
+async fn tokens_have_exactly_their_rights() {
+    for release in releases_with("tokens.tar.gz") {
+        let credentials = Credentials::create(1).await;
+        unpack(&release, "tokens", credentials.file("tokens.json").parent().unwrap()).await;
+        let mut machines = Machines::with_room(1, Program::Store(traitwire())).await.with_certificates();
+        machines.start_together(&[1], |id| credentials.arguments(id)).await;
+        let contents = Contents { http: credentials.tls(None).http_client(), ..Contents::read(&release, "tokens") };
+        for call in &contents.calls {
+            let (status, reply) = contents.send(call, async || machines.url(1)).await;
+            // Of a call that is allowed, only the status is recorded.
+            contents.compare(call, status, &if status == 200 { json!({}) } else { reply });
+        }
+    }
+}
+
+async fn open_folders(release: &Path, name: &str, count: u64) {
+    let mut machines = Machines::with_room(count, Program::Store(traitwire())).await;
+    unpack(release, name, machines.data(1).parent().unwrap()).await;
+    start(&mut machines, &["--snapshot-log-bytes=0"]).await;
+    for status in machines.settled().await {
+        let has_replayed =
+            (1..COMPARED_INDEX).contains(&status.snapshot_index) && status.applied_index > COMPARED_INDEX;
+        assert!(has_replayed, "the node has not loaded a snapshot and replayed its log: {status:?}");
+    }
+    check_and_go_on(&mut machines, &Contents::read(release, name)).await;
+}
+
+/// Checks the contents now, after writes and a crash, and after a start from a snapshot of today's program.
+async fn check_and_go_on(machines: &mut Machines, contents: &Contents) {
+    let ids = machines.ids();
+    contents.check(machines).await;
+    machines.write(&ids, "~first").await;
+    let written = machines.settled().await[0].applied_index;
+
+    machines.kill_all().await;
+    start(machines, &["--snapshot-log-bytes=1"]).await;
+    contents.check(machines).await;
+    for round in 0.. {
+        machines.write(&ids, &format!("~round-{round}")).await;
+        if machines.settled().await.iter().all(|status| status.snapshot_index >= written) {
+            break;
+        }
+        assert!(round < 1_000, "the nodes take no snapshots");
+    }
+
+    machines.kill_all().await;
+    start(machines, &[]).await;
+    contents.check(machines).await;
+    machines.check(&ids).await;
+    let client = machines.client(ids);
+    for (key, version) in contents.versions() {
+        let put = client.try_put(&key, "today", version, PATIENCE).await;
+        promised!(put.is_ok(), "`{key}` cannot be written at version {version}: {put:?}");
+    }
+}
+
+async fn start(machines: &mut Machines, more: &[&str]) {
+    if machines.ids() == [1] {
+        machines.start(1, more).await
+    } else {
+        machines.start_all(more).await
+    }
+    // A node that replays its log looks settled, but answers no read before it has finished.
+    let read = machines.client(machines.ids()).try_get("filler", PATIENCE).await;
+    promised!(read.is_ok(), "the nodes do not serve their keys: {read:?}");
+}
+
+impl Contents {
+    fn read(release: &Path, name: &str) -> Self {
+        let path = release.join(format!("{name}.jsonl"));
+        let text = std::fs::read_to_string(&path).unwrap();
+        let calls: Vec<_> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert!(calls.len() > 10, "calls are missing in {}", path.display());
+        Self { path, calls, http: http_client() }
+    }
+
+    /// The keys with their versions, including those that do not exist.
+    fn versions(&self) -> impl Iterator<Item = (String, u64)> {
+        let gets = self.calls.iter().filter(|call| call.method == "get");
+        gets.map(|get| {
+            let arguments: Value = serde_json::from_str(get.arguments.get()).unwrap();
+            (arguments["key"].as_str().unwrap().to_owned(), get.reply["version"].as_u64().unwrap())
+        })
+    }
+
+    /// Repeats the commands at the leader, and the reads on the state of each node.
+    async fn check(&self, machines: &Machines) {
+        let (commands, reads): (Vec<_>, Vec<_>) = self.calls.iter().partition(|call| call.method == "rsm.submit");
+        for call in commands {
+            let (status, reply) = self.send(call, async || machines.url(machines.leader().await)).await;
+            self.compare(call, status, &reply);
+        }
+        let mut keys: Vec<_> = self.versions().filter(|(_, version)| *version > 0).map(|(key, _)| key).collect();
+        keys.sort_unstable();
+        let no_other_keys = Recorded {
+            caller: None,
+            token: None,
+            method: "range".to_owned(),
+            arguments: serde_json::value::to_raw_value(&json!({ "end": "~", "limit": 1_000 })).unwrap(),
+            status: 200,
+            reply: json!({ "entries": keys.iter().map(|key| json!({ "key": key })).collect::<Vec<_>>() }),
+        };
+        machines.settled().await;
+        for id in machines.ids() {
+            for call in reads.iter().copied().chain([&no_other_keys]) {
+                let (status, reply) = self.send(call, async || machines.url(id)).await;
+                self.compare(call, status, &reply);
+            }
+        }
+    }
+
+    /// Sends a call until a node is available. The node answers a read from its own state.
+    async fn send(&self, call: &Recorded, url: impl AsyncFn() -> String) -> (u16, Value) {
+        until(PATIENCE, format!("an answer to {} {}", call.method, call.arguments), async || {
+            let request = self.http.post(format!("{}/{}", url().await, call.method)).json(&call.arguments);
+            let mut request = request.header("x-traitwire-consistency", "stale");
+            if let Some(token) = &call.token {
+                request = request.bearer_auth(token);
+            }
+            let response = request.send().await.unwrap();
+            let status = response.status().as_u16();
+            (status != 503).then_some((status, response.json::<Value>().await.unwrap()))
+        })
+        .await
+    }
+
+    fn compare(&self, call: &Recorded, status: u16, reply: &Value) {
+        let Recorded { caller, method, arguments, .. } = call;
+        let caller = caller.as_ref().map_or_else(String::new, |caller| format!(" by `{caller}`"));
+        promised!(
+            status == call.status && includes(reply, &call.reply),
+            "{}: {method} {arguments}{caller}\nwas {} {}\nis  {status} {reply}",
+            self.path.display(),
+            call.status,
+            call.reply
+        );
+    }
+}
+
+/// Whether two values are equal, except for the fields that only the new one has.
+fn includes(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (Value::Object(new), Value::Object(old)) => {
+            old.iter().all(|(name, old)| new.get(name).is_some_and(|new| includes(new, old)))
+        }
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| includes(new, old))
+        }
+        _ => new == old,
+    }
+}
+
+fn releases_with(file: &str) -> Vec<PathBuf> {
+    let found: Vec<_> = releases().into_iter().filter(|release| release.join(file).exists()).collect();
+    assert!(!found.is_empty(), "no release has the file {file}");
+    found
+}

@@ -1,0 +1,165 @@
+//! A cluster under load goes from the program of the last release to today's, node by node.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use traitwire::{Code, KvClient};
+use traitwire_checker::Outcome;
+use traitwire_kv::kv_raft::client::ClusterKvClient;
+use traitwire_kv::services::kv::Fence;
+use traitwire_kv::services::rsm::{Agreement, StatusReply};
+
+use crate::common::history::{RecordedClient, Recorder};
+use crate::common::machines::{Machines, Program};
+use crate::common::process::traitwire;
+use crate::common::wait::{promised, within};
+
+const WORKERS: u64 = 32;
+const KEYS: u64 = 16;
+
+/// Several snapshots and comparisons fall into each stage.
+const OPTIONS: [&str; 1] = ["--snapshot-log-bytes=100000"];
+
+/// How many entries a leader must replicate in a stage.
+const STAGE_ENTRIES: u64 = 2_000;
+const STAGE_TIME_MAX: Duration = Duration::from_secs(300);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the program of the last release"]
+async fn a_cluster_under_load_is_upgraded_node_by_node() {
+    let old = std::env::var_os("TRAITWIRE_RELEASE").map(PathBuf::from);
+    let old = old.expect("set TRAITWIRE_RELEASE to the program of the last release, which `.ci/release COMMIT` prints");
+    let mut machines = Machines::with_room(3, Program::Store(old.clone())).await;
+    machines.start_all(&OPTIONS).await;
+    machines.settled().await;
+
+    let (recorder, stop) = (Recorder::new(), Arc::new(AtomicBool::new(false)));
+    let client = machines.client(machines.ids());
+    let mut workers = JoinSet::new();
+    for worker in 0..WORKERS {
+        workers.spawn(put_and_get(recorder.client(worker, client.clone()), worker, stop.clone()));
+    }
+    let failing = tokio::spawn(run_failing_commands(client.clone(), stop.clone()));
+
+    stage(&mut machines, "old nodes", &[1, 2, 3]).await;
+    upgrade(&mut machines, 1, &traitwire()).await;
+    stage(&mut machines, "an old leader and a new follower", &[2, 3]).await;
+    upgrade(&mut machines, 2, &traitwire()).await;
+    // The old node has to catch up with what only new nodes have written.
+    upgrade(&mut machines, 3, &old).await;
+    stage(&mut machines, "a new leader and an old follower", &[1, 2]).await;
+    upgrade(&mut machines, 3, &traitwire()).await;
+    stage(&mut machines, "new nodes", &[1, 2, 3]).await;
+
+    stop.store(true, Ordering::Relaxed);
+    workers.join_all().await;
+    assert!(failing.await.unwrap() > 0, "no command has failed with an error");
+    machines.settled().await;
+    machines.kill_all().await;
+    machines.start_all(&OPTIONS).await;
+    let reader = recorder.client(WORKERS, client);
+    for key in 0..KEYS {
+        reader.get(&format!("key-{key}")).await.unwrap();
+    }
+    machines.check(&machines.ids()).await;
+    machines.settled().await;
+    recorder.check();
+
+    let history = recorder.history();
+    let outcomes = || history.operations().iter().filter_map(|it| it.completion.as_ref()).map(|(_, outcome)| outcome);
+    assert!(outcomes().any(|it| matches!(it, Outcome::Ok)) && outcomes().any(|it| matches!(it, Outcome::Version)));
+}
+
+/// Stops a node, and starts a program on its folder once the others have taken a snapshot without it.
+async fn upgrade(machines: &mut Machines, id: u64, program: &Path) {
+    stop_node(machines, id).await;
+    let leader = machines.leader().await;
+    let missed = machines.status_when(leader, "running", |_| true).await.last_log_index;
+    let has_snapshot = async {
+        while machines.status(leader).await.is_none_or(|status| status.snapshot_index <= missed) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    within(STAGE_TIME_MAX, format!("a snapshot while node {id} is down"), has_snapshot).await;
+    machines.program = Program::Store(program.to_owned());
+    machines.start_together(&[id], |_| OPTIONS.map(Into::into).into()).await;
+}
+
+async fn stop_node(machines: &mut Machines, id: u64) {
+    machines.process(id).signal("TERM").await;
+    let (code, log) = machines.ended(id).await;
+    promised!(code == Some(0), "node {id} has ended with {code:?}:\n{log}");
+}
+
+/// Lets one of `leaders` lead for [`STAGE_ENTRIES`] entries of one term, until all nodes have agreed on their state.
+async fn stage(machines: &mut Machines, name: &str, leaders: &[u64]) {
+    let led = async {
+        loop {
+            let leader = machines.leader().await;
+            if !leaders.contains(&leader) {
+                let process = machines.running.get_mut(&leader).unwrap();
+                process.signal("TERM").await;
+                process.ended().await;
+                process.restart().await;
+            } else if let Some(first) = machines.status(leader).await.filter(|status| status.leader == Some(leader))
+                && agree_in_term(machines, &first).await
+            {
+                return;
+            }
+        }
+    };
+    within(STAGE_TIME_MAX, format!("agreement of {name}"), led).await;
+    machines.write(&machines.ids(), name).await;
+}
+
+/// Waits for a comparison well after this status of a leader. Returns false if the term ends before it.
+async fn agree_in_term(machines: &mut Machines, first: &StatusReply) -> bool {
+    loop {
+        let mut all_agree = true;
+        for id in machines.ids() {
+            promised!(machines.running.get_mut(&id).unwrap().is_running(), "node {id} has stopped");
+            let status = machines.status(id).await;
+            if status.as_ref().is_some_and(|status| status.term > first.term) {
+                return false;
+            }
+            let check = status.and_then(|status| status.state_check);
+            promised!(check.is_none_or(|check| check.agreement == Agreement::Agreed), "node {id} reports {check:?}");
+            all_agree &= check.is_some_and(|check| check.index >= first.last_log_index + STAGE_ENTRIES);
+        }
+        if all_agree {
+            return true;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Competes with other workers for a key. Each second put names a version that is out of date.
+async fn put_and_get(client: Arc<RecordedClient>, worker: u64, stop: Arc<AtomicBool>) {
+    let key = format!("key-{}", worker % KEYS);
+    for round in (0_u64..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+        let version = client.get(&key).await.map_or(0, |(_, version)| version);
+        for copy in 0..2 {
+            let _recorded = client.put(&key, &format!("{worker} {round} {copy}"), version).await;
+        }
+    }
+}
+
+/// Runs commands that are in the log although they end with an error, and returns how many did.
+async fn run_failing_commands(client: ClusterKvClient, stop: Arc<AtomicBool>) -> usize {
+    let stub = client.stub();
+    let mut failed = 0;
+    while !stop.load(Ordering::Relaxed) {
+        let fence = Fence { lock: "free".to_owned(), token: 1 };
+        let errors = [
+            stub.renew_lease(1, None).await.err(),
+            stub.put("leased", "never", 0, Some(1), None).await.err(),
+            stub.delete("fenced", 1, Some(fence)).await.err(),
+        ];
+        let codes = errors.into_iter().map(|error| error.expect("there is no such lease or lock").code());
+        failed += codes.filter(|code| matches!(code, Code::NotFound | Code::FailedPrecondition)).count();
+    }
+    failed
+}

@@ -1,0 +1,219 @@
+//! The routes of a running node, and the shapes of what the steps in `probes.txt` return.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use regex::Regex;
+use reqwest::RequestBuilder;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::process::Command;
+
+use super::Surface;
+use crate::common::http_client;
+use crate::common::machines::{Machines, Program};
+use crate::common::process::{Process, free_ports, traitwire};
+use crate::common::wait::soon;
+use crate::{output, program};
+
+/// Programs compare the values of these fields with constants.
+const CONSTANTS: [&str; 6] = ["code", "err", "event", "executed", "jsonrpc", "status"];
+
+struct Prober {
+    folder: TempDir,
+    http: reqwest::Client,
+    /// The latest value of each field at the top of a reply, by its name with `$`.
+    fields: BTreeMap<String, String>,
+    started: Vec<Process>,
+}
+
+struct Reply {
+    status: u16,
+    media_type: String,
+    body: String,
+}
+
+pub(super) async fn take(wanted: &Surface) -> Surface {
+    let mut machines = Machines::with_room(1, Program::Store(traitwire())).await;
+    machines.start(1, &[]).await;
+    machines.settled().await;
+    let data = machines.data(1).to_str().unwrap().to_owned();
+    let fields = [("$NODE", machines.url(1)), ("$DATA", data), ("$PORT", free_ports(1).to_string())];
+    let fields = fields.map(|(name, value)| (name.to_owned(), value)).into();
+    let folder = tempfile::tempdir().unwrap();
+    let mut prober = Prober { folder, http: http_client(), fields, started: Vec::new() };
+
+    let mut surface = Surface::default();
+    let steps = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/surface/probes.txt"));
+    for step in steps.unwrap().lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        if step == "routes" {
+            prober.routes(wanted).await.into_iter().for_each(|route| surface.add(step, route));
+        } else {
+            prober.step(step).await.into_iter().for_each(|fact| surface.add(step, fact));
+        }
+    }
+    surface
+}
+
+impl Prober {
+    /// Runs a step. It has no facts if the program lacks the command, the flag, the route, or a field that it uses.
+    async fn step(&mut self, step: &str) -> Vec<String> {
+        // In reverse order, a name is replaced before those that begin it.
+        let filled = self.fields.iter().rev().fold(step.to_owned(), |step, (name, value)| step.replace(name, value));
+        match filled.split(' ').collect::<Vec<_>>()[..] {
+            _ if filled.contains('$') => Vec::new(),
+            ["run", ref arguments @ ..] => self.run(arguments).await,
+            ["start", ref arguments @ ..] => self.start(arguments).await,
+            ["file", name, text] => {
+                std::fs::write(self.folder.path().join(name), text).unwrap();
+                Vec::new()
+            }
+            [method @ ("GET" | "POST"), path, ref body @ ..] => {
+                let Some(Reply { status, media_type, body }) = send(self.request(method, path, body.concat())).await
+                else {
+                    return Vec::new();
+                };
+                if is_unknown(status, &body) && !path.contains("unknown") {
+                    return Vec::new();
+                }
+                let contents = if path.ends_with("/metrics") { metrics(&body) } else { self.shapes("body", &body) };
+                [vec![format!("status {status}"), format!("type {media_type}")], contents].concat()
+            }
+            _ => panic!("`{step}` is not a valid step"),
+        }
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = program();
+        command.args(arguments).current_dir(self.folder.path()).env("TRAITWIRE_ENDPOINTS", &self.fields["$NODE"]);
+        command
+    }
+
+    async fn run(&mut self, arguments: &[&str]) -> Vec<String> {
+        let output = output(&mut self.command(arguments)).await;
+        let (out, error) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
+        if ["unrecognized subcommand", "unexpected argument"].iter().any(|text| error.contains(text)) {
+            return Vec::new();
+        }
+        let exit = format!("exit {}", output.status.code().unwrap());
+        [vec![exit], self.shapes("stdout", &out), self.shapes("stderr", &error)].concat()
+    }
+
+    async fn start(&mut self, arguments: &[&str]) -> Vec<String> {
+        self.fields.remove("$url");
+        let mut process = Process::start(&mut self.command(arguments)).unwrap();
+        let line = process.next_line().await.unwrap_or_default();
+        self.started.push(process);
+        self.shapes("stdout", &line)
+    }
+
+    fn request(&self, method: &str, path: &str, body: String) -> RequestBuilder {
+        let url = if path.starts_with('/') { format!("{}{path}", self.fields["$NODE"]) } else { path.to_owned() };
+        let request = self.http.request(method.parse().unwrap(), url);
+        if method == "POST" { request.header("content-type", "application/json").body(body) } else { request }
+    }
+
+    /// The routes that answer, among those that the node lists and those that are wanted.
+    async fn routes(&self, wanted: &Surface) -> Vec<String> {
+        let mut routes: BTreeSet<_> = wanted.facts("routes").map(str::to_owned).collect();
+        routes.extend(self.listed_routes().await);
+        routes.insert("POST /unknown".to_owned());
+        let mut found = Vec::new();
+        for route in routes {
+            let (method, path) = route.split_once(' ').unwrap();
+            // No method runs with these arguments.
+            let reply = send(self.request(method, path, "{".to_owned())).await.unwrap();
+            if !is_unknown(reply.status, &reply.body) {
+                assert_ne!(path, "/unknown", "every route seems to exist: {}", reply.body);
+                found.push(route);
+            }
+        }
+        found
+    }
+
+    async fn listed_routes(&self) -> Vec<String> {
+        let get = async |path: &str| {
+            let reply = send(self.request("GET", path, String::new())).await.unwrap();
+            if reply.status == 200 { reply.body } else { String::new() }
+        };
+        let index: Value = serde_json::from_str(&get("/_schema").await).unwrap();
+        let list = |value: &Value| value.as_array().unwrap().clone();
+        let mut routes = Vec::new();
+        for method in list(&index["services"]).iter().flat_map(|service| list(&service["methods"])) {
+            let names = list(&method["aliases"]).into_iter().chain([method["name"].clone()]);
+            routes.extend(names.map(|name| format!("POST /{}", name.as_str().unwrap())));
+        }
+        routes.extend(list(&index["types"]).iter().map(|it| format!("GET /{}", it["href"].as_str().unwrap())));
+        let declaration = Regex::new(r"(?m)^ *(package|service|rpc) ([A-Za-z0-9_.]+)").unwrap();
+        for file in get("/_schema/proto").await.lines() {
+            routes.push(format!("GET /_schema/proto/{file}"));
+            let text = get(&format!("/_schema/proto/{file}")).await;
+            let (mut package, mut service) = ("", "");
+            for (_, [keyword, name]) in declaration.captures_iter(&text).map(|found| found.extract()) {
+                match keyword {
+                    "package" => package = name,
+                    "service" => service = name,
+                    _ => routes.push(format!("POST /{package}.{service}/{name}")),
+                }
+            }
+        }
+        routes
+    }
+
+    /// The paths and types in the JSON values at the beginning of a text.
+    fn shapes(&mut self, name: &str, text: &str) -> Vec<String> {
+        let mut facts = Vec::new();
+        for value in serde_json::Deserializer::from_str(text).into_iter::<Value>().map_while(Result::ok) {
+            for (name, field) in value.as_object().into_iter().flatten() {
+                self.fields.insert(format!("${name}"), field.as_str().map_or_else(|| field.to_string(), Into::into));
+            }
+            // These documents describe the contract, which `schema check` compares.
+            if ["openapi", "openrpc"].iter().all(|field| value.get(field).is_none()) && !value["types"].is_object() {
+                add_shape(name, &value, &mut facts);
+            }
+        }
+        facts
+    }
+}
+
+/// `None` if nothing listens.
+async fn send(request: RequestBuilder) -> Option<Reply> {
+    let response = request.send().await.ok()?;
+    let content_type = response.headers().get("content-type").map_or("none", |value| value.to_str().unwrap());
+    let media_type = content_type.split(';').next().unwrap().to_owned();
+    Some(Reply { status: response.status().as_u16(), media_type, body: soon(response.text()).await.unwrap() })
+}
+
+fn is_unknown(status: u16, body: &str) -> bool {
+    status == 501 || status == 404 && body.contains("nothing at")
+}
+
+fn add_shape(path: &str, value: &Value, facts: &mut Vec<String>) {
+    let is_constant = path.rsplit_once('.').is_some_and(|(_, name)| CONSTANTS.contains(&name));
+    match value {
+        Value::Object(fields) if fields.is_empty() => facts.push(format!("{path}: object")),
+        Value::Object(fields) => fields.iter().for_each(|(name, it)| add_shape(&format!("{path}.{name}"), it, facts)),
+        Value::Array(items) => {
+            facts.push(format!("{path}: array"));
+            items.iter().for_each(|item| add_shape(&format!("{path}[]"), item, facts));
+        }
+        _ if is_constant => facts.push(format!("{path}: {value}")),
+        Value::Null => facts.push(format!("{path}: null")),
+        Value::Bool(_) => facts.push(format!("{path}: boolean")),
+        Value::Number(number) => facts.push(format!("{path}: {}", if number.is_f64() { "float" } else { "integer" })),
+        Value::String(_) => facts.push(format!("{path}: string")),
+    }
+}
+
+/// The type of each metric, and the labels of each of its series.
+fn metrics(text: &str) -> Vec<String> {
+    let mut facts = Vec::new();
+    for line in text.lines() {
+        if let Some(declaration) = line.strip_prefix("# TYPE ") {
+            facts.push(format!("metric {declaration}"));
+        } else if let Some((name, labels)) = line.split_once('{').filter(|_| !line.starts_with('#')) {
+            let labels = labels.split("\",").filter_map(|label| label.split_once('='));
+            facts.extend(labels.map(|(label, _)| format!("metric {name} label {label}")));
+        }
+    }
+    facts
+}
