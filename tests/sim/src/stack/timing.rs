@@ -24,7 +24,7 @@ use crate::violation::{Rule, Violation, ensure};
 const RUN_MAX: Duration = Duration::from_secs(600);
 
 /// The number of the client on the network. It is above those of all nodes.
-const CLIENT: u64 = 100;
+const CLIENT: u64 = 6;
 
 /// A time, or the rule that was broken while it was measured.
 pub type Measured = Result<Duration, Violation>;
@@ -32,6 +32,8 @@ pub type Measured = Result<Duration, Violation>;
 /// Measures something in a cluster that has a leader and the key `k` at version 1.
 fn measure(plan: StackPlan, run: impl AsyncFnOnce(&mut World, NodeId) -> Measured) -> Measured {
     in_virtual_time(plan.seed, async {
+        // The plan only sizes the network here: none of its clients is started.
+        let plan = StackPlan { clients: CLIENT, ..plan };
         let mut world = World::new(plan, store(), RunLog::new(Trace::brief()))?;
         let whole = async {
             written(cluster_client(&world, CLIENT).put("k", "first", 0).await)?;
@@ -74,11 +76,12 @@ pub fn forwarded_put_after_a_kill(seed: u64) -> Measured {
 pub fn put_after_a_hang(seed: u64) -> Measured {
     let plan = StackPlan { between: Profile::H7, in_front: Profile::H7, ..StackPlan::calm(seed) };
     measure(plan, async |world, leader| {
+        let kv = cluster_client(world, CLIENT);
         let hang = async || {
             world.isolate(leader);
             world.net.set_cut(CLIENT, leader, true);
         };
-        next_put(cluster_client(world, CLIENT), hang).await
+        next_put(kv, hang).await
     })
 }
 
