@@ -34,6 +34,7 @@
 
 pub mod bugs;
 pub mod call;
+mod deprecated;
 pub mod etcd;
 pub mod kv_raft;
 pub mod kv_single;

@@ -107,6 +107,7 @@ pub mod cli;
 mod client;
 #[doc(hidden)]
 pub mod codegen;
+mod deprecated;
 mod dispatch;
 mod error;
 mod handler;
@@ -145,6 +146,8 @@ pub use backoff::Backoff;
 pub use bytes::Bytes;
 pub use call::{CLIENT_ID, Call, CallContext, PEER, TIMEOUT_MS, TRACEPARENT};
 pub use client::{KVError, KvClient, Version};
+#[allow(deprecated)]
+pub use deprecated::InProcess;
 pub use error::{Code, Executed, OrInternal, RpcError, RpcResult, ServiceError};
 pub use http;
 pub use layer::{Layer, Next};

@@ -83,7 +83,7 @@ impl RpcClient {
 
     /// Starts to build a client that sends its calls through `transport`.
     pub fn with_transport(transport: Arc<dyn Transport>) -> RpcClientBuilder {
-        RpcClientBuilder::transport(transport)
+        RpcClientBuilder::with_transport(transport)
     }
 
     /// A client of a server in the same process. Messages still pass through JSON.

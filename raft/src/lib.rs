@@ -82,6 +82,7 @@ pub mod backup;
 pub mod bugs;
 pub mod client;
 pub mod core;
+mod deprecated;
 mod driver;
 mod error;
 mod handle;

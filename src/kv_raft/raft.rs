@@ -5,3 +5,6 @@ pub use traitwire_raft::{
     PeerTransport, ProblemKind, Problems, Profile, RaftError, RaftHandle, RaftService, RequireCaller, RpcTransport,
     SenderRejection, SnapshotReader, Status, Superseded, core, storage,
 };
+
+#[allow(deprecated)]
+pub use crate::deprecated::{Applies, Raft};

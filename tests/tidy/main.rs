@@ -110,7 +110,10 @@ fn retired_names_stay_retired() {
     let functions = "of|over|prove|pump";
     let pattern = format!(r"\b((struct|enum|trait|type) ({types})|fn ({functions})|let (mut )?lot)\b");
     let retired = regex::Regex::new(&pattern).unwrap();
-    check(&format!("choose a name that does not match `{pattern}`"), |_, text| retired.is_match(text));
+    check(&format!("choose a name that does not match `{pattern}`"), |path, text| {
+        // Released names stay as aliases.
+        !path.ends_with("deprecated.rs") && retired.is_match(text)
+    });
 }
 
 #[test]

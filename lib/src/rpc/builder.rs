@@ -62,8 +62,12 @@ impl RpcClientBuilder {
         Self::new(Target::Http { url, client: None, limits: CoalesceLimits::default(), websockets: 0 })
     }
 
-    pub(super) fn transport(transport: Arc<dyn Transport>) -> Self {
+    pub(super) fn with_transport(transport: Arc<dyn Transport>) -> Self {
         Self::new(Target::Transport(transport))
+    }
+
+    pub(crate) fn replace_transport(self, transport: Arc<dyn Transport>) -> Self {
+        Self { target: Target::Transport(transport), ..self }
     }
 
     fn new(target: Target) -> Self {

@@ -113,6 +113,8 @@ use load::SegmentReader;
 use record::Kind;
 use segments::{ActiveSegment, IDLE_SPARES, NextSegment, SegmentAllocator, SegmentIndex, file_name};
 
+#[allow(deprecated)]
+pub use crate::deprecated::WalOptions;
 pub(crate) use inspect::owner;
 pub use inspect::{Inspection, Line, Verdict, inspect};
 pub use open::WalConfig;

@@ -1,0 +1,38 @@
+//! Names of the release e682fa9 that have successors. `docs/operating/upgrade.md` lists what cannot have an alias.
+
+use std::sync::Arc;
+
+use crate::retry::Retry;
+use crate::rpc::RpcClientBuilder;
+#[cfg(feature = "client")]
+use crate::transport::CoalesceLimits;
+use crate::transport::{InProcessTransport, Transport};
+
+/// The former name of [`InProcessTransport`].
+#[deprecated(note = "use `InProcessTransport`")]
+pub type InProcess = InProcessTransport;
+
+impl RpcClientBuilder {
+    /// Sends calls through `transport` instead of HTTP.
+    #[deprecated(note = "start with `RpcClient::with_transport`")]
+    pub fn transport(self, transport: Arc<dyn Transport>) -> Self {
+        self.replace_transport(transport)
+    }
+}
+
+impl Retry {
+    /// The former name of [`Retry::only_declared`].
+    #[deprecated(note = "use `Retry::only_declared`")]
+    pub fn never() -> Self {
+        Self::only_declared()
+    }
+}
+
+#[cfg(feature = "client")]
+impl CoalesceLimits {
+    /// The former name of [`CoalesceLimits::disabled`].
+    #[deprecated(note = "use `CoalesceLimits::disabled`")]
+    pub fn off() -> Self {
+        Self::disabled()
+    }
+}
