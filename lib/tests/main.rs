@@ -8,6 +8,8 @@ mod way;
 mod client_test;
 mod context_test;
 mod fail;
+#[path = "../../tests/user/tests/e36efbb/mocks.rs"]
+mod frozen_mocks;
 mod http_test;
 mod limits_test;
 mod messages_test;
