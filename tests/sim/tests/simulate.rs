@@ -179,7 +179,7 @@ fn a_failure_names_its_seed_and_the_command_that_repeats_it() {
     assert!(message.starts_with("seed 4 breaks a rule: an assertion of the code: "), "{message}");
     assert!(message.contains("a fifth vote"), "{message}");
     let command = "TRAITWIRE_TEST_SEED=4 cargo test --package traitwire-sim \
-        a_failure_names_its_seed_and_the_command_that_repeats_it -- --exact --nocapture";
+        simulate::a_failure_names_its_seed_and_the_command_that_repeats_it -- --exact --nocapture";
     assert!(message.ends_with(command), "{message}");
 
     let idle = simulate::<PollsCalls<Right>>(Right::default, async |_, _| {});
