@@ -15,8 +15,10 @@ use traitwire_kv::services::rsm::{ReplyErr, Rsm, RsmStub, SubmitArgs, Ticket};
 use crate::common::kv_cluster::{Cluster, ELECTION_TIMEOUT};
 use crate::common::network::NetworkConfig;
 use crate::common::process::ServerProcess;
-use crate::common::wait::{PATIENCE, soon};
+use crate::common::wait::{PATIENCE, soon, within};
 
+/// How long a node may take to end after a SIGTERM. One that waits for idle connections takes ten seconds.
+const END_TIME_MAX: Duration = Duration::from_secs(9);
 /// How often a test checks whether what it waits for has happened.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -126,7 +128,7 @@ async fn a_leader_hands_over_before_it_ends() {
     half.write_all(b"POST /put HTTP/1.1\r\nContent-Le").await.unwrap();
 
     cluster.machines.running[&leader].signal("TERM").await;
-    let ended = soon(cluster.machines.running.get_mut(&leader).unwrap().ended());
+    let ended = within(END_TIME_MAX, "the leader to end", cluster.machines.running.get_mut(&leader).unwrap().ended());
     let (code, answer) = tokio::join!(ended, soon(client.put("k", "w", 1)));
     assert_eq!((code, answer), (Some(0), Ok(())));
     cluster.leader_among(&cluster.others(leader)).await;

@@ -12,8 +12,8 @@ const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
 
-/// The blocks that OpenSSL writes beside keys. They grant and revoke nothing.
-const PARAMETERS: [&str; 2] = ["EC PARAMETERS", "DH PARAMETERS"];
+/// Blocks that OpenSSL writes beside keys and certificates. They grant and revoke nothing.
+const HARMLESS: [&str; 4] = ["EC PARAMETERS", "DH PARAMETERS", "ENCRYPTED PRIVATE KEY", "NEW CERTIFICATE REQUEST"];
 
 /// The characters of a line of base64 (RFC 7468, section 2).
 const LINE_COLUMNS: usize = 64;
@@ -23,6 +23,8 @@ const LINE_COLUMNS: usize = 64;
 pub struct Block {
     label: String,
     der: Vec<u8>,
+    /// The lines of text that follow it.
+    comments: String,
 }
 
 /// Why a file cannot be read completely.
@@ -39,11 +41,11 @@ impl Block {
         &self.der
     }
 
-    /// The block in the form that every parser reads.
+    /// The block in the form that every parser reads, with the comments that follow it.
     pub fn to_pem(&self) -> String {
         let base64 = STANDARD_PAD_INDIFFERENT.encode(&self.der);
         let lines: Vec<_> = base64.as_bytes().chunks(LINE_COLUMNS).map(String::from_utf8_lossy).collect();
-        format!("{BEGIN}{0}{DASHES}\n{1}\n{END}{0}{DASHES}\n", self.label, lines.join("\n"))
+        format!("{BEGIN}{0}{DASHES}\n{1}\n{END}{0}{DASHES}\n{2}", self.label, lines.join("\n"), self.comments)
     }
 
     /// The content, if the block holds a `T`.
@@ -61,7 +63,7 @@ struct Open<'a> {
 
 impl<'a> Open<'a> {
     fn new(line: usize, label: &'a str) -> Result<Self, PemError> {
-        if SectionKind::try_from(label.as_bytes()).is_err() && !PARAMETERS.contains(&label) {
+        if SectionKind::try_from(label.as_bytes()).is_err() && !HARMLESS.contains(&label) {
             let problem = format!("a block of the kind {label:?} cannot be read: convert it or remove it");
             return Err(PemError { line, problem });
         }
@@ -70,7 +72,7 @@ impl<'a> Open<'a> {
 
     fn close(self) -> Result<Block, PemError> {
         match STANDARD_PAD_INDIFFERENT.decode(&self.base64) {
-            Ok(der) => Ok(Block { label: self.label.to_owned(), der }),
+            Ok(der) => Ok(Block { label: self.label.to_owned(), der, comments: String::new() }),
             Err(_) => Err(self.error("is not valid base64")),
         }
     }
@@ -85,8 +87,8 @@ impl<'a> Open<'a> {
 /// # Errors
 /// If the file holds a block, or a part of one, that cannot be read.
 pub fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
-    let text = String::from_utf8_lossy(file).replace("\r\n", "\n");
-    let (mut blocks, mut open) = (Vec::new(), None::<Open<'_>>);
+    let text = String::from_utf8_lossy(file).trim_end_matches('\0').replace("\r\n", "\n");
+    let (mut blocks, mut open) = (Vec::<Block>::new(), None::<Open<'_>>);
     for (line, mut rest) in (1..).zip(text.split(['\n', '\r'])) {
         let error = |problem: &str| Err(PemError { line, problem: problem.to_owned() });
         if rest.contains('\0') {
@@ -97,10 +99,15 @@ pub fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
             rest = rest.trim_start_matches(|it: char| it.is_whitespace() || it == '\u{feff}');
             match (open.take(), marker(rest, BEGIN), marker(rest, END)) {
                 (None, Some((label, after)), _) => (open, rest) = (Some(Open::new(line, label)?), after),
-                (None, None, _) if rest.contains("--BEGIN") || rest.contains("--END") => {
+                (None, None, _) if is_damaged_marker(rest) => {
                     return error("this part of a block cannot be read: a block begins its line with `-----BEGIN`");
                 }
-                (None, None, _) => break,
+                (None, None, _) => {
+                    if let Some(last) = blocks.last_mut().filter(|_| !rest.is_empty()) {
+                        last.comments.extend([rest, "\n"]);
+                    }
+                    break;
+                }
                 (Some(block), None, Some((label, after))) if label == block.label => {
                     blocks.push(block.close()?);
                     rest = after;
@@ -115,6 +122,12 @@ pub fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
         }
     }
     open.map_or(Ok(blocks), |block| Err(block.error("has no end")))
+}
+
+/// Whether a line outside a block was meant to begin or end one. Editors replace dashes, and people type in lower case.
+fn is_damaged_marker(line: &str) -> bool {
+    let is_marker = ["--BEGIN", "--END", "BEGIN CERTIFICATE"].iter().any(|part| line.contains(part));
+    is_marker || line.to_ascii_uppercase().contains("BEGIN X509 CRL")
 }
 
 /// The label of the marker at the beginning of `text`, and the text after the marker.
@@ -142,6 +155,7 @@ mod tests {
         for file in [
             format!("{AUTHORITY}\n{LIST}\n"),
             format!("{AUTHORITY}{LIST}"),
+            format!("{AUTHORITY}\n{LIST}\n\0"),
             format!("\u{feff}{AUTHORITY}\u{feff}{LIST}"),
             format!("{AUTHORITY}\n\u{feff}{LIST}"),
             format!("{AUTHORITY}\n\t{}", LIST.replace('\n', " \n  ")),
@@ -158,7 +172,9 @@ mod tests {
         let utf16: String = LIST.chars().flat_map(|it| [it, '\0']).collect();
         for (list, expected) in [
             (format!("#{LIST}"), "line 4: this part of a block cannot be read"),
-            (LIST.replacen("-----", "\u{2014}\u{2014}", 1), "line 7: this part of a block cannot be read"),
+            (LIST.replace("-----", "\u{2014}\u{2014}"), "line 4: this part of a block cannot be read"),
+            (LIST.to_lowercase(), "line 4: this part of a block cannot be read"),
+            (LIST.replace("-----BEGIN X509 CRL-----", ""), "line 7: this part of a block cannot be read"),
             (LIST.replace("X509 CRL", "CRL"), "line 4: a block of the kind \"CRL\" cannot be read"),
             (LIST.replace("BAUG", "BA?G"), "line 4: the block \"X509 CRL\" is not valid base64"),
             (LIST.replace("END X509 CRL", "END CERTIFICATE"), "line 4: the block \"X509 CRL\" has no end"),
@@ -171,10 +187,16 @@ mod tests {
         }
     }
 
+    #[test]
+    fn harmless_blocks_and_comments_are_written_again() {
+        let file = format!("{AUTHORITY}\n# ours\n{}\n", AUTHORITY.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY"));
+        assert_eq!(blocks(file.as_bytes()).unwrap().iter().map(Block::to_pem).collect::<String>(), file);
+    }
+
     proptest! {
         #[test]
         fn no_text_around_a_block_hides_it(before in "[ \t\r\n\u{feff}#a-]{0,6}", der: Vec<u8>) {
-            let list = Block { label: "X509 CRL".to_owned(), der };
+            let list = Block { label: "X509 CRL".to_owned(), der, comments: String::new() };
             if let Ok(found) = blocks(format!("{AUTHORITY}{before}{}", list.to_pem()).as_bytes()) {
                 prop_assert_eq!(&found[1..], [list]);
             }
