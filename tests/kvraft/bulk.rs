@@ -15,7 +15,7 @@ use crate::common::history::{RecordedClient, Recorder};
 use crate::common::kv_cluster::Cluster;
 use crate::common::network::NetworkConfig;
 use crate::common::process::ServerProcess;
-use crate::common::wait::soon;
+use crate::common::wait::{PATIENCE, soon, until};
 use crate::kvraft::snapshots::snapshots;
 
 /// How many sessions the nodes remember.
@@ -149,11 +149,11 @@ async fn twenty_thousand_clients_are_served_and_forgotten() {
     }
     println!("all after {:?}: resident {:?}", began.elapsed(), resident());
     for (at_first, id) in at_first.into_iter().zip(cluster.ids()) {
-        let resident = cluster.machines.running[&id].resident_bytes().unwrap();
-        assert!(
-            resident <= at_first + GROWTH_BYTES_MAX + KEPT_BYTES_MAX as u64,
-            "node {id}: {at_first} bytes became {resident}"
-        );
+        // The allocator keeps what a snapshot has freed for a second or more. What a node still holds never goes.
+        let bound = at_first + GROWTH_BYTES_MAX + KEPT_BYTES_MAX as u64;
+        let is_within = async || cluster.machines.running[&id].resident_bytes().filter(|bytes| *bytes <= bound);
+        let resident = until(PATIENCE, format!("node {id} to need at most {bound} bytes"), is_within).await;
+        println!("node {id}: {at_first} bytes became {resident}, of {bound} at most");
         let sizes = snapshots(&cluster.data(id));
         println!("node {id} has snapshots of {sizes:?} bytes");
         assert!(!sizes.is_empty() && sizes.iter().all(|size| *size <= SNAPSHOT_BYTES_MAX), "node {id}: {sizes:?}");

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 use super::others::Others;
 use crate::rsm::{RawStateMachine, RsmHandle, StateMachine, deadline, undecodable};
+use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub, SubmitArgs};
-use crate::{ProblemKind, rules};
 
 /// The pause before a node looks for the leader again.
 const LEADER_PAUSE: Duration = Duration::from_millis(20);
@@ -117,22 +117,21 @@ impl<M: RawStateMachine> LeaderClient<M> {
         let raft = self.rsm.raft();
         match raft.status().leader {
             Some(leader) if leader == raft.id() => Some(Leader::Local(self.rsm.clone())),
+            leader if raft.problems().misplaced(leader).is_some() => None,
             Some(leader) => self.others.rsm(leader).map(Leader::Remote),
             None => None,
         }
     }
 
-    /// Says why no leader has answered, if this node knows the reason.
+    /// Adds to "no leader" the reason, if this node has one.
     fn explained(&self, error: ReplyErr) -> ReplyErr {
         let (leader, problems) = (self.rsm.raft().status().leader, self.rsm.raft().problems());
-        let (reason, submitted) = match error {
-            ReplyErr::WrongLeader { leader: None, submitted } => (problems.own(), submitted),
-            ReplyErr::NoAnswer { submitted, .. } => {
-                (leader.and_then(|leader| problems.get(ProblemKind::OtherCluster(leader))), submitted)
+        match (&error, problems.own().or_else(|| problems.misplaced(leader))) {
+            (ReplyErr::WrongLeader { leader: None, submitted }, Some(message)) => {
+                ReplyErr::NoAnswer { message, submitted: *submitted, cause: None }
             }
-            _ => return error,
-        };
-        reason.map_or(error, |message| ReplyErr::NoAnswer { message, submitted, cause: None })
+            _ => error,
+        }
     }
 }
 

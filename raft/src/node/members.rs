@@ -82,11 +82,11 @@ impl<M: RawStateMachine> MemberService<M> {
         }
     }
 
-    /// Why this node knows no leader and will not soon know one: it is not a member.
+    /// Why this node will not soon reach a leader: it is not a member, or its URL for the leader is wrong.
     fn reason_for_no_leader(&self) -> Option<String> {
         let raft = self.rsm.raft();
         let is_outside = raft.status().leader.is_none() && !raft.membership().borrow().is_member;
-        is_outside.then(|| raft.problems().own()).flatten()
+        if is_outside { raft.problems().own() } else { raft.problems().misplaced(raft.status().leader) }
     }
 
     /// The leader, as far as this node knows.

@@ -10,7 +10,7 @@ use traitwire::{AllowedHost, HttpServer, Listener, Probe, Services};
 use super::{Node, Parts, metrics, service};
 use crate::access::cluster_header;
 use crate::rsm::RawStateMachine;
-use crate::{Caller, ProblemKind, RequireCaller};
+use crate::{Caller, RequireCaller};
 
 /// A disk that takes this long for one batch hangs: `/livez` fails.
 const DISK_HANGS_AFTER: Duration = Duration::from_secs(10);
@@ -105,7 +105,7 @@ impl<M: RawStateMachine> Parts<M> {
 
     fn check_leader(&self) -> Result<(), String> {
         match self.rsm.raft().status().leader {
-            Some(leader) => self.rsm.raft().problems().get(ProblemKind::OtherCluster(leader)).map_or(Ok(()), Err),
+            Some(leader) => self.rsm.raft().problems().misplaced(Some(leader)).map_or(Ok(()), Err),
             None => Err("no leader known".to_owned()),
         }
     }

@@ -94,9 +94,9 @@ impl Problems {
         self.texts(ProblemKind::is_own)
     }
 
-    /// The problem of a kind.
-    pub(crate) fn get(&self, kind: ProblemKind) -> Option<String> {
-        self.texts(|it| it == kind)
+    /// The problem if the URL of this node's leader leads to another cluster. Nothing is forwarded then.
+    pub(crate) fn misplaced(&self, leader: Option<NodeId>) -> Option<String> {
+        self.texts(|it| Some(it) == leader.map(ProblemKind::OtherCluster))
     }
 
     /// All problems as one text.

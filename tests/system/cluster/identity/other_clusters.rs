@@ -69,11 +69,13 @@ async fn a_follower_forwards_nothing_to_another_cluster() {
     // With this timeout the follower does not campaign, so only forwarded calls and probes use the wrong URL.
     let peers = own.peers([1, 2, 3]).replace(&own.url(leader), &wrong);
     own.start_with_peers(follower, &peers, &["--election-timeout", "10s"]).await;
+    let client = RpcClient::builder(own.url(follower)).retry(Retry::only_declared()).timeout(PATIENCE).build();
+    let (kv, members) = (KvStub::new(client.clone()), MembersStub::new(client));
+    // Until a probe has found the mistake, it is the other cluster that refuses.
+    kv.put("refused", "early", 0, None, None).await.unwrap_err();
     own.problem(follower, &[&format!("node {leader}"), &wrong, "belongs to another cluster"]).await;
     own.status_when(follower, "a follower", |it| it.leader.is_some()).await;
 
-    let client = RpcClient::builder(own.url(follower)).retry(Retry::only_declared()).build();
-    let (kv, members) = (KvStub::new(client.clone()), MembersStub::new(client));
     let (put, get, removal) =
         tokio::join!(own.refused(follower), kv.get("other-0"), members.remove(MemberIdArgs { id: 3 }));
     assert!(put.message().contains(&wrong), "{put}");
