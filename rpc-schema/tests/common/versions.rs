@@ -89,7 +89,7 @@ pub(crate) fn catalogue(version: Version) -> Catalogue {
         methods: methods.leak(),
         ..SERVICE
     }));
-    Catalogue::new(&[service]).unwrap()
+    Catalogue::new(&[service]).expect("the service is valid")
 }
 
 pub(crate) fn contract(version: Version) -> Contract {
