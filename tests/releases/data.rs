@@ -118,9 +118,9 @@ async fn check_and_go_on(machines: &mut Machines, contents: &Contents) {
 
 async fn start(machines: &mut Machines, more: &[&str]) {
     if machines.ids() == [1] {
-        machines.start(1, more).await
+        machines.start(1, more).await;
     } else {
-        machines.start_all(more).await
+        machines.start_all(more).await;
     }
     // A node that replays its log looks settled, but answers no read before it has finished.
     let read = machines.client(machines.ids()).try_get("filler", PATIENCE).await;
