@@ -12,14 +12,14 @@ pub use schemars;
 pub use serde;
 pub use traitwire_schema::{
     Code, Compat, ErrorDescriptor, Idempotency, MethodDescriptor, Parameters, Resume, SchemaOf, ServiceDescriptor,
-    StreamDescriptor, assert_distinct_names, join_services, schema_of,
+    ServiceExtensions, StreamDescriptor, assert_distinct_names, join_services, schema_of,
 };
 
 pub use crate::dispatch::{to_wire, unknown_method};
 pub use crate::json::text;
 pub use bounds::{
-    BoxFuture, Described, FromFailedCall, Method, answer, answer_typed, arguments_schema, ask, ask_typed,
-    error_response, error_schema, reply_schema, unanswered,
+    BoxFuture, Described, DescribedState, FromFailedCall, Method, answer, answer_typed, arguments_schema, ask,
+    ask_typed, error_response, error_schema, reply_schema, state_schema, unanswered,
 };
 pub use in_place::{InPlace, Text, Unwritten, check, query, query_typed, run, run_typed};
 pub use status::{HasCodes, HasStatus, HasText, NoCodes, NoStatus, NoText, Probe, Shown, Status};

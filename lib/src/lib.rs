@@ -183,7 +183,8 @@ pub use traitwire_schema as schema;
 #[cfg(feature = "documents")]
 pub use traitwire_schema::DocumentInfo;
 pub use traitwire_schema::{
-    Compat, Idempotency, MethodDescriptor, Parameters, Resume, ServiceDescriptor, StreamDescriptor, schema_of,
+    Compat, Idempotency, MethodDescriptor, Parameters, Resume, ServiceDescriptor, ServiceExtensions, StreamDescriptor,
+    schema_of,
 };
 #[cfg(feature = "client")]
 pub use transport::{CoalesceLimits, HttpClientSource, HttpTransport};

@@ -33,7 +33,7 @@ pub fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
     let mut diagnostics = Diagnostics::default();
     let parsed = parse::parse(attribute, item, &mut diagnostics);
     let items = match &parsed {
-        Parsed::Service(service) => expand::service(service),
+        Parsed::Service(service, extensions) => expand::service(service, extensions),
         Parsed::TraitOnly(item, runtime) => expand::with_async_trait(item, runtime),
         Parsed::Implementation(item, runtime) => expand::with_async_trait(item, runtime),
         // The compiler has reported the syntax error before calling the macro.
@@ -41,7 +41,7 @@ pub fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
     };
     let errors = diagnostics.into_compile_errors();
     let expansion = quote! { #items #errors };
-    if let Parsed::Service(service) = &parsed {
+    if let Parsed::Service(service, _) = &parsed {
         print::print_if_asked(&service.names.service, &expansion);
     }
     expansion
@@ -52,11 +52,19 @@ pub fn expand(attribute: TokenStream, item: TokenStream) -> TokenStream {
 /// # Errors
 /// Fails if the item is not a trait, has a `#[cfg]`, or has any error that the macro would report.
 pub fn parse(attribute: TokenStream, item: TokenStream) -> syn::Result<model::Service> {
+    parse_with_extensions(attribute, item).map(|(service, _)| service)
+}
+
+/// Like [`parse()`], and also returns what the public model has no fields for.
+fn parse_with_extensions(
+    attribute: TokenStream,
+    item: TokenStream,
+) -> syn::Result<(model::Service, model::Extensions)> {
     let mut diagnostics = Diagnostics::default();
     let parsed = parse::parse(attribute, item, &mut diagnostics);
     diagnostics.into_result()?;
     match parsed {
-        Parsed::Service(service) => Ok(*service),
+        Parsed::Service(service, extensions) => Ok((*service, *extensions)),
         Parsed::Conditional(item) => Err(syn::Error::new_spanned(item, "only the compiler can evaluate this `#[cfg]`")),
         Parsed::Malformed(_, error) => Err(error),
         Parsed::Implementation(item, _) => Err(syn::Error::new_spanned(item.self_ty, "this is not a trait")),

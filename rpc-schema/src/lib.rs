@@ -52,6 +52,7 @@ mod documents;
 mod error;
 #[cfg(feature = "documents")]
 mod example;
+mod extensions;
 mod nearest;
 #[cfg(feature = "documents")]
 mod references;
@@ -79,5 +80,6 @@ pub use documents::{ConnectMethod, ProtoGap, html_policy};
 pub use error::{NameConflict, SchemaError};
 #[cfg(feature = "documents")]
 pub use example::example;
+pub use extensions::ServiceExtensions;
 pub use nearest::nearest;
 pub use service_index::{assert_distinct_names, join_services};

@@ -54,6 +54,104 @@ fn a_replicated_service() {
 }
 
 #[test]
+fn a_replicated_service_with_versions() {
+    expect_file!["expand/seats.expanded.rs"].assert_eq(&expand_file("seats"));
+}
+
+#[test]
+fn an_upgrade_method_needs_no_context() {
+    let item = "trait Seats { fn book(&mut self); #[cfg(unix)] #[rpc(upgrade)] fn convert(&mut self, _: u32) {} }";
+    let expansion = codegen::pretty(&codegen::expand("replicated".parse().unwrap(), item.parse().unwrap()));
+    assert!(expansion.contains("#[cfg(unix)]\n    fn upgrade_service("), "{expansion}");
+    assert!(expansion.contains("<S as Seats>::convert(state, to);"), "{expansion}");
+    assert!(!expansion.contains("compile_error"), "{expansion}");
+}
+
+#[test]
+fn each_mistake_in_the_versions_is_one_error() {
+    let replicated = [
+        "version = 0",
+        "version = 2, oldest = 0",
+        "version = 2, oldest = 3",
+        "oldest = 2",
+        "version = \"2\", oldest = 2",
+        "version = -1",
+        "version = 2, version = 3",
+        "oldest",
+        "state",
+        "state = \"Hall\"",
+        "upgrade",
+    ];
+    let replicated =
+        replicated.map(|it| diagnostics(&format!("{it}, replicated"), "trait Seats { fn book(&mut self); }"));
+    let ordinary = ["version = 2, oldest = 3", "oldest = 1", "state = Hall"]
+        .map(|options| diagnostics(options, "trait Seats: Send + Sync { async fn book(&self) -> RpcResult<()>; }"));
+    let found = [&replicated[..], &ordinary[..]].concat();
+    assert!(found.iter().all(|errors| errors.matches('\n').count() == 1), "{found:#?}");
+    expect![[r#"
+        versions begin at 1: write `version = 1`, or remove the option
+        versions begin at 1: write `oldest = 1`, or remove the option
+        `oldest` is 3, but `version` is only 2: lower `oldest`, or raise `version`
+        `oldest` is 2, but `version` is only 1: lower `oldest`, or raise `version`
+        `version` must be written `version = 2`
+        `version` must be written `version = 2`
+        `version` is set twice
+        `oldest` must be written `oldest = 2`
+        `state` must be written `state = Counters`, with the type of the state
+        `state` must be written `state = Counters`, with the type of the state
+        `#[service]` has no option `upgrade`: it belongs on a method: `#[rpc(upgrade)]`
+        `version` is for replicated services: add `replicated`, or remove it
+        `oldest` is for replicated services: add `replicated`, or remove it
+        `state` is for replicated services: add `replicated`, or remove it
+    "#]].assert_eq(&found.concat());
+}
+
+#[test]
+fn each_mistake_in_an_upgrade_method_is_one_error() {
+    let of = |method: &str| {
+        diagnostics("replicated, version = 2", &format!("trait Seats {{ fn book(&mut self); {method} }}"))
+    };
+    for signature in [
+        "fn up(&self, to: u32)",
+        "fn up(to: u32)",
+        "fn up()",
+        "fn up(&mut self)",
+        "fn up(&mut self, to: u64)",
+        "fn up(&mut self, from: u32, to: u32)",
+        "fn up(&mut self, to: u32, cx: &ApplyContext)",
+        "fn up(&mut self, cx: &mut ApplyContext, to: u32)",
+        "fn up(&mut self, to: u32) -> bool",
+        "fn up<T>(&mut self, to: u32)",
+        "async fn up(&self, to: String) -> RpcResult<()>",
+    ] {
+        let expected = "an upgrade method must be written `fn up(&mut self, to: u32)` or \
+            `fn up(&mut self, cx: &ApplyContext, to: u32)`\n";
+        assert_eq!(of(&format!("#[rpc(upgrade)] {signature};")), expected, "{signature}");
+    }
+    let found = [
+        of("#[rpc(upgrade, idempotent, retry = 2)] fn up(&mut self, to: u32);"),
+        of("#[rpc(name = \"up\")] #[rpc(upgrade)] fn up(&mut self, to: u32);"),
+        of("#[rpc(upgrade = 2)] fn up(&mut self, to: u32);"),
+        of("#[rpc(upgrade, upgrade)] fn up(&mut self, to: u32);"),
+        of("#[rpc(upgrade)] fn up(&mut self, #[rpc(default)] to: u32);"),
+        of("#[rpc(upgrade)] fn two(&mut self, to: u32); #[rpc(upgrade)] fn three(&mut self, to: u32);"),
+        diagnostics("replicated", "trait Seats { #[rpc(upgrade)] fn up(&mut self, to: u32); }"),
+        diagnostics("", "trait Seats: Send + Sync { #[rpc(upgrade)] fn up(&mut self, to: u32); }"),
+    ];
+    assert!(found.iter().all(|errors| errors.matches('\n').count() == 1), "{found:#?}");
+    expect![[r#"
+        an upgrade method is not an RPC: remove `idempotent`
+        an upgrade method is not an RPC: remove `name`
+        `upgrade` must be written without a value
+        `upgrade` is set twice
+        the parameters of an upgrade method are not a message: remove this attribute
+        `two` is already the upgrade method: keep one, and tell the versions apart by its parameter
+        the service `Seats` has only an upgrade method: add a command or a query
+        only a replicated service has versions: remove `upgrade`, or add `replicated` to `#[service]`
+    "#]].assert_eq(&found.concat());
+}
+
+#[test]
 fn a_stream() {
     expect_file!["expand/feed.expanded.rs"].assert_eq(&expand_file("feed"));
 }

@@ -160,3 +160,11 @@ fn an_index_includes_those_of_other_crates() {
     "#]].assert_eq(&head);
     assert_eq!(source.matches("&crate::services::kv::KV_SERVICE").count(), 1);
 }
+
+#[test]
+fn the_scan_reads_versions_as_the_macro_does() {
+    let index = ServiceIndex::scan("tests/expand/seats.rs", "crate").unwrap().render();
+    let expansion = std::fs::read_to_string("tests/expand/seats.expanded.rs").unwrap();
+    let fingerprint = expansion.lines().find_map(|line| line.trim().strip_prefix("fingerprint: ")).unwrap();
+    assert!(index.contains(&format!("crate::SEATS_SERVICE.fingerprint == {fingerprint}")), "{index}");
+}

@@ -10,6 +10,7 @@ mod diff;
 mod documents;
 mod examples;
 mod expand;
+mod extensions;
 mod index;
 mod openapi;
 mod pages;

@@ -67,6 +67,21 @@ impl<T: JsonSchema> Described for T {
     }
 }
 
+/// Like [`Described`], for the type that the option `state` of a service names.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no JSON Schema, so `schema check` cannot compare the state",
+    label = "add `#[derive(schemars::JsonSchema)]` to `{Self}`, or remove the option `state`"
+)]
+pub trait DescribedState: Described {}
+
+#[diagnostic::do_not_recommend]
+impl<T: JsonSchema> DescribedState for T {}
+
+/// The schema of the state of a replicated service.
+pub fn state_schema<S: DescribedState>(generator: &mut SchemaGenerator) -> Schema {
+    S::describe(generator)
+}
+
 /// The schema of a method's arguments.
 pub fn arguments_schema<M: Method<INDEX>, const INDEX: usize>(generator: &mut SchemaGenerator) -> Schema {
     M::Arguments::describe(generator)

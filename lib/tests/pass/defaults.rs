@@ -70,3 +70,32 @@ async fn a_default_body_runs_at_the_server_and_can_be_replaced() {
     assert_eq!(stub.quarter(6, 1).await.unwrap_err().message(), "odd");
     assert_eq!(stub.never().await, Ok(0));
 }
+
+/// A released trait that has gained the method `versions`.
+#[traitwire::service]
+pub(crate) trait Peer: Send + Sync {
+    async fn ping(&self) -> RpcResult<()>;
+
+    async fn versions(&self) -> RpcResult<u32> {
+        Err(RpcError::unimplemented("this peer has no versions"))
+    }
+}
+
+struct OldPeer;
+
+#[traitwire::service]
+impl Peer for OldPeer {
+    async fn ping(&self) -> RpcResult<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_trait_can_gain_a_method_that_old_implementations_lack() {
+    let old = PeerStub::new(super::client(PeerServer::new(OldPeer)));
+    assert_eq!(old.versions().await.unwrap_err().message(), "this peer has no versions");
+
+    // The answer only arrives if the stub, `Arc` and the mock all replace the default body.
+    let new = std::sync::Arc::new(PeerMock::new().on_versions(|| Ok(2)));
+    assert_eq!(PeerStub::new(super::client(PeerServer::new(new))).versions().await, Ok(2));
+}

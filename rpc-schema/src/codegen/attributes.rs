@@ -6,6 +6,7 @@ mod error;
 mod method;
 mod parameter;
 mod service;
+mod versions;
 
 use std::collections::BTreeSet;
 
@@ -14,18 +15,19 @@ use quote::ToTokens;
 use syn::ext::IdentExt;
 use syn::parse::{ParseStream, Parser};
 use syn::punctuated::Punctuated;
-use syn::{Attribute, Expr, ExprLit, Ident, Lit, LitStr, Token, parse_quote, token};
+use syn::{Attribute, Expr, ExprLit, Ident, Lit, LitStr, Token, Type, parse_quote, token};
 
 use super::diagnostics::Diagnostics;
 use crate::nearest;
 
 pub(super) use error::ErrorAttributes;
-pub(super) use method::{MethodAttributes, conditional, is_rpc, reject_conditional};
+pub(super) use method::{MethodAttributes, conditional, is_rpc, reject_conditional, upgrade_options};
 pub(super) use parameter::ParameterAttributes;
 pub(super) use service::ServiceAttributes;
 
 /// The options of `#[service(..)]`.
-const SERVICE_OPTIONS: &[&str] = &["name", "prefix", "compat", "internal", "replicated", "crate", "reserved"];
+const SERVICE_OPTIONS: &[&str] =
+    &["name", "prefix", "compat", "internal", "replicated", "version", "oldest", "state", "crate", "reserved"];
 /// The options of `#[rpc(..)]`.
 const METHOD_OPTIONS: &[&str] = &[
     "name",
@@ -40,6 +42,7 @@ const METHOD_OPTIONS: &[&str] = &[
     "deprecated",
     "resume",
     "heartbeat",
+    "upgrade",
 ];
 
 /// The options of `#[rpc(..)]` on an error type and its variants.
@@ -55,6 +58,9 @@ fn usage(option: &str) -> &'static str {
         "compat" => "`compat = \"full\"`",
         "crate" => "`crate = \"::traitwire\"`",
         "reserved" => "`reserved(\"old_name\")`",
+        "version" => "`version = 2`",
+        "oldest" => "`oldest = 2`",
+        "state" => "`state = Counters`, with the type of the state",
         "aliases" => "`aliases(\"old_name\")`",
         "timeout" => "`timeout = \"2s\"`",
         "retry" => "`retry = 3`",
@@ -100,7 +106,8 @@ impl Setting {
             (Form::List, values.into_iter().collect())
         } else if input.peek(Token![=]) {
             input.parse::<Token![=]>()?;
-            match input.parse()? {
+            let value = if name == "state" { type_or_expression(input)? } else { input.parse()? };
+            match value {
                 Expr::Array(array) => (Form::List, array.elems.into_iter().collect()),
                 value => (Form::Value, vec![value]),
             }
@@ -187,6 +194,14 @@ impl Setting {
         }
     }
 
+    /// A type, as in `state = Vec<u64>`.
+    fn ty(&self, diagnostics: &mut Diagnostics) -> Option<Type> {
+        match (&self.form, &self.values[..]) {
+            (Form::Value, [Expr::Verbatim(tokens)]) => syn::parse2(tokens.clone()).ok(),
+            _ => self.wrong(diagnostics),
+        }
+    }
+
     /// A pair of names, as in `resume(after = revision)`.
     fn pair(&self, diagnostics: &mut Diagnostics) -> Option<(Ident, Ident)> {
         if let (Form::List, [Expr::Assign(pair)]) = (&self.form, &self.values[..])
@@ -219,6 +234,15 @@ impl Setting {
         let usage = usage(&self.name.to_string());
         diagnostics.report(tokens, format_args!("`{}` must be written {usage}", self.name));
     }
+}
+
+/// A type as verbatim tokens, because `Vec<u64>` is not an expression. Any other value is parsed as an expression, so
+/// that the error is about this option alone.
+fn type_or_expression(input: ParseStream<'_>) -> syn::Result<Expr> {
+    if input.fork().parse::<Type>().is_err() {
+        return input.parse();
+    }
+    Ok(Expr::Verbatim(input.parse::<Type>()?.into_token_stream()))
 }
 
 /// The settings in `tokens`. An option that is already in `seen` is reported and left out.

@@ -16,20 +16,20 @@ use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
 use syn::Path;
 
-use super::model::Service;
+use super::model::{Extensions, Service};
 
 /// All items for an annotated trait.
-pub(super) fn service(service: &Service) -> TokenStream {
+pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
     if service.is_replicated {
-        return replicated::service(service);
+        return replicated::service(service, extensions);
     }
     let contract = contract::contract(service);
     let for_arc = contract::for_arc(service);
     let arguments = arguments::all(service);
     let methods = methods::methods(service);
-    let descriptor = descriptor::service(service);
+    let descriptor = descriptor::service(service, extensions);
     let server = server::server(service);
-    let stub = stub::stub(service);
+    let stub = stub::stub(service, extensions);
     let mock = mock::mock(service);
     quote! { #contract #for_arc #arguments #methods #descriptor #server #stub #mock }
 }

@@ -7,11 +7,11 @@ use std::fmt::Write;
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use quote::ToTokens;
 
-use super::model::{Method, ParameterDefault, ResumeFields, Service, WireName};
+use super::model::{Extensions, Method, ParameterDefault, ResumeFields, Service, WireName};
 
 /// The fingerprint of `service`.
-pub(super) fn fingerprint(service: &Service) -> u64 {
-    fnv1a_64(canonical(service).as_bytes())
+pub(super) fn fingerprint(service: &Service, extensions: &Extensions) -> u64 {
+    fnv1a_64(canonical(service, extensions).as_bytes())
 }
 
 /// FNV-1a with 64 bits (Fowler, Noll, Vo): small, and the same on all platforms. It detects mistakes, not attacks.
@@ -22,7 +22,7 @@ fn fnv1a_64(bytes: &[u8]) -> u64 {
 }
 
 /// The text that is hashed: one fact per line, in the order of the source.
-fn canonical(service: &Service) -> String {
+fn canonical(service: &Service, extensions: &Extensions) -> String {
     let mut text = String::new();
     let mut fact = |key: &str, value: &dyn std::fmt::Display| {
         writeln!(text, "{key} {value}").expect("writing to a string cannot fail");
@@ -35,6 +35,15 @@ fn canonical(service: &Service) -> String {
     }
     if service.is_replicated {
         fact("replicated", &true);
+    }
+    if extensions.version > 1 {
+        fact("versions", &format_args!("{} {}", extensions.oldest, extensions.version));
+    }
+    if let Some(state) = &extensions.state {
+        fact("state", &tokens_text(state));
+    }
+    if let Some(upgrade) = &extensions.upgrade {
+        fact("upgrade", &upgrade.item.sig.ident);
     }
     fact("reserved", &joined(&service.reserved));
     for method in &service.methods {
@@ -112,7 +121,9 @@ mod tests {
     use quote::quote;
 
     fn fingerprint(attribute: &str, item: &str) -> u64 {
-        super::fingerprint(&crate::codegen::parse(attribute.parse().unwrap(), item.parse().unwrap()).unwrap())
+        let (service, extensions) =
+            crate::codegen::parse_with_extensions(attribute.parse().unwrap(), item.parse().unwrap()).unwrap();
+        super::fingerprint(&service, &extensions)
     }
 
     const PLAIN: &str = "trait Kv: Send + Sync {
@@ -161,6 +172,14 @@ mod tests {
         seen.sort_unstable();
         seen.dedup();
         assert_eq!(seen.len(), count, "two different services have the same fingerprint");
+    }
+
+    #[test]
+    fn versions_matter_unless_they_are_the_defaults() {
+        let of = |options: &str| fingerprint(&format!("replicated, {options}"), "trait Kv { fn get(&self); }");
+        assert_eq!(of(""), of("version = 1, oldest = 1"));
+        let all = ["", "version = 2", "version = 2, oldest = 2", "state = Table", "state = Vec<Table>"].map(of);
+        assert_eq!(std::collections::BTreeSet::from(all).len(), all.len());
     }
 
     #[test]

@@ -44,6 +44,35 @@ pub struct Service {
     pub names: Names,
 }
 
+/// What a trait declares beyond the fields of [`Service`], which is public and cannot get more.
+#[derive(Debug)]
+pub(crate) struct Extensions {
+    /// The newest version whose rules the methods have.
+    pub(crate) version: u32,
+    /// The oldest version whose rules they still have.
+    pub(crate) oldest: u32,
+    /// The type of the replicated state.
+    pub(crate) state: Option<Type>,
+    /// The method that runs when the version rises.
+    pub(crate) upgrade: Option<Upgrade>,
+}
+
+impl Extensions {
+    /// Whether the descriptor has anything to say beyond its fields.
+    pub(crate) fn extend_the_descriptor(&self) -> bool {
+        self.version > 1 || self.state.is_some()
+    }
+}
+
+/// The method with `#[rpc(upgrade)]`. It is a member of the trait, but not an RPC.
+#[derive(Debug)]
+pub(crate) struct Upgrade {
+    /// The method as it is written, without `#[rpc(..)]`.
+    pub(crate) item: TraitItemFn,
+    /// Whether it takes an `&ApplyContext`.
+    pub(crate) has_context: bool,
+}
+
 /// One method.
 #[derive(Debug)]
 pub struct Method {

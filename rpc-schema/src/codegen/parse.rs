@@ -5,6 +5,7 @@ mod method;
 mod output;
 mod parameters;
 mod types;
+mod upgrade;
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote};
@@ -13,9 +14,10 @@ use syn::{Attribute, ImplItem, Item, ItemImpl, ItemTrait, Path, TraitItem, TypeP
 use super::attributes::{ServiceAttributes, conditional, is_rpc, text_value};
 use super::cfg::cfgs;
 use super::diagnostics::Diagnostics;
-use super::model::{Names, Service};
+use super::model::{Extensions, Names, Service};
 use super::names::is_named;
 use super::validate::validate;
+use upgrade::UpgradeSearch;
 
 /// How the methods of a trait are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +31,7 @@ pub(super) enum Style {
 /// What an annotated item is.
 pub(super) enum Parsed {
     /// A service.
-    Service(Box<Service>),
+    Service(Box<Service>, Box<Extensions>),
     /// A trait that can only be emitted as it is, and the path of the runtime.
     TraitOnly(Box<ItemTrait>, Path),
     /// A trait with a `#[cfg]` below `#[service]`, which the compiler has not evaluated yet.
@@ -86,10 +88,21 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     if style == Style::Async {
         check_supertraits(&mut item, diagnostics);
     }
+    let extensions = match attributes.versions.any().filter(|_| style == Style::Async) {
+        Some(option) => {
+            diagnostics
+                .report(option, format_args!("`{option}` is for replicated services: add `replicated`, or remove it"));
+            attributes.versions.into_extensions(&mut Diagnostics::default())
+        }
+        None => attributes.versions.into_extensions(diagnostics),
+    };
+    let mut upgrade = UpgradeSearch::default();
     let mut methods = Vec::new();
     let mut broken = Vec::new();
     for (index, member) in item.items.iter_mut().enumerate() {
-        if let TraitItem::Fn(member) = member {
+        if let TraitItem::Fn(member) = member
+            && !upgrade.take(member, style, diagnostics)
+        {
             match method::parse(index, member, &item.ident, &attributes.prefix, style, diagnostics) {
                 Some(method) => methods.push(method),
                 None => broken.push(member.clone()),
@@ -99,6 +112,11 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     if !shape {
         return Parsed::TraitOnly(Box::new(item), attributes.runtime);
     }
+    if upgrade.found.is_some() && item.items.len() == 1 {
+        let message = format_args!("the service `{}` has only an upgrade method: add a command or a query", item.ident);
+        diagnostics.report(&item.ident, message);
+    }
+    broken.append(&mut upgrade.broken);
     let mut service = Service {
         names: Names::new(&item.ident),
         docs: docs(&item.attrs),
@@ -116,7 +134,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
         broken,
     };
     validate(&mut service, diagnostics);
-    Parsed::Service(Box::new(service))
+    Parsed::Service(Box::new(service), Box::new(Extensions { upgrade: upgrade.found, ..extensions }))
 }
 
 /// Reports and removes attributes that do not belong on the trait.

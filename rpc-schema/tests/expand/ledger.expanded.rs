@@ -166,6 +166,7 @@ impl<
         ::core::result::Result<::std::string::String, ::traitwire::RpcError>,
         ::traitwire::RpcError,
     > {
+        cx.enter(&LEDGER_SERVICE, 1u32);
         match method {
             "ledger.deposit" => {
                 #[allow(unused_imports)]
@@ -181,12 +182,18 @@ impl<
                     LedgerStub::DEPOSIT,
                     arguments,
                     status,
-                    |arguments| <S as Ledger>::deposit(
-                        state,
-                        cx,
-                        &arguments.account,
-                        arguments.cents,
-                    ),
+                    |arguments| {
+                        cx
+                            .replied_typed(
+                                method,
+                                <S as Ledger>::deposit(
+                                    state,
+                                    cx,
+                                    &arguments.account,
+                                    arguments.cents,
+                                ),
+                            )
+                    },
                 )
             }
             _ => {
@@ -205,6 +212,7 @@ impl<
         ::core::result::Result<::traitwire::codegen::Unwritten, ::traitwire::RpcError>,
         ::traitwire::RpcError,
     > {
+        cx.enter(&LEDGER_SERVICE, 1u32);
         match method {
             "ledger.accounts" => {
                 ::traitwire::codegen::query::<

@@ -140,6 +140,19 @@ impl MethodAttributes {
     }
 }
 
+/// If the method has the option `upgrade`, returns its name and those of the other options.
+pub(crate) fn upgrade_options(attributes: &[Attribute], diagnostics: &mut Diagnostics) -> Option<(Ident, Vec<Ident>)> {
+    let lists = attributes.iter().filter(|attribute| is_rpc(attribute)).filter_map(|it| it.meta.require_list().ok());
+    // The errors of any other method are reported by `MethodAttributes::parse`.
+    let (mut seen, mut errors) = (BTreeSet::new(), Diagnostics::default());
+    let mut all: Vec<_> = lists.flat_map(|list| settings(list.tokens.clone(), &mut seen, &mut errors)).collect();
+    let upgrade = all.remove(all.iter().position(|setting| setting.name == "upgrade")?);
+    if let Err(errors) = errors.into_result() {
+        errors.into_iter().for_each(|error| diagnostics.push(error));
+    }
+    Some((upgrade.flag(diagnostics)?, all.into_iter().map(|setting| setting.name).collect()))
+}
+
 /// Whether this is `#[rpc]`, with any path.
 pub(crate) fn is_rpc(attribute: &Attribute) -> bool {
     is_named(attribute.path(), "rpc")

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use proc_macro2::TokenStream;
 use syn::{LitStr, Path, parse_quote};
 
+use super::versions::VersionAttributes;
 use super::{SERVICE_OPTIONS, settings, unknown};
 use crate::Compat;
 use crate::codegen::diagnostics::Diagnostics;
@@ -19,6 +20,7 @@ pub(crate) struct ServiceAttributes {
     pub(crate) is_internal: bool,
     pub(crate) is_replicated: bool,
     pub(crate) reserved: Vec<WireName>,
+    pub(crate) versions: VersionAttributes,
 }
 
 impl ServiceAttributes {
@@ -31,6 +33,7 @@ impl ServiceAttributes {
             is_internal: false,
             is_replicated: false,
             reserved: Vec::new(),
+            versions: VersionAttributes::default(),
         };
         for setting in settings(tokens, &mut BTreeSet::new(), diagnostics) {
             match setting.name.to_string().as_str() {
@@ -53,6 +56,7 @@ impl ServiceAttributes {
                 "internal" => attributes.is_internal = setting.flag(diagnostics).is_some(),
                 "replicated" => attributes.is_replicated = setting.flag(diagnostics).is_some(),
                 "reserved" => attributes.reserved = wire_names(setting.texts(diagnostics), diagnostics),
+                "version" | "oldest" | "state" => attributes.versions.set(&setting, diagnostics),
                 _ => unknown(&setting.name, "service", SERVICE_OPTIONS, diagnostics),
             }
         }
@@ -66,6 +70,7 @@ impl ServiceAttributes {
             || self.is_internal
             || self.is_replicated
             || !self.reserved.is_empty()
+            || self.versions.any().is_some()
     }
 }
 

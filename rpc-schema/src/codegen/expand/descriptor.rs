@@ -7,11 +7,11 @@ use syn::ext::IdentExt;
 
 use super::methods::{error_probe, turbofish};
 use crate::codegen::fingerprint;
-use crate::codegen::model::{Method, Parameter, ResumeFields, Service, Stream, WireName};
+use crate::codegen::model::{Extensions, Method, Parameter, ResumeFields, Service, Stream, WireName};
 use crate::codegen::names::variant;
 
 /// The static descriptor of the service.
-pub(super) fn service(service: &Service) -> TokenStream {
+pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { runtime, visibility, ident, docs, prefix, .. } = service;
     let (name, descriptor, stub) = (&service.names.service, &service.names.descriptor, &service.names.stub);
     let methods = service.methods.iter().map(|Method { cfgs, constant, .. }| {
@@ -19,14 +19,18 @@ pub(super) fn service(service: &Service) -> TokenStream {
     });
     let reserved = texts(&service.reserved);
     let (is_internal, is_replicated) = (service.is_internal, service.is_replicated);
-    let fingerprint = LitInt::new(&format!("{:#018x}", fingerprint::fingerprint(service)), Span::call_site());
+    let fingerprint =
+        LitInt::new(&format!("{:#018x}", fingerprint::fingerprint(service, extensions)), Span::call_site());
     let compat = variant(service.compat);
     let item_docs = format!(" Describes the service [`{name}`]: its methods, their attributes and their schemas.");
     // With the span of the trait's name, these refer to the trait and not to the attribute.
     let file = quote_spanned! { ident.span() => ::core::file!() };
     let line = quote_spanned! { ident.span() => ::core::line!() };
+    let extensions = extensions.extend_the_descriptor().then(|| self::extensions(service, extensions));
     let quiet = super::quiet();
     quote! {
+        #extensions
+
         #[doc = #item_docs]
         #quiet
         #visibility static #descriptor: #runtime::codegen::ServiceDescriptor = #runtime::codegen::ServiceDescriptor {
@@ -45,8 +49,41 @@ pub(super) fn service(service: &Service) -> TokenStream {
     }
 }
 
+/// The function that returns what the descriptor has no fields for.
+fn extensions(service: &Service, Extensions { version, oldest, state, .. }: &Extensions) -> TokenStream {
+    let (runtime, methods) = (&service.runtime, &service.names.methods);
+    let state = state.as_ref().map(|state| quote! { .with_state(#runtime::codegen::state_schema::<#state>) });
+    let quiet = super::quiet();
+    quote! {
+        #quiet
+        impl #methods {
+            fn extensions() -> #runtime::codegen::ServiceExtensions {
+                <#runtime::codegen::ServiceExtensions as ::core::default::Default>::default()
+                    .with_versions(#oldest, #version)
+                    #state
+            }
+        }
+    }
+}
+
+/// The function that returns the schema of a method's arguments, and offers the extensions of the service.
+fn arguments(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
+    let (runtime, types) = (&service.runtime, turbofish(service, method));
+    let schema = quote! { #runtime::codegen::arguments_schema #types };
+    if !extensions.extend_the_descriptor() {
+        return schema;
+    }
+    let (name, methods) = (&service.names.service, &service.names.methods);
+    quote! {
+        |generator| {
+            #methods::extensions().offer(#name, generator);
+            #schema(generator)
+        }
+    }
+}
+
 /// The descriptor of a method, a constant of the stub.
-pub(super) fn method(service: &Service, method: &Method) -> TokenStream {
+pub(super) fn method(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let Method { cfgs, constant, docs, detach, urgent, .. } = method;
     let name = &method.wire_name.text;
@@ -57,6 +94,7 @@ pub(super) fn method(service: &Service, method: &Method) -> TokenStream {
     let hedge_ms = option(method.hedge_ms.map(Literal::u64_unsuffixed));
     let deprecated = option(method.deprecated.as_deref());
     let parameters = parameters(service, method);
+    let arguments = arguments(service, extensions, method);
     let types = turbofish(service, method);
     let error = option(method.error.as_ref().map(|_| error(service, method)));
     let stream = stream(service, method);
@@ -77,7 +115,7 @@ pub(super) fn method(service: &Service, method: &Method) -> TokenStream {
             urgent: #urgent,
             deprecated: #deprecated,
             parameters: #parameters,
-            arguments: #runtime::codegen::arguments_schema #types,
+            arguments: #arguments,
             reply: #runtime::codegen::reply_schema #types,
             stream: #stream,
             error: #error,

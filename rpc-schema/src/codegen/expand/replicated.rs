@@ -6,36 +6,39 @@ use quote::quote;
 
 use super::methods::turbofish;
 use super::{arguments, descriptor, methods};
-use crate::codegen::model::{Method, Parameter, Service};
+use crate::codegen::cfg::cfgs;
+use crate::codegen::model::{Extensions, Method, Parameter, Service, Upgrade};
 
 /// All items for an annotated trait whose methods work on a replicated state.
-pub(super) fn service(service: &Service) -> TokenStream {
-    let contract = contract(service);
+pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
+    let contract = contract(service, extensions);
     let arguments = arguments::all(service);
     let methods = methods::methods(service);
-    let descriptor = descriptor::service(service);
-    let calls = calls(service);
+    let descriptor = descriptor::service(service, extensions);
+    let calls = calls(service, extensions);
     let nodes = nodes(service);
-    let stub = stub(service);
+    let stub = stub(service, extensions);
     quote! { #contract #arguments #methods #descriptor #calls #nodes #stub }
 }
 
 /// The trait as it is written, without `#[rpc]`.
-fn contract(service: &Service) -> TokenStream {
+fn contract(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { attributes, visibility, ident, supertraits, broken, .. } = service;
     let colon = (!supertraits.is_empty()).then(|| quote! { : });
     let methods = service.methods.iter().map(|method| &method.item);
+    let upgrade = extensions.upgrade.as_ref().map(|upgrade| &upgrade.item);
     quote! {
         #(#attributes)*
         #visibility trait #ident #colon #supertraits {
             #(#methods)*
+            #upgrade
             #(#broken)*
         }
     }
 }
 
 /// The dispatch of calls by name, for requests and for entries of the log.
-fn calls(service: &Service) -> TokenStream {
+fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { ident, runtime, visibility, .. } = service;
     let (name, calls, descriptor) = (&service.names.service, &service.names.calls, &service.names.descriptor);
     let docs = format!(" The methods of [`{name}`] over its state.");
@@ -43,6 +46,9 @@ fn calls(service: &Service) -> TokenStream {
     let (queries, commands): (Vec<_>, Vec<_>) = service.methods.iter().partition(|method| is_query(method));
     let commands = commands.into_iter().map(|method| run(service, method));
     let queries = queries.into_iter().map(|method| run(service, method));
+    let version = extensions.version;
+    let enter = quote! { cx.enter(&#descriptor, #version); };
+    let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, method, &enter));
     let result = quote! { ::core::result::Result };
     let (text, error) = (quote! { ::std::string::String }, quote! { #runtime::RpcError });
     let quiet = super::quiet();
@@ -79,6 +85,7 @@ fn calls(service: &Service) -> TokenStream {
                 method: &str,
                 arguments: &str,
             ) -> #result<#result<#text, #error>, #error> {
+                #enter
                 match method {
                     #(#commands)*
                     _ => #result::Err(#runtime::codegen::unknown_method(&[&#descriptor], method)),
@@ -91,10 +98,29 @@ fn calls(service: &Service) -> TokenStream {
                 method: &str,
                 arguments: &str,
             ) -> #result<#result<#runtime::codegen::Unwritten, #error>, #error> {
+                #enter
                 match method {
                     #(#queries)*
                     _ => #result::Err(#runtime::codegen::unknown_method(&[&#descriptor], method)),
                 }
+            }
+
+            #upgrade
+        }
+    }
+}
+
+/// The call of the upgrade method. `enter` tells the context which service is running.
+fn upgrade(service: &Service, upgrade: &Upgrade, enter: &TokenStream) -> TokenStream {
+    let (contract, descriptor) = (&service.ident, &service.names.descriptor);
+    let (ident, cfgs) = (&upgrade.item.sig.ident, cfgs(&upgrade.item.attrs));
+    let context = upgrade.has_context.then(|| quote! { cx, });
+    quote! {
+        #(#cfgs)*
+        fn upgrade_service(state: &mut S, cx: &::traitwire_raft::rsm::ApplyContext, service: &str, to: u32) {
+            if service == #descriptor.version_name() {
+                #enter
+                <S as #contract>::#ident(state, #context to);
             }
         }
     }
@@ -161,6 +187,11 @@ fn run(service: &Service, method: &Method) -> TokenStream {
     } else {
         call
     };
+    let call = match (is_query(method), &method.error) {
+        (true, _) => call,
+        (false, None) => quote! { cx.replied(method, #call) },
+        (false, Some(_)) => quote! { cx.replied_typed(method, #call) },
+    };
     let call = match is_query(method).then(|| checks(service, method)).filter(|checks| !checks.is_empty()) {
         Some(checks) => quote! { |arguments| { #checks #call } },
         None => quote! { |arguments| #call },
@@ -209,7 +240,7 @@ fn nodes(service: &Service) -> TokenStream {
 }
 
 /// The client. Its methods are those of the trait, but `async`, and they can fail.
-fn stub(service: &Service) -> TokenStream {
+fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
     let (name, visibility) = (&service.names.service, &service.visibility);
     let docs = format!(" The client of [`{name}`]. Its methods are those of the trait, made as calls.");
     let methods = service.methods.iter().map(|method| stub_method(service, method)).collect();
@@ -225,7 +256,7 @@ fn stub(service: &Service) -> TokenStream {
             Self::new(::traitwire_raft::client::ClusterTransport::new(urls).into_client())
         }
     };
-    super::stub::declaration(service, &docs, &cluster, &methods)
+    super::stub::declaration(service, extensions, &docs, &cluster, &methods)
 }
 
 fn stub_method(service: &Service, method: &Method) -> TokenStream {

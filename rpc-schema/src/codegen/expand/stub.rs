@@ -5,14 +5,14 @@ use quote::quote;
 
 use super::methods::turbofish;
 use super::{arguments, contract, descriptor};
-use crate::codegen::model::{Method, Service};
+use crate::codegen::model::{Extensions, Method, Service};
 
 /// The stub with its constructors, the descriptors of the methods, and its implementation of the trait.
-pub(super) fn stub(service: &Service) -> TokenStream {
+pub(super) fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let (name, stub) = (&service.names.service, &service.names.stub);
     let docs = format!(" The client of [`{name}`]: it calls the methods on a server.");
-    let declaration = declaration(service, &docs, &TokenStream::new(), &TokenStream::new());
+    let declaration = declaration(service, extensions, &docs, &TokenStream::new(), &TokenStream::new());
     let implementation = contract::implementation(service, stub, |method| body(service, method));
     let quiet = super::quiet();
     quote! {
@@ -35,12 +35,13 @@ pub(super) fn stub(service: &Service) -> TokenStream {
 /// What the stubs of all services have, with further `constructors` and `methods`.
 pub(super) fn declaration(
     service: &Service,
+    extensions: &Extensions,
     docs: &str,
     constructors: &TokenStream,
     methods: &TokenStream,
 ) -> TokenStream {
     let (Service { runtime, visibility, .. }, stub) = (service, &service.names.stub);
-    let descriptors = service.methods.iter().map(|method| descriptor::method(service, method));
+    let descriptors = service.methods.iter().map(|method| descriptor::method(service, extensions, method));
     let quiet = super::quiet();
     quote! {
         #[doc = #docs]

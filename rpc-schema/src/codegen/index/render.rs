@@ -37,7 +37,7 @@ fn joined(others: &[String]) -> String {
 
 fn assertion(indexed: &IndexedService) -> String {
     let descriptor = descriptor(indexed);
-    let fingerprint = fingerprint::fingerprint(&indexed.service);
+    let fingerprint = fingerprint::fingerprint(&indexed.service, &indexed.extensions);
     let place = indexed.place();
     let name = &indexed.service.names.service;
     format!(

@@ -32,7 +32,7 @@ pub(super) fn parameters(
 }
 
 /// Whether a parameter of a replicated method is what the node adds to a call, and not a part of the message.
-fn is_context(ty: &Type) -> bool {
+pub(super) fn is_context(ty: &Type) -> bool {
     let Type::Reference(reference) = ty else { return false };
     last_segment(&reference.elem).is_some_and(|it| it.ident == "ApplyContext")
 }

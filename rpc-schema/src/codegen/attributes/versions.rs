@@ -1,0 +1,59 @@
+//! The options `version`, `oldest` and `state` of a replicated service.
+
+use syn::{Ident, Type};
+
+use super::Setting;
+use crate::codegen::diagnostics::Diagnostics;
+use crate::codegen::model::Extensions;
+
+/// The options as they are written. Each has its name, for errors, and its value unless that is invalid.
+#[derive(Default)]
+pub(crate) struct VersionAttributes {
+    version: Option<(Ident, Option<u32>)>,
+    oldest: Option<(Ident, Option<u32>)>,
+    state: Option<(Ident, Option<Type>)>,
+}
+
+impl VersionAttributes {
+    /// Reads one of the three options.
+    pub(super) fn set(&mut self, setting: &Setting, diagnostics: &mut Diagnostics) {
+        let name = setting.name.clone();
+        match name.to_string().as_str() {
+            "version" => self.version = Some((name, version(setting, diagnostics))),
+            "oldest" => self.oldest = Some((name, version(setting, diagnostics))),
+            _ => self.state = Some((name, setting.ty(diagnostics))),
+        }
+    }
+
+    /// The name of one of the options that are set.
+    pub(crate) fn any(&self) -> Option<&Ident> {
+        let numbers = self.version.iter().chain(&self.oldest).map(|(name, _)| name);
+        numbers.chain(self.state.iter().map(|(name, _)| name)).next()
+    }
+
+    /// The values, with defaults for those that are absent or invalid. Reports an `oldest` above `version`.
+    pub(crate) fn into_extensions(self, diagnostics: &mut Diagnostics) -> Extensions {
+        let version = self.version.map_or(Some(1), |(_, version)| version);
+        if let (Some(version), Some((name, Some(oldest)))) = (version, &self.oldest)
+            && *oldest > version
+        {
+            let message = format_args!(
+                "`oldest` is {oldest}, but `version` is only {version}: lower `oldest`, or raise `version`"
+            );
+            diagnostics.report(name, message);
+        }
+        let version = version.unwrap_or(1);
+        let oldest = self.oldest.and_then(|(_, oldest)| oldest).unwrap_or(1).min(version);
+        Extensions { version, oldest, state: self.state.and_then(|(_, state)| state), upgrade: None }
+    }
+}
+
+fn version(setting: &Setting, diagnostics: &mut Diagnostics) -> Option<u32> {
+    let number = setting.number(diagnostics)?;
+    if number == 0 {
+        let name = &setting.name;
+        diagnostics.report(name, format_args!("versions begin at 1: write `{name} = 1`, or remove the option"));
+        return None;
+    }
+    Some(number)
+}

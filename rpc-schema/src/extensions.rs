@@ -1,0 +1,107 @@
+//! Extensions: what a service declares beyond the fields of its descriptor.
+//!
+//! Programs build descriptors with struct literals, so descriptors cannot get more fields. Instead, the function that
+//! returns the schema of a method's arguments also offers the extensions of its service. It puts them into a slot that
+//! only the generator of [`ServiceDescriptor::extensions`] has, so no schema ever contains them. Every method makes the
+//! offer, because a `#[cfg]` can remove any of them.
+//!
+//! To add an extension, give [`ServiceExtensions`] a field, and set it in `codegen/expand/descriptor.rs`.
+
+use std::sync::OnceLock;
+
+use schemars::generate::SchemaSettings;
+use schemars::transform::Transform;
+use schemars::{Schema, SchemaGenerator};
+
+use crate::{SchemaOf, ServiceDescriptor};
+
+/// What a service declares beyond the fields of its [`ServiceDescriptor`]. [`ServiceDescriptor::extensions`] returns
+/// it.
+#[derive(Clone, Debug)]
+pub struct ServiceExtensions {
+    version: u32,
+    oldest: u32,
+    state: Option<SchemaOf>,
+}
+
+impl ServiceDescriptor {
+    /// The extensions of the service. A descriptor that is written by hand has the defaults.
+    ///
+    /// This derives schemas, so keep the result instead of asking for each call.
+    pub fn extensions(&self) -> ServiceExtensions {
+        let slot = Slot { service: self.name, extensions: OnceLock::new() };
+        let mut generator = SchemaSettings::default().with_transform(slot).into_generator();
+        if let Some(method) = self.methods.first() {
+            (method.arguments)(&mut generator);
+        }
+        Slot::of(&generator).and_then(|slot| slot.extensions.get().cloned()).unwrap_or_default()
+    }
+
+    /// The name by which logs know the version of the service: the prefix, or the trait's name if there is no prefix.
+    pub fn version_name(&self) -> &'static str {
+        if self.prefix.is_empty() { self.name } else { self.prefix }
+    }
+}
+
+impl ServiceExtensions {
+    /// The newest version of a replicated service whose rules the program has: the option `version`, or 1.
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// The oldest version whose rules the program still has: the option `oldest`, or 1.
+    pub fn oldest(&self) -> u32 {
+        self.oldest
+    }
+
+    /// The schema of the replicated state, if the option `state` names its type.
+    pub fn state(&self) -> Option<SchemaOf> {
+        self.state
+    }
+
+    /// For generated code: sets the versions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_versions(self, oldest: u32, version: u32) -> Self {
+        Self { version, oldest, ..self }
+    }
+
+    /// For generated code: sets the schema of the state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_state(self, state: SchemaOf) -> Self {
+        Self { state: Some(state), ..self }
+    }
+
+    /// For generated code: hands over the extensions of the trait `service`, if `generator` asks for them.
+    #[doc(hidden)]
+    pub fn offer(self, service: &str, generator: &SchemaGenerator) {
+        // A descriptor that is written by hand can list the methods of another service.
+        if let Some(slot) = Slot::of(generator).filter(|slot| slot.service == service) {
+            slot.extensions.get_or_init(|| self);
+        }
+    }
+}
+
+impl Default for ServiceExtensions {
+    fn default() -> Self {
+        Self { version: 1, oldest: 1, state: None }
+    }
+}
+
+/// Receives the extensions of one service. It poses as a transform, because a generator holds no other foreign values.
+#[derive(Clone)]
+struct Slot {
+    service: &'static str,
+    extensions: OnceLock<ServiceExtensions>,
+}
+
+impl Slot {
+    fn of(generator: &SchemaGenerator) -> Option<&Self> {
+        generator.settings().transforms.iter().find_map(|transform| transform.downcast_ref())
+    }
+}
+
+impl Transform for Slot {
+    fn transform(&mut self, _: &mut Schema) {}
+}

@@ -1,0 +1,227 @@
+//! What becomes of `seats.rs`.
+
+pub trait Seats {
+    fn book(&mut self, booking: Booking) -> u32;
+    /// Converts the state.
+    fn convert(&mut self, cx: &ApplyContext, to: u32);
+}
+
+/// The types of the methods of `Seats`.
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+struct __SeatsMethods;
+
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+#[automatically_derived]
+impl ::traitwire::codegen::Method<1> for __SeatsMethods {
+    type Arguments = Booking;
+    type Reply = u32;
+    type Error = ::traitwire::RpcError;
+}
+
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+#[automatically_derived]
+impl ::traitwire::codegen::InPlace<1> for __SeatsMethods {
+    type Borrowed<'a> = Booking;
+}
+
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+impl __SeatsMethods {
+    fn extensions() -> ::traitwire::codegen::ServiceExtensions {
+        <::traitwire::codegen::ServiceExtensions as ::core::default::Default>::default()
+            .with_versions(2u32, 3u32)
+            .with_state(::traitwire::codegen::state_schema::<Hall<Seat, u8>>)
+    }
+}
+
+/// Describes the service [`Seats`]: its methods, their attributes and their schemas.
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+pub static SEATS_SERVICE: ::traitwire::codegen::ServiceDescriptor = ::traitwire::codegen::ServiceDescriptor {
+    name: "Seats",
+    prefix: "seats",
+    docs: "",
+    compat: ::traitwire::codegen::Compat::Backward,
+    is_internal: false,
+    is_replicated: true,
+    methods: &[SeatsStub::BOOK],
+    reserved: &[],
+    fingerprint: 0x06098e4847b7caeb,
+    file: ::core::file!(),
+    line: ::core::line!(),
+};
+
+/// The methods of [`Seats`] over its state.
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+#[allow(missing_debug_implementations)]
+pub struct SeatsCalls<S>(::core::marker::PhantomData<fn() -> S>);
+
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+#[allow(unused_variables)]
+#[automatically_derived]
+impl<S: Seats + ::traitwire_raft::rsm::Snapshot> ::traitwire_raft::replicated::Replicated
+for SeatsCalls<S> {
+    type State = S;
+    fn services() -> ::std::vec::Vec<&'static ::traitwire::codegen::ServiceDescriptor> {
+        ::std::vec![& SEATS_SERVICE]
+    }
+    fn method(
+        name: &str,
+    ) -> ::core::option::Option<&'static ::traitwire::codegen::MethodDescriptor> {
+        SEATS_SERVICE.method(name)
+    }
+    fn check(
+        method: &str,
+        arguments: &str,
+    ) -> ::core::result::Result<(), ::traitwire::RpcError> {
+        match method {
+            "seats.book" => {
+                ::traitwire::codegen::check::<
+                    __SeatsMethods,
+                    1,
+                >(
+                    SeatsStub::BOOK,
+                    arguments,
+                    |arguments| { ::core::result::Result::Ok(()) },
+                )
+            }
+            _ => {
+                ::core::result::Result::Err(
+                    ::traitwire::codegen::unknown_method(&[&SEATS_SERVICE], method),
+                )
+            }
+        }
+    }
+    fn run(
+        state: &mut S,
+        cx: &::traitwire_raft::rsm::ApplyContext,
+        method: &str,
+        arguments: &str,
+    ) -> ::core::result::Result<
+        ::core::result::Result<::std::string::String, ::traitwire::RpcError>,
+        ::traitwire::RpcError,
+    > {
+        cx.enter(&SEATS_SERVICE, 3u32);
+        match method {
+            "seats.book" => {
+                ::traitwire::codegen::run::<
+                    __SeatsMethods,
+                    1,
+                >(
+                    SeatsStub::BOOK,
+                    arguments,
+                    |arguments| {
+                        cx
+                            .replied(
+                                method,
+                                ::core::result::Result::Ok(
+                                    <S as Seats>::book(state, arguments),
+                                ),
+                            )
+                    },
+                )
+            }
+            _ => {
+                ::core::result::Result::Err(
+                    ::traitwire::codegen::unknown_method(&[&SEATS_SERVICE], method),
+                )
+            }
+        }
+    }
+    fn answer(
+        state: &S,
+        cx: &::traitwire_raft::rsm::ApplyContext,
+        method: &str,
+        arguments: &str,
+    ) -> ::core::result::Result<
+        ::core::result::Result<::traitwire::codegen::Unwritten, ::traitwire::RpcError>,
+        ::traitwire::RpcError,
+    > {
+        cx.enter(&SEATS_SERVICE, 3u32);
+        match method {
+            _ => {
+                ::core::result::Result::Err(
+                    ::traitwire::codegen::unknown_method(&[&SEATS_SERVICE], method),
+                )
+            }
+        }
+    }
+    fn upgrade_service(
+        state: &mut S,
+        cx: &::traitwire_raft::rsm::ApplyContext,
+        service: &str,
+        to: u32,
+    ) {
+        if service == SEATS_SERVICE.version_name() {
+            cx.enter(&SEATS_SERVICE, 3u32);
+            <S as Seats>::convert(state, cx, to);
+        }
+    }
+}
+
+/// A node of the replicated service [`Seats`], opened with `SeatsReplica::open(config, state)`.
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+pub type SeatsReplica<S> = ::traitwire_raft::replicated::Replica<SeatsCalls<S>>;
+
+/// Serves [`Seats`] from memory, without a log: `SeatsServer::local(state)`.
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+pub type SeatsServer<S> = ::traitwire_raft::replicated::LocalServer<SeatsCalls<S>>;
+
+/// The client of [`Seats`]. Its methods are those of the trait, made as calls.
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+#[derive(::core::clone::Clone, ::core::fmt::Debug)]
+pub struct SeatsStub {
+    client: ::traitwire::RpcClient,
+}
+
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+impl SeatsStub {
+    /// Describes `seats.book`: its attributes and its schemas.
+    pub const BOOK: &'static ::traitwire::codegen::MethodDescriptor = &::traitwire::codegen::MethodDescriptor {
+        name: "seats.book",
+        aliases: &[],
+        docs: "",
+        idempotency: ::traitwire::codegen::Idempotency::None,
+        timeout_ms: ::core::option::Option::None,
+        retries: ::core::option::Option::None,
+        hedge_ms: ::core::option::Option::None,
+        detach: true,
+        urgent: false,
+        deprecated: ::core::option::Option::None,
+        parameters: ::traitwire::codegen::Parameters::Message,
+        arguments: |generator| {
+            __SeatsMethods::extensions().offer("Seats", generator);
+            ::traitwire::codegen::arguments_schema::<__SeatsMethods, 1>(generator)
+        },
+        reply: ::traitwire::codegen::reply_schema::<__SeatsMethods, 1>,
+        stream: ::core::option::Option::None,
+        error: ::core::option::Option::None,
+    };
+    /// Calls through `client`.
+    pub fn new(client: ::traitwire::RpcClient) -> Self {
+        Self { client }
+    }
+    /// Calls a cluster, of which it needs the URL of one node. The client finds the leader, and a command takes
+    /// effect once, however often it has to be sent.
+    ///
+    /// # Panics
+    /// Panics if the list of URLs is empty.
+    pub fn cluster<U: ::core::convert::Into<::std::string::String>>(
+        urls: impl ::core::iter::IntoIterator<Item = U>,
+    ) -> Self {
+        Self::new(::traitwire_raft::client::ClusterTransport::new(urls).into_client())
+    }
+    /// The client that carries the calls.
+    pub fn client(&self) -> &::traitwire::RpcClient {
+        &self.client
+    }
+    /// A stub for calls with `options`, such as a timeout or headers of their own.
+    pub fn with(&self, options: ::traitwire::CallOptions) -> Self {
+        Self::new(self.client.with(options))
+    }
+    pub async fn book(
+        &self,
+        booking: Booking,
+    ) -> ::core::result::Result<u32, ::traitwire::RpcError> {
+        ::traitwire::codegen::ask::<__SeatsMethods, 1>(&self.client, Self::BOOK, booking)
+            .await
+    }
+}
