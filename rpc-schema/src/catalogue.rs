@@ -18,6 +18,7 @@
 
 mod conflict;
 mod derive;
+pub(crate) mod extensions;
 mod field_numbers;
 pub(crate) mod fingerprint;
 mod identity;

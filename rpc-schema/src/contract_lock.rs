@@ -15,7 +15,7 @@ use crate::compat::{Contract, check_format};
 use crate::diff::{Finding, History, Rule, Severity, compare};
 use crate::documents::proto::{record_numbers, undocumented_files};
 
-/// The format of the lock files that this version writes, and the only one that it reads.
+/// The format of a lock file, unless its contract has format 2. Then the lock has format 2 too.
 pub const CONTRACT_LOCK_FORMAT: u32 = 1;
 
 /// The lock file of a program. New versions are compared with the contract in it.
@@ -109,7 +109,7 @@ impl ContractLock {
     /// # Errors
     /// Fails if the document has another format, or is not a lock.
     pub fn from_json(document: &Value) -> Result<Self, SchemaError> {
-        check_format(document, "lock", CONTRACT_LOCK_FORMAT)?;
+        check_format(document, "lock")?;
         let contract = document.get("contract").unwrap_or(&Value::Null);
         Contract::from_json(contract)?;
         let lock = Self::deserialize(document);
@@ -189,6 +189,7 @@ impl ContractLock {
         // An earlier version may have written the lock without numbers.
         record_numbers(&mut self.field_numbers, &self.contract);
         record_numbers(&mut self.field_numbers, &contract);
+        self.format = contract.format.max(CONTRACT_LOCK_FORMAT);
         self.contract = contract;
     }
 

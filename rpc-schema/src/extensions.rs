@@ -34,7 +34,7 @@ impl ServiceDescriptor {
         if let Some(method) = self.methods.first() {
             (method.arguments)(&mut generator);
         }
-        Slot::of(&generator).and_then(|slot| slot.extensions.get().cloned()).unwrap_or_default()
+        Slot::find(&generator).and_then(|slot| slot.extensions.get().cloned()).unwrap_or_default()
     }
 
     /// The name by which logs know the version of the service: the prefix, or the trait's name if there is no prefix.
@@ -77,7 +77,7 @@ impl ServiceExtensions {
     #[doc(hidden)]
     pub fn offer(self, service: &str, generator: &SchemaGenerator) {
         // A descriptor that is written by hand can list the methods of another service.
-        if let Some(slot) = Slot::of(generator).filter(|slot| slot.service == service) {
+        if let Some(slot) = Slot::find(generator).filter(|slot| slot.service == service) {
             slot.extensions.get_or_init(|| self);
         }
     }
@@ -97,7 +97,7 @@ struct Slot {
 }
 
 impl Slot {
-    fn of(generator: &SchemaGenerator) -> Option<&Self> {
+    fn find(generator: &SchemaGenerator) -> Option<&Self> {
         generator.settings().transforms.iter().find_map(|transform| transform.downcast_ref())
     }
 }

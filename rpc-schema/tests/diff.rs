@@ -1,11 +1,15 @@
 //! What `diff` finds between two contracts, and what it must not find.
 
+mod commands;
 mod golden;
 mod hidden;
 mod lock;
+mod program;
 mod random;
+mod state;
 mod trivial;
 mod types;
+mod versions;
 
 use serde_json::{Value, json};
 use traitwire_schema::Contract;

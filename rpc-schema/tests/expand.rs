@@ -103,7 +103,8 @@ fn each_mistake_in_the_versions_is_one_error() {
         `version` is for replicated services: add `replicated`, or remove it
         `oldest` is for replicated services: add `replicated`, or remove it
         `state` is for replicated services: add `replicated`, or remove it
-    "#]].assert_eq(&found.concat());
+    "#]]
+    .assert_eq(&found.concat());
 }
 
 #[test]
@@ -148,7 +149,8 @@ fn each_mistake_in_an_upgrade_method_is_one_error() {
         `two` is already the upgrade method: keep one, and tell the versions apart by its parameter
         the service `Seats` has only an upgrade method: add a command or a query
         only a replicated service has versions: remove `upgrade`, or add `replicated` to `#[service]`
-    "#]].assert_eq(&found.concat());
+    "#]]
+    .assert_eq(&found.concat());
 }
 
 #[test]

@@ -163,7 +163,7 @@ fn real_names(root: &Root, contract: &Contract, definitions: &Map<String, Value>
 }
 
 /// Decodes a name from a reference: a JSON pointer (RFC 6901, section 3) in a URL fragment (RFC 3986, section 3.5).
-fn decoded(name: &str) -> String {
+pub(super) fn decoded(name: &str) -> String {
     let mut bytes = Vec::new();
     let mut rest = name.as_bytes();
     while let [first, tail @ ..] = rest {

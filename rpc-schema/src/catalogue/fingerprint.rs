@@ -15,8 +15,9 @@ const EXPLANATIONS: [&str; 6] = ["$comment", "deprecated", "description", "examp
 const SETS: [&str; 3] = ["enum", "required", "type"];
 
 impl Catalogue {
-    /// The fingerprint, as hexadecimal digits. It depends on the contracts of all methods, but not on documentation or
-    /// on the order of services, methods and aliases. It detects mistakes, not attacks.
+    /// The fingerprint, as hexadecimal digits. It depends on the contracts of all methods and on the extensions of
+    /// services, but not on documentation or on the order of services, methods and aliases. It detects mistakes, not
+    /// attacks.
     pub fn fingerprint(&self) -> String {
         format!("{:032x}", fnv1a_128(self.canonical().to_string().as_bytes()))
     }
@@ -44,7 +45,9 @@ impl Catalogue {
             }
         }
         let types = self.types().iter().map(|(name, schema)| (name.clone(), canonical(schema)));
-        json!({ "methods": Value::Object(methods.into_iter().collect()), "types": types.collect::<Map<_, _>>() })
+        let extensions = self.recorded_extensions().into_iter().map(|(key, extensions)| (key, sorted(extensions)));
+        let types: Map<_, _> = types.chain(extensions).collect();
+        json!({ "methods": Value::Object(methods.into_iter().collect()), "types": types })
     }
 }
 

@@ -6,11 +6,15 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::catalogue::extensions::RecordedExtensions;
 use crate::catalogue::fingerprint::ordered;
 use crate::{Catalogue, Compat, Idempotency, MethodDescriptor, Parameters, SchemaError, ServiceDescriptor};
 
-/// The format of the contract documents that this version writes, and the only one that it reads.
+/// The format of a contract document, unless a service has a `version` above 1 or a `state`. Then the format is 2.
 pub const CONTRACT_FORMAT: u32 = 1;
+
+/// The format of a contract that records extensions, and of its lock. Programs that would ignore them refuse it.
+const EXTENDED_FORMAT: u32 = 2;
 
 /// The contract of all services of a program.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -22,6 +26,9 @@ pub struct Contract {
     /// The services, in the order in which they are served, internal ones last.
     pub services: Vec<ServiceContract>,
     /// The schemas of all named types. References to them read `#/$defs/Name`.
+    ///
+    /// In format 2, an entry such as `seats.Seats.service` is not a type: it has the versions and the state of the
+    /// service with that prefix and name.
     pub types: BTreeMap<String, Value>,
 }
 
@@ -102,11 +109,12 @@ impl Contract {
     fn with_schemas(catalogue: &Catalogue, convert: fn(&Value) -> Value) -> Self {
         let services = catalogue.services().iter().map(|service| service_contract(catalogue, service, convert));
         let types = catalogue.types().iter().map(|(name, schema)| (name.clone(), convert(schema)));
+        let extensions = catalogue.recorded_extensions();
         Self {
-            format: CONTRACT_FORMAT,
+            format: if extensions.is_empty() { CONTRACT_FORMAT } else { EXTENDED_FORMAT },
             fingerprint: catalogue.fingerprint(),
             services: services.collect(),
-            types: types.collect(),
+            types: types.chain(extensions).collect(),
         }
     }
 
@@ -115,9 +123,19 @@ impl Contract {
     /// # Errors
     /// Fails if the document has another format, or is not a contract.
     pub fn from_json(document: &Value) -> Result<Self, SchemaError> {
-        check_format(document, "contract", CONTRACT_FORMAT)?;
-        Self::deserialize(document)
-            .map_err(|error| SchemaError::Document(format!("it is not a valid contract: {error}")))
+        check_format(document, "contract")?;
+        let invalid = |error| SchemaError::Document(format!("it is not a valid contract: {error}"));
+        let contract = Self::deserialize(document).map_err(invalid)?;
+        for service in &contract.services {
+            contract.extensions(service).map_err(invalid)?;
+        }
+        Ok(contract)
+    }
+
+    /// The extensions of one of the services.
+    pub(super) fn extensions(&self, service: &ServiceContract) -> serde_json::Result<RecordedExtensions> {
+        let recorded = self.types.get(&RecordedExtensions::key(&service.prefix, &service.name));
+        recorded.map_or_else(|| Ok(RecordedExtensions::default()), RecordedExtensions::deserialize)
     }
 
     /// The service of this name.
@@ -146,6 +164,13 @@ impl Catalogue {
     }
 }
 
+impl ServiceContract {
+    /// See [`ServiceDescriptor::version_name`].
+    pub(super) fn version_name(&self) -> &str {
+        if self.prefix.is_empty() { &self.name } else { &self.prefix }
+    }
+}
+
 impl MethodContract {
     /// Whether `name` is this method's wire name or one of its aliases.
     pub fn answers_to(&self, name: &str) -> bool {
@@ -171,13 +196,13 @@ impl Exchange {
     }
 }
 
-/// Fails unless `document` has this format, before its content is parsed.
-pub(crate) fn check_format(document: &Value, kind: &str, format: u32) -> Result<(), SchemaError> {
+/// Fails unless `document` has a known format, before its content is parsed.
+pub(crate) fn check_format(document: &Value, kind: &str) -> Result<(), SchemaError> {
     match document.get("format").and_then(Value::as_u64) {
-        Some(found) if found == u64::from(format) => Ok(()),
-        Some(found) => {
-            Err(SchemaError::Document(format!("the {kind} has format {found}; this program reads format {format}")))
-        }
+        Some(found) if [CONTRACT_FORMAT, EXTENDED_FORMAT].map(u64::from).contains(&found) => Ok(()),
+        Some(found) => Err(SchemaError::Document(format!(
+            "the {kind} has format {found}; this program reads format {CONTRACT_FORMAT} or {EXTENDED_FORMAT}"
+        ))),
         None => Err(SchemaError::Document(format!("it is not a {kind}: the number `format` is missing"))),
     }
 }

@@ -9,18 +9,23 @@
 //!   objects, `variants.rs` enums, `values.rs` numbers, strings and lists.
 //! - `schema/shape.rs` says what a schema means, apart from how it is written, and `schema/bounds.rs` which bounds are
 //!   tighter.
+//! - For replicated services, `versions.rs` compares the versions. `commands.rs` and `state.rs` say what a change of a
+//!   message or of the state does to the nodes of a cluster.
 //! - `rule.rs` names the rules, `report.rs` writes reports.
 //!
 //! Two extensions say what JSON Schema cannot: `x-open-enum: true` on an enum with a variant for unknown values
 //! (`#[serde(other)]`), and `x-aliases: ["old"]` on a field with further names (`#[serde(alias = "old")]`).
 
+mod commands;
 mod fields;
 mod message;
 mod methods;
 mod report;
 mod rule;
+mod state;
 mod values;
 mod variants;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -63,7 +68,7 @@ pub struct Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// The compatibility level of the service forbids the change.
+    /// The compatibility level of the service forbids the change, or it would stop a node or lose its data.
     Error,
     /// The change is allowed, but may surprise.
     Warning,

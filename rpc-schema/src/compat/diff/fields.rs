@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::message::{Change, MessageDiff, NARROWED, Nulls, Role, WIDENED};
+use super::message::{Change, Detail, MessageDiff, NARROWED, Nulls, Role, WIDENED};
 use super::{Breaks, Effect, Rule};
 use crate::schema::shape::{More, Object, Shape, flatten};
 use crate::schema::{Definitions, Schema};
@@ -27,6 +27,34 @@ impl Field {
         let aliases = std::mem::take(&mut flat.aliases);
         let shape = Shape::from_flat(flat, definitions);
         Self { schema, shape, required: object.required.contains(name), default, aliases }
+    }
+
+    /// Whether the defaults of both fields only look different.
+    fn has_default_like(&self, other: &Self) -> bool {
+        match (&self.default, &other.default) {
+            // The default of a struct shows every field, so it changes whenever the struct gains one.
+            (Some(own), Some(other)) => {
+                self.shape.objects.iter().any(|object| !object.properties.is_empty()) && agree(own, other)
+            }
+            // A schema omits a default that `skip_serializing_if` skips, which is usually an empty value.
+            (Some(shown), None) | (None, Some(shown)) => {
+                ["0", "0.0", "false", "\"\"", "[]", "{}"].contains(&shown.to_string().as_str())
+            }
+            (None, None) => true,
+        }
+    }
+}
+
+/// Whether two values are equal, apart from fields that only one of them has.
+fn agree(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Object(one), Value::Object(other)) => {
+            one.iter().all(|(name, one)| other.get(name).is_none_or(|other| agree(one, other)))
+        }
+        (Value::Array(one), Value::Array(other)) => {
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| agree(one, other))
+        }
+        _ => one == other,
     }
 }
 
@@ -147,9 +175,11 @@ impl MessageDiff<'_> {
         let typed = !old.shape.any && !new.shape.any;
         let null_lost = typed && old.shape.null && !new.shape.null;
         let null_gained = typed && !old.shape.null && new.shape.null;
+        let detail = if null_lost || null_gained { Detail::None } else { Detail::Presence };
         let mut say = |rule, breaks: Breaks, what: String| {
             let describe = |field: &Field| format!("{}{}", if field.required { "" } else { "optional " }, field.shape);
-            self.report(Change::new(rule, breaks, path, what).was(describe(&old)).became(describe(&new)));
+            let change = Change::new(rule, breaks, path, what).with_detail(detail);
+            self.report(change.was(describe(&old)).became(describe(&new)));
         };
         // An `Option` may be absent and null: both at once are one change.
         match (old.required, new.required) {
@@ -168,7 +198,8 @@ impl MessageDiff<'_> {
         }
         if self.role == Role::Request && !old.required && !new.required && old.default != new.default {
             let what = format!("the absent field `{name}` means something else");
-            let mut change = Change::new(Rule::DefaultChanged, Effect::Warns, path, what);
+            let detail = if old.has_default_like(&new) { Detail::Presence } else { Detail::None };
+            let mut change = Change::new(Rule::DefaultChanged, Effect::Warns, path, what).with_detail(detail);
             change.old = old.default.as_ref().map(ToString::to_string);
             change.new = new.default.as_ref().map(ToString::to_string);
             self.report(change);
@@ -211,7 +242,9 @@ impl MessageDiff<'_> {
                 (Rule::TypeWidened, self.role.breaks(WIDENED), "its further keys may have any value")
             }
         };
-        self.report(Change::new(rule, breaks, path, what));
+        let is_map = [&old.more, &new.more].iter().any(|more| matches!(more, More::Map { .. }));
+        let detail = if is_map { Detail::None } else { Detail::Presence };
+        self.report(Change::new(rule, breaks, path, what).with_detail(detail));
     }
 
     /// Compares what the keys of two maps must match.
@@ -227,7 +260,8 @@ impl MessageDiff<'_> {
             _ => return self.undecided(path, "its keys must match another pattern"),
         };
         let what = format!("{} keys are allowed", if moved.narrowed { "fewer" } else { "more" });
-        let change = Change::new(rule, self.role.breaks(moved), path, what);
+        let detail = if old.is_some() && new.is_some() { Detail::Range } else { Detail::None };
+        let change = Change::new(rule, self.role.breaks(moved), path, what).with_detail(detail);
         self.report(change.was(old.unwrap_or("any key")).became(new.unwrap_or("any key")));
     }
 }

@@ -31,6 +31,7 @@ pub(super) enum Role {
 pub(super) struct Change {
     pub(super) rule: Rule,
     pub(super) effect: Effect,
+    pub(super) detail: Detail,
     pub(super) path: String,
     pub(super) old: Option<String>,
     pub(super) new: Option<String>,
@@ -38,9 +39,29 @@ pub(super) struct Change {
     pub(super) what: String,
 }
 
+/// What the rule of a change does not say, and the rules for replicated services need to know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Detail {
+    /// Nothing further.
+    None,
+    /// Other values are allowed, but each keeps its form, as in an integer of another width.
+    Range,
+    /// Only the presence of fields differs, in a value or in a default. Each value keeps its form.
+    Presence,
+    /// A number has another form: integer, or floating point of some width.
+    NumberForm,
+    /// A string has another format.
+    TextFormat,
+}
+
 impl Change {
     pub(super) fn new(rule: Rule, effect: impl Into<Effect>, path: &str, what: impl Into<String>) -> Self {
-        Self { rule, effect: effect.into(), path: path.to_owned(), old: None, new: None, what: what.into() }
+        let (effect, path, what) = (effect.into(), path.to_owned(), what.into());
+        Self { rule, effect, detail: Detail::None, path, old: None, new: None, what }
+    }
+
+    pub(super) fn with_detail(self, detail: Detail) -> Self {
+        Self { detail, ..self }
     }
 
     /// Says what was there before.
@@ -254,6 +275,13 @@ impl<'a> MessageDiff<'a> {
     /// Reports a change whose meaning is not known.
     pub(super) fn undecided(&mut self, path: &str, what: impl Into<String>) {
         self.report(Change::new(Rule::Undecided, Effect::Undecided, path, what));
+    }
+
+    /// Gives `detail` to all that `compare` reports.
+    pub(super) fn detailed(&mut self, detail: Detail, compare: impl FnOnce(&mut Self)) {
+        let first = self.changes.len();
+        compare(self);
+        self.changes[first..].iter_mut().for_each(|change| change.detail = detail);
     }
 
     pub(super) fn report(&mut self, change: Change) {

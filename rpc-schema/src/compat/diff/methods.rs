@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::commands::{NO_ERROR, Part};
 use super::message::{Change, MessageDiff, Role, Types};
-use super::{Breaks, Effect, Finding, History, Rule, Severity};
+use super::versions::{Step, Verdict};
+use super::{Breaks, Effect, Finding, History, Rule};
 use crate::Compat;
 use crate::compat::contract::{Contract, MethodContract, ServiceContract};
 use crate::references::target;
@@ -44,29 +46,33 @@ struct Subject<'a> {
     service: &'a str,
     level: Compat,
     method: Option<&'a str>,
-    /// Whether logs hold calls of the method, which every later version must be able to read.
-    is_logged: bool,
+    /// The step of the service, if the subject has commands whose calls the new program finds in a log.
+    step: Option<&'a Step<'a>>,
 }
 
 impl Comparison<'_> {
     fn old_service(&mut self, service: &ServiceContract) {
-        let subject = Subject { service: &service.name, level: service.compat, method: None, is_logged: false };
+        let subject = Subject { service: &service.name, level: service.compat, method: None, step: None };
         self.level(subject, service);
         self.reserved(subject, service);
+        let step = Step::new(service, self.old, self.new);
+        self.report_judged(subject, step.iter().flat_map(Step::changes));
+        let step = step.as_ref().filter(|step| step.continues());
         let is_gone = |method: &MethodContract| method.names().all(|name| self.new.method(name).is_none());
         let exists = self.new.service(&service.name).is_some() || service.methods.is_empty();
         if !exists && service.methods.iter().all(is_gone) {
             let what = format!("the service `{}` is gone with all its methods", service.name);
             let change = Change::new(Rule::Removed, Breaks::BACKWARD, &service.name, what);
-            let is_logged = service.methods.iter().any(|method| method.is_logged);
-            self.report(Subject { is_logged, ..subject }, change.was(&service.name));
+            let step = step.filter(|_| service.methods.iter().any(|method| method.is_logged));
+            self.report_part(Subject { step, ..subject }, Part::Name, change.was(&service.name));
             for method in &service.methods {
                 self.deprecation(Subject { method: Some(&method.name), ..subject }, method);
             }
             return;
         }
+        self.report_judged(subject, step.iter().flat_map(|step| step.state(&format!("{}.state", service.name))));
         for method in &service.methods {
-            let subject = Subject { method: Some(&method.name), is_logged: method.is_logged, ..subject };
+            let subject = Subject { method: Some(&method.name), step: step.filter(|_| method.is_logged), ..subject };
             let gone: Vec<&str> = method.names().filter(|name| self.new.method(name).is_none()).collect();
             for name in &gone {
                 let what = if gone.len() == method.names().count() {
@@ -74,10 +80,17 @@ impl Comparison<'_> {
                 } else {
                     format!("the name `{name}` does not reach the method any more")
                 };
-                self.report(subject, Change::new(Rule::Removed, Breaks::BACKWARD, name, what).was(name));
+                self.report_part(
+                    subject,
+                    Part::Name,
+                    Change::new(Rule::Removed, Breaks::BACKWARD, name, what).was(name),
+                );
             }
             match method.names().find_map(|name| self.new.method(name)) {
-                Some((_, new)) => self.method(subject, method, new),
+                Some((new_service, new)) => {
+                    self.command(subject, method, (new_service, new));
+                    self.method(subject, method, new);
+                }
                 None => self.deprecation(subject, method),
             }
         }
@@ -139,7 +152,7 @@ impl Comparison<'_> {
         let reaches_old = |method: &MethodContract| method.names().any(|name| self.old.method(name).is_some());
         let is_new = !service.methods.iter().any(reaches_old) && self.old.service(&service.name).is_none();
         let promised = self.old.counterpart(service).map_or(service.compat, |old| old.compat);
-        let subject = Subject { service: &service.name, level: promised, method: None, is_logged: false };
+        let subject = Subject { service: &service.name, level: promised, method: None, step: None };
         for name in service.methods.iter().flat_map(MethodContract::names) {
             if self.history.reserved.contains(name) && self.old.method(name).is_none() {
                 let what = format!("`{name}` was the name of a method that was removed, and is used again");
@@ -161,23 +174,38 @@ impl Comparison<'_> {
         }
     }
 
+    /// Compares what only a command has.
+    fn command(
+        &mut self,
+        subject: Subject<'_>,
+        old: &MethodContract,
+        (service, new): (&ServiceContract, &MethodContract),
+    ) {
+        let Some(step) = subject.step else { return };
+        if !new.is_logged {
+            let change = Change::new(Rule::CallChanged, Breaks::BACKWARD, &old.name, "it is not a command any more");
+            return self.report_part(subject, Part::Name, change);
+        }
+        self.report_judged(subject, step.beyond_schemas(old, new, service));
+    }
+
     fn method(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract) {
         self.idempotency(subject, old, new);
         self.call(subject, old, new);
         let path = |role: &str| format!("{}.{role}", old.name);
         let arguments = self.accepted_value(old, new).unwrap_or(&new.arguments).clone();
-        self.message(subject, Role::Request, &path("arguments"), (&old.arguments, &arguments));
-        self.message(subject, Role::Response, &path("reply"), (&old.reply, &new.reply));
+        self.message(subject, Part::Arguments, &path("arguments"), (&old.arguments, &arguments));
+        self.message(subject, Part::Reply, &path("reply"), (&old.reply, &new.reply));
         let (old, new, what) = match (&old.error, &new.error) {
             (None, None) => return,
             (Some(old), Some(new)) => {
-                return self.message(subject, Role::Response, &path("error"), (old, new));
+                return self.message(subject, Part::Error, &path("error"), (old, new));
             }
-            (Some(_), None) => ("its own error", "none", "it has no error of its own any more"),
-            (None, Some(_)) => ("none", "its own error", "it has an error of its own"),
+            (Some(_), None) => ("its own error", NO_ERROR, "it has no error of its own any more"),
+            (None, Some(_)) => (NO_ERROR, "its own error", "it has an error of its own"),
         };
         let change = Change::new(Rule::ErrorChanged, Effect::Warns, &path("error"), what);
-        self.report(subject, change.was(old).became(new));
+        self.report_part(subject, Part::Error, change.was(old).became(new));
     }
 
     fn idempotency(&mut self, subject: Subject<'_>, old: &MethodContract, new: &MethodContract) {
@@ -216,13 +244,13 @@ impl Comparison<'_> {
             (None, Some(after)) if self.accepted_value(old, new).is_some() => {
                 let what = "the only argument is a field now, which an old server does not know";
                 let change = change(Effect::Breaks(Breaks::FORWARD), what);
-                self.report(subject, change.was("the value").became(after.join(", ")));
+                self.report_part(subject, Part::Arguments, change.was("the value").became(after.join(", ")));
             }
             (before, _) => {
                 let words = ["fields by name or position", "one message"];
                 let [before, after] = if before.is_some() { words } else { [words[1], words[0]] };
                 let change = change(breaks, "the arguments are given in another way");
-                self.report(subject, change.was(before).became(after));
+                self.report_part(subject, Part::Arguments, change.was(before).became(after));
             }
         }
     }
@@ -240,21 +268,38 @@ impl Comparison<'_> {
         resolved(&new.arguments, &self.new.types).get("properties")?.get(name)
     }
 
-    fn message(&mut self, subject: Subject<'_>, role: Role, path: &str, (old, new): (&Value, &Value)) {
-        // The log holds arguments, and no replies.
-        let subject = Subject { is_logged: subject.is_logged && role == Role::Request, ..subject };
+    fn message(&mut self, subject: Subject<'_>, part: Part, path: &str, (old, new): (&Value, &Value)) {
+        let role = if part == Part::Arguments { Role::Request } else { Role::Response };
         for mut change in MessageDiff::compare(role, path, (old, self.old_types), (new, self.new_types)) {
             change.what = with_consequence(&change, role);
-            self.report(subject, change);
+            self.report_part(subject, part, change);
         }
     }
 
-    fn report(&mut self, subject: Subject<'_>, mut change: Change) {
+    /// Reports a change that only concerns clients and servers.
+    fn report(&mut self, subject: Subject<'_>, change: Change) {
+        self.push(subject, change, None);
+    }
+
+    /// Reports a change that also concerns the nodes of a cluster, if the subject is a command.
+    fn report_part(&mut self, subject: Subject<'_>, part: Part, change: Change) {
+        let verdict = subject.step.and_then(|step| step.judge(part, &change));
+        self.push(subject, change, verdict);
+    }
+
+    /// Reports changes that only concern the nodes of a cluster. The level is a promise to clients, and does not count.
+    fn report_judged(&mut self, subject: Subject<'_>, changes: impl IntoIterator<Item = (Change, Verdict)>) {
+        for (change, verdict) in changes {
+            self.push(Subject { level: Compat::None, ..subject }, change, Some(verdict));
+        }
+    }
+
+    fn push(&mut self, subject: Subject<'_>, mut change: Change, verdict: Option<Verdict>) {
         let mut severity = change.effect.severity(subject.level);
-        // No promise of the service can excuse that: a node that cannot read its log does not start.
-        if subject.is_logged && change.effect.breaks().backward {
-            severity = Severity::Error;
-            change.what += "; a node of the new version cannot read such calls in its log";
+        if let Some(verdict) = verdict {
+            // The most severe comes first.
+            severity = severity.min(verdict.severity);
+            change.what = format!("{}; {}", change.what, verdict.text);
         }
         self.findings.push(Finding {
             rule: change.rule,

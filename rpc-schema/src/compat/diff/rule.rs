@@ -86,7 +86,7 @@ rules! {
     ReservedName = (26, "reserved name"),
     /// A method is removed soon after its deprecation, or after an unknown time.
     DeprecatedBriefly = (27, "removed soon after deprecation"),
-    /// A service promises less compatibility than before.
+    /// A service promises less compatibility than before, or lacks a version that its clusters need.
     LevelLowered = (29, "compatibility level lowered"),
 }
 

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::message::{Change, MessageDiff, NARROWED, WIDENED};
+use super::message::{Change, Detail, MessageDiff, NARROWED, WIDENED};
 use super::{Effect, Rule};
 use crate::schema::bounds::{Moved, Number, count_moved, range_text};
 use crate::schema::shape::{Object, Shape, Text, fixed_count, kind};
@@ -95,6 +95,12 @@ impl MessageDiff<'_> {
     }
 
     fn numbers(&mut self, path: &str, old: &Number, new: &Number) {
+        let keeps_form = (old.is_integer && new.is_integer) || !old.is_other_type(new);
+        let detail = if keeps_form { Detail::Range } else { Detail::NumberForm };
+        self.detailed(detail, |diff| diff.number_ranges(path, old, new));
+    }
+
+    fn number_ranges(&mut self, path: &str, old: &Number, new: &Number) {
         let moved = old.moved_to(new);
         if !old.is_other_type(new) {
             let what = ["the bounds of its value are tighter", "the bounds of its value are looser"];
@@ -112,7 +118,8 @@ impl MessageDiff<'_> {
 
     fn texts(&mut self, path: &str, old: &Text, new: &Text) {
         self.counts(path, "letters", old.rules.length, new.rules.length);
-        self.optional(path, "the pattern", old.rules.pattern.clone(), new.rules.pattern.clone());
+        let (before, after) = (old.rules.pattern.clone(), new.rules.pattern.clone());
+        self.detailed(Detail::Range, |diff| diff.optional(path, "the pattern", before, after));
         let format = |text: &Text| {
             let rules = [&text.rules.content_encoding, &text.rules.content_media_type, &text.format];
             let words: Vec<&str> = rules.into_iter().flatten().map(String::as_str).collect();
@@ -121,7 +128,7 @@ impl MessageDiff<'_> {
         let (old, new) = (format(old), format(new));
         if old != new {
             let change = Change::new(Rule::FormatChanged, Effect::Warns, path, "the format has changed");
-            self.report(change.was(old).became(new));
+            self.report(change.with_detail(Detail::TextFormat).was(old).became(new));
         }
     }
 

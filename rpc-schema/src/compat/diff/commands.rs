@@ -1,0 +1,123 @@
+//! What a change of a command does to a cluster.
+//!
+//! The new program replays the calls that the old one has logged, and during an upgrade both apply every new call. So
+//! both must read the same arguments. Nodes also compare the replies of commands, and one that differs stops. They
+//! ignore texts in errors, the widths of integers, and fields that only one of them has.
+
+use super::message::{Change, Detail};
+use super::versions::{Step, Verdict};
+use super::{Effect, Rule, Severity};
+use crate::compat::contract::{MethodContract, ServiceContract};
+
+/// The part of a method that has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Part {
+    /// Its names, or its being a command.
+    Name,
+    Arguments,
+    Reply,
+    Error,
+}
+
+const UNREADABLE_LOG: &str = "a node of the new version cannot read such calls in its log";
+const NEW_COMMAND: &str = "keep this command as it was, and add a new command";
+
+impl Step<'_> {
+    /// The verdict on a change of a command. `None` if the nodes do not mind.
+    pub(super) fn judge(&self, part: Part, change: &Change) -> Option<Verdict> {
+        match part {
+            Part::Name => Some(Verdict::error(format!(
+                "{UNREADABLE_LOG}: keep it for as long as a log can hold them, and mark it `deprecated`"
+            ))),
+            Part::Arguments => self.arguments(change),
+            // Strings in errors are not compared.
+            Part::Error if change.detail == Detail::TextFormat => None,
+            Part::Reply | Part::Error => self.reply(change),
+        }
+    }
+
+    fn arguments(&self, change: &Change) -> Option<Verdict> {
+        let breaks = change.effect.breaks();
+        let needs_new_command = |harm: &str| Verdict::error(format!("{harm}: {NEW_COMMAND}"));
+        Some(match change.rule {
+            _ if breaks.backward => needs_new_command(UNREADABLE_LOG),
+            // Most bounds are only documented, and parsing does not enforce them.
+            Rule::BoundsLoosened => {
+                self.needs_version(Severity::Warning, "old nodes may treat the new values otherwise")
+            }
+            _ if breaks.forward => needs_new_command("old nodes cannot read new calls, whatever the version"),
+            Rule::OptionalFieldAdded | Rule::VariantAdded => {
+                self.needs_version(Severity::Note, "old nodes ignore it, so the states would differ")
+            }
+            Rule::FieldRemoved => self.needs_oldest("old entries would run without it"),
+            Rule::DefaultChanged if change.detail == Detail::Presence => return None,
+            Rule::VariantRemoved | Rule::DefaultChanged => needs_new_command("old entries would do something else"),
+            Rule::FormatChanged if change.detail != Detail::Range => {
+                needs_new_command("old and new nodes may read a call differently")
+            }
+            _ => return None,
+        })
+    }
+
+    fn reply(&self, change: &Change) -> Option<Verdict> {
+        const DIFFERS: &str = "a node stops if it answers an entry otherwise than the others";
+        if matches!(change.detail, Detail::Range | Detail::Presence) {
+            return None;
+        }
+        Some(match change.rule {
+            Rule::RequiredFieldAdded
+            | Rule::OptionalFieldAdded
+            | Rule::FieldRemoved
+            | Rule::FieldRenamed
+            | Rule::BoundsTightened
+            | Rule::BoundsLoosened => return None,
+            // The enum is no longer open, which only readers notice.
+            Rule::VariantRemoved if change.effect == Effect::Warns => return None,
+            Rule::VariantAdded => self.needs_version(Severity::Note, DIFFERS),
+            Rule::ErrorChanged if change.old.as_deref() == Some(NO_ERROR) => {
+                self.needs_version(Severity::Warning, DIFFERS)
+            }
+            Rule::VariantRemoved | Rule::ErrorChanged => self.needs_oldest("old entries must still give it"),
+            _ => Verdict::error(format!("{DIFFERS}, and old entries must give the old reply: {NEW_COMMAND}")),
+        })
+    }
+
+    /// The changes of a command that its schemas do not show. `new` belongs to `service`.
+    pub(super) fn beyond_schemas(
+        &self,
+        old: &MethodContract,
+        new: &MethodContract,
+        service: &ServiceContract,
+    ) -> Vec<(Change, Verdict)> {
+        let mut changes = self.codes(old, new);
+        changes.extend(self.moved(&old.name, service));
+        // Only a warning, because generated clients always send an object.
+        if old.accepts_value && !new.accepts_value {
+            let what = "the value of the first argument is no longer accepted alone";
+            let text = "a node cannot read such a call in its log: if any caller omits the object, add a new command";
+            let verdict = Verdict { severity: Severity::Warning, text: text.to_owned() };
+            changes.push((Change::new(Rule::CallChanged, Effect::Warns, &old.name, what), verdict));
+        }
+        changes
+    }
+
+    /// The variants of a command's own error that have another code.
+    fn codes(&self, old: &MethodContract, new: &MethodContract) -> Vec<(Change, Verdict)> {
+        let (Some(before), Some(after)) = (self.old.codes.get(&old.name), self.new.codes.get(&new.name)) else {
+            return Vec::new();
+        };
+        let changed = before.iter().filter_map(|(variant, code)| {
+            let new_code = after.get(variant).filter(|new_code| *new_code != code)?;
+            let slash = if variant.is_empty() { "" } else { "/" };
+            let path = format!("{}.error{slash}{variant}", old.name);
+            let change = Change::new(Rule::ErrorChanged, Effect::Warns, &path, "the error has another code");
+            let text = "nodes compare the codes of errors, also of old entries: keep the code, and add a variant for a \
+                new `version`";
+            Some((change.was(code).became(new_code), Verdict::error(text)))
+        });
+        changed.collect()
+    }
+}
+
+/// How a finding describes a method without an error of its own.
+pub(super) const NO_ERROR: &str = "none";

@@ -1,0 +1,109 @@
+//! What a change of a replicated state does to a cluster.
+//!
+//! The new program must read the snapshots of the old one, and lose nothing. Until the version rises, the old program
+//! must also read those of the new one: it receives them from upgraded nodes, and finds them when it returns.
+
+use super::message::{Change, Detail, MessageDiff, Role, Types};
+use super::versions::{Step, Verdict};
+use super::{Breaks, Effect, Rule, Severity};
+use crate::catalogue::extensions::{State, StateSchema};
+
+const NEW_FIELD: &str = "keep the field as it was, add another one with `#[serde(default)]`, and fill that in the \
+    upgrade method of a new `version`";
+const OLD_CANNOT_READ: &str = "the old program cannot read new snapshots";
+
+impl Step<'_> {
+    /// The changes of the state that matter. `path` names the state.
+    pub(super) fn state(&self, path: &str) -> Vec<(Change, Verdict)> {
+        match (&self.old.state, &self.new.state) {
+            (Some(old), Some(new)) if old != new => {
+                let mut changes = self.old_snapshots(path, old, new);
+                let mut more = self.new_snapshots(path, old, new);
+                more.retain(|(change, _)| changes.iter().all(|(known, _)| known.path != change.path));
+                changes.append(&mut more);
+                changes
+            }
+            (Some(_), None) => {
+                let change = Change::new(Rule::LevelLowered, Effect::Forbidden, path, "the option `state` is gone");
+                vec![(change, Verdict::error("nothing checks that snapshots stay readable: name the type again"))]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Compares what both programs read. What the old one writes is not enough: it may have found an older snapshot.
+    fn old_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, Verdict)> {
+        let changes = compare(Role::Request, path, &old.read, &new.read).into_iter();
+        changes.filter_map(|change| self.judge_reading(&change).map(|verdict| (change, verdict))).collect()
+    }
+
+    fn judge_reading(&self, change: &Change) -> Option<Verdict> {
+        const UNREADABLE: &str = "the new program cannot read old snapshots";
+        let breaks = change.effect.breaks();
+        let error = |harm: &str, remedy: &str| Verdict::error(format!("{harm}: {remedy}"));
+        Some(match change.rule {
+            Rule::FieldRenamed => error(
+                "snapshots hold the name, and both programs must read them",
+                "keep it with `#[serde(rename = \"..\")]`",
+            ),
+            Rule::RequiredFieldAdded => error(UNREADABLE, "give the field `#[serde(default)]`"),
+            Rule::MadeRequired if change.detail == Detail::Presence => error(UNREADABLE, "keep `#[serde(default)]`"),
+            Rule::VariantRemoved => self.needs_oldest("old snapshots may hold it"),
+            Rule::Closed if change.detail == Detail::Presence => error(UNREADABLE, "remove `deny_unknown_fields`"),
+            Rule::FieldRemoved if breaks.backward => error(UNREADABLE, "remove `deny_unknown_fields` first"),
+            Rule::Undecided => error("old snapshots may be unreadable", NEW_FIELD),
+            _ if breaks.backward => error(UNREADABLE, NEW_FIELD),
+            Rule::FieldRemoved if breaks.forward => error(
+                &format!("its data is dropped, and {OLD_CANNOT_READ}"),
+                "give the field `#[serde(default)]`, stop using it in a new `version`, and remove it in the release \
+                 that raises `oldest` to that version",
+            ),
+            Rule::FieldRemoved => self.needs_oldest("its data is dropped without an error"),
+            Rule::DefaultChanged if change.detail != Detail::Presence => error(
+                "a node that loads a snapshot without the field gets another state than its peers",
+                "keep the default, and set the value in the upgrade method of a new `version`",
+            ),
+            Rule::FormatChanged if change.detail != Detail::Range => {
+                error("the programs may read a snapshot differently", NEW_FIELD)
+            }
+            _ => return None,
+        })
+    }
+
+    /// Compares what the old program reads with what the new one writes.
+    fn new_snapshots(&self, path: &str, old: &State, new: &State) -> Vec<(Change, Verdict)> {
+        // A type with its own conversions may have two schemas that do not seem to fit each other.
+        let usual = compare(Role::Response, path, &old.read, old.written());
+        let key = |change: &Change| (change.rule, change.path.clone(), change.new.clone());
+        let changes = compare(Role::Response, path, &old.read, new.written()).into_iter();
+        let changes = changes.filter(|change| !usual.iter().any(|usual| key(usual) == key(change)));
+        let judged = changes.filter_map(|change| {
+            let verdict = self.judge_writing(&change)?;
+            Some((Change { effect: Breaks::FORWARD.into(), ..change }, verdict))
+        });
+        judged.collect()
+    }
+
+    /// A new version helps if the new program can avoid the change by not storing certain values.
+    fn judge_writing(&self, change: &Change) -> Option<Verdict> {
+        let error = |remedy: &str| Verdict::error(format!("{OLD_CANNOT_READ}, whatever the version: {remedy}"));
+        Some(match change.rule {
+            // An open enum reads the variant, but forgets it.
+            Rule::VariantAdded => self.needs_version(Severity::Note, "the old program cannot read it in a snapshot"),
+            _ if !change.effect.breaks().backward => return None,
+            // The old program refuses unknown fields, and each of them is a finding of its own.
+            Rule::Opened if change.detail == Detail::Presence => return None,
+            Rule::RequiredFieldAdded => error("remove `deny_unknown_fields` one release earlier"),
+            Rule::MadeOptional if change.detail == Detail::Presence => error("always write the field"),
+            Rule::TypeWidened if change.detail == Detail::NumberForm => error(NEW_FIELD),
+            Rule::OptionalFieldAdded | Rule::MadeOptional | Rule::TypeWidened | Rule::BoundsLoosened => {
+                self.needs_version(Severity::Note, "the old program cannot read the new values in a snapshot")
+            }
+            _ => error(NEW_FIELD),
+        })
+    }
+}
+
+fn compare(role: Role, path: &str, old: &StateSchema, new: &StateSchema) -> Vec<Change> {
+    MessageDiff::compare(role, path, (&old.schema, &Types::new(&old.types)), (&new.schema, &Types::new(&new.types)))
+}
