@@ -34,6 +34,10 @@ const WINDOW_BYTES: usize = 8 << 20;
 /// Smaller commands do not wait for that window. The session limits their number.
 const LARGE_COMMAND_BYTES: usize = 4 << 10;
 
+/// The most repeated attempts that are under way. They go alone, and cost a node far more than in a batch. If thousands
+/// that have timed out together came back at once, none would be answered in time again.
+const RETRIES_MAX: usize = 128;
+
 /// Carries calls of a [replicated service](crate::replicated) to the leader of its cluster. The generated stub makes
 /// one in `CounterStub::cluster(urls)`.
 ///
@@ -64,6 +68,8 @@ pub struct ClusterTransport {
     router: Router,
     /// A permit for each byte of [`WINDOW_BYTES`].
     window: Semaphore,
+    /// A permit for each of [`RETRIES_MAX`].
+    retries: Semaphore,
 }
 
 /// A command with a ticket, which may have been sent.
@@ -112,7 +118,11 @@ impl ClusterTransport {
     }
 
     fn discovering(discovery: Discovery) -> Self {
-        Self { router: Router::new(discovery), window: Semaphore::new(WINDOW_BYTES) }
+        Self {
+            router: Router::new(discovery),
+            window: Semaphore::new(WINDOW_BYTES),
+            retries: Semaphore::new(RETRIES_MAX),
+        }
     }
 
     /// Binds a client to a cluster: nodes of other clusters refuse its calls.
@@ -143,6 +153,7 @@ impl ClusterTransport {
         let mut tries = Tries::default();
         loop {
             self.router.settle(call.deadline).await?;
+            let turn = self.turn(!tries.is_first(), call.deadline).await;
             let (endpoint, route) = self.route(call, options);
             let batcher = may_batch(options, &tries).then_some(&endpoint.queries);
             let asked = pin!(async {
@@ -158,6 +169,7 @@ impl ClusterTransport {
             match self.router.call(&endpoint, &mut tries, call.deadline, asked).await {
                 Ok(outcome) => return outcome,
                 Err(error) => {
+                    drop(turn);
                     let error = tries.reason(error, call.deadline);
                     tries.pause(error.into(), call.deadline).await?;
                 }
@@ -186,6 +198,8 @@ impl ClusterTransport {
             if !may_be_executed(&ticketed) {
                 self.router.settle(call.deadline).await?;
             }
+            // A call without a ticket may have to wait for older ones, and must not keep their turn from them.
+            let turn = self.turn(ticketed.is_some(), call.deadline).await;
             let (endpoint, route) = self.route(call, options);
             let replied = match route {
                 Route::Leader(stub) => {
@@ -206,6 +220,7 @@ impl ClusterTransport {
                     }
                 }
             };
+            drop(turn);
             let mut error = match replied {
                 Ok(outcome) => return outcome,
                 // A refusal of this copy says nothing about an earlier one.
@@ -235,6 +250,12 @@ impl ClusterTransport {
             let error = if may_be_executed(&ticketed) { error.maybe_executed() } else { error };
             tries.pause(error, call.deadline).await?;
         }
+    }
+
+    /// Waits until an attempt that is a repeated one may be made, or until the deadline, at which it fails by itself.
+    async fn turn(&self, is_repeated: bool, deadline: Option<Instant>) -> Option<SemaphorePermit<'_>> {
+        let turn = || async { Ok::<_, RpcError>(self.retries.acquire().await.ok()) };
+        if is_repeated { Box::pin(within(deadline, turn())).await.ok()? } else { None }
     }
 
     /// Waits until the window has room for a large command.
