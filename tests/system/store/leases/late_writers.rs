@@ -31,7 +31,12 @@ async fn a_holder_that_was_stopped_writes_nothing() {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["::a_holder_that_was_stopped_writes_nothing", "--nocapture"]);
     let mut holder = Process::start(command.env(NODES, cluster.urls().join(","))).unwrap();
-    while !holder.next_line().await.expect("it ends after it has written").contains(HOLDS) {}
+    loop {
+        let Some(line) = holder.next_line().await else { panic!("{}", holder.failure("it has not written")) };
+        if line.contains(HOLDS) {
+            break;
+        }
+    }
 
     holder.signal("STOP").await;
     let rival = ClusterKvClient::new(cluster.urls(), 1);
