@@ -54,3 +54,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     node.serve(listener, async { drop(tokio::signal::ctrl_c().await) }).await?;
     Ok(())
 }
+
+/// Later releases must run the calls of this one as it does.
+#[test]
+fn the_history_holds() {
+    use traitwire_raft::replicated::assert_history_holds;
+    assert_history_holds::<CounterCalls<Counters>>("tests/history/counter", Counters::default, async |client| {
+        for by in [2, -5, i64::MIN] {
+            CounterStub::new(client.clone()).add("visits".to_owned(), by).await.unwrap();
+        }
+    });
+}

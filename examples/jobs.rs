@@ -104,3 +104,19 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     node.serve(listener, async { drop(tokio::signal::ctrl_c().await) }).await?;
     Ok(())
 }
+
+/// Later releases must run the calls of this one as it does.
+#[test]
+fn the_history_holds() {
+    use traitwire_raft::replicated::assert_history_holds;
+    assert_history_holds::<JobsCalls<Queue>>("tests/history/jobs", Queue::default, async |client| {
+        let jobs = JobsStub::new(client);
+        let number = jobs.add("print".to_owned()).await.unwrap();
+        for seconds in [1, 5, 5] {
+            jobs.take(seconds).await.unwrap();
+        }
+        for attempt in [1, 2, 2] {
+            let _recorded = jobs.finish(number, attempt).await;
+        }
+    });
+}

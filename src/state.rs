@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use traitwire::{KVError, RpcError, RpcResult, Version};
-use traitwire_raft::rsm::ApplyContext;
+use traitwire_raft::rsm::{ApplyContext, Digest};
 
 pub use self::events::{Events, KEPT_BYTES_MAX, Page, View, Watcher};
 use self::history::Event;
@@ -39,6 +39,8 @@ pub struct KvState {
     /// The keys in order. Only keys that are new or removed change it, so that most puts cost nothing here.
     names: BTreeSet<Box<str>>,
     leases: Leases,
+    /// The wrapping sum of [`record_hash`] over all keys. Nodes compare it in place of the keys.
+    sum: u64,
     /// The revision of the last command.
     revision: u64,
     /// Not a part of the state: what this node reports to watchers, and what the current command adds to it.
@@ -114,9 +116,11 @@ impl KvState {
     }
 
     fn write(&mut self, key: &str, value: &str, version: Version, lease: Option<u64>) -> PutReply {
-        let Self { store, changes, revision, .. } = self;
+        let Self { store, changes, revision, sum, .. } = self;
         let (version, result) = store.put_at(*revision, key, value, version, |previous| {
             changes.push(Event::new(*revision, key, version + 1, [Some(value), previous]));
+            let before = previous.map_or(0, |previous| record_hash(key, previous, version));
+            *sum = sum.wrapping_sub(before).wrapping_add(record_hash(key, value, version + 1));
         });
         if result.is_ok() {
             if version == 1 {
@@ -131,6 +135,7 @@ impl KvState {
     fn remove(&mut self, key: &str) -> Version {
         let Some((value, version)) = self.store.get(key) else { return 0 };
         self.changes.push(Event::new(self.revision, key, 0, [None, Some(value)]));
+        self.sum = self.sum.wrapping_sub(record_hash(key, value, version));
         let (_, removed) = self.store.remove(key, version);
         debug_assert_eq!(removed, Ok(()), "the key has this version");
         self.names.remove(key);
@@ -315,6 +320,11 @@ impl Kv for KvState {
         self.events.add(&mut self.changes);
         ended
     }
+}
+
+/// The hash of a key for comparisons. It leaves out the revision, which old snapshots lack.
+fn record_hash(key: &str, value: &str, version: Version) -> u64 {
+    Digest::hash(Digest::hash(version, key.as_bytes()), value.as_bytes())
 }
 
 /// The key in the arguments of a call, if it is short and comes first, as our clients write it. Escapes are not

@@ -76,3 +76,37 @@ macro_rules! seeded_bugs {
 }
 
 seeded_bugs!(RsmBug);
+
+/// Bugs of versions and of commands that panic.
+pub mod versions {
+    /// A bug in how a cluster changes its versions, or deals with a command that panics.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    #[non_exhaustive]
+    pub enum VersionBug {
+        /// A leader raises a version that only it knows.
+        RaiseWithoutAsking,
+        /// Commands run by the version of the program instead of that of the log.
+        ProgramVersionApplies,
+        /// The entry that raises a version does not run the upgrade.
+        UpgradeLeftOut,
+        /// A snapshot does not hold the versions of the services.
+        SnapshotForgetsVersions,
+        /// A node goes on with the state that a panic has left.
+        PanicWithoutRebuild,
+    }
+
+    impl VersionBug {
+        /// Those that show in upgrades.
+        pub const OF_UPGRADES: &[Self] = &[
+            Self::RaiseWithoutAsking,
+            Self::ProgramVersionApplies,
+            Self::UpgradeLeftOut,
+            Self::SnapshotForgetsVersions,
+        ];
+
+        /// Those that show when commands panic.
+        pub const OF_PANICS: &[Self] = &[Self::PanicWithoutRebuild];
+    }
+
+    seeded_bugs!(VersionBug);
+}

@@ -31,8 +31,9 @@ pub enum FatalError {
     /// The state of this node differs from that of a majority.
     #[error(
         "up to index {index} the replies of this node's state machine differ from those of the nodes {agreed:?}, which \
-         are a majority: its state cannot be trusted. Start it again: if it ends again, its snapshot is wrong, and it \
-         must be left out. The cluster needs only a majority of nodes"
+         are a majority: its state cannot be trusted. If it runs another program than they do, start theirs: a command \
+         may change its rules only with a new `version` of its service. Otherwise start it again, and with an empty \
+         folder if it ends again"
     )]
     Diverged {
         /// The index at which the digests differ.
@@ -53,8 +54,8 @@ pub enum FatalError {
     },
     /// A snapshot cannot be restored.
     #[error(
-        "snapshot {index} cannot be restored: {error}. Bring back its file as it was written, or leave this node out: \
-         the cluster needs only a majority of nodes"
+        "snapshot {index} cannot be restored: {error}. If the program has changed, start the previous one: a new one \
+         must still read the old state. Otherwise bring back the file as it was written, or leave this node out"
     )]
     Snapshot {
         /// The last index in the snapshot.
@@ -62,11 +63,10 @@ pub enum FatalError {
         /// Why it cannot be restored.
         error: Arc<io::Error>,
     },
-    /// A command has panicked. Every node runs the same commands, so all of them stop.
+    /// A command has panicked here and not on a majority, or before the cluster could declare commands void.
     #[error(
-        "the command at index {index} has panicked: {command}. It stops every node. Start a version of this \
-         program in which it does not panic, or let every node skip it: `traitwire debug recover DIR \
-         --skip-entry {index}`"
+        "the command at index {index} has panicked: {command}. Start a version of this program in which it does not \
+         panic. If it has stopped every node, each can also skip it: `traitwire debug recover DIR --skip-entry {index}`"
     )]
     CommandPanicked {
         /// The index of the command.

@@ -13,47 +13,60 @@
 //!   applied everything that was committed by then.
 //! - With a [`Ticket`] a command takes effect once, however often it is sent. The `sessions` are a part of the state.
 //! - A snapshot replaces the log once that has grown. Commands continue meanwhile.
-//! - From time to time the nodes compare their replies. A node whose replies differ from those of a majority stops,
-//!   since it would answer wrongly; see `compare`.
+//! - About once a second the nodes compare their replies, and less often their states; see [`Digest`]. A node whose
+//!   replies differ from those of a majority stops, since it would answer wrongly.
+//! - The version of each service is a part of the state, and rises once all members know the next one.
+//! - A command that panics on a majority is void: the nodes rebuild their state without it.
 
 mod apply;
 mod calls;
+mod clock;
 mod config;
 mod context;
+mod decision;
+pub(crate) mod digest;
 mod entry;
 mod error;
 mod join;
+mod known_commands;
 mod large;
+mod lead;
 mod open;
+pub(crate) mod program;
+mod progress;
+mod saved;
 mod state_machine;
+pub(crate) mod version;
 mod waiters;
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use serde_json::value::to_raw_value;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use traitwire::CallContext;
 use traitwire::sync::Mutex;
 
-use self::apply::Applier;
-use self::apply::applied::Applied;
 pub(crate) use self::apply::sessions::REPLIES_MAX;
 use self::apply::sessions::SessionNames;
-use self::apply::state::{PanickedCommand, Replica};
-use self::calls::commands::KnownCommands;
-use self::context::LogClock;
+use self::apply::state::Replica;
+use self::apply::{Applier, Start, StopRequest};
+use self::clock::LogClock;
 use self::entry::Action;
 pub(crate) use self::entry::runs_command;
+use self::known_commands::KnownCommands;
 use self::large::LargeAnswers;
+use self::lead::Lead;
+use self::progress::Progress;
 use self::waiters::Waiters;
 use crate::core::ClientRefusal;
 use crate::rules;
 use crate::services::raft::Index;
-use crate::services::rsm::{ReplyErr, StateCheck, Ticket};
+use crate::services::rsm::{ReplyErr, StateCheck, Ticket, VersionsReply};
 use crate::{ApplyStream, FatalError, RaftError, RaftHandle};
 
 pub(crate) use apply::replay::{check_state, replay, skip_head};
@@ -62,8 +75,14 @@ pub use calls::limits::{WAIT_MAX, time_for};
 pub(crate) use calls::limits::{deadline, deadline_within};
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use context::ApplyContext;
+pub use digest::Digest;
 pub use error::OpenError;
+pub use program::program_versions;
 pub use state_machine::{InvalidInput, RawStateMachine, Snapshot, StateMachine};
+pub use version::MACHINERY;
+
+/// How long a node that stops waits for its last snapshot.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// A state machine on the log of a [`RaftHandle`] node.
 ///
@@ -85,8 +104,9 @@ pub struct RsmHandle<M> {
     clock: LogClock,
     commands: KnownCommands,
     large: LargeAnswers,
-    applied: Arc<Applied>,
-    check: watch::Receiver<Option<StateCheck>>,
+    progress: Arc<Progress>,
+    lead: Arc<Lead>,
+    stops: mpsc::Sender<StopRequest>,
     ended: watch::Receiver<Option<Result<(), FatalError>>>,
 }
 
@@ -99,26 +119,24 @@ impl<M> fmt::Debug for RsmHandle<M> {
 impl<M: RawStateMachine> RsmHandle<M> {
     /// Runs `machine`, which is in its initial state, on the entries of `apply_stream`.
     pub fn start(raft: Arc<RaftHandle>, apply_stream: ApplyStream, machine: M, config: RsmConfig) -> Arc<Self> {
-        Self::start_with(raft, apply_stream, Replica::new(machine, BTreeSet::new()), config)
+        let start = Start::new(Replica::new(machine, BTreeSet::new()), raft.newest_snapshot().is_some());
+        Self::start_with(raft, apply_stream, start, config)
     }
 
-    fn start_with(
-        raft: Arc<RaftHandle>,
-        apply_stream: ApplyStream,
-        replica: Replica<M>,
-        config: RsmConfig,
-    ) -> Arc<Self> {
-        let sessions = replica.session_names();
-        let (clock, commands) = (replica.clock.clone(), replica.commands.clone());
-        let panicked = replica.panicked.clone();
-        let replica = Arc::new(Mutex::new(replica));
+    fn start_with(raft: Arc<RaftHandle>, apply_stream: ApplyStream, start: Start<M>, config: RsmConfig) -> Arc<Self> {
+        let sessions = start.replica.session_names();
+        let (clock, commands) = (start.replica.clock.clone(), start.replica.commands.clone());
         let waiters = Waiters::default();
-        let applied = Arc::new(Applied::default());
-        let (check_in, check) = watch::channel(None);
         let (ended_in, ended) = watch::channel(None);
+        let (stops, stop_requests) = mpsc::channel(1);
         raft.check_snapshots(Replica::<M>::check);
-        let applier = Applier::new(raft.clone(), replica.clone(), waiters.clone(), applied.clone(), check_in, config);
-        let applying = tokio::spawn(applier.run(apply_stream));
+        let applier = Applier::new(raft.clone(), start, waiters.clone(), config);
+        let (replica, progress) = (applier.replica.clone(), applier.progress.clone());
+        let reporting = progress.clone();
+        raft.report_with(move || reporting.report());
+        let applying = tokio::spawn(applier.run(apply_stream, stop_requests));
+        let lead = Arc::new(Lead::new(raft.clone(), progress.clone(), clock.clone()));
+        let leading = tokio::spawn(lead.clone().run());
         let (waiting, node) = (waiters.clone(), raft.clone());
         tokio::spawn(async move {
             let result = match applying.await {
@@ -126,14 +144,12 @@ impl<M: RawStateMachine> RsmHandle<M> {
                 Err(error) if error.is_panic() => {
                     waiting.close(&stopping());
                     node.stop().await;
-                    Err(match panicked.get().cloned() {
-                        Some(PanickedCommand { index, command }) => FatalError::CommandPanicked { index, command },
-                        None => FatalError::MachinePanicked,
-                    })
+                    Err(FatalError::MachinePanicked)
                 }
                 // The runtime is shutting down.
                 Err(_) => return,
             };
+            leading.abort();
             if let Err(error) = &result {
                 tracing::error!("the state machine has ended: {error}");
             }
@@ -141,7 +157,20 @@ impl<M: RawStateMachine> RsmHandle<M> {
         });
         let session_key = (fastrand::u64(..), fastrand::u64(..));
         let large = LargeAnswers::default();
-        Arc::new(Self { raft, replica, waiters, sessions, session_key, clock, commands, large, applied, check, ended })
+        Arc::new(Self {
+            raft,
+            replica,
+            waiters,
+            sessions,
+            session_key,
+            clock,
+            commands,
+            large,
+            progress,
+            lead,
+            stops,
+            ended,
+        })
     }
 
     /// Begins a session for tickets. Its name is random, so that nobody can use the session of another client.
@@ -175,12 +204,22 @@ impl<M: RawStateMachine> RsmHandle<M> {
 
     /// The index up to which this node has applied the log.
     pub fn applied_index(&self) -> Index {
-        self.applied.index()
+        self.progress.applied.index()
     }
 
     /// The last comparison of this node's state with those of the others. `None` until there was one.
     pub fn state_check(&self) -> Option<StateCheck> {
-        *self.check.borrow()
+        self.progress.view.lock().check
+    }
+
+    /// The versions that this node works by, and those that its program can run.
+    pub fn versions(&self) -> VersionsReply {
+        self.progress.versions()
+    }
+
+    /// Keeps the cluster from raising its versions, or allows that again. See [`NodeConfig::hold_version`].
+    pub fn hold_version(&self, holds: bool) {
+        self.progress.holds_version.store(holds, Ordering::Relaxed);
     }
 
     /// The number of commands that wait here for their replies.
@@ -188,9 +227,16 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.waiters.len()
     }
 
-    /// Ends all waits, and stops the node.
+    /// Ends all waits, and stops the node. It saves a snapshot first if its next start would otherwise spend more time
+    /// on the log than on loading one.
     pub async fn stop(&self) {
         self.waiters.close(&stopping());
+        let (request, prepared) = oneshot::channel();
+        // The request is dropped once it is done, and also if the task has ended.
+        let prepare = async { self.stops.send(request).await.is_ok() && prepared.await.is_ok() };
+        if !self.progress.is_rebuilding() && tokio::time::timeout(STOP_WAIT_MAX, prepare).await.is_err() {
+            tracing::warn!("stops without a snapshot, which was not saved in {STOP_WAIT_MAX:?}");
+        }
         self.raft.stop().await;
     }
 
@@ -257,7 +303,6 @@ fn hash_of(value: impl Hash) -> u64 {
 }
 
 fn locked<M>(replica: &Mutex<Replica<M>>) -> MutexGuard<'_, Replica<M>> {
-    // Only a panic of the state machine can poison the lock. The applier has then ended, and the node with it.
     replica.lock()
 }
 

@@ -1,5 +1,6 @@
 //! Rules that state machines and their clients follow. Each holds unless a test has seeded the bug that breaks it.
 
+use crate::bugs::versions::{self, VersionBug};
 use crate::bugs::{RsmBug, has};
 
 /// Whether the ids of entries are drawn from all 64 bits. A reply finds its caller by that id.
@@ -50,4 +51,29 @@ pub(crate) fn numbers_each_command() -> bool {
 /// Whether a command is refused while a voter does not know it. Ignoring it would make the states differ.
 pub(crate) fn refuses_unknown_commands() -> bool {
     !has(RsmBug::UnknownCommandIgnored)
+}
+
+/// Whether a version is raised only once all members know it. The others would stop at its entry.
+pub(crate) fn raises_once_all_know() -> bool {
+    !versions::has(VersionBug::RaiseWithoutAsking)
+}
+
+/// Whether commands run by the version in the log. A new program also runs old entries.
+pub(crate) fn runs_by_the_logs_version() -> bool {
+    !versions::has(VersionBug::ProgramVersionApplies)
+}
+
+/// Whether the entry that raises a version runs the upgrade method.
+pub(crate) fn upgrades_the_state() -> bool {
+    !versions::has(VersionBug::UpgradeLeftOut)
+}
+
+/// Whether a snapshot includes the versions. A node that restores it must go on by the same rules.
+pub(crate) fn snapshots_include_versions() -> bool {
+    !versions::has(VersionBug::SnapshotForgetsVersions)
+}
+
+/// Whether a node rebuilds its state after a panic, which may have left it half changed.
+pub(crate) fn rebuilds_after_a_panic() -> bool {
+    !versions::has(VersionBug::PanicWithoutRebuild)
 }

@@ -235,6 +235,7 @@ impl Serve {
             .election_timeout(self.options.election_timeout)
             .heartbeat(self.options.heartbeat);
         (config.peers, config.bootstrap, config.join) = (peers, self.bootstrap, join);
+        config.holds_version = self.options.hold_version;
         config.http = tls.map(Tls::renewing_http_client);
         config.check().map_err(|error| {
             let argument = match &error {

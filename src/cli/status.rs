@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use traitwire::{Code, RpcClient, RpcError};
 use traitwire_kv::services::kv::KvStub;
 use traitwire_kv::services::member::{MemberInfo, Members as _, MembersStub};
-use traitwire_kv::services::rsm::{Agreement, Rsm, RsmStub, StateCheck, StatusReply};
+use traitwire_kv::services::rsm::{Agreement, Rsm, RsmStub, StateCheck, StatusReply, VersionInfo, VersionsReply};
 
 use super::arguments::{Endpoints, seconds};
 use super::failure::Failure;
@@ -20,8 +20,8 @@ const ANY_KEY: &str = "status";
 /// Show the role and the progress of each node.
 ///
 /// Shows the nodes of --endpoints and all other members of their cluster. A message behind the URL of a node means that
-/// it needs attention. A server that keeps its keys in memory belongs to no cluster and has the role `memory`. See also
-/// `traitwire member list`.
+/// it needs attention. A server that keeps its keys in memory belongs to no cluster and has the role `memory`. A last
+/// line, on standard error, has the version of each service. See also `traitwire member list`.
 ///
 /// Exit codes: 0 all nodes answer, and one of them knows a leader; 1 a node does not answer, or none knows a leader; 2
 /// wrong usage. With --json, each node is one line: its status, or `{"url","error":{"code","message"}}`. If none knows
@@ -40,7 +40,8 @@ pub(super) struct Status {
 
 /// The answer of a server.
 enum Answer {
-    Node(Box<StatusReply>),
+    /// A node, with its versions if its program has any.
+    Node(Box<StatusReply>, Option<VersionsReply>),
     Memory,
 }
 
@@ -55,13 +56,16 @@ impl Status {
         let others = self.other_members(&given, &answers).await;
         answers.extend(self.ask_all(others).await?);
         self.print(&answers)?;
+        if let Some(versions) = versions(&answers).filter(|_| !self.json) {
+            note(readable(&versions));
+        }
         let clusters: BTreeSet<_> = nodes(&answers).filter_map(|status| status.cluster_id).collect();
         if clusters.len() > 1 {
             note("warning: these nodes belong to different clusters, and a client of all of them would mix their data");
         }
         let all_answered = answers.iter().all(|(_, answer)| answer.is_ok());
         let knows_leader = |answer: &Answer| match answer {
-            Answer::Node(status) => status.leader.is_some(),
+            Answer::Node(status, _) => status.leader.is_some(),
             Answer::Memory => true,
         };
         if !answers.iter().any(|(_, answer)| answer.as_ref().is_ok_and(knows_leader)) {
@@ -89,7 +93,7 @@ impl Status {
     /// The members of the cluster that are not among the given servers.
     async fn other_members(&self, given: &[(String, RpcClient)], answers: &Answers) -> Vec<(String, RpcClient)> {
         let id = |answer: &Result<Answer, RpcError>| match answer {
-            Ok(Answer::Node(status)) => Some(status.id),
+            Ok(Answer::Node(status, _)) => Some(status.id),
             Ok(Answer::Memory) | Err(_) => None,
         };
         let ids: Vec<_> = answers.iter().filter_map(|(_, answer)| id(answer)).collect();
@@ -117,13 +121,16 @@ impl Status {
         }
         for (url, answer) in answers {
             match answer {
-                Ok(Answer::Node(status)) if self.json => {
+                Ok(Answer::Node(status, versions)) if self.json => {
                     let mut line = serde_json::to_value(status).map_err(Failure::new)?;
                     line["url"] = json!(url);
                     line["lag"] = json!(lag(status, newest));
+                    if let Some(VersionsReply { versions, holds_version, .. }) = versions {
+                        (line["versions"], line["holds_version"]) = (json!(versions), json!(holds_version));
+                    }
                     print_line(line)?;
                 }
-                Ok(Answer::Node(status)) => {
+                Ok(Answer::Node(status, _)) => {
                     print_line(format_args!("{}{url}{}", row(status, newest), warning(status)))?;
                 }
                 Ok(Answer::Memory) if self.json => print_line(json!({ "url": url, "role": "memory" }))?,
@@ -144,20 +151,44 @@ impl Status {
 /// The nodes that have answered.
 fn nodes(answers: &Answers) -> impl Iterator<Item = &StatusReply> {
     answers.iter().filter_map(|(_, answer)| match answer {
-        Ok(Answer::Node(status)) => Some(&**status),
+        Ok(Answer::Node(status, _)) => Some(&**status),
         Ok(Answer::Memory) | Err(_) => None,
     })
 }
 
 async fn ask(client: RpcClient) -> Result<Answer, RpcError> {
-    match RsmStub::new(client.clone()).status().await {
-        Ok(status) => Ok(Answer::Node(Box::new(status))),
+    let stub = RsmStub::new(client.clone());
+    match stub.status().await {
+        Ok(status) => Ok(Answer::Node(Box::new(status), stub.versions().await.ok())),
         Err(error) if error.code() == Code::Unimplemented => {
             KvStub::new(client).get(ANY_KEY).await?;
             Ok(Answer::Memory)
         }
         Err(error) => Err(error),
     }
+}
+
+/// The versions of the cluster, and what keeps it from raising them.
+fn versions(answers: &Answers) -> Option<String> {
+    let nodes = answers.iter().filter_map(|(_, answer)| match answer {
+        Ok(Answer::Node(status, versions)) => Some((status, versions.as_ref())),
+        Ok(Answer::Memory) | Err(_) => None,
+    });
+    let (_, furthest) = nodes.clone().filter(|(_, it)| it.is_some()).max_by_key(|(status, _)| status.applied_index)?;
+    let describe = |VersionInfo { name, version, .. }: &VersionInfo| {
+        let has_next = |it: &VersionsReply| it.versions.iter().any(|it| it.name == *name && it.newest > *version);
+        let ids = |is_meant: &dyn Fn(Option<&VersionsReply>) -> bool| {
+            let meant = nodes.clone().filter(|(_, versions)| is_meant(*versions));
+            meant.map(|(status, _)| status.id.to_string()).collect::<Vec<_>>().join(", ")
+        };
+        let (ready, holding) = (ids(&|it| it.is_some_and(has_next)), ids(&|it| it.is_some_and(|it| it.holds_version)));
+        match (ready.is_empty(), holding.is_empty()) {
+            (true, _) => format!("{name} {version}"),
+            (false, true) => format!("{name} {version} (nodes that know the next: {ready})"),
+            (false, false) => format!("{name} {version} (nodes that know the next: {ready}; held by: {holding})"),
+        }
+    };
+    Some(format!("versions: {}", furthest?.versions.iter().map(describe).collect::<Vec<_>>().join(", ")))
 }
 
 /// The number of entries that some node has and this one has yet to apply.
@@ -177,7 +208,8 @@ fn warning(status: &StatusReply) -> String {
         }
         Some(StateCheck { agreement: Agreement::Agreed, .. }) | None => String::new(),
     };
-    states + &problem
+    // A node that has a problem names the difference in it.
+    if problem.is_empty() { states } else { problem }
 }
 
 fn row(status: &StatusReply, newest: Option<u64>) -> String {

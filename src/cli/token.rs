@@ -1,6 +1,7 @@
 //! `traitwire token`: the file with the tokens of callers that have no certificate.
 
 use std::io;
+use std::num::NonZeroU8;
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::{digest, rand};
@@ -91,10 +92,16 @@ struct TokenFile {
     path: PathBuf,
 }
 
+/// The newest format of the file.
+const FORMAT: u64 = 1;
+
 /// The contents of the file.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Tokens {
+    /// A file without a number has format 1. It is written without one, since the first programs refuse the field.
+    #[serde(default, rename = "format", skip_serializing)]
+    _format: Option<NonZeroU8>,
     pub(super) tokens: Vec<Entry>,
 }
 
@@ -160,6 +167,12 @@ fn from_hex(text: &str) -> Option<Hash> {
 impl Tokens {
     /// Reads the text of a file.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let format = serde_json::from_str::<serde_json::Value>(text).ok().and_then(|file| file.get("format")?.as_u64());
+        if let Some(format) = format.filter(|format| *format > FORMAT) {
+            return Err(format!(
+                "it has format {format}, and this program reads up to format {FORMAT}: use a newer one"
+            ));
+        }
         let parsed: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
         for (place, Entry { name, sha256, .. }) in parsed.tokens.iter().enumerate() {
             if from_hex(sha256).is_none() {
@@ -282,5 +295,12 @@ mod tests {
     #[test]
     fn a_hash_is_the_one_that_other_programs_compute() {
         assert_eq!(to_hex(&hash("abc")), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
+    }
+
+    #[test]
+    fn a_file_of_a_newer_format_is_refused_by_its_number() {
+        assert!(Tokens::parse(r#"{"tokens":[]}"#).is_ok() && Tokens::parse(r#"{"format":1,"tokens":[]}"#).is_ok());
+        let refused = Tokens::parse(r#"{"groups":[],"format":2}"#).err().unwrap();
+        assert!(refused.contains("format 2, and this program reads up to format 1"), "{refused}");
     }
 }

@@ -3,6 +3,9 @@
 use serde_json::json;
 use traitwire_kv::index::SERVICES;
 use traitwire_kv::kv_raft::raft::PROTOCOL;
+use traitwire_kv::kv_raft::server::KvMachine;
+use traitwire_kv::services::rsm::VersionInfo;
+use traitwire_raft::rsm::program_versions;
 use traitwire_schema::Catalogue;
 
 use super::failure::Failure;
@@ -10,8 +13,9 @@ use super::output::print_line;
 
 /// Print the version of this program.
 ///
-/// With --json, also the protocol between nodes and the fingerprint of all services. Nodes of one cluster should have
-/// the same ones, except during an upgrade.
+/// With --json, also the protocol between nodes, the fingerprint of all services, and the oldest and the newest version
+/// of the store (`Kv`) and of the machinery below it (`rsm`). Nodes of one cluster should have the same ones, except
+/// during an upgrade.
 ///
 /// Exit codes: 0 printed; 2 wrong usage.
 #[derive(clap::Args)]
@@ -29,7 +33,11 @@ impl Version {
             return Ok(0);
         }
         let fingerprint = Catalogue::new(SERVICES).map_err(Failure::new)?.fingerprint();
-        print_line(json!({ "version": version, "protocol": PROTOCOL, "fingerprint": fingerprint }))?;
+        let range = |it: VersionInfo| json!({ "name": it.name, "oldest": it.oldest, "newest": it.newest });
+        let versions: Vec<_> = program_versions::<KvMachine>().into_iter().map(range).collect();
+        print_line(
+            json!({ "version": version, "protocol": PROTOCOL, "fingerprint": fingerprint, "versions": versions }),
+        )?;
         Ok(0)
     }
 }

@@ -49,7 +49,7 @@ impl Needs {
 }
 
 /// Calls that need no keys.
-const WITHOUT_KEYS: [&str; 2] = ["member.list", "member.watch"];
+const WITHOUT_KEYS: [&str; 3] = ["member.list", "member.watch", "rsm.versions"];
 
 /// Finds out what a call of the caller `owner` needs.
 pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {

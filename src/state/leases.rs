@@ -149,6 +149,11 @@ impl Leases {
         self.by_id.iter().map(|(id, lease)| (*id, lease.ttl_ms, lease.due_ms))
     }
 
+    /// What nodes compare of each lease: its id, its times, the number of its keys and its owner.
+    pub(super) fn outline(&self) -> Vec<(u64, u64, u64, usize, Option<&str>)> {
+        self.by_id.iter().map(|(id, it)| (*id, it.ttl_ms, it.due_ms, it.keys.len(), it.owner.as_deref())).collect()
+    }
+
     /// The owner of each lease that has one.
     pub(super) fn owners(&self) -> impl Iterator<Item = (u64, &str)> {
         self.by_id.iter().filter_map(|(id, lease)| Some((*id, lease.owner.as_deref()?)))

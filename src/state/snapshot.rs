@@ -1,4 +1,5 @@
-//! Snapshots of the state: a line of JSON for each key, and for everything else.
+//! Snapshots of the state: a line of JSON for each key, and for everything else. Their format has the version of the
+//! service, which the head of the snapshot names.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Read};
@@ -6,10 +7,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use traitwire::Version;
-use traitwire_raft::rsm::Snapshot;
+use traitwire_raft::rsm::{Digest, Snapshot};
 
-use super::KvState;
 use super::leases::Leases;
+use super::{KvState, record_hash};
 use crate::store::{Found, Store};
 
 /// The greatest length of a line. No command is that long.
@@ -77,11 +78,13 @@ impl Snapshot for KvState {
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
         let (mut store, mut leases, mut names, mut revision) = (Store::new(), Leases::default(), Vec::new(), 0);
+        let mut sum = 0_u64;
         for_each_line(snapshot, |line| match line {
             // Version 0 marks a missing key, which must stay out of `names`.
             Line::Key(KeyLine(_, _, 0, _)) => {}
             Line::Key(KeyLine(key, value, version, revision)) => {
                 store.insert(&key, Found { value: &value, version, revision });
+                sum = sum.wrapping_add(record_hash(&key, &value, version));
                 names.push(key.into_boxed_str());
             }
             Line::Other(OtherLine::Revision(last)) => revision = last,
@@ -92,12 +95,17 @@ impl Snapshot for KvState {
         let events = Arc::clone(&self.events);
         events.restart(revision);
         // A set that is made of all keys at once is sorted first, which is faster than inserting them one by one.
-        *self = Self { store, names: BTreeSet::from_iter(names), leases, revision, events, changes: Vec::new() };
+        *self = Self { store, names: BTreeSet::from_iter(names), leases, sum, revision, events, changes: Vec::new() };
         Ok(())
     }
 
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
         for_each_line(snapshot, |_| {})
+    }
+
+    fn add_to_digest(&self, digest: &mut Digest) {
+        digest.add("keys", &self.sum);
+        digest.add("leases", &self.leases.outline());
     }
 }
 

@@ -137,7 +137,7 @@ async fn a_leader_hands_over_before_it_ends() {
     cluster.finish().await;
 }
 
-/// `GET /status` returns what its schema says.
+/// `GET /status` returns the replies of `rsm.status` and `rsm.versions`.
 #[tokio::test]
 async fn a_status_is_there_to_be_read() {
     let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
@@ -151,6 +151,7 @@ async fn a_status_is_there_to_be_read() {
         "cluster_id",
         "commands",
         "commit_index",
+        "holds_version",
         "id",
         "incarnation",
         "last_log_index",
@@ -158,6 +159,7 @@ async fn a_status_is_there_to_be_read() {
         "role",
         "snapshot_index",
         "term",
+        "versions",
     ];
     assert_eq!(fields, expected);
     assert_eq!((&status["id"], &status["role"]), (&json!(leader), &json!("leader")));

@@ -48,14 +48,22 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() {
     upgrade(&mut machines, 1, &traitwire()).await;
     stage(&mut machines, "an old leader and a new follower", &[2, 3]).await;
     upgrade(&mut machines, 2, &traitwire()).await;
-    // The old node has to catch up with what only new nodes have written.
-    upgrade(&mut machines, 3, &old).await;
-    stage(&mut machines, "a new leader and an old follower", &[1, 2]).await;
+    // The old program returns to a folder of the new one, and catches up with what only new nodes have written.
+    upgrade(&mut machines, 1, &old).await;
     upgrade(&mut machines, 3, &traitwire()).await;
+    stage(&mut machines, "a new leader and an old follower", &[2, 3]).await;
+    upgrade(&mut machines, 1, &traitwire()).await;
     stage(&mut machines, "new nodes", &[1, 2, 3]).await;
+    for id in machines.ids() {
+        let applied = machines.status_when(id, "running", |_| true).await.applied_index;
+        let is_compared = |status: &StatusReply| status.state_check.is_some_and(|check| check.index > applied);
+        let check = machines.status_when(id, "compared by version 2", is_compared).await.state_check;
+        promised!(check.is_some_and(|check| check.agreement == Agreement::Agreed), "node {id} reports {check:?}");
+    }
 
     stop.store(true, Ordering::Relaxed);
-    workers.join_all().await;
+    let longest = workers.join_all().await.into_iter().max();
+    println!("the longest round of a get and two puts took {longest:?}");
     assert!(failing.await.unwrap() > 0, "no command has failed with an error");
     machines.settled().await;
     machines.kill_all().await;
@@ -67,6 +75,13 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() {
     machines.check(&machines.ids()).await;
     machines.settled().await;
     recorder.check();
+
+    // The version has risen, so the old program must not go on with a folder that it only half understands.
+    machines.kill(1).await;
+    machines.program = Program::Store(old);
+    machines.start_together(&[1], |_| Vec::new()).await;
+    let (code, log) = machines.ended(1).await;
+    promised!(code == Some(1) && log.contains("format 2"), "the old program has ended with {code:?}:\n{log}");
 
     let history = recorder.history();
     let outcomes = || history.operations().iter().filter_map(|it| it.completion.as_ref()).map(|(_, outcome)| outcome);
@@ -94,7 +109,7 @@ async fn stop_node(machines: &mut Machines, id: u64) {
     promised!(code == Some(0), "node {id} has ended with {code:?}:\n{log}");
 }
 
-/// Lets one of `leaders` lead for [`STAGE_ENTRIES`] entries of one term, until all nodes have agreed on their state.
+/// Lets one of `leaders` lead for [`STAGE_ENTRIES`] entries of one term, which all nodes apply.
 async fn stage(machines: &mut Machines, name: &str, leaders: &[u64]) {
     let led = async {
         loop {
@@ -105,46 +120,51 @@ async fn stage(machines: &mut Machines, name: &str, leaders: &[u64]) {
                 process.ended().await;
                 process.restart().await;
             } else if let Some(first) = machines.status(leader).await.filter(|status| status.leader == Some(leader))
-                && agree_in_term(machines, &first).await
+                && apply_in_term(machines, &first).await
             {
                 return;
             }
         }
     };
-    within(STAGE_TIME_MAX, format!("agreement of {name}"), led).await;
+    within(STAGE_TIME_MAX, format!("the entries of {name}"), led).await;
     machines.write(&machines.ids(), name).await;
 }
 
-/// Waits for a comparison well after this status of a leader. Returns false if the term ends before it.
-async fn agree_in_term(machines: &mut Machines, first: &StatusReply) -> bool {
+/// Waits until all nodes are well past this status of a leader. Returns false if the term ends before that.
+async fn apply_in_term(machines: &mut Machines, first: &StatusReply) -> bool {
     loop {
-        let mut all_agree = true;
+        let mut all_are_past = true;
         for id in machines.ids() {
             promised!(machines.running.get_mut(&id).unwrap().is_running(), "node {id} has stopped");
             let status = machines.status(id).await;
             if status.as_ref().is_some_and(|status| status.term > first.term) {
                 return false;
             }
-            let check = status.and_then(|status| status.state_check);
+            let check = status.as_ref().and_then(|status| status.state_check);
             promised!(check.is_none_or(|check| check.agreement == Agreement::Agreed), "node {id} reports {check:?}");
-            all_agree &= check.is_some_and(|check| check.index >= first.last_log_index + STAGE_ENTRIES);
+            all_are_past &= status.is_some_and(|status| status.applied_index >= first.last_log_index + STAGE_ENTRIES);
         }
-        if all_agree {
+        if all_are_past {
             return true;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// Competes with other workers for a key. Each second put names a version that is out of date.
-async fn put_and_get(client: Arc<RecordedClient>, worker: u64, stop: Arc<AtomicBool>) {
+/// Competes with other workers for a key. Each second put names a version that is out of date. Returns the longest
+/// round.
+async fn put_and_get(client: Arc<RecordedClient>, worker: u64, stop: Arc<AtomicBool>) -> Duration {
+    let mut longest = Duration::ZERO;
     let key = format!("key-{}", worker % KEYS);
     for round in (0_u64..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+        let began = std::time::Instant::now();
         let version = client.get(&key).await.map_or(0, |(_, version)| version);
         for copy in 0..2 {
             let _recorded = client.put(&key, &format!("{worker} {round} {copy}"), version).await;
         }
+        longest = longest.max(began.elapsed());
     }
+    longest
 }
 
 /// Runs commands that are in the log although they end with an error, and returns how many did.

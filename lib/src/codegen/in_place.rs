@@ -76,7 +76,7 @@ pub fn run<M: InPlace<INDEX, Error = RpcError>, const INDEX: usize>(
     arguments: &str,
     call: impl for<'a> FnOnce(M::Borrowed<'a>) -> RpcResult<M::Reply>,
 ) -> RpcResult<RpcResult<String>> {
-    let result = with_arguments::<M, INDEX, _>(method, arguments, call)?;
+    let result = with_arguments::<M, INDEX, _>(method, &decode::logged(method, arguments), call)?;
     Ok(result.and_then(|reply| encode_reply(method, &reply)))
 }
 
@@ -87,7 +87,7 @@ pub fn run_typed<M: InPlace<INDEX>, const INDEX: usize>(
     status: Status<M::Error>,
     call: impl for<'a> FnOnce(M::Borrowed<'a>) -> Result<M::Reply, M::Error>,
 ) -> RpcResult<RpcResult<String>> {
-    Ok(match with_arguments::<M, INDEX, _>(method, arguments, call)? {
+    Ok(match with_arguments::<M, INDEX, _>(method, &decode::logged(method, arguments), call)? {
         Ok(reply) => encode_reply(method, &reply),
         Err(error) => Err(typed_error(method, status, error)),
     })

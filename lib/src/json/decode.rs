@@ -9,6 +9,8 @@ mod integers;
 mod round_trip;
 mod strict;
 
+use std::borrow::Cow;
+
 use serde::Serialize;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, IgnoredAny};
 use serde_json::Value;
@@ -33,6 +35,17 @@ where
         return decode_message(method, &message);
     }
     decode_message(method, json)
+}
+
+/// The arguments of a command in a log. A value alone was sent while the method had only its first parameter.
+#[inline]
+pub(crate) fn logged<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, str> {
+    match method.parameters {
+        Parameters::Fields([first, _, ..]) if !json.trim_ascii_start().starts_with('{') => {
+            as_field(first, json).map_or(Cow::Borrowed(json), Cow::Owned)
+        }
+        Parameters::Fields(_) | Parameters::Message => Cow::Borrowed(json),
+    }
 }
 
 /// Decodes arguments that may borrow from their text. `None` if they do not fit, or if only [`arguments`] can tell.

@@ -4,6 +4,7 @@ mod contents;
 mod error;
 mod file;
 mod folder;
+mod read_back;
 mod reader;
 mod recover;
 
@@ -11,5 +12,6 @@ pub use contents::{Contents, Kind};
 pub use error::BackupError;
 pub use file::{Summary, Writer};
 pub use folder::{NewNode, RestoredNode, restore};
+pub(crate) use read_back::ReadBack;
 pub use reader::Reader;
 pub use recover::{Recovered, recover, skip_entry};

@@ -95,9 +95,9 @@ impl<R: Read> Reader<R> {
         if seed != u32_at(&fixed, 20) {
             return damaged(16, "the checksum of the header is wrong");
         }
-        let header = serde_json::from_slice(&text).map_err(|error| BackupError::Damaged {
+        let header = crate::storage::format::read(&text, 1).map_err(|error| BackupError::Damaged {
             offset: HEADER_FIXED as u64,
-            what: format!("the header is not valid: {error}"),
+            what: format!("the header {error}"),
         })?;
         Ok(Self {
             file,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::error::BackupError;
 use super::folder::{begin, cluster_id, founder, membership};
 use crate::core::Op;
-use crate::rsm::{RawStateMachine, replay, runs_command};
+use crate::rsm::{RawStateMachine, check_state, replay, runs_command};
 use crate::services::raft::{ClusterId, Index, NodeId, Payload, SnapshotMeta, Term};
 use crate::storage::wal::{Wal, WalConfig, owner};
 use crate::storage::{Disk, Identity, IdentityFile, RealDisk, StorageError, Unfinished};
@@ -102,7 +102,7 @@ pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovere
     };
     let continues = Unfinished::read(&*disk)?.is_some();
     Unfinished::Recovery.mark(&*disk)?;
-    if let Err(error) = snapshots.save(&snapshot, &mut state) {
+    if let Err(error) = snapshots.save_checked(&snapshot, &mut state, &check_state::<M>) {
         if !continues && snapshots.newest().as_ref() == before {
             // The folder is as it was, and its cluster may still come back.
             let _left_marked_as_unfinished = Unfinished::done(&*disk);

@@ -58,6 +58,8 @@ pub(super) struct Node {
     voted_at: Time,
     /// The position of the newest installed snapshot.
     install_position: Position,
+    /// Entries up to here do not trail a snapshot, because some programs can no longer apply them.
+    pub(super) obsolete: Index,
     /// What waits for the disk, with the position that it needs.
     held: Vec<(Position, Held)>,
     /// What the current step persists.
@@ -109,6 +111,7 @@ impl Node {
             vote_position: 0,
             voted_at: now,
             install_position: 0,
+            obsolete: 0,
             held: Vec::new(),
             ops: Vec::new(),
             effects: Effects::default(),
@@ -226,6 +229,7 @@ impl Node {
         }
         let RaftConfig { trailing_entries, trailing_bytes_max, .. } = self.config;
         let mut index = self.log.before_trailing(snapshot.last_index, trailing_entries, trailing_bytes_max);
+        index = index.max(self.obsolete.min(snapshot.last_index));
         // A transfer may take minutes. If the entries after it were removed meanwhile, its receiver would
         // need yet another snapshot, and might never catch up.
         if let Some(sent) = sent.filter(|sent| *sent < index)

@@ -9,6 +9,7 @@
 //! The core knows only the description of a snapshot. Its bytes are on the disk, and the host adds them when
 //! it sends a piece.
 
+use super::Core;
 use super::io::Request;
 use super::leader::Leadership;
 use super::node::Node;
@@ -17,6 +18,13 @@ use super::replication::{excuse_while_busy, measure};
 use crate::services::raft::{
     Index, InstallSnapshotArgs, InstallSnapshotReply, NodeId, Round, SnapshotBytes, SnapshotProgress,
 };
+
+impl Core {
+    /// Lets the next snapshots remove the entries up to an index, even if nodes that are behind lack them.
+    pub(crate) fn note_obsolete(&mut self, index: Index) {
+        self.node.obsolete = self.node.obsolete.max(index);
+    }
+}
 
 impl Leadership {
     /// Sends the next piece of a snapshot. Which snapshot that is, and where the piece begins, is up to

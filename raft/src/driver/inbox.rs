@@ -6,7 +6,7 @@ use tokio::sync::{mpsc, oneshot};
 use traitwire::{RpcError, RpcResult};
 
 use crate::core::{ChangeResult, Core, EntrySpan, MembershipChange, ProposalResult, ReadResult, Reply, Request, Sent};
-use crate::services::raft::{Command, Entry, Membership, NodeId, SnapshotMeta};
+use crate::services::raft::{Command, Entry, Index, Membership, NodeId, SnapshotMeta};
 use crate::storage::StorageError;
 
 /// The greatest number of messages that wait for the driver.
@@ -41,8 +41,8 @@ pub(crate) enum Inbound {
     Propose { commands: Vec<Command>, callback: ProposalCallback },
     /// A caller wants to read.
     Read { answer: oneshot::Sender<ReadResult> },
-    /// A snapshot is on the disk.
-    SnapshotSaved(SnapshotMeta),
+    /// A snapshot is on the disk. Entries up to `obsolete` must not stay in the log for nodes that are behind.
+    SnapshotSaved { snapshot: SnapshotMeta, obsolete: Index },
     /// The received part of a snapshot has been removed from the disk.
     SnapshotGivenUp,
     /// A caller wants to hand over the leadership. It is notified once this node does not lead.

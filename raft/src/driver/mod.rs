@@ -39,9 +39,8 @@ use super::core::{
 };
 use super::storage::{EntryAccess, SnapshotAccess, StorageError};
 use crate::outbound::PeerTransport;
-use crate::services::raft::{AppendEntriesReply, Index, NodeId};
+use crate::services::raft::{Index, NodeId};
 use crate::shared::contacts::Contacts;
-use crate::shared::digests::Digests;
 use crate::shared::metrics::RaftMetrics;
 use crate::shared::problems::Problems;
 
@@ -68,7 +67,6 @@ pub(super) struct Driver {
     /// The last known leader.
     last_leader: Option<NodeId>,
     peers: Peers,
-    digests: Arc<Digests>,
     problems: Arc<Problems>,
     status: watch::Sender<Status>,
     apply_stream: mpsc::Sender<Committed>,
@@ -96,7 +94,6 @@ pub(super) struct Driver {
 /// The parts of a driver.
 pub(super) struct Parts {
     pub(super) core: Core,
-    pub(super) digests: Arc<Digests>,
     pub(super) problems: Arc<Problems>,
     pub(super) storage: Box<dyn super::storage::Storage>,
     pub(super) snapshots: SnapshotAccess,
@@ -133,7 +130,6 @@ impl Driver {
             metrics,
             last_leader: None,
             peers: Peers::new(parts.transport, parts.snapshots, sender, parts.contacts),
-            digests: parts.digests,
             problems: parts.problems,
             status,
             apply_stream: parts.apply_stream,
@@ -231,9 +227,6 @@ impl Driver {
                     if let Some(took) = round_trip {
                         self.note_round_trip(from, took);
                     }
-                    if let Reply::Append(AppendEntriesReply { digest: Some(digest), .. }) = &reply {
-                        self.digests.hear(from, *digest);
-                    }
                     self.step(Input::Reply { from, reply });
                 }
                 Inbound::Failed { to, sent } => self.step(Input::Failed { to, sent }),
@@ -265,7 +258,10 @@ impl Driver {
                     self.reads.insert(token, answers);
                     self.step(Input::Read(token));
                 }
-                Inbound::SnapshotSaved(snapshot) => self.step(Input::SnapshotSaved(snapshot)),
+                Inbound::SnapshotSaved { snapshot, obsolete } => {
+                    self.core.note_obsolete(obsolete);
+                    self.step(Input::SnapshotSaved(snapshot));
+                }
                 Inbound::SnapshotGivenUp => self.step(Input::SnapshotGivenUp),
                 Inbound::Transfer { to, handed_over } => {
                     self.transfers.retain(|waiting| !waiting.is_closed());

@@ -1,5 +1,6 @@
 //! The handle of a node, with which the rest of a program uses it.
 
+mod machine;
 mod propose;
 pub(crate) mod snapshot_reader;
 
@@ -15,11 +16,10 @@ use tokio::time::Instant;
 use crate::core::{ChangeResult, Committed, Core, EntrySpan, MembershipChange, RaftConfig, RaftRole, ReadResult, Time};
 use crate::driver::{APPLY_BATCHES_MAX, DiskWatch, Driver, Inbound, Inbox, Parts, Status};
 use crate::error::{ChangeError, FatalError, RaftError};
-use crate::inbound::{OwnedCheck, RaftService, ServiceParts};
+use crate::inbound::{OwnedCheck, RaftService, Reporter, ServiceParts};
 use crate::outbound::PeerTransport;
 use crate::services::raft::{Command, Index, Membership, NodeId, Payload, RaftServer, Term};
 use crate::shared::contacts::Contacts;
-use crate::shared::digests::Digests;
 use crate::shared::membership::KnownMembership;
 use crate::shared::metrics::RaftMetrics;
 use crate::shared::problems::Problems;
@@ -52,7 +52,8 @@ pub struct RaftHandle {
     pub(crate) snapshots: SnapshotAccess,
     entries: EntryAccess,
     pub(crate) snapshot_check: Arc<OwnedCheck>,
-    digests: Arc<Digests>,
+    reporter: Arc<Reporter>,
+    transport: Arc<dyn PeerTransport>,
     id: NodeId,
     pub(crate) membership: watch::Receiver<Arc<KnownMembership>>,
     service: Arc<RaftService>,
@@ -112,16 +113,15 @@ impl RaftHandle {
         let contacts = Arc::new(Contacts::default());
         let (inbox, driver_end) = Inbox::new();
         let (apply_stream, applied) = mpsc::channel(APPLY_BATCHES_MAX);
-        let digests = Arc::new(Digests::default());
+        let reporter = Arc::new(Reporter::new());
         let problems = Arc::new(Problems::default());
         let metrics = Arc::new(RaftMetrics::default());
         let (driver, status, membership) = Driver::new(Parts {
             core,
-            digests: digests.clone(),
             problems: problems.clone(),
             storage,
             snapshots: snapshots.clone(),
-            transport,
+            transport: transport.clone(),
             inbox: driver_end,
             apply_stream,
             origin: Instant::now(),
@@ -149,7 +149,7 @@ impl RaftHandle {
             status: status.clone(),
             snapshots: snapshots.clone(),
             snapshot_check: snapshot_check.clone(),
-            digests: digests.clone(),
+            reporter: reporter.clone(),
         });
         let raft = Self {
             inbox,
@@ -159,7 +159,8 @@ impl RaftHandle {
             snapshots,
             entries,
             snapshot_check,
-            digests,
+            reporter,
+            transport,
             id,
             membership,
             service,
@@ -195,11 +196,6 @@ impl RaftHandle {
     /// What this node counts.
     pub fn metrics(&self) -> &RaftMetrics {
         &self.metrics
-    }
-
-    /// The digests of the states of this node and of the others.
-    pub(crate) fn digests(&self) -> &Arc<Digests> {
-        &self.digests
     }
 
     /// The server for the `raft` methods, which the other nodes call.
@@ -321,11 +317,6 @@ impl RaftHandle {
     /// The members of the cluster, to read and to watch for changes.
     pub fn membership(&self) -> watch::Receiver<Arc<KnownMembership>> {
         self.membership.clone()
-    }
-
-    /// Whether no other node belongs to the cluster.
-    pub(crate) fn is_alone(&self) -> bool {
-        self.membership.borrow().membership.nodes().len() <= 1
     }
 
     /// Stops the node for a reason that forbids it to continue.

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::RaftHandle;
 use crate::driver::Inbound;
 use crate::services::raft::{Index, SnapshotMeta};
-use crate::storage::{Snapshots, StorageError};
+use crate::storage::{Saving, Snapshots, StorageError};
 
 /// The size of one read.
 const SNAPSHOT_READ_BYTES: usize = 1 << 20;
@@ -34,7 +34,8 @@ impl fmt::Debug for SnapshotReader {
 pub struct Superseded(Arc<AtomicBool>);
 
 impl Superseded {
-    /// Whether the snapshot was replaced. [`ApplyStream`](crate::ApplyStream) returns the newer snapshot next.
+    /// Whether the snapshot was replaced. [`ApplyStream`](crate::ApplyStream) returns the newer snapshot later. Entries
+    /// that come before it belong to the replaced one, and must not be applied to another state.
     pub fn get(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
@@ -81,6 +82,18 @@ impl RaftHandle {
     /// # Errors
     /// If the disk fails. The previous snapshot stays, and the node continues.
     pub async fn save_snapshot(&self, index: Index, state: impl Read + Send + 'static) -> Result<(), StorageError> {
+        self.save_as(index, state, Saving { check: None, is_paced: true }, 0).await
+    }
+
+    /// The same with a choice of how it is saved. Entries up to `obsolete` leave the log, even if nodes that are behind
+    /// lack them.
+    pub(crate) async fn save_as(
+        &self,
+        index: Index,
+        state: impl Read + Send + 'static,
+        saving: Saving,
+        obsolete: Index,
+    ) -> Result<(), StorageError> {
         // Other nodes may have committed entries that are not on the disk of this one yet.
         let mut status = self.status.clone();
         let _stopped = status.wait_for(|status| status.durable_index >= index).await.is_err();
@@ -89,9 +102,9 @@ impl RaftHandle {
         let Some(meta) = meta else { return Ok(()) };
         let logged = self.metrics().logged_bytes.clone();
         let before = logged.get();
-        match self.snapshots.save(meta, state, move || logged.get() - before).await {
+        match self.snapshots.save(meta, state, saving, move || logged.get() - before).await {
             Ok(saved) => {
-                let _stopped = self.inbox.send(Inbound::SnapshotSaved(saved?)).await;
+                let _stopped = self.inbox.send(Inbound::SnapshotSaved { snapshot: saved?, obsolete }).await;
             }
             Err(panic) if panic.is_panic() => std::panic::resume_unwind(panic.into_panic()),
             // The runtime is shutting down.
@@ -100,8 +113,13 @@ impl RaftHandle {
         Ok(())
     }
 
+    /// The newest snapshot on the disk.
+    pub(crate) fn newest_snapshot(&self) -> Option<SnapshotMeta> {
+        self.snapshots.snapshots.newest()
+    }
+
     /// Reads the state in a snapshot. This blocks. It fails if a newer snapshot has replaced this one, which
-    /// [`ApplyStream`](crate::ApplyStream) returns next; see [`SnapshotReader::superseded`].
+    /// [`ApplyStream`](crate::ApplyStream) returns later; see [`SnapshotReader::superseded`].
     pub fn read_snapshot(&self, meta: SnapshotMeta) -> SnapshotReader {
         SnapshotReader::new(self.snapshots.snapshots.clone(), meta)
     }

@@ -20,13 +20,13 @@ use super::core::{DiskSpace, Reply, Request, TERM_JUMP_MAX};
 use super::driver::{Inbound, Inbox};
 use super::storage::{Completed, SnapshotAccess, StorageError};
 use super::{COMMAND_BYTES_MAX, KnownMembership, Profile, Status};
-use crate::outbound::{PROTOCOL, SCHEMA, TERMS};
+use crate::outbound::protocol::Protocols;
+use crate::outbound::{SCHEMA, TERMS};
 use crate::services::raft::{
     AppendEntriesArgs, AppendEntriesReply, Entry, IdentifyReply, Index, InstallSnapshotArgs, InstallSnapshotReply,
-    NodeId, Payload, Raft, Sender, SnapshotBytes, SnapshotProgress, TimeoutNowArgs, TimeoutNowReply, VoteArgs,
-    VoteReply,
+    NodeId, NodeReport, Payload, Raft, Sender, SnapshotBytes, SnapshotProgress, TimeoutNowArgs, TimeoutNowReply,
+    VoteArgs, VoteReply,
 };
-use crate::shared::digests::Digests;
 
 /// The greatest credible index. A log with a new entry each nanosecond would take ages to reach it.
 const INDICES: RangeInclusive<Index> = 1..=u64::MAX >> 1;
@@ -39,6 +39,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks whether a received state can be restored. Until it is set, every state passes.
 pub(crate) type OwnedCheck = OnceLock<Box<dyn Fn(&mut dyn Read) -> io::Result<()> + Send + Sync>>;
+
+/// Makes the report of the state machine. A node without one has none.
+pub(crate) type Reporter = OnceLock<Box<dyn Fn() -> NodeReport + Send + Sync>>;
 
 /// Answers the messages of the other nodes. Mount it as `RaftServer::from_arc(service)`.
 pub struct RaftService {
@@ -64,7 +67,7 @@ pub(super) struct ServiceParts {
     pub(super) status: watch::Receiver<Status>,
     pub(super) snapshots: SnapshotAccess,
     pub(super) snapshot_check: Arc<OwnedCheck>,
-    pub(super) digests: Arc<Digests>,
+    pub(super) reporter: Arc<Reporter>,
 }
 
 /// The peers whose services differ from those of this program, with their fingerprints.
@@ -274,7 +277,7 @@ impl Raft for RaftService {
 
     async fn append_entries(&self, sender: Sender, args: AppendEntriesArgs) -> RpcResult<AppendEntriesReply> {
         match self.ask(&sender, Request::Append(args)).await? {
-            Reply::Append(reply) => Ok(AppendEntriesReply { digest: self.parts.digests.next_report(), ..reply }),
+            Reply::Append(reply) => Ok(reply),
             other => Err(unexpected(other)),
         }
     }
@@ -298,6 +301,13 @@ impl Raft for RaftService {
         }
     }
 
+    async fn report(&self, sender: Sender) -> RpcResult<NodeReport> {
+        self.senders.admit(&sender).await?;
+        let report =
+            self.parts.reporter.get().ok_or_else(|| RpcError::unavailable("this node has no state machine"))?;
+        Ok(report())
+    }
+
     async fn identify(&self) -> RpcResult<IdentifyReply> {
         let ServiceParts { profile, id, status, .. } = &self.parts;
         let (incarnation, cluster_id) = profile.ids();
@@ -307,7 +317,7 @@ impl Raft for RaftService {
         };
         Ok(IdentifyReply {
             cluster: profile.cluster.clone(),
-            protocol: PROTOCOL,
+            protocol: Protocols::OWN.oldest,
             id: *id,
             incarnation,
             cluster_id,

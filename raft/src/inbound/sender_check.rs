@@ -14,7 +14,7 @@ use traitwire::sync::Mutex;
 use traitwire::{Code, RpcError, RpcResult};
 
 use crate::core::{Admission, Receiver, Reply, SenderRefusal};
-use crate::outbound::PROTOCOL;
+use crate::outbound::protocol::{Protocols, REFUSED_SENDER};
 use crate::services::raft::{AppendOutcome, ClusterId, NodeId, Sender, SnapshotProgress};
 use crate::storage::{IdentityFile, NodeIdentity, SnapshotAccess, Standing};
 use crate::{Caller, KnownMembership, Profile, Status};
@@ -24,9 +24,6 @@ const REFUSED_MAX: usize = 1_024;
 
 /// A refusal is logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The key of the refusal's kind in the details of an error.
-const REFUSED_SENDER: &str = "refused_sender";
 
 /// Checks the senders of messages.
 pub(super) struct SenderCheck {
@@ -119,7 +116,7 @@ impl SenderCheck {
         let known = self.membership.borrow();
         let receiver = Receiver {
             cluster: &self.profile.cluster,
-            protocol: PROTOCOL,
+            protocol: Protocols::OWN.nearest(sender.protocol),
             id: self.id,
             incarnation,
             cluster_id,
@@ -194,7 +191,8 @@ impl SenderCheck {
         }
         drop(refused);
         let error = RpcError::new(Code::FailedPrecondition, refusal.to_string()).not_executed();
-        error.with_detail(json!({ REFUSED_SENDER: kind }))
+        let error = error.with_detail(json!({ REFUSED_SENDER: kind }));
+        if matches!(refusal, SenderRefusal::Protocol { .. }) { Protocols::OWN.name_in(error) } else { error }
     }
 }
 

@@ -8,7 +8,8 @@ use traitwire::RpcResult;
 use super::backups::log;
 use super::leader::Leader;
 use super::service::NodeService;
-use crate::rsm::{Frozen, RawStateMachine};
+use crate::backup::ReadBack;
+use crate::rsm::{Frozen, RawStateMachine, check_state};
 use crate::services::backup::{Backup, BackupHeader, BackupPiece, BackupReply, EndBackupArgs, ReadBackupArgs};
 use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, Rsm as _};
@@ -33,7 +34,7 @@ impl<M: RawStateMachine> Backup for NodeService<M> {
             node: self.rsm.raft().id(),
             time_ms: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
         };
-        let backup = self.backups.insert(place, state);
+        let backup = self.backups.insert(place, Box::new(ReadBack::new(state, check_state::<M>)));
         let revision = header.revision;
         log(|| tracing::info!(backup, revision, "began a backup"));
         let state_check = self.rsm.state_check();

@@ -1,15 +1,22 @@
 //! What a node reports at `/metrics` beside its counters: its role and its progress at that moment.
 
+use std::fmt;
 use std::sync::Arc;
 
 use tokio::time::Instant;
 use traitwire::Reading;
+use traitwire::prometheus_client::collector::Collector;
+use traitwire::prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use traitwire::prometheus_client::metrics::MetricType;
+use traitwire::prometheus_client::metrics::gauge::ConstGauge;
 use traitwire::prometheus_client::registry::Registry;
 
 use super::Parts;
 use crate::Status;
 use crate::core::{DiskSpace, RaftRole};
 use crate::rsm::RawStateMachine;
+use crate::services::rsm::VersionInfo;
+use crate::shared::problems::Trouble;
 
 /// Adds the metrics of a node to those that its server reports.
 pub(super) fn register<M: RawStateMachine>(parts: &Arc<Parts<M>>, registry: &mut Registry) {
@@ -40,6 +47,17 @@ pub(super) fn register<M: RawStateMachine>(parts: &Arc<Parts<M>>, registry: &mut
     gauge("cannot_take_part", "Whether the node cannot take part in its cluster; `status` says why", |parts| {
         truth(parts.rsm.raft().problems().own().is_some())
     });
+    gauge("snapshot_fails", "Whether the last snapshot could not be saved, so that the log keeps growing", |parts| {
+        truth(parts.rsm.raft().problems().has(Trouble::Snapshot))
+    });
+    gauge("states_differ", "Whether the last comparison has found different replies or states", |parts| {
+        truth(parts.rsm.raft().problems().has(Trouble::Comparison))
+    });
+    gauge("holds_version", "Whether the node keeps the cluster from raising its versions", |parts| {
+        truth(parts.rsm.versions().holds_version)
+    });
+    let node = parts.clone();
+    registry.register_collector(Box::new(Versions(Box::new(move || node.rsm.versions().versions))));
     let mut counter = |name: &str, help: &str, read: fn(&Parts<M>) -> u64| {
         let parts = parts.clone();
         registry.register(name, help, Reading::counter(move || count(read(&parts))));
@@ -48,6 +66,30 @@ pub(super) fn register<M: RawStateMachine>(parts: &Arc<Parts<M>>, registry: &mut
         parts.status().commit_index
     });
     counter("proposals_applied", "Entries of the log that are a part of the state", |parts| parts.rsm.applied_index());
+}
+
+/// The versions of each service.
+struct Versions(Box<dyn Fn() -> Vec<VersionInfo> + Send + Sync>);
+
+impl fmt::Debug for Versions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Versions").finish_non_exhaustive()
+    }
+}
+
+impl Collector for Versions {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let services = (self.0)();
+        let mut family = |name, help, version: fn(&VersionInfo) -> u32| {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            services.iter().try_for_each(|service| {
+                let labels = [("service", service.name.as_str())];
+                ConstGauge::new(i64::from(version(service))).encode(family.encode_family(&labels)?)
+            })
+        };
+        family("service_version", "The version by which the commands of a service run.", |it| it.version)?;
+        family("program_version", "The newest version of a service that this program has.", |it| it.newest)
+    }
 }
 
 impl<M: RawStateMachine> Parts<M> {

@@ -21,11 +21,11 @@ const BEHIND_MAX: Duration = Duration::from_secs(5);
 impl<M: RawStateMachine> Node<M> {
     /// An HTTP server for `services`, which are [`Node::services`] and any others.
     ///
-    /// `GET /status` answers with [`Node::status`], and `GET /metrics` with the role and the progress of the node, and
-    /// the times that its disk and its peers take. `GET /livez` fails if the disk hangs. `GET /readyz` fails if the
-    /// node knows no leader, finds another cluster at the leader's URL, is far behind, belongs to no cluster or is
-    /// stopping. Clients cannot crowd out the other nodes, and the host names in the URLs of the nodes are allowed. A
-    /// client that has used another cluster is refused.
+    /// `GET /status` answers with [`Node::status`] and the versions, and `GET /metrics` with the role and the progress
+    /// of the node, and the times that its disk and its peers take. `GET /livez` fails if the disk hangs. `GET /readyz`
+    /// fails if the node knows no leader, finds another cluster at the leader's URL, is far behind, belongs to no
+    /// cluster or is stopping. Clients cannot crowd out the other nodes, and the host names in the URLs of the nodes
+    /// are allowed. A client that has used another cluster is refused.
     pub fn server(&self, services: Services) -> HttpServer {
         let [status, hosts] = [(); 2].map(|()| self.0.clone());
         let check = |check: fn(&Parts<M>) -> Result<(), String>| {
@@ -46,7 +46,7 @@ impl<M: RawStateMachine> Node<M> {
             .metrics(|registry| metrics::register(&self.0, registry))
             .reserve_for_peers("raft.")
             .allow_dynamic_hosts(move || hosts.urls().iter().filter_map(|url| host(url)).collect())
-            .json_endpoint("status", move || service::status(&status.rsm))
+            .json_endpoint("status", move || service::status_page(&status.rsm))
             .health_check(Probe::Live, "disk", check(Parts::check_disk))
             .health_check(Probe::Ready, "leader", check(Parts::check_leader))
             .health_check(Probe::Ready, "log", check(Parts::check_log))

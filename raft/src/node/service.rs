@@ -11,7 +11,7 @@ use crate::core::RaftRole;
 use crate::rsm::{RawStateMachine, RsmHandle};
 use crate::services::rsm::{
     BatchReply, NodeRole, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, SessionReply,
-    StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
+    StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, VersionsReply,
 };
 
 /// Serves the state machine and its backups.
@@ -19,6 +19,19 @@ pub(super) struct NodeService<M> {
     pub(super) rsm: Arc<RsmHandle<M>>,
     pub(super) leader: LeaderClient<M>,
     pub(super) backups: Arc<Backups>,
+}
+
+/// What a node answers at `/status`.
+#[derive(serde::Serialize)]
+pub(super) struct StatusPage {
+    #[serde(flatten)]
+    status: StatusReply,
+    #[serde(flatten)]
+    versions: VersionsReply,
+}
+
+pub(super) fn status_page<M: RawStateMachine>(rsm: &RsmHandle<M>) -> StatusPage {
+    StatusPage { status: status(rsm), versions: rsm.versions() }
 }
 
 /// The status of a node.
@@ -79,5 +92,9 @@ impl<M: RawStateMachine> Rsm for NodeService<M> {
 
     async fn status(&self) -> RpcResult<StatusReply> {
         Ok(status(&self.rsm))
+    }
+
+    async fn versions(&self) -> RpcResult<VersionsReply> {
+        Ok(self.rsm.versions())
     }
 }

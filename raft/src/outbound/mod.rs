@@ -1,6 +1,7 @@
 //! Sends messages to the other nodes: the trait, and its implementation over RPC.
 
 pub(crate) mod own_urls;
+pub(crate) mod protocol;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,11 +14,14 @@ use traitwire::sync::{Mutex, RwLock};
 use traitwire::{CoalesceLimits, HttpClientSource, PEER, Retry, RpcClient, RpcClientBuilder, RpcError, RpcResult};
 
 use self::own_urls::OwnUrls;
+use self::protocol::{Protocols, Spoken};
 use super::core::{Reply, Request};
 use super::{KnownMembership, Profile};
-use crate::services::raft::{ClusterId, Entry, Incarnation, Index, Member, NodeId, Raft as _, RaftStub, Sender, Term};
+use crate::services::raft::{
+    ClusterId, Entry, Incarnation, Index, Member, NodeId, NodeReport, Raft as _, RaftStub, Sender, Term,
+};
 
-/// The version of the protocol.
+/// The newest version of the protocol between nodes. Two nodes use the newest one that both speak.
 pub const PROTOCOL: u32 = 1;
 
 /// The longest command, in bytes of JSON. With its envelope it fits into one message.
@@ -43,6 +47,15 @@ pub trait PeerTransport: Send + Sync {
     /// must be quick.
     fn follow(&self, known: &KnownMembership) {
         let _ = known;
+    }
+
+    /// Calls `raft.report` of a node. Without this, state machines neither compare their nodes nor raise their
+    /// versions.
+    ///
+    /// # Errors
+    /// If there is no answer; `unimplemented` if the transport or the node has no reports.
+    async fn report(&self, of: NodeId) -> RpcResult<NodeReport> {
+        Err(RpcError::unimplemented(format!("this transport cannot ask node {of} for a report")))
     }
 }
 
@@ -88,6 +101,7 @@ struct Peer {
     small: RaftStub,
     /// For large entries and pieces of snapshots.
     large: RaftStub,
+    spoken: Spoken,
 }
 
 impl RpcTransport {
@@ -101,10 +115,10 @@ impl RpcTransport {
         Self { profile, from, own_urls, ids: RwLock::default(), peers: RwLock::new(peers) }
     }
 
-    fn sender(&self, to: NodeId) -> Sender {
+    fn sender(&self, to: NodeId, peer: &Peer) -> Sender {
         let sender = Sender {
             cluster: self.profile.cluster.clone(),
-            protocol: PROTOCOL,
+            protocol: peer.spoken.version(),
             from: self.from,
             to,
             ..Sender::default()
@@ -129,15 +143,15 @@ impl RpcTransport {
         from: NodeId,
         clients: impl IntoIterator<Item = (NodeId, RpcClient)>,
     ) -> Self {
-        let stub = RaftStub::new;
-        let peer = |client: RpcClient| Peer { url: None, small: stub(client.clone()), large: stub(client) };
+        let peer = |client: RpcClient| Peer::new(None, client.clone(), client);
         let peers = clients.into_iter().map(|(id, client)| (id, Arc::new(peer(client)))).collect();
         let (ids, peers) = (RwLock::default(), RwLock::new(peers));
         Self { profile: profile.into(), from, own_urls: Mutex::default(), ids, peers }
     }
 
-    fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
-        self.peers.read().get(&node).cloned()
+    fn peer(&self, node: NodeId) -> RpcResult<Arc<Peer>> {
+        let peer = self.peers.read().get(&node).cloned();
+        peer.ok_or_else(|| RpcError::unavailable(format!("no URL is known for node {node}")))
     }
 }
 
@@ -165,18 +179,16 @@ impl Peer {
         // The limit leaves room for the JSON around the commands.
         let limits = CoalesceLimits::default().max_websocket_call_bytes(FAST_LINK_LARGE_BYTES * 3 / 2);
         let small = builder().coalesce(limits).websockets(1).build();
-        Self { url: Some(url.to_owned()), small: RaftStub::new(small), large: RaftStub::new(large) }
+        Self::new(Some(url.to_owned()), small, large)
     }
-}
 
-#[traitwire::async_trait]
-impl PeerTransport for RpcTransport {
-    async fn send(&self, to: NodeId, request: Request) -> RpcResult<Reply> {
-        let unknown = || RpcError::unavailable(format!("no URL is known for node {to}"));
-        let peer = self.peer(to).ok_or_else(unknown)?;
-        let peer = if is_large(&request) { &peer.large } else { &peer.small };
-        let sender = self.sender(to);
-        let reply = match request {
+    fn new(url: Option<String>, small: RpcClient, large: RpcClient) -> Self {
+        Self { url, small: RaftStub::new(small), large: RaftStub::new(large), spoken: Spoken::new(Protocols::OWN) }
+    }
+
+    async fn call(&self, sender: Sender, request: Request) -> RpcResult<Reply> {
+        let peer = if is_large(&request) { &self.large } else { &self.small };
+        Ok(match request {
             Request::PreVote(args) => Reply::PreVote(peer.pre_vote(sender, args).await?),
             Request::Vote(args) => Reply::Vote(peer.request_vote(sender, args).await?),
             Request::Append(args) => {
@@ -186,13 +198,26 @@ impl PeerTransport for RpcTransport {
             }
             Request::Snapshot(args) => Reply::Snapshot(peer.install_snapshot(sender, args).await?),
             Request::TimeoutNow(args) => Reply::TimeoutNow(peer.timeout_now(sender, args).await?),
-        };
+        })
+    }
+}
+
+#[traitwire::async_trait]
+impl PeerTransport for RpcTransport {
+    async fn send(&self, to: NodeId, request: Request) -> RpcResult<Reply> {
+        let peer = self.peer(to)?;
+        let reply = peer.spoken.note(peer.call(self.sender(to, &peer), request).await)?;
         let term = term_of(&reply);
         // A node may be in term 0 until it has answered something.
         if term > *TERMS.end() {
             return Err(RpcError::internal(format!("node {to} is in term {term}, which no cluster can reach")));
         }
         Ok(reply)
+    }
+
+    async fn report(&self, of: NodeId) -> RpcResult<NodeReport> {
+        let peer = self.peer(of)?;
+        peer.small.report(self.sender(of, &peer)).await
     }
 
     fn follow(&self, known: &KnownMembership) {

@@ -6,7 +6,7 @@ use traitwire::codegen::{Unwritten, unknown_method};
 use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 
 use super::Replicated;
-use crate::rsm::{ApplyContext, Snapshot};
+use crate::rsm::{ApplyContext, Digest, Snapshot};
 
 /// The states of two services that share a log.
 ///
@@ -93,6 +93,11 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
             None => B::answer(other, cx, method, arguments),
         }
     }
+
+    fn upgrade_service(Both(one, other): &mut Self::State, cx: &ApplyContext, service: &str, to: u32) {
+        A::upgrade_service(one, cx, service, to);
+        B::upgrade_service(other, cx, service, to);
+    }
 }
 
 /// The snapshot of the first state comes in pieces, each after its length in four bytes (little-endian). A piece of
@@ -120,6 +125,11 @@ impl<A: Snapshot, B: Snapshot> Snapshot for Both<A, B> {
         A::check_snapshot(&mut first)?;
         first.finish()?;
         B::check_snapshot(snapshot)
+    }
+
+    fn add_to_digest(&self, digest: &mut Digest) {
+        digest.add_part("0", |digest| self.0.add_to_digest(digest));
+        digest.add_part("1", |digest| self.1.add_to_digest(digest));
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::io::{self, Read};
+use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use traitwire::codegen::Unwritten;
@@ -9,7 +10,7 @@ use traitwire::{MethodDescriptor, RpcError, RpcResult};
 
 use super::call::{LoggedCall, first_member, write_outcome};
 use super::{Replicated, ServiceDescriptor};
-use crate::rsm::{ApplyContext, InvalidInput, RawStateMachine, Snapshot};
+use crate::rsm::{ApplyContext, Digest, InvalidInput, RawStateMachine, Snapshot};
 use crate::rules;
 
 /// The state of replicated services as Raft keeps it.
@@ -94,6 +95,18 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
         methods.filter(|method| !method.is_read_only()).map(|method| method.name).collect()
     }
 
+    fn service_versions() -> Vec<(&'static str, RangeInclusive<u32>)> {
+        let versions = |service: &ServiceDescriptor| {
+            let extensions = service.extensions();
+            (service.version_name(), extensions.oldest()..=extensions.version())
+        };
+        R::services().into_iter().map(versions).collect()
+    }
+
+    fn upgrade_service(&mut self, cx: &ApplyContext, service: &str, to: u32) {
+        R::upgrade_service(&mut self.state, cx, service, to);
+    }
+
     fn check_command(command: &str) -> Result<Option<&'static str>, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {
             let method = R::method(name);
@@ -110,7 +123,11 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
             if !rules::refuses_unknown_commands() && R::method(name).is_none() {
                 return Ok("null".to_owned());
             }
-            Ok(write_outcome(name, R::run(&mut self.state, cx, name, arguments).map_err(invalid)?))
+            let result = R::run(&mut self.state, cx, name, arguments).map_err(invalid)?;
+            if let Err(error) = &result {
+                cx.add_reply(name, error.code().as_str());
+            }
+            Ok(write_outcome(name, result))
         })
     }
 
@@ -144,5 +161,9 @@ impl<R: Replicated> Snapshot for Machine<R> {
 
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
         R::State::check_snapshot(snapshot)
+    }
+
+    fn add_to_digest(&self, digest: &mut Digest) {
+        self.state.add_to_digest(digest);
     }
 }

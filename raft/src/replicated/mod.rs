@@ -58,8 +58,8 @@
 //!
 //! Every node runs the same commands and must reach the same state and the same replies. Methods must therefore not
 //! depend on clocks, random numbers or the order of a hash map. Time and randomness come from an [`ApplyContext`],
-//! which a method can take as its first parameter, `cx: &ApplyContext`; its clients do not see that. A method that
-//! panics stops every node.
+//! which a method can take as its first parameter, `cx: &ApplyContext`; its clients do not see that. A command that
+//! panics has no effect, and its caller gets an error.
 //!
 //! A method returns a value, or a `Result` with an error type of the service, as in any other service. A command that
 //! returns an error has run, and may have changed the state.
@@ -71,7 +71,10 @@
 //! that. A node that cannot read an entry stops without data loss. During a rolling upgrade, the leader refuses a new
 //! command until every voter understands it.
 //!
-//! The state is saved as its JSON. A large one implements [`Snapshot`] itself.
+//! A new program runs the old calls again, so a command that changes its rules needs a new `version` of its service,
+//! and keeps the old rules for lower values of [`ApplyContext::version`]. [`assert_history_holds`] tests that.
+//!
+//! The state is saved through serde. A large one implements [`Snapshot`] itself.
 //!
 //! # Several services
 //!
@@ -81,6 +84,7 @@
 mod both;
 mod call;
 mod consistency;
+mod history;
 mod local;
 mod machine;
 mod replica;
@@ -93,6 +97,7 @@ use crate::rsm::{ApplyContext, Snapshot};
 pub use self::both::Both;
 pub(crate) use self::call::{LoggedCall, bytes_of, read_outcome};
 pub use self::consistency::{CONSISTENCY, Consistency};
+pub use self::history::assert_history_holds;
 pub use self::local::LocalServer;
 pub use self::machine::Machine;
 pub use self::replica::Replica;
@@ -128,4 +133,10 @@ pub trait Replicated: Send + 'static {
     /// If the query does not exist, or the arguments do not fit it.
     fn answer(state: &Self::State, cx: &ApplyContext, method: &str, arguments: &str)
     -> RpcResult<RpcResult<Unwritten>>;
+
+    /// Runs the `#[rpc(upgrade)]` method of the service with this [version name](ServiceDescriptor::version_name), if
+    /// it has one.
+    fn upgrade_service(state: &mut Self::State, cx: &ApplyContext, service: &str, to: u32) {
+        let _unread = (state, cx, service, to);
+    }
 }

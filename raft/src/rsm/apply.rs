@@ -1,93 +1,146 @@
-//! The task that applies committed entries in order, takes snapshots when the log has grown, and ends the waits of
-//! callers.
+//! The task that applies committed entries in order, and ends the waits of callers.
+//!
+//! It reads the decisions in each batch before it applies the batch. So it learns what becomes of a command that has
+//! panicked, although it cannot apply the entries after it; `rebuild` goes on from there.
 
-pub(super) mod applied;
-pub(super) mod compare;
+pub(super) mod answers;
+mod halt;
+mod head;
+mod ledger;
+mod panics;
+mod rebuild;
 pub(super) mod replay;
+mod run;
+mod saver;
 pub(super) mod sessions;
 pub(super) mod state;
-pub(super) mod tally;
 
-use std::io::{self, Read};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::task::{JoinError, JoinHandle};
-use tokio::time::Instant;
-use traitwire::log::LogThrottle;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep_until};
 use traitwire::sync::Mutex;
 
-use self::applied::Applied;
-use self::compare::Comparison;
+use self::answers::Answers;
+use self::halt::Halt;
+use self::ledger::Standing;
+use self::rebuild::{Initial, Stuck};
+use self::saver::Saver;
 use self::state::Replica;
+use super::decision::Decision;
 use super::large::LARGE_BYTES;
+use super::progress::Progress;
 use super::waiters::Waiters;
 use super::{RawStateMachine, RsmConfig, deposed, locked, stopping};
-use crate::FatalError;
 use crate::core::{Committed, RaftRole};
-use crate::services::raft::{self, Index, SnapshotMeta, StateDigest, Term};
+use crate::services::raft::{self, Index, Payload, Term};
 use crate::services::rsm::{Agreement, StateCheck};
-use crate::{ApplyStream, RaftHandle};
-
-/// A snapshot is taken early by up to this part of the log size, at random.
-const EARLIEST: f64 = 0.25;
+use crate::shared::problems::Trouble;
+use crate::{ApplyStream, FatalError, RaftHandle};
 
 /// The most entries that are applied before other tasks run.
 const TURN_ENTRIES: usize = 128;
 
+/// How long a node that stops waits for the comparison without which it takes no snapshot.
+const LAST_VERDICT_WAIT: Duration = Duration::from_secs(2);
+
+/// What a node begins with.
+pub(super) struct Start<M> {
+    pub(super) replica: Replica<M>,
+    initial: Initial,
+    pub(super) answers: Option<Answers>,
+    /// What has gone wrong while the folder was opened.
+    pub(super) failure: Option<FatalError>,
+    pub(super) holds_version: bool,
+}
+
+impl<M: RawStateMachine> Start<M> {
+    /// A start with a replica in its initial state.
+    pub(super) fn new(replica: Replica<M>, has_snapshot: bool) -> Self {
+        let initial = if has_snapshot { Initial::Gone } else { Initial::new(&replica) };
+        Self { replica, initial, answers: None, failure: None, holds_version: false }
+    }
+
+    /// Accepts the replies of this program to the entries up to an index, whatever was recorded.
+    pub(super) fn be_lenient_to(&mut self, index: Index) {
+        self.replica.known.lenient_to = index;
+    }
+}
+
+/// Asks the task to prepare for a stop. It answers when it has.
+pub(super) type StopRequest = oneshot::Sender<()>;
+
 /// The task.
 pub(super) struct Applier<M> {
     raft: Arc<RaftHandle>,
-    replica: Arc<Mutex<Replica<M>>>,
+    pub(super) replica: Arc<Mutex<Replica<M>>>,
     waiters: Waiters,
-    applied: Arc<Applied>,
-    comparison: Comparison,
-    config: RsmConfig,
-    /// The size of the entries since the newest snapshot.
-    log_bytes: usize,
-    /// The size of the last snapshot that was saved or restored. 0 from the start of the next one until it is read.
-    snapshot_bytes: Arc<AtomicUsize>,
-    /// How early the next snapshot is, from 0 to 1. It is random, so that the nodes do not save their snapshots at the
-    /// same time.
-    jitter: f64,
-    /// The snapshot that is being saved.
-    saving: Option<JoinHandle<()>>,
+    pub(super) progress: Arc<Progress>,
+    saver: Saver,
+    answers: Option<Answers>,
+    initial: Initial,
+    failure: Option<FatalError>,
+    /// The last entry of the stream that was read.
+    seen: Index,
+    /// The index of the last entry that declares a command void.
+    last_void_at: Index,
+    /// The command that has panicked, until the log says what becomes of it.
+    stuck: Option<Stuck>,
+    /// Whether a leader has reported how long the log was when it started.
+    knows_history: bool,
     /// The term in which this node leads, as far as waiting callers know.
     leads_in: Option<Term>,
+    /// Those who wait to stop the node, and until when a snapshot may wait for its verdict.
+    stopping: Option<(Vec<StopRequest>, Instant)>,
 }
 
 impl<M: RawStateMachine> Applier<M> {
-    pub(super) fn new(
-        raft: Arc<RaftHandle>,
-        replica: Arc<Mutex<Replica<M>>>,
-        waiters: Waiters,
-        applied: Arc<Applied>,
-        check: watch::Sender<Option<StateCheck>>,
-        config: RsmConfig,
-    ) -> Self {
-        Self {
-            comparison: Comparison::new(raft.clone(), check),
+    pub(super) fn new(raft: Arc<RaftHandle>, start: Start<M>, waiters: Waiters, config: RsmConfig) -> Self {
+        let Start { mut replica, initial, answers, failure, holds_version } = start;
+        replica.known.history_end = raft.status().last_index;
+        let progress = Arc::new(Progress::new(replica.program.clone()));
+        progress.holds_version.store(holds_version, Ordering::Relaxed);
+        progress.set_rebuilding(failure.is_some());
+        progress.applied.advance(replica.applied);
+        progress.view.lock().settled = replica.restored_at;
+        let saver = Saver::new(raft.clone(), config, Replica::<M>::check);
+        let applier = Self {
             raft,
-            replica,
+            replica: Arc::new(Mutex::new(replica)),
             waiters,
-            applied,
-            config,
-            log_bytes: 0,
-            snapshot_bytes: Arc::default(),
-            jitter: fastrand::f64(),
-            saving: None,
+            progress,
+            saver,
+            answers,
+            initial,
+            failure,
+            seen: 0,
+            last_void_at: 0,
+            stuck: None,
+            knows_history: false,
             leads_in: None,
-        }
+            stopping: None,
+        };
+        applier.publish(&locked(&applier.replica));
+        applier
     }
 
     /// Applies entries until the node ends.
-    pub(super) async fn run(mut self, apply_stream: ApplyStream) -> Result<(), FatalError> {
-        let result = self.apply_all(apply_stream).await;
+    pub(super) async fn run(
+        mut self,
+        stream: ApplyStream,
+        stops: mpsc::Receiver<StopRequest>,
+    ) -> Result<(), FatalError> {
+        let result = self.apply_all(stream, stops).await;
         self.waiters.close(&stopping());
-        if let Some(saving) = &self.saving {
-            saving.abort();
+        self.saver.abort();
+        let is_wrong = matches!(result, Err(FatalError::Diverged { .. }));
+        if let Err(FatalError::Diverged { index, .. }) = result {
+            self.progress.view.lock().check = Some(StateCheck { index, agreement: Agreement::Differs });
+        }
+        if let Some(answers) = self.answers.take() {
+            answers.end(is_wrong).await;
         }
         if result.is_err() {
             self.raft.stop().await;
@@ -96,17 +149,29 @@ impl<M: RawStateMachine> Applier<M> {
         self.raft.join().await
     }
 
-    async fn apply_all(&mut self, mut apply_stream: ApplyStream) -> Result<(), FatalError> {
+    async fn apply_all(
+        &mut self,
+        mut stream: ApplyStream,
+        mut stops: mpsc::Receiver<StopRequest>,
+    ) -> Result<(), FatalError> {
+        self.failure.take().map_or(Ok(()), Err)?;
+        // The log may still have entries before the snapshot, and they need not be applied.
+        if self.raft.newest_snapshot().is_some_and(|meta| meta.last_index > self.progress.applied.index()) {
+            self.rebuild().await?;
+        }
         let mut status = self.raft.watch();
-        let digests = self.raft.digests().clone();
         loop {
-            // Committed entries come first, so that callers receive their replies and not the news of a new leader.
+            let gives_up_at = self.stopping.as_ref().map(|(_, until)| *until).filter(|_| !self.saver.is_saving());
+            let wakes_at = self.answers.as_ref().and_then(Answers::due_at).into_iter().chain(gives_up_at).min();
+            // Committed entries come before the status, so that callers receive their replies and not the news of a
+            // new leader.
             tokio::select! {
                 biased;
-                committed = apply_stream.next() => match committed {
+                Some(request) = stops.recv() => self.begin_to_stop(request),
+                committed = stream.next() => match committed {
                     None => return Ok(()),
-                    Some(Committed::Entries { first, entries }) => self.apply_in_turns(first, &entries).await?,
-                    Some(Committed::Snapshot(meta)) => self.restore(meta).await?,
+                    Some(Committed::Entries { first, entries }) => self.take(first, &entries).await?,
+                    Some(Committed::Snapshot(meta)) => self.take_snapshot(meta.last_index).await?,
                 },
                 Ok(()) = status.changed() => {
                     let now = *status.borrow_and_update();
@@ -117,155 +182,175 @@ impl<M: RawStateMachine> Applier<M> {
                         self.waiters.end_up_to(over, &deposed(now.leader));
                     }
                 }
-                () = digests.heard() => self.judge().await,
-                saved = ended(&mut self.saving) => {
-                    if saved.is_err_and(|error| error.is_panic()) {
-                        return Err(FatalError::MachinePanicked);
-                    }
+                saved = self.saver.ended() => {
+                    saved?;
                     // The log may have grown enough for another snapshot meanwhile, and perhaps nothing more is written
                     // to it.
-                    self.snapshot_if_due();
+                    self.follow_up();
                 }
+                () = at(wakes_at) => self.follow_up(),
             }
+            self.end_if_ready().await;
         }
     }
 
-    /// Compares the digests of the nodes, if this one leads.
-    async fn judge(&mut self) {
-        if self.leads_in.is_some() {
-            let replica = self.replica.clone();
-            self.comparison.judge(|index| locked(&replica).digest_at(index)).await;
+    /// Takes the next entries of the stream.
+    async fn take(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
+        let needs_rebuild = self.look_ahead(first, entries)?;
+        self.saver.count(first, entries);
+        self.seen = first + entries.len() as u64 - 1;
+        if needs_rebuild {
+            self.rebuild().await?;
+        } else if self.stuck.is_none() {
+            self.apply_in_turns(first, entries).await?;
         }
+        self.progress.seen.advance(self.seen);
+        Ok(())
     }
 
-    /// Applies entries, and lets heartbeats and the first replies leave in between.
+    async fn take_snapshot(&mut self, index: Index) -> Result<(), FatalError> {
+        self.seen = index;
+        if index > self.progress.applied.index() {
+            self.rebuild().await?;
+        }
+        self.progress.seen.advance(self.seen);
+        Ok(())
+    }
+
+    /// Applies those of the entries that are new to the state, until one panics. Heartbeats and the first replies leave
+    /// in between.
     async fn apply_in_turns(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
-        let mut done = 0;
+        let applied = locked(&self.replica).applied;
+        let known = (applied + 1).checked_sub(first).expect("the state has all entries before these");
+        let mut done = entries.len().min(usize::try_from(known).unwrap_or(usize::MAX));
         loop {
             let end = entries.len().min(done + TURN_ENTRIES);
             done += self.apply_turn(first + done as u64, &entries[done..end])?;
-            if done == entries.len() {
+            self.follow_up();
+            if done == entries.len() || self.stuck.is_some() {
                 return Ok(());
             }
             tokio::task::yield_now().await;
         }
     }
 
-    /// Applies entries until their commands and replies have [`LARGE_BYTES`], and returns their number.
+    /// Applies entries up to a decision, or until their commands and replies have [`LARGE_BYTES`]. Returns their
+    /// number.
     fn apply_turn(&mut self, first: Index, entries: &[raft::Entry]) -> Result<usize, FatalError> {
         let mut outcomes = Vec::with_capacity(entries.len());
-        let (mut count, mut bytes) = (0, 0);
-        let (applied, reports, agreed) = {
-            let mut replica = locked(&self.replica);
-            replica.prefetch(entries);
-            for (index, entry) in (first..).zip(entries) {
-                let applied = replica.apply(index, entry).inspect_err(|error| {
-                    if let FatalError::Diverged { index, .. } = error {
-                        self.comparison.note(*index, Agreement::Differs);
-                    }
-                })?;
-                self.log_bytes += entry.command_bytes();
-                bytes += entry.command_bytes() + applied.as_ref().map_or(0, |(_, outcome)| outcome.bytes());
-                outcomes.extend(applied);
-                count += 1;
-                if bytes >= LARGE_BYTES {
+        let (mut count, mut bytes, mut halt) = (0, 0, None);
+        let answered = self.progress.applied.index();
+        let mut replica = locked(&self.replica);
+        replica.prefetch(entries);
+        for (index, entry) in (first..).zip(entries) {
+            let applied = match replica.apply(index, entry) {
+                Ok(applied) => applied,
+                Err(error) => {
+                    self.progress.set_rebuilding(true);
+                    halt = Some(error);
                     break;
                 }
+            };
+            bytes += entry.command_bytes() + applied.as_ref().map_or(0, |(_, outcome)| outcome.bytes());
+            outcomes.extend(applied.filter(|_| index > answered));
+            count += 1;
+            if matches!(&entry.payload, Payload::Command(command) if Decision::is_in(command)) {
+                self.saver.note_decision(&replica, index);
+                self.report_comparison(&replica);
+                break;
             }
-            (replica.applied, replica.take_reports(), replica.agreed)
-        };
+            if bytes >= LARGE_BYTES {
+                break;
+            }
+        }
+        let (applied, has_checks) = (replica.applied, replica.versions.has_checks());
+        if halt.is_none() && applied >= answered {
+            self.progress.set_rebuilding(false);
+        }
+        self.publish(&replica);
+        drop(replica);
         self.waiters.resolve(outcomes.into_iter().map(|(id, outcome)| (id, || outcome.outcome())));
-        self.applied.advance(applied);
-        if agreed > 0 {
-            self.comparison.note(agreed, Agreement::Agreed);
+        self.progress.applied.advance(applied.max(answered));
+        match halt {
+            Some(Halt::Panicked { index, command }) if has_checks => self.get_stuck(Stuck { index, command })?,
+            Some(halt) => return Err(halt.into()),
+            None => {}
         }
-        for digest in reports {
-            self.comparison.add_own(digest);
-        }
-        self.snapshot_if_due();
         Ok(count)
     }
 
-    /// Begins a snapshot if the log has grown enough and no other one is being saved.
-    fn snapshot_if_due(&mut self) {
-        let is_saving = self.saving.as_ref().is_some_and(|saving| !saving.is_finished());
-        if self.config.snapshot_log_bytes == 0 || is_saving {
+    /// Tells the rest of the node about the state, unless that is on its way back to where it was.
+    fn publish(&self, replica: &Replica<M>) {
+        if replica.applied < self.progress.applied.index() {
             return;
         }
-        let due = due_after(self.config, self.expected_snapshot_bytes(), self.jitter);
-        if self.log_bytes < due || self.comparison.is_disputed() {
+        if replica.is_used {
+            self.progress.has_begun.store(true, Ordering::Release);
+        }
+        let mut view = self.progress.view.lock();
+        view.versions.clone_from(&replica.versions);
+        view.marked.clone_from(&replica.ledger.marked);
+        (view.is_used, view.state_values) = (replica.is_used, replica.ledger.state_values);
+        view.is_open = replica.ledger.standing() != Standing::Settled;
+        view.check = replica.ledger.check().map(|(check, _)| check);
+    }
+
+    fn report_comparison(&self, replica: &Replica<M>) {
+        let trouble = replica.ledger.check().and_then(|(_, trouble)| trouble);
+        self.raft.problems().set(self.raft.id(), Trouble::Comparison, trouble.map(str::to_owned));
+    }
+
+    /// Notes the replies and takes a snapshot, as far as that is due.
+    fn follow_up(&mut self) {
+        let replica = locked(&self.replica);
+        // The next start must find every decision that the state depends on among the entries that it has applied.
+        let is_whole = !self.progress.is_rebuilding() && replica.applied >= self.last_void_at;
+        match &mut self.answers {
+            Some(answers) if is_whole => answers.note(&replica, self.leads_in.is_some()),
+            Some(answers) => answers.pause(),
+            None => {}
+        }
+        if !is_whole || replica.applied > self.seen {
             return;
         }
-        (self.log_bytes, self.jitter) = (0, fastrand::f64());
-        // The state is frozen here, and read while commands continue.
-        let (applied, state, digest) = {
-            let replica = locked(&self.replica);
-            (replica.applied, replica.snapshot(), replica.digest)
-        };
-        // If this snapshot is not saved, the next attempt must not wait for another log of this size.
-        self.snapshot_bytes.store(0, Ordering::Relaxed);
-        let state = Counted::new(state, &self.snapshot_bytes);
-        let is_asked = self.leads_in.is_some() && !self.raft.is_alone();
-        let agreed = is_asked.then(|| self.comparison.claim(StateDigest { index: applied, digest }));
-        let (raft, bytes, began) = (self.raft.clone(), self.snapshot_bytes.clone(), Instant::now());
-        self.saving = Some(tokio::spawn(async move {
-            if let Some(agreed) = agreed
-                && !agreed.await
+        let needs = self.saver.step(&replica);
+        drop(replica);
+        let mut view = self.progress.view.lock();
+        view.needs_state = needs.state;
+        if !std::mem::replace(&mut view.needs_mark, needs.mark) && needs.mark {
+            self.progress.urgent.notify_one();
+        }
+    }
+
+    fn begin_to_stop(&mut self, request: StopRequest) {
+        if self.stopping.is_none() {
+            self.saver.begin_to_stop();
+        }
+        self.stopping.get_or_insert_with(|| (Vec::new(), Instant::now() + LAST_VERDICT_WAIT)).0.push(request);
+        self.follow_up();
+    }
+
+    /// Lets the node stop once its last snapshot is saved or given up.
+    async fn end_if_ready(&mut self) {
+        let is_ready = |(_, until): &mut (_, Instant)| self.saver.lets_stop(Instant::now() >= *until);
+        let Some((requests, _)) = self.stopping.take_if(is_ready) else { return };
+        if let Some(mut answers) = self.answers.take() {
             {
-                // The comparison has logged the reason.
-                return;
-            }
-            match raft.save_snapshot(applied, state).await {
-                Ok(()) => {
-                    let (bytes, took) = (bytes.load(Ordering::Relaxed), began.elapsed());
-                    log_snapshot(&TAKEN, || tracing::info!(index = applied, bytes, ?took, "snapshot taken"));
+                let replica = locked(&self.replica);
+                if !self.progress.is_rebuilding() && replica.applied >= self.last_void_at {
+                    answers.note_now(&replica, self.leads_in.is_some());
                 }
-                Err(error) => log_snapshot(&NOT_TAKEN, || {
-                    tracing::warn!(%error, "a snapshot could not be saved, so the log keeps growing");
-                }),
             }
-        }));
-    }
-
-    /// The size of the last snapshot, or less if the state has shrunk since.
-    fn expected_snapshot_bytes(&self) -> usize {
-        let last = self.snapshot_bytes.load(Ordering::Relaxed);
-        let is_large = last.saturating_mul(self.config.snapshot_ratio) > self.config.snapshot_log_bytes;
-        let estimate = is_large.then(|| locked(&self.replica).machine.snapshot_bytes_estimate()).flatten();
-        estimate.and_then(|bytes| usize::try_from(bytes).ok()).map_or(last, |bytes| bytes.min(last))
-    }
-
-    async fn restore(&mut self, meta: SnapshotMeta) -> Result<(), FatalError> {
-        let index = meta.last_index;
-        let snapshot = self.raft.read_snapshot(meta);
-        let superseded = snapshot.superseded();
-        let snapshot = Counted::new(snapshot, &self.snapshot_bytes);
-        let replica = self.replica.clone();
-        let restore = move || locked(&replica).restore(index, io::BufReader::new(snapshot));
-        match self.raft.with_disk(restore).await.map_err(io::Error::other).flatten() {
-            Ok(()) => {
-                self.log_bytes = 0;
-                self.comparison.forget();
-                self.applied.advance(index);
-                let bytes = self.snapshot_bytes.load(Ordering::Relaxed);
-                log_snapshot(&INSTALLED, || tracing::info!(index, bytes, "snapshot installed"));
-                Ok(())
-            }
-            // The next batch contains the newer snapshot.
-            Err(_) if superseded.get() => Ok(()),
-            Err(error) => Err(FatalError::Snapshot { index, error: error.into() }),
+            answers.end(false).await;
         }
+        drop(requests);
     }
 }
 
-/// Waits for the end of a task. Never returns if there is none.
-async fn ended(task: &mut Option<JoinHandle<()>>) -> Result<(), JoinError> {
-    match task {
-        Some(running) => {
-            let result = running.await;
-            *task = None;
-            result
-        }
+/// Waits until a time. Never returns if there is none.
+async fn at(time: Option<Instant>) {
+    match time {
+        Some(time) => sleep_until(time).await,
         None => std::future::pending().await,
     }
 }
@@ -273,73 +358,7 @@ async fn ended(task: &mut Option<JoinHandle<()>>) -> Result<(), JoinError> {
 impl<M> Drop for Applier<M> {
     /// This also runs if the state machine panics.
     fn drop(&mut self) {
-        self.applied.end();
-    }
-}
-
-/// The size of the log at which the next snapshot is due, if that one will have `expected` bytes. Up to a quarter is
-/// subtracted, as `jitter` says, which is from 0 to 1.
-fn due_after(config: RsmConfig, expected: usize, jitter: f64) -> usize {
-    let bytes = expected.saturating_mul(config.snapshot_ratio).max(config.snapshot_log_bytes);
-    bytes - (bytes as f64 * EARLIEST * jitter) as usize
-}
-
-/// Small snapshots can come many times a second. One line of each kind is enough in this time.
-const SNAPSHOT_LOG_INTERVAL: Duration = Duration::from_secs(1);
-static TAKEN: LogThrottle = LogThrottle::new(SNAPSHOT_LOG_INTERVAL);
-static NOT_TAKEN: LogThrottle = LogThrottle::new(SNAPSHOT_LOG_INTERVAL);
-static INSTALLED: LogThrottle = LogThrottle::new(SNAPSHOT_LOG_INTERVAL);
-
-fn log_snapshot(throttle: &LogThrottle, log: impl FnOnce()) {
-    if throttle.permit().is_some() {
-        log();
-    }
-}
-
-/// A snapshot that is being read. Once it was read to its end, `bytes` is its size.
-struct Counted<R> {
-    snapshot: R,
-    read: usize,
-    bytes: Arc<AtomicUsize>,
-}
-
-impl<R> Counted<R> {
-    fn new(snapshot: R, bytes: &Arc<AtomicUsize>) -> Self {
-        Self { snapshot, read: 0, bytes: bytes.clone() }
-    }
-}
-
-impl<R: Read> Read for Counted<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.snapshot.read(buffer)?;
-        self.read += count;
-        if count == 0 && !buffer.is_empty() {
-            self.bytes.store(self.read, Ordering::Relaxed);
-        }
-        Ok(count)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn large_states_are_saved_less_often() {
-        for (last, snapshot_ratio, latest) in [(0, 4, 1_000), (250, 4, 1_000), (2_000, 4, 8_000), (2_000, 0, 1_000)] {
-            let config = RsmConfig { snapshot_log_bytes: 1_000, snapshot_ratio };
-            assert_eq!(due_after(config, last, 0.0), latest);
-            assert_eq!(due_after(config, last, 1.0), latest / 4 * 3);
-        }
-    }
-
-    #[test]
-    fn a_snapshot_counts_once_it_is_read() {
-        let bytes = Arc::new(AtomicUsize::new(7));
-        let mut snapshot = Counted::new(&[0; 100_000][..], &bytes);
-        snapshot.read_exact(&mut [0; 50_000]).unwrap();
-        assert_eq!(bytes.load(Ordering::Relaxed), 7);
-        snapshot.read_to_end(&mut Vec::new()).unwrap();
-        assert_eq!(bytes.load(Ordering::Relaxed), 100_000);
+        self.progress.applied.end();
+        self.progress.seen.end();
     }
 }

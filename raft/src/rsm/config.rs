@@ -54,6 +54,10 @@ pub struct NodeConfig {
     pub heartbeat: Duration,
     /// See [`NodeConfig::certificate`].
     pub http: Option<HttpClientSource>,
+    /// See [`NodeConfig::hold_version`].
+    pub holds_version: bool,
+    /// See [`NodeConfig::accept_changed_replies`].
+    pub accepts_changed_replies: bool,
 }
 
 /// The settings of an [`RsmHandle`](super::RsmHandle).
@@ -94,6 +98,8 @@ impl NodeConfig {
             election_timeout: Duration::from_millis(200),
             heartbeat: Duration::from_millis(50),
             http: None,
+            holds_version: false,
+            accepts_changed_replies: false,
         }
     }
 
@@ -132,6 +138,23 @@ impl NodeConfig {
     #[must_use]
     pub fn join(mut self, cluster: ClusterId) -> Self {
         self.join = Some(cluster);
+        self
+    }
+
+    /// Keeps the cluster from raising the versions of its services, so that the previous program can still return. One
+    /// member with this setting is enough. A new cluster begins with the versions of its program all the same.
+    #[must_use]
+    pub fn hold_version(mut self) -> Self {
+        self.holds_version = true;
+        self
+    }
+
+    /// Lets the node start although this program answers commands in its log otherwise than was recorded. Acknowledged
+    /// commands may then have other effects than their replies said. It is for one start of all nodes, if no
+    /// program gives the recorded replies, as when a method has read a clock.
+    #[must_use]
+    pub fn accept_changed_replies(mut self) -> Self {
+        self.accepts_changed_replies = true;
         self
     }
 

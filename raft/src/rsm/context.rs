@@ -1,14 +1,15 @@
-//! What a command may take from outside its arguments, and the clock that all nodes share.
+//! What a command may take from outside its arguments.
 
 use std::cell::Cell;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::fmt;
 use std::time::Duration;
 
-use tokio::time::Instant;
-use traitwire::sync::Mutex;
+use serde::Serialize;
+use traitwire::{RpcResult, ServiceDescriptor};
 
-use crate::services::raft::{Index, Term};
+use super::digest::{Digest, mix};
+use super::version::Versions;
+use crate::services::raft::Index;
 
 /// What a command may take from outside its arguments. It is the same on every node.
 ///
@@ -26,12 +27,51 @@ pub struct ApplyContext {
     revision: Index,
     time: Duration,
     random: Cell<u64>,
+    version: Cell<u32>,
+    /// The versions in the log. Without a log, each service has the version of its program.
+    versions: Option<Versions>,
+    replies: Replies,
+}
+
+/// The digest of the replies, which a context borrows from its node so that a reply is added with its type. A copy of
+/// the context has none.
+#[derive(Default)]
+struct Replies {
+    digest: Cell<Option<Box<Digest>>>,
+    is_added: Cell<bool>,
+}
+
+impl Clone for Replies {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl fmt::Debug for Replies {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Replies").finish_non_exhaustive()
+    }
 }
 
 impl ApplyContext {
     /// A context for tests. `seed` determines the random numbers.
     pub fn new(revision: u64, time: Duration, seed: u64) -> Self {
-        Self { revision, time, random: Cell::new(seed) }
+        let (random, version) = (Cell::new(seed), Cell::new(1));
+        Self { revision, time, random, version, versions: None, replies: Replies::default() }
+    }
+
+    /// The same context with another [`ApplyContext::version`] than 1, for a test that calls a method directly.
+    #[must_use]
+    pub fn with_version(self, version: u32) -> Self {
+        self.version.set(version);
+        self
+    }
+
+    /// The version of the service whose rules apply. It is a part of the replicated state, and rises once all nodes run
+    /// a program with a higher `version`. A method that has changed its rules keeps the old ones for lower versions,
+    /// since a new program also runs the commands that are in the log.
+    pub fn version(&self) -> u32 {
+        self.version.get()
     }
 
     /// The index of the command in the log. It grows with each command. In a query, it is the index up to which the
@@ -55,89 +95,81 @@ impl ApplyContext {
         // An algorithm of a library could change with its version, and nodes may run different ones.
         let state = self.random.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
         self.random.set(state);
-        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        mix(state)
     }
 }
 
-/// The clock of the log, in milliseconds. A leader stamps its entries with it, and continues from the latest stamp that
-/// it has applied.
-#[derive(Clone, Debug, Default)]
-pub(super) struct LogClock {
-    applied_ms: Arc<AtomicU64>,
-    reign: Arc<Mutex<Option<Reign>>>,
-}
-
-/// The clock during one term.
-#[derive(Debug)]
-struct Reign {
-    term: Term,
-    began: Instant,
-    from_ms: u64,
-}
-
-impl LogClock {
-    /// Notes the stamp of an applied entry, and returns the time after it.
-    pub(super) fn advance(&self, stamp_ms: u64) -> u64 {
-        self.applied_ms.fetch_max(stamp_ms, Ordering::AcqRel).max(stamp_ms)
+// What generated code and the simulator call.
+#[doc(hidden)]
+impl ApplyContext {
+    /// Makes `version` that of a service, whose program has the version `newest`.
+    #[inline]
+    pub fn enter(&self, service: &ServiceDescriptor, newest: u32) {
+        let in_log = self.versions.as_ref().filter(|_| newest > 1).map(|log| log.get(service.version_name()));
+        self.version.set(in_log.unwrap_or(newest));
     }
 
-    /// The time after the last applied entry.
-    pub(super) fn applied_ms(&self) -> u64 {
-        self.applied_ms.load(Ordering::Acquire)
-    }
-
-    /// Takes over the time of a snapshot.
-    pub(super) fn restore(&self, applied_ms: u64) {
-        self.applied_ms.store(applied_ms, Ordering::Release);
-    }
-
-    /// The stamp for a new entry of this node, which leads in `term`.
-    pub(super) fn stamp(&self, term: Term) -> u64 {
-        let now = Instant::now();
-        let mut reign = self.reign.lock();
-        let current = match &mut *reign {
-            Some(reign) if reign.term == term => reign,
-            other => other.insert(Reign { term, began: now, from_ms: self.applied_ms() }),
-        };
-        let passed = now.saturating_duration_since(current.began).as_millis();
-        let stamp = current.from_ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX));
-        // A new leader may still apply the entries of earlier ones: the time continues from there.
-        let applied_ms = self.applied_ms();
-        if stamp < applied_ms {
-            (current.began, current.from_ms) = (now, applied_ms);
+    /// Adds a reply to the digest. Of an error, the state machine adds the code.
+    pub fn replied<T: Serialize>(&self, method: &str, result: RpcResult<T>) -> RpcResult<T> {
+        if let Ok(reply) = &result {
+            self.add_reply(method, reply);
         }
-        stamp.max(applied_ms)
+        result
+    }
+
+    /// The same for a method with an error type of its own.
+    pub fn replied_typed<T: Serialize, E: Serialize>(&self, method: &str, result: Result<T, E>) -> Result<T, E> {
+        match &result {
+            Ok(reply) => self.add_reply(method, reply),
+            Err(error) => self.add_to_digest(|digest| digest.add_error(method, self.revision, error)),
+        }
+        result
+    }
+
+    /// The context of a query at another place in the log, with the versions of this one.
+    #[must_use]
+    pub fn moved_to(&self, revision: u64, time: Duration) -> Self {
+        Self { revision, time, random: Cell::new(revision), ..self.clone() }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_new_leader_continues_from_the_latest_stamp() {
-        let second = Duration::from_secs(1);
-        let [old, new] = [(); 2].map(|()| LogClock::default());
-        tokio::time::advance(second).await;
-        assert_eq!(old.stamp(1), 0, "the clock starts with the first entry");
-        tokio::time::advance(second).await;
-        let stamp = old.stamp(1);
-        assert_eq!((stamp, new.advance(stamp), new.advance(3)), (1_000, 1_000, 1_000));
-        tokio::time::advance(60 * second).await;
-        assert_eq!(new.stamp(2), 1_000, "nobody led for a minute");
-        tokio::time::advance(second).await;
-        assert_eq!(new.stamp(2), 2_000);
+impl ApplyContext {
+    /// The same context with the versions of a log.
+    pub(crate) fn in_log(self, versions: Versions) -> Self {
+        Self { versions: Some(versions), ..self }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn the_clock_runs_on_after_entries_that_a_leader_applies_late() {
-        let clock = LogClock::default();
-        assert_eq!(clock.stamp(3), 0, "it leads, and has applied nothing yet");
-        clock.advance(3_600_000);
-        assert_eq!(clock.stamp(3), 3_600_000);
-        tokio::time::advance(Duration::from_secs(2)).await;
-        assert_eq!(clock.stamp(3), 3_602_000);
+    /// Runs a command, and adds its reply to `digest`. If the state machine has not added it with its type, it is added
+    /// as JSON, in which every object is a map.
+    pub(crate) fn digesting<E>(
+        &self,
+        digest: &mut Option<Box<Digest>>,
+        run: impl FnOnce() -> Result<String, E>,
+    ) -> Result<String, E> {
+        self.replies.digest.set(Some(digest.take().unwrap_or_default()));
+        let reply = run();
+        if let (Ok(json), false) = (&reply, self.replies.is_added.get()) {
+            match json.contains('{').then(|| serde_json::from_str::<serde_json::Value>(json)) {
+                Some(Ok(value)) => self.add_reply(UNNAMED, &value),
+                Some(Err(_)) | None => self.add_reply(UNNAMED, json),
+            }
+        }
+        *digest = self.replies.digest.take();
+        reply
+    }
+
+    pub(crate) fn add_reply<T: Serialize + ?Sized>(&self, method: &str, reply: &T) {
+        self.add_to_digest(|digest| digest.add_reply(method, self.revision, reply));
+    }
+
+    fn add_to_digest(&self, add: impl FnOnce(&mut Digest)) {
+        if let Some(mut digest) = self.replies.digest.take() {
+            add(&mut digest);
+            self.replies.digest.set(Some(digest));
+            self.replies.is_added.set(true);
+        }
     }
 }
+
+/// The name in digests of the commands of a state machine without methods.
+pub(super) const UNNAMED: &str = "command";

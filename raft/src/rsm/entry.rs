@@ -1,12 +1,15 @@
-//! The content of a log entry for the replicated state machine.
+//! The entries of format 1, which callers cause: commands and sessions. Those of format 2 are in `decision.rs`.
 
 use std::fmt::{self, Write as _};
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::decision::{Decision, ENTRY_FORMAT};
 use crate::services::raft::{Command, Index, NodeId};
 use crate::services::rsm::Ticket;
+use crate::storage::format::{self, FormatError};
 
 /// One entry.
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,17 +44,36 @@ pub(super) enum Action<'a> {
     OpenSession,
     /// States that every voter understands these commands.
     KnowCommands(Vec<String>),
-    /// Compares the digests of the replies up to an index.
+    /// Compares digests of format 1, which are not judged.
     Compare {
-        /// The index.
         index: Index,
-        /// The digest of the nodes in `agreed`, or of the leader.
         digest: u32,
-        /// The nodes with this digest, if they are a majority. Otherwise the leader reports only its own digest, and
-        /// asks the others for theirs.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        #[serde(default)]
         agreed: Vec<NodeId>,
     },
+}
+
+impl<'a> Entry<'a> {
+    /// Reads an entry. `None` if the text is none at all: another user of the log has written it.
+    ///
+    /// Until the machinery has version 2, `is_strict` is false. Then an entry that cannot be read counts as none, and
+    /// unknown fields are ignored, as by the programs that may share the log.
+    pub(super) fn read(command: &'a Command, is_strict: bool) -> Result<Option<Self>, FormatError> {
+        #[derive(Deserialize)]
+        struct Outline {
+            #[serde(rename = "id")]
+            _id: u64,
+            #[serde(rename = "action")]
+            _action: IgnoredAny,
+        }
+        let json = command.json();
+        format::check(json.as_bytes(), ENTRY_FORMAT)?;
+        if !is_strict {
+            return Ok(serde_json::from_str(json).ok());
+        }
+        let is_entry = json.starts_with('{') && serde_json::from_str::<Outline>(json).is_ok();
+        is_entry.then(|| format::read(json.as_bytes(), ENTRY_FORMAT)).transpose()
+    }
 }
 
 /// An entry that runs a command, which nearly all entries do.
@@ -121,7 +143,11 @@ fn number_after(prefix: &str, text: &mut &str) -> Option<u64> {
 /// Whether an entry runs a command of the state machine. Others keep sessions and the like. One that cannot be read may
 /// be a command of another version.
 pub(crate) fn runs_command(entry: &Command) -> bool {
-    serde_json::from_str::<Entry<'_>>(entry.json()).map_or(true, |entry| matches!(entry.action, Action::Run { .. }))
+    match Entry::read(entry, true) {
+        _ if Decision::is_in(entry) => Decision::read(entry, 0).is_err(),
+        Ok(Some(entry)) => matches!(entry.action, Action::Run { .. }),
+        Ok(None) | Err(_) => true,
+    }
 }
 
 /// Encodes an entry as a command for the log.

@@ -119,7 +119,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
             Some(bytes) => self.large.turn().await.map(|turn| (turn, bytes)),
             None => None,
         };
-        let mut write = match self.peek_at(look) {
+        let mut write = match self.look(|replica| look(&replica.context(), &replica.machine)).await? {
             Ok(Ok(write)) => write,
             Ok(Err(error)) => return Ok(Ok(Err(error))),
             Err(error) => return Ok(Err(error)),

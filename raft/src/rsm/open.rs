@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use super::apply::Start;
+use super::apply::answers::{Answered, Answers, program_id};
+use super::apply::replay::{Unfit, check_versions, rehearse};
 use super::apply::state::Replica;
 use super::config::NodeConfig;
 use super::error::OpenError;
@@ -9,14 +12,18 @@ use super::join::Keeper;
 use super::join::identity;
 use super::{RawStateMachine, RsmHandle};
 use crate::core::{RaftConfig, Restored};
-use crate::services::raft::{Membership, NodeId, RunId};
+use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
 use crate::storage::wal::{Wal, WalConfig};
-use crate::storage::{Identity, NodeIdentity, RealDisk, Standing, Unfinished};
+use crate::storage::{Disk, Identity, NodeIdentity, Opened, RealDisk, Standing, StorageError, Unfinished};
 use crate::{Profile, RaftHandle, RpcTransport};
 
 /// The greatest size of the entries that stay in the log after a snapshot, as a multiple of
 /// [`RsmConfig::snapshot_log_bytes`](super::RsmConfig::snapshot_log_bytes).
 const TRAILING_PER_SNAPSHOT: usize = 4;
+
+/// A node replays its log before it starts if its program has changed, and also if its snapshot and its log have at
+/// most this size. Otherwise it replays while it already votes.
+const ALWAYS_REHEARSED_BYTES: u64 = 8 << 20;
 
 impl NodeConfig {
     /// Checks the settings, and whether the data folder belongs to this node. Changes nothing.
@@ -36,6 +43,8 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// Opens a data folder and starts a node with `machine`, which is in its initial state. Must be called within a
     /// tokio runtime. Other nodes can reach it once [`RaftHandle::server`] of [`RsmHandle::raft`] is served at its URL.
     ///
+    /// If the program has changed since the last start, this replays the log first, and blocks meanwhile.
+    ///
     /// # Errors
     /// See [`OpenError`].
     pub fn open(config: &NodeConfig, machine: M) -> Result<Arc<Self>, OpenError> {
@@ -48,8 +57,9 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::default() };
         let opened = Wal::open(disk.clone(), whose, wal_config)?;
         log_recovery(*id, &opened.restored);
-        let file = Arc::new(identity::settle(disk, config, found, &opened.restored)?);
+        let file = Arc::new(identity::settle(disk.clone(), config, found, &opened.restored)?);
         let NodeIdentity { static_members, skipped, .. } = file.get();
+        let start = resume(config, (disk, file.ids().0), &opened, Replica::new(machine, skipped))?;
         let membership = Membership::from_voters(static_members.keys().copied());
         identity::warn_of_peers(config, identity::membership(&opened.restored).unwrap_or(&membership));
         let mut raft_config = RaftConfig::new(*id, membership, fastrand::u64(..))
@@ -78,8 +88,42 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let transport = Arc::new(RpcTransport::new(profile.clone(), *id, &urls));
         let (raft, apply_stream) = RaftHandle::start(profile, raft_config, opened, transport).map_err(failed)?;
         tokio::spawn(Keeper::new(raft.clone(), file, config).run());
-        Ok(Self::start_with(raft, apply_stream, Replica::new(machine, skipped), *rsm))
+        Ok(Self::start_with(raft, apply_stream, start, *rsm))
     }
+}
+
+/// Checks that this program can continue from a folder, before the node serves or votes.
+fn resume<M: RawStateMachine>(
+    config: &NodeConfig,
+    (disk, incarnation): (Arc<RealDisk>, Incarnation),
+    opened: &Opened,
+    replica: Replica<M>,
+) -> Result<Start<M>, OpenError> {
+    let refused = |what| OpenError::Storage(StorageError::Foreign { path: config.data.clone(), what });
+    replica.program.check().and_then(|()| check_versions(&replica, opened)).map_err(refused)?;
+    let (log, is_lenient) = (&opened.restored, config.accepts_changed_replies);
+    let mut start = Start::new(replica, log.snapshot.is_some());
+    start.holds_version = config.holds_version;
+    if is_lenient {
+        start.be_lenient_to(log.last_index());
+    }
+    let (answered, program) = (Answered::read(&*disk, incarnation, log)?, program_id::<M>());
+    if let Some(answered) = answered.as_ref().filter(|it| it.program != program || is_small(&*disk, log)) {
+        match rehearse(&mut start.replica, opened, answered, is_lenient) {
+            Ok(()) => {}
+            Err(Unfit::Refused(what)) => return Err(refused(what)),
+            Err(Unfit::Fails(error)) => start.failure = Some(error),
+        }
+    }
+    start.answers = Some(Answers::start(disk, (incarnation, program), answered.as_ref()));
+    Ok(start)
+}
+
+fn is_small(disk: &dyn Disk, log: &Restored) -> bool {
+    let snapshots = disk.list().unwrap_or_default().into_iter().filter(|name| name.ends_with(".snap"));
+    let snapshot_bytes: u64 = snapshots.filter_map(|name| disk.open(&name).and_then(|file| file.bytes()).ok()).sum();
+    let log_bytes: usize = log.entries.iter().map(Entry::command_bytes).sum();
+    log.evicted.last_index().is_none() && snapshot_bytes + log_bytes as u64 <= ALWAYS_REHEARSED_BYTES
 }
 
 fn log_recovery(id: NodeId, restored: &Restored) {

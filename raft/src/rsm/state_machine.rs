@@ -2,13 +2,15 @@
 //! it.
 
 use std::io::{self, Read};
+use std::ops::RangeInclusive;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use traitwire::RpcResult;
 use traitwire::codegen::Unwritten;
 
-use super::ApplyContext;
+use super::context::UNNAMED;
+use super::{ApplyContext, Digest, saved};
 
 /// A state that changes only by commands. An [`RsmHandle`](super::RsmHandle) keeps a copy of it on every node of a
 /// cluster.
@@ -70,13 +72,33 @@ pub trait StateMachine: Snapshot {
 
     /// Answers a query.
     fn query(&self, query: Self::Query) -> Self::Answer;
+
+    /// Runs a command with its context. Nodes call this, and it calls [`StateMachine::apply`] by default. A state that
+    /// has several versions chooses its rules by [`ApplyContext::version`].
+    fn apply_with(&mut self, cx: &ApplyContext, command: Self::Command) -> Self::Reply {
+        let _unread = cx;
+        self.apply(command)
+    }
+
+    /// The versions whose rules this program has, from the oldest to its own. Their name in the log is `state`.
+    fn state_versions() -> RangeInclusive<u32>
+    where
+        Self: Sized,
+    {
+        1..=1
+    }
+
+    /// Runs once on every node, at the entry that raises the version to `to`.
+    fn upgrade_state(&mut self, to: u32) {
+        let _unread = to;
+    }
 }
 
 /// How a state is saved and restored.
 ///
-/// States that implement serde's `Serialize` and `Deserialize` get this trait for free: their snapshot is JSON, made
-/// while commands wait. A large state implements this trait itself instead, so that commands continue while its
-/// snapshot is read.
+/// States that implement serde's `Serialize` and `Deserialize` get this trait for free: their snapshot is made while
+/// commands wait. It is JSON if that holds the state exactly, and CBOR otherwise. A large state implements this trait
+/// itself instead, so that commands continue while its snapshot is read.
 pub trait Snapshot: Send + 'static {
     /// The whole state as it is now. It is read while commands continue to change the state.
     fn snapshot(&self) -> Box<dyn Read + Send>;
@@ -94,8 +116,9 @@ pub trait Snapshot: Send + 'static {
     /// If the snapshot cannot be read, or holds a different kind of state. The node then stops.
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()>;
 
-    /// Checks that [`Snapshot::restore`] will accept a snapshot that another node has sent, before it replaces the
-    /// state of this node. It may read only a part: checksums cover the whole snapshot in any case.
+    /// Checks that [`Snapshot::restore`] will accept a snapshot: a new one before it replaces the log, and one of
+    /// another node before it replaces the state. It may read only a part: checksums cover the whole snapshot in any
+    /// case.
     ///
     /// # Errors
     /// If `restore` would fail. The snapshot is discarded then, and the node continues. The default accepts everything,
@@ -107,33 +130,30 @@ pub trait Snapshot: Send + 'static {
         let _unread = snapshot;
         Ok(())
     }
+
+    /// Adds the state to the digest by which the nodes compare their states. Commands wait meanwhile. The default adds
+    /// nothing, so that only replies are compared.
+    fn add_to_digest(&self, digest: &mut Digest) {
+        let _unread = digest;
+    }
 }
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Snapshot for T {
     fn snapshot(&self) -> Box<dyn Read + Send> {
-        match serde_json::to_vec(self) {
-            Ok(json) => Box::new(io::Cursor::new(json)),
-            Err(error) => Box::new(Unreadable(Some(error.into()))),
-        }
+        Box::new(saved::save(self))
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        *self = serde_json::from_reader(snapshot)?;
+        *self = saved::load(snapshot)?;
         Ok(())
     }
 
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
-        serde_json::from_reader::<_, Self>(snapshot)?;
-        Ok(())
+        saved::load::<Self>(snapshot).map(drop)
     }
-}
 
-/// The snapshot of a state that has no JSON form. It fails when it is read, so that only the snapshot is lost.
-struct Unreadable(Option<io::Error>);
-
-impl Read for Unreadable {
-    fn read(&mut self, _buffer: &mut [u8]) -> io::Result<usize> {
-        Err(self.0.take().unwrap_or_else(|| io::ErrorKind::InvalidData.into()))
+    fn add_to_digest(&self, digest: &mut Digest) {
+        digest.add("state", self);
     }
 }
 
@@ -149,6 +169,20 @@ pub trait RawStateMachine: Snapshot {
         Self: Sized,
     {
         Vec::new()
+    }
+
+    /// The name of each service, and the versions whose rules this program has, from the oldest to its own.
+    /// [`ApplyContext::version`] is that of the first service.
+    fn service_versions() -> Vec<(&'static str, RangeInclusive<u32>)>
+    where
+        Self: Sized,
+    {
+        Vec::new()
+    }
+
+    /// Runs once on every node, at the entry that raises the version of a service to `to`.
+    fn upgrade_service(&mut self, cx: &ApplyContext, service: &str, to: u32) {
+        let _unread = (cx, service, to);
     }
 
     /// Checks a command that comes from outside, before it is written to the log. Returns its name, if commands have
@@ -187,8 +221,17 @@ impl<M: StateMachine> RawStateMachine for M {
         parse::<M::Command>("command", command).map(|_| None)
     }
 
-    fn apply_raw(&mut self, _: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
-        let reply = self.apply(parse("command", command)?);
+    fn service_versions() -> Vec<(&'static str, RangeInclusive<u32>)> {
+        vec![("state", M::state_versions())]
+    }
+
+    fn upgrade_service(&mut self, _: &ApplyContext, _: &str, to: u32) {
+        self.upgrade_state(to);
+    }
+
+    fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
+        let reply = self.apply_with(cx, parse("command", command)?);
+        cx.add_reply(UNNAMED, &reply);
         // The command has taken effect on every node. A reply without a JSON form costs its caller the answer, and must
         // not end the nodes.
         Ok(serde_json::to_string(&reply).unwrap_or_default())
@@ -220,9 +263,9 @@ mod tests {
 
     use super::*;
 
-    /// The words that were said, by how often. Keys that are not strings have no JSON form.
+    /// The words that were said, by how often.
     #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-    struct Words(BTreeMap<String, u64>, BTreeMap<Option<u8>, u8>);
+    struct Words(BTreeMap<String, u64>);
 
     impl StateMachine for Words {
         type Command = String;
@@ -299,12 +342,5 @@ mod tests {
         assert_eq!(restored, said(&["one", "two"]));
         assert!(Words::check_snapshot(&mut restored.snapshot()).is_ok());
         assert!(Words::check_snapshot(&mut &b"[]"[..]).is_err());
-    }
-
-    #[test]
-    fn a_state_without_a_json_form_has_a_snapshot_that_fails() {
-        let words = Words(BTreeMap::new(), BTreeMap::from([(None, 1)]));
-        let error = words.snapshot().read_to_end(&mut Vec::new()).unwrap_err();
-        assert!(error.to_string().contains("key must be"), "{error}");
     }
 }

@@ -8,18 +8,20 @@ mod command;
 mod identify;
 mod membership;
 mod random_id;
+mod report;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use traitwire::RpcResult;
+use traitwire::{RpcError, RpcResult};
 
 pub use command::Command;
 pub use identify::IdentifyReply;
 pub use membership::{Goal, Member, Membership};
 pub use random_id::{ClusterId, Incarnation, RunId};
+pub use report::{MarkDigests, NodeReport};
 
 /// A period with at most one leader. 0 is the time before the first election.
 pub type Term = u64;
@@ -56,6 +58,13 @@ pub trait Raft: Send + Sync {
     /// Asks a node for its identity, and changes nothing. A new node asks its peers before it founds a cluster.
     #[rpc(read_only, timeout = "1s")]
     async fn identify(&self) -> RpcResult<IdentifyReply>;
+
+    /// Asks a node about its state machine. A leader does so to compare the nodes, and before it raises a version.
+    #[rpc(read_only, timeout = "5s")]
+    async fn report(&self, sender: Sender) -> RpcResult<NodeReport> {
+        let _unread = sender;
+        Err(RpcError::unimplemented("this node makes no reports"))
+    }
 }
 
 /// The sender and the receiver of a message.
@@ -145,7 +154,7 @@ pub struct AppendEntriesReply {
     pub round: Round,
     /// Whether the follower's log contained the entry before the sent ones.
     pub outcome: AppendOutcome,
-    /// The digest of the follower's state, if it is due. It is independent of the message.
+    /// A digest of format 1. Only followers whose program lacks `raft.report` send one, and it is not judged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<StateDigest>,
 }

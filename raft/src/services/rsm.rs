@@ -1,6 +1,7 @@
 //! The calls of clients to the nodes of a replicated state machine.
 
 mod batch;
+mod versions;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,7 @@ use super::raft::{ClusterId, Incarnation, Index, NodeId, Term};
 pub use batch::{
     BATCH_ITEMS_MAX, BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, SubmitBatchArgs,
 };
+pub use versions::{VersionInfo, VersionsReply};
 
 /// A replicated state machine: every node of the cluster applies the commands that the leader accepts, in one order.
 #[traitwire::service(prefix = "rsm", compat = "backward", internal)]
@@ -43,6 +45,12 @@ pub trait Rsm: Send + Sync {
     /// Returns the role, term and progress of this node.
     #[rpc(read_only, timeout = "2s")]
     async fn status(&self) -> RpcResult<StatusReply>;
+
+    /// Returns the versions of the services of this node.
+    #[rpc(read_only, timeout = "2s")]
+    async fn versions(&self) -> RpcResult<VersionsReply> {
+        Err(RpcError::unimplemented("this node has no versions"))
+    }
 }
 
 /// An open session.
@@ -155,7 +163,7 @@ pub enum Agreement {
     Agreed,
     /// No majority has the same state, so the right one is unknown.
     Disputed,
-    /// A majority has another state than this node. The node stops.
+    /// A majority has another state than this node. If its replies differ too, the node stops.
     Differs,
 }
 
@@ -200,7 +208,7 @@ pub enum ReplyErr {
     /// Some voter runs a version that does not know the command yet. The command has not taken effect.
     #[error("{0}")]
     NotYetKnown(String),
-    /// The query has returned this error, or the caller may not make the call.
+    /// The query has returned this error, the command has panicked, or the caller may not make the call.
     #[error(transparent)]
     Failed(RpcError),
     /// There was no reply in time, or the node is stopping.

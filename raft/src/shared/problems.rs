@@ -11,6 +11,8 @@ use crate::services::raft::NodeId;
 
 /// A problem with a changing text is logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
+/// The same for a problem of the state machine, whose text names an index.
+const TROUBLE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How many texts of a problem are remembered, so that each is logged once even if they alternate.
 const LOGGED_MAX: usize = 16;
 
@@ -49,9 +51,26 @@ impl ProblemKind {
     }
 }
 
+/// The kind of a problem of the state machine. The node takes part all the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Trouble {
+    /// A command has panicked, and the node waits for the others.
+    Panic,
+    /// The nodes have different replies or states.
+    Comparison,
+    /// The last snapshot could not be saved.
+    Snapshot,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Node(ProblemKind),
+    Machine(Trouble),
+}
+
 /// The current problems of a node. Each is logged when it begins, and when its text changes.
 #[derive(Debug, Default)]
-pub struct Problems(Mutex<BTreeMap<ProblemKind, Problem>>);
+pub struct Problems(Mutex<BTreeMap<Kind, Problem>>);
 
 #[derive(Debug)]
 struct Problem {
@@ -63,11 +82,28 @@ struct Problem {
 impl Problems {
     /// Reports a problem, which replaces another one of its kind.
     pub fn report(&self, id: NodeId, kind: ProblemKind, text: String) {
+        self.add(id, Kind::Node(kind), text);
+    }
+
+    /// Reports a problem of the state machine, or that it is over.
+    pub(crate) fn set(&self, id: NodeId, trouble: Trouble, text: Option<String>) {
+        match text {
+            Some(text) => self.add(id, Kind::Machine(trouble), text),
+            None => drop(self.0.lock().remove(&Kind::Machine(trouble))),
+        }
+    }
+
+    pub(crate) fn has(&self, trouble: Trouble) -> bool {
+        self.0.lock().contains_key(&Kind::Machine(trouble))
+    }
+
+    fn add(&self, id: NodeId, kind: Kind, text: String) {
         let mut problems = self.0.lock();
         let now = Instant::now();
         let mut logged = Vec::new();
         if let Some(problem) = problems.get_mut(&kind) {
-            let is_logged = problem.logged.contains(&text) || now.duration_since(problem.logged_at) < LOG_INTERVAL;
+            let interval = if matches!(kind, Kind::Node(_)) { LOG_INTERVAL } else { TROUBLE_LOG_INTERVAL };
+            let is_logged = problem.logged.contains(&text) || now.duration_since(problem.logged_at) < interval;
             problem.text.clone_from(&text);
             if is_logged {
                 return;
@@ -76,27 +112,27 @@ impl Problems {
             logged.truncate(LOGGED_MAX - 1);
         }
         logged.insert(0, text.clone());
-        if kind.is_error() {
-            tracing::error!(id, "{text}");
-        } else {
+        if matches!(kind, Kind::Node(kind) if !kind.is_error()) {
             tracing::warn!(id, "{text}");
+        } else {
+            tracing::error!(id, "{text}");
         }
         problems.insert(kind, Problem { logged, text, logged_at: now });
     }
 
     /// Removes the problem of a kind. Returns whether there was one.
     pub fn resolve(&self, kind: ProblemKind) -> bool {
-        self.0.lock().remove(&kind).is_some()
+        self.0.lock().remove(&Kind::Node(kind)).is_some()
     }
 
     /// The problem that keeps this node from taking part in its cluster.
     pub fn own(&self) -> Option<String> {
-        self.texts(ProblemKind::is_own)
+        self.texts(|kind| matches!(kind, Kind::Node(kind) if kind.is_own()))
     }
 
     /// The problem if the URL of this node's leader leads to another cluster. Nothing is forwarded then.
     pub(crate) fn misplaced(&self, leader: Option<NodeId>) -> Option<String> {
-        self.texts(|it| Some(it) == leader.map(ProblemKind::OtherCluster))
+        self.texts(|it| Some(it) == leader.map(ProblemKind::OtherCluster).map(Kind::Node))
     }
 
     /// All problems as one text.
@@ -104,7 +140,7 @@ impl Problems {
         self.texts(|_| true)
     }
 
-    fn texts(&self, is_wanted: impl Fn(ProblemKind) -> bool) -> Option<String> {
+    fn texts(&self, is_wanted: impl Fn(Kind) -> bool) -> Option<String> {
         let problems = self.0.lock();
         let texts: Vec<_> =
             problems.iter().filter(|(kind, _)| is_wanted(**kind)).map(|(_, problem)| problem.text.as_str()).collect();

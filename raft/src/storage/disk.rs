@@ -89,6 +89,9 @@ pub(super) const IDENTITY_NAME: &str = "identity.json";
 /// The next version of that file while it is written.
 pub(super) const TEMPORARY_IDENTITY_NAME: &str = "identity.tmp";
 
+/// The file with the replies since the last comparison.
+pub(crate) const ANSWERS_NAME: &str = "answers.json";
+
 /// The permissions of a data folder and its files: only the owner has access.
 const FOLDER_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
@@ -241,6 +244,7 @@ fn is_data(name: &str) -> bool {
     name == LOCK_NAME
         || name == "state.json"
         || name == IDENTITY_NAME
+        || name == ANSWERS_NAME
         || name == MARK_NAME
         || name == TEMPORARY_MARK_NAME
         || name == TEMPORARY_IDENTITY_NAME

@@ -6,6 +6,7 @@
 
 pub mod disk;
 mod evicted;
+pub(crate) mod format;
 mod identity_file;
 mod log_state;
 mod memory;
@@ -114,6 +115,22 @@ pub trait Snapshots: Send + Sync {
     /// An error loses nothing: the previous snapshot stays.
     fn save(&self, meta: &SnapshotMeta, state: &mut dyn io::Read) -> Result<(), StorageError>;
 
+    /// The same, if `check` accepts the state. By default it reads a copy in memory; files are read back from the disk.
+    ///
+    /// # Errors
+    /// As [`Snapshots::save`], or that of `check`.
+    fn save_checked(
+        &self,
+        meta: &SnapshotMeta,
+        state: &mut dyn io::Read,
+        check: SnapshotCheck<'_>,
+    ) -> Result<(), StorageError> {
+        let mut bytes = Vec::new();
+        let checked = state.read_to_end(&mut bytes).and_then(|_| check(&mut &bytes[..]).map_err(not_read_back));
+        checked.map_err(|error| StorageError::Io { path: "the snapshot".into(), error })?;
+        self.save(meta, &mut &bytes[..])
+    }
+
     /// Reads a piece of a snapshot, of at most `bytes_max` bytes, and whether it is the last one. `None` if the
     /// snapshot is gone. A snapshot that is being read stays readable after newer ones, as long as at least one piece
     /// is read between two of them; at most [`OLDER_MAX`] stay.
@@ -153,6 +170,22 @@ pub trait Snapshots: Send + Sync {
 /// Checks that a state can be restored, without restoring it.
 pub type SnapshotCheck<'a> = &'a dyn Fn(&mut dyn io::Read) -> io::Result<()>;
 
+/// The same for a state machine, which needs no data for it.
+pub(crate) type Check = fn(&mut dyn io::Read) -> io::Result<()>;
+
+/// How a node saves its own state.
+#[derive(Clone, Copy)]
+pub(crate) struct Saving {
+    /// Must accept the state before it counts.
+    pub(crate) check: Option<Check>,
+    /// Whether to leave time for everything else.
+    pub(crate) is_paced: bool,
+}
+
+pub(crate) fn not_read_back(error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("the state cannot be read back: {error}"))
+}
+
 /// The result of [`Snapshots::complete`].
 #[derive(Debug)]
 pub enum Completed {
@@ -181,8 +214,7 @@ impl SnapshotAccess {
         Self { snapshots: storage.snapshots(), is_immediate: storage.is_immediate() }
     }
 
-    /// Saves a state at a pace that leaves time for everything else. `log_growth` returns how many bytes were added to
-    /// the log since this call.
+    /// Saves a state. `log_growth` returns how many bytes were added to the log since this call.
     ///
     /// # Errors
     /// As [`SnapshotAccess::run`] and [`Snapshots::save`].
@@ -190,14 +222,18 @@ impl SnapshotAccess {
         &self,
         meta: SnapshotMeta,
         mut state: impl io::Read + Send + 'static,
+        Saving { check, is_paced }: Saving,
         log_growth: impl Fn() -> u64 + Send + 'static,
     ) -> Result<Result<SnapshotMeta, StorageError>, JoinError> {
-        let is_immediate = self.is_immediate;
+        let is_paced = is_paced && !self.is_immediate;
         self.run(move |snapshots| {
-            let saved = if is_immediate {
-                snapshots.save(&meta, &mut state)
-            } else {
-                snapshots.save(&meta, &mut Paced::new(state, log_growth))
+            let state: &mut dyn io::Read = if is_paced { &mut Paced::new(state, &log_growth) } else { &mut state };
+            let saved = match check {
+                None => snapshots.save(&meta, state),
+                Some(check) if is_paced => {
+                    snapshots.save_checked(&meta, state, &|written| check(&mut Paced::new(written, &log_growth)))
+                }
+                Some(check) => snapshots.save_checked(&meta, state, &check),
             };
             saved.map(|()| meta)
         })

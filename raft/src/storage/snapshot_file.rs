@@ -18,6 +18,7 @@
 
 use std::path::PathBuf;
 
+use super::format::FormatError;
 use super::{Disk, DiskFile, StorageError};
 use crate::services::raft::SnapshotMeta;
 
@@ -219,7 +220,10 @@ impl Reader {
             return Err(no_header());
         }
         let json = &header[HEADER_FIXED..];
-        let meta = serde_json::from_slice(json).map_err(|_| no_header())?;
+        let meta = super::format::read(json, 1).map_err(|error| match error {
+            FormatError::Invalid(_) => no_header(),
+            newer => StorageError::Foreign { path: path.clone(), what: format!("its description {newer}") },
+        })?;
         let state_bytes = u64::from_le_bytes(header[24..32].try_into().expect("the slice has 8 bytes"));
         Ok(Self { meta, path, layout: Layout::new(json), file, state_bytes })
     }

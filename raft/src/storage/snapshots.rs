@@ -10,11 +10,14 @@ use traitwire::sync::Mutex;
 use super::super::core::Op;
 use super::readable::Readable;
 use super::snapshot_file::{Reader, Writer};
-use super::{Completed, Disk, SnapshotCheck, Snapshots, StorageError};
+use super::{Completed, Disk, SnapshotCheck, Snapshots, StorageError, not_read_back};
 use crate::services::raft::{SnapshotBytes, SnapshotMeta};
 
 /// The end of the name of a file that is being written.
 const UNFINISHED: &str = ".tmp";
+
+/// How much of a state is copied at once: a block of its file.
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// The snapshots on a [`Disk`].
 ///
@@ -139,16 +142,42 @@ impl SnapshotFiles {
     ) -> Result<Completed, StorageError> {
         writer.write(data)?;
         writer.finish()?;
-        // The state is read back from the file, so that its checksums are checked too.
-        let mut state = Stream::new(Reader::open(&*self.disk, &writer.name)?);
-        let checked = check(&mut state).and_then(|()| io::copy(&mut state, &mut io::sink()));
-        if let Some(error) = state.failed {
-            return Err(error);
-        }
-        match checked {
-            Ok(_) => self.publish(writer).map(|()| Completed::Published),
+        match self.read_back(writer, check)? {
+            Ok(()) => self.publish(writer).map(|()| Completed::Published),
             Err(error) => Ok(Completed::Refused(error)),
         }
+    }
+
+    /// Lets `check` read a finished file, and checks all its checksums. The inner error is that of `check`.
+    fn read_back(&self, writer: &Writer, check: SnapshotCheck<'_>) -> Result<io::Result<()>, StorageError> {
+        let mut state = Stream::new(Reader::open(&*self.disk, &writer.name)?);
+        let mut buffered = io::BufReader::with_capacity(BUFFER_BYTES, &mut state);
+        let checked = check(&mut buffered).and_then(|()| io::copy(&mut buffered, &mut io::sink()));
+        state.failed.map_or(Ok(checked.map(drop)), Err)
+    }
+
+    fn save_own(
+        &self,
+        meta: &SnapshotMeta,
+        state: &mut dyn Read,
+        check: Option<SnapshotCheck<'_>>,
+    ) -> Result<(), StorageError> {
+        let mut writer = self.begin(meta)?.in_background();
+        let path = self.disk.path(&writer.name);
+        let failed = |error| StorageError::Io { path: path.clone(), error };
+        let mut save = || {
+            copy(state, &mut writer).map_err(failed)??;
+            writer.finish()?;
+            if let Some(check) = check {
+                self.read_back(&writer, check)?.map_err(not_read_back).map_err(failed)?;
+            }
+            self.publish(&writer)
+        };
+        let saved = save();
+        if saved.is_err() {
+            self.give_up(&writer);
+        }
+        saved
     }
 
     fn begin(&self, meta: &SnapshotMeta) -> Result<Writer, StorageError> {
@@ -194,16 +223,16 @@ impl SnapshotFiles {
 
 impl Snapshots for SnapshotFiles {
     fn save(&self, meta: &SnapshotMeta, state: &mut dyn Read) -> Result<(), StorageError> {
-        let mut writer = self.begin(meta)?.in_background();
-        let saved = copy(state, &mut writer)
-            .map_err(|error| StorageError::Io { path: self.disk.path(&writer.name), error })
-            .and_then(|written| written)
-            .and_then(|()| writer.finish())
-            .and_then(|()| self.publish(&writer));
-        if saved.is_err() {
-            self.give_up(&writer);
-        }
-        saved
+        self.save_own(meta, state, None)
+    }
+
+    fn save_checked(
+        &self,
+        meta: &SnapshotMeta,
+        state: &mut dyn Read,
+        check: SnapshotCheck<'_>,
+    ) -> Result<(), StorageError> {
+        self.save_own(meta, state, Some(check))
     }
 
     fn read(
@@ -309,7 +338,7 @@ pub(super) fn newest_in(disk: &dyn Disk) -> Result<Option<Reader>, StorageError>
 
 /// Copies a state. The outer error is one of reading, the inner one of writing.
 fn copy(state: &mut dyn Read, writer: &mut Writer) -> io::Result<Result<(), StorageError>> {
-    let mut buffer = vec![0; 64 << 10];
+    let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         match state.read(&mut buffer) {
             Ok(0) => return Ok(Ok(())),

@@ -1,9 +1,16 @@
 //! Marks a folder while a restore or a recovery writes it. A marked folder does not open.
+//!
+//! In format 1, the mark is the line `restore` or `recover`. A later format is a JSON object with `format`.
 
 use std::io;
 
+use traitwire::log::Excerpt;
+
 use super::disk::{LOCK_NAME, MARK_NAME, TEMPORARY_MARK_NAME};
-use super::{Disk, StorageError};
+use super::{Disk, StorageError, format};
+
+/// The most that is read of a mark.
+const MARK_BYTES_MAX: usize = 4 << 10;
 
 /// The operation that writes the folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +35,17 @@ impl Unfinished {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             other => other.map_err(StorageError::io(disk, MARK_NAME))?,
         };
-        let mut text = [0; 16];
+        let mut text = [0; MARK_BYTES_MAX];
         let read = file.read_at(&mut text, 0).map_err(StorageError::io(disk, MARK_NAME))?;
-        let is_recovery = text[..read] == *Self::Recovery.text().as_bytes();
-        Ok(Some(if is_recovery { Self::Recovery } else { Self::Restore }))
+        let text = String::from_utf8_lossy(&text[..read]);
+        if let Some(known) = [Self::Restore, Self::Recovery].into_iter().find(|known| known.text() == text) {
+            return Ok(Some(known));
+        }
+        let what = match format::check(text.as_bytes(), 1) {
+            Err(newer) => format!("this mark of unfinished work {newer}"),
+            Ok(()) => format!("this mark names work that this program does not know: `{}`", Excerpt(text.trim_end())),
+        };
+        Err(StorageError::Foreign { path: disk.path(MARK_NAME), what })
     }
 
     /// Whether a file stays while a folder is cleared: the mark, and the lock.
@@ -79,5 +93,23 @@ impl Unfinished {
             Some(Self::Recovery) => "a recovery of this folder has not finished: run `traitwire debug recover` again",
         };
         Err(StorageError::Foreign { path: disk.path(""), what: what.to_owned() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::RealDisk;
+    use super::*;
+
+    #[test]
+    fn a_mark_of_a_newer_program_is_not_taken_for_a_restore() {
+        let folder = tempfile::tempdir().unwrap();
+        let read = |text: &str| {
+            std::fs::write(folder.path().join(MARK_NAME), text).unwrap();
+            Unfinished::read(&RealDisk::view(folder.path())).map_err(|error| error.to_string())
+        };
+        assert_eq!(read("restore\n"), Ok(Some(Unfinished::Restore)));
+        assert!(read("compact\n").unwrap_err().contains("does not know: `compact`"));
+        assert!(read(r#"{"format":2,"work":"restore"}"#).unwrap_err().contains("has format 2"));
     }
 }

@@ -21,8 +21,8 @@ use crate::cli::output::print_line;
 /// interrupted, run it again; the node does not start before.
 ///
 /// With --skip-entry, the cluster stays as it is, and the node passes over one command of the log. That is the way out
-/// if a command makes every node panic. Stop all nodes, and run it with the same index for the folder of each: nodes
-/// that pass over different commands have different states, and end.
+/// if a command stops every node, and no program can run it. Stop all nodes, and run it with the same index for the
+/// folder of each: nodes that pass over different commands have different states, and end.
 ///
 /// Exit codes: 0 the node can be started; 1 the folder cannot be used; 2 wrong usage.
 #[derive(clap::Args)]

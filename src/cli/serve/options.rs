@@ -41,6 +41,10 @@ pub(in crate::cli) struct NodeOptions {
     /// How often a leader sends a heartbeat. At most half the election timeout.
     #[arg(long, value_name = "TIME", default_value = "50ms", value_parser = time)]
     pub(super) heartbeat: Duration,
+    /// Keep the cluster from raising its versions, so that the previous program can still return. One node with this
+    /// option is enough. Start it without the option once all nodes run the new program well.
+    #[arg(long)]
+    pub(super) hold_version: bool,
     #[command(flatten)]
     pub(in crate::cli) log: LogOptions,
 }
@@ -70,6 +74,7 @@ impl NodeOptions {
         ];
         let options = options.into_iter().flat_map(|(name, value)| [name.into(), value.into()]);
         let mut arguments: Vec<OsString> = options.collect();
+        arguments.extend(self.hold_version.then(|| "--hold-version".into()));
         arguments.extend(self.log.arguments().into_iter().map(OsString::from));
         for origin in &self.allow_origin {
             arguments.extend(["--allow-origin".into(), origin.to_string().into()]);
@@ -88,6 +93,7 @@ impl NodeOptions {
             "log_cache_bytes": self.log_cache_bytes,
             "election_timeout_ms": self.election_timeout.as_millis(),
             "heartbeat_ms": self.heartbeat.as_millis(),
+            "hold_version": self.hold_version,
             "allow_origin": self.allow_origin.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "allow_host": self.allow_host.iter().map(ToString::to_string).collect::<Vec<_>>(),
         })

@@ -9,3 +9,15 @@ mod seeds;
 mod simulate;
 mod stack;
 mod timing;
+mod upgrades;
+
+/// The releases of the example.
+#[path = "../../../examples/seats"]
+mod seats {
+    pub(crate) mod first;
+    pub(crate) mod fourth;
+    pub(crate) mod mistakes;
+    pub(crate) mod reworded;
+    pub(crate) mod second;
+    pub(crate) mod third;
+}

@@ -169,6 +169,22 @@ fn a_method_that_panics_is_found() {
     assert_eq!(broken(&simulated::<Panics>()), Rule::StaysUp);
 }
 
+/// JSON cannot hold this state, and its hash maps have another order on each node.
+#[test]
+fn a_state_with_any_keys_and_floats_passes() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Shares(HashMap<(String, bool), f64>, Right);
+    polls!(
+        Shares,
+        |state, cx, proposal| {
+            state.0.insert((proposal.to_owned(), true), 1.0 / 0.0);
+            state.1.vote(cx, proposal)
+        },
+        |state| state.1.standing()
+    );
+    simulated::<Shares>().seeds(0..5);
+}
+
 /// The message leads to the seed again, and a simulation without calls proves nothing.
 #[test]
 fn a_failure_names_its_seed_and_the_command_that_repeats_it() {

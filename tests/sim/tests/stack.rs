@@ -16,7 +16,7 @@ fn holds(what: &str, outcome: &Outcome) {
 #[test]
 fn all_rules_hold_for_whole_nodes_under_all_faults() {
     let (mut calls, mut maybes, mut unknown) = (0, 0, 0);
-    for seed in 1..=25 {
+    for seed in 1..=32 {
         let outcome = run_plan(&StackPlan::draw(seed), false);
         holds(&format!("--start {seed}"), &outcome);
         calls += outcome.calls;

@@ -4,12 +4,19 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::common::process::free_ports;
+use crate::common::process::{example, free_ports};
 use crate::common::script::{local_script, run_script, run_script_within};
 
 /// The pages whose commands are run here, each in a folder of its own.
-const PAGES: [&str; 6] =
-    ["clients.md", "documents.md", "compatibility.md", "store.md", "benchmarks.md", "operating/run-nodes.md"];
+const PAGES: [&str; 7] = [
+    "change-a-service.md",
+    "clients.md",
+    "documents.md",
+    "compatibility.md",
+    "store.md",
+    "benchmarks.md",
+    "operating/run-nodes.md",
+];
 /// The page whose programs and commands make a crate of their own.
 const FIRST_SERVICE: &str = "first-service.md";
 /// How long that may take. The first time, some dependencies are compiled for it.
@@ -56,6 +63,34 @@ fn assert_contains(out: &str, parts: &[&str]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients() {
     assert_contains(&run("clients.md").await, &[r#""version":1"#, r#""jsonrpc":"2.0""#]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn change_a_service() {
+    let (page, port, folder) = (read("docs/change-a-service.md"), free_ports(3), tempfile::tempdir().unwrap());
+    let path = format!("PATH={}:$PATH\n", example("seats").parent().unwrap().display());
+    let (out, _) = run_script(&(path + &local_script(&page, port)), folder.path(), port).await;
+    let mut rest = out.as_str();
+    for part in [
+        r#"{"seats":8}"#,
+        "To many seats",
+        "Too many seats",
+        "other replies than those that were recorded for `seats.book` in entr",
+        r#"{"seats":6,"price":7500}"#,
+        "seats 1 (nodes that know the next: 1, 2, 3; held by: 1, 2, 3)",
+        "Too many seats",
+        "the data has version 2 of `seats`, and this program has version 1",
+        "Ada has 8 seats",
+        "`seats.divide` has panicked",
+        "Ada still has 8 seats",
+    ] {
+        rest = rest.split_once(part).unwrap_or_else(|| panic!("{part} is not in its place in\n{out}")).1;
+    }
+    let trimmed = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
+    let sources = trimmed(&(read("examples/seats/second.rs") + &read("examples/seats/third.rs")));
+    for block in page.split("```rust,ignore\n").skip(1).map(|rest| rest.split_once("\n```").unwrap().0) {
+        assert!(sources.contains(&trimmed(block)), "{block} is not in the example");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,6 +4,7 @@ mod async_kv;
 mod client;
 mod client_members;
 mod engines;
+mod history;
 mod kv_service;
 mod leases;
 mod watch;

@@ -3,6 +3,7 @@
 use traitwire::log::Excerpt;
 
 use crate::PROTOCOL;
+use crate::outbound::protocol::Protocols;
 use crate::services::member::MemberErr;
 use crate::services::raft::{Goal, IdentifyReply, Member, Membership, NodeId};
 use crate::url::ServerUrl;
@@ -34,7 +35,7 @@ pub(super) fn admit(
 ) -> Result<Admission, MemberErr> {
     let unsuitable = |reason: String| MemberErr::Unsuitable { url: url.to_string(), reason };
     let exists = |id: NodeId, reason: String| MemberErr::Exists { id, reason };
-    if node.protocol != PROTOCOL {
+    if !Protocols::OWN.contains(node.protocol) {
         return Err(unsuitable(format!(
             "it uses version {} of the protocol, and the leader version {PROTOCOL}; start the same version of \
              traitwire there",

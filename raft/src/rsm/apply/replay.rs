@@ -1,14 +1,19 @@
-//! Rebuilds the state of a node from its folder, without starting the node.
+//! Builds the state of a node from its folder, before the node starts or without starting it.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 
-use super::state::{Replica, read_head};
-use crate::FatalError;
-use crate::SnapshotReader;
+use super::answers::Answered;
+use super::halt::Halt;
+use super::head::Head;
+use super::ledger::{Mismatch, changed_calls};
+use super::state::Replica;
 use crate::rsm::RawStateMachine;
-use crate::services::raft::Index;
-use crate::storage::Opened;
+use crate::rsm::decision::Decision;
+use crate::rsm::digest::DIGEST_FORMAT;
+use crate::services::raft::{Index, SnapshotMeta};
+use crate::storage::{Opened, StorageError};
+use crate::{FatalError, SnapshotReader};
 
 /// Restores a snapshot to `machine`, which is in its initial state, and applies all entries of the log, committed or
 /// not, except for those in `skipped`. Returns the state in the format of a snapshot.
@@ -18,16 +23,96 @@ pub(crate) fn replay<M: RawStateMachine>(
     opened: &Opened,
 ) -> Result<Box<dyn Read + Send>, FatalError> {
     let mut replica = Replica::new(machine, skipped);
+    replay_to(&mut replica, opened, opened.restored.last_index())??;
+    Ok(Box::new(replica.snapshot()))
+}
+
+/// Restores the snapshot, and applies the entries up to `last`. The outer error is one of reading.
+fn replay_to<M: RawStateMachine>(
+    replica: &mut Replica<M>,
+    opened: &Opened,
+    last: Index,
+) -> Result<Result<(), Halt>, FatalError> {
+    let unreadable = |error: StorageError| FatalError::Disk(error.into());
     if let Some(meta) = &opened.restored.snapshot {
         let index = meta.last_index;
-        let reader = io::BufReader::new(SnapshotReader::new(opened.storage.snapshots(), meta.clone()));
-        replica.restore(index, reader).map_err(|error| FatalError::Snapshot { index, error: error.into() })?;
+        let restored = replica.restore((index, meta.last_term), reader(opened, meta));
+        restored.map_err(|error| FatalError::Snapshot { index, error: error.into() })?;
     }
-    for read in opened.entries_from(replica.applied + 1) {
-        let (index, entry) = read.map_err(|error| FatalError::Disk(error.into()))?;
-        replica.apply(index, &entry)?;
+    let first = replica.applied + 1;
+    let entries = || opened.entries_from(first).take(last.saturating_sub(first - 1) as usize);
+    for read in entries() {
+        if let Some(Decision::Void { index, .. }) = Decision::ahead(&read.map_err(unreadable)?.1) {
+            replica.known.void.insert(index);
+        }
     }
-    Ok(Box::new(replica.snapshot()))
+    replica.known.history_end = opened.restored.last_index();
+    for read in entries() {
+        let (index, entry) = read.map_err(unreadable)?;
+        if let Err(halt) = replica.apply(index, &entry) {
+            return Ok(Err(halt));
+        }
+    }
+    Ok(Ok(()))
+}
+
+fn reader(opened: &Opened, meta: &SnapshotMeta) -> impl Read + use<> {
+    io::BufReader::new(SnapshotReader::new(opened.storage.snapshots(), meta.clone()))
+}
+
+/// Why a node with this program must not take part.
+pub(in crate::rsm) enum Unfit {
+    /// The node does not open. The text says what to do.
+    Refused(String),
+    /// The node opens, and ends at once.
+    Fails(FatalError),
+}
+
+/// Checks that this program has the rules of all versions in a folder.
+pub(in crate::rsm) fn check_versions<M: RawStateMachine>(replica: &Replica<M>, opened: &Opened) -> Result<(), String> {
+    let Replica { program, .. } = replica;
+    // A head that cannot be read ends the node when it is restored.
+    let head = opened.restored.snapshot.as_ref().and_then(|meta| Head::read(reader(opened, meta)).ok());
+    if let Some(head) = head {
+        program.can_run(&head.versions)?;
+    }
+    opened.restored.entries.iter().filter_map(Decision::ahead).try_for_each(|decision| match decision {
+        Decision::Begin(versions) => versions.iter().try_for_each(|(service, to)| program.knows(service, *to)),
+        Decision::Raise { service, to } => program.knows(&service, to),
+        Decision::Mark { .. } | Decision::Verdict(_) | Decision::Void { .. } | Decision::Ran { .. } => Ok(()),
+    })
+}
+
+/// Applies the entries that the node had applied when it last ran, and checks that this program gives them the same
+/// replies.
+pub(in crate::rsm) fn rehearse<M: RawStateMachine>(
+    replica: &mut Replica<M>,
+    opened: &Opened,
+    answered: &Answered,
+    is_lenient: bool,
+) -> Result<(), Unfit> {
+    let changed = |calls: String| {
+        Unfit::Refused(format!(
+            "this program gives other replies than those that were recorded for {calls}. Nothing was changed: start \
+             the previous program again. To change what a command does, raise `version` in `#[service]`, and keep the \
+             old rule while `cx.version()` is lower"
+        ))
+    };
+    match replay_to(replica, opened, answered.index).map_err(Unfit::Fails)? {
+        Ok(()) => {}
+        Err(Halt::Differs(Mismatch { calls, .. })) => return Err(changed(calls)),
+        Err(Halt::Panicked { index, command }) => {
+            return Err(changed(format!("entry {index}, which panics: {command}")));
+        }
+        Err(Halt::Version { reason, .. }) => return Err(Unfit::Refused(reason)),
+        Err(halt @ Halt::Unknown { .. }) => return Err(Unfit::Fails(halt.into())),
+    }
+    // The snapshot may be newer than the record, or hold a part of its replies.
+    if is_lenient || answered.digests != DIGEST_FORMAT || answered.first <= replica.restored_at {
+        return Ok(());
+    }
+    let (sums, calls) = replica.ledger.unsettled();
+    changed_calls(&sums, &calls, &answered.replies).map_or(Ok(()), |calls| Err(changed(calls)))
 }
 
 /// Checks that a snapshot can be restored.
@@ -37,5 +122,5 @@ pub(crate) fn check_state<M: RawStateMachine>(state: &mut dyn Read) -> io::Resul
 
 /// Skips the part of a snapshot before the state machine.
 pub(crate) fn skip_head(state: &mut dyn Read) -> io::Result<()> {
-    read_head(state).map(drop)
+    Head::read(state).map(drop)
 }

@@ -1,93 +1,71 @@
 //! The replicated state of one node: applies log entries to it, saves it and restores it.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::io::{self, Read};
-use std::sync::{Arc, OnceLock};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 use traitwire::log::{Excerpt, LogThrottle};
 
-use super::sessions::{Opening, SessionNames, Sessions, Verdict};
-use crate::FatalError;
-use crate::rsm::calls::commands::KnownCommands;
-use crate::rsm::context::LogClock;
+use super::halt::Halt;
+use super::head::Head;
+use super::ledger::Ledger;
+use super::panics::Panics;
+use super::run::CommandOutcome;
+use super::sessions::{Opening, SessionNames, Sessions};
+use crate::rsm::clock::LogClock;
+use crate::rsm::decision::Decision;
 use crate::rsm::entry::{Action, Entry, RunEntry};
-use crate::rsm::waiters::Outcome;
-use crate::rsm::{ApplyContext, RawStateMachine};
+use crate::rsm::known_commands::KnownCommands;
+use crate::rsm::program::Program;
+use crate::rsm::version::{MACHINERY, Versions};
+use crate::rsm::{ApplyContext, Digest, RawStateMachine};
 use crate::rules;
-use crate::services::raft::{self, Command, Index, Payload, StateDigest};
-use crate::services::rsm::{ReplyErr, Ticket};
+use crate::services::raft::{self, Command, Index, Payload, Term};
 
-/// The nodes compare their digests each time they have applied this many entries.
-const COMPARE_EVERY: u64 = 4_096;
-
-/// A node remembers its digests after this many of the newest entries.
-const DIGESTS_KEPT: usize = 65_536;
-
-/// The greatest length of the head of a snapshot. The sessions take far less, since their replies have at most 64 MiB.
-const HEAD_BYTES_MAX: u64 = 256 << 20;
-
-/// The contribution of an invalid entry to the digest. Nodes that disagree about its validity have different states.
-const SKIPPED: &[u8] = b"\0skipped";
+/// The contribution of a skipped entry to digests. Nodes that disagree about skipping it have different states.
+const SKIPPED: &str = "\0skipped";
 
 static SKIPPED_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(10));
-static CLAIM_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(10));
 
 /// The replicated state of one node.
 pub(in crate::rsm) struct Replica<M> {
     pub(in crate::rsm) machine: M,
-    sessions: Sessions,
-    pub(in crate::rsm) applied: Index,
-    /// The digest: the CRC-32 of all replies so far.
-    pub(in crate::rsm) digest: u32,
-    /// The digests after each of the newest entries, up to `applied`.
-    digests: VecDeque<u32>,
-    /// Digests that the other nodes have yet to receive.
-    to_report: Vec<StateDigest>,
-    /// The last index at which a majority has the same digest as this node.
-    pub(in crate::rsm) agreed: Index,
+    pub(in crate::rsm) program: Program,
+    pub(super) sessions: Sessions,
+    pub(super) panics: Panics,
+    pub(in crate::rsm) versions: Versions,
     pub(in crate::rsm) clock: LogClock,
     pub(in crate::rsm) commands: KnownCommands,
+    pub(in crate::rsm) applied: Index,
+    /// The term of that entry.
+    pub(super) applied_term: Term,
+    /// The index of the snapshot from which the state was built.
+    pub(super) restored_at: Index,
+    /// The index of the last entry that has raised a version.
+    pub(super) raised_at: Index,
+    /// Whether the state is not the initial one, or may not be.
+    pub(super) is_used: bool,
+    pub(super) ledger: Ledger,
+    /// The digest of format 1: the CRC-32 of the text of all replies. It is kept for snapshots while everything has
+    /// version 1, because programs that know nothing else continue it.
+    first_digest: u32,
+    pub(in crate::rsm) known: Known,
+}
+
+/// What a node knows about entries before it applies them.
+#[derive(Default)]
+pub(in crate::rsm) struct Known {
     /// Entries that all nodes skip at an operator's request.
-    skipped: BTreeSet<Index>,
-    pub(in crate::rsm) panicked: Arc<OnceLock<PanickedCommand>>,
-}
-
-/// A command whose method has panicked.
-#[derive(Clone, Debug)]
-pub(in crate::rsm) struct PanickedCommand {
-    pub(in crate::rsm) index: Index,
-    pub(in crate::rsm) command: String,
-}
-
-/// Notes a command if it panics.
-struct PanicNote<'a> {
-    index: Index,
-    command: &'a str,
-    panicked: &'a OnceLock<PanickedCommand>,
-}
-
-impl Drop for PanicNote<'_> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let command = Excerpt(self.command).to_string();
-            self.panicked.get_or_init(|| PanickedCommand { index: self.index, command });
-        }
-    }
-}
-
-/// The part of a snapshot before that of the state machine.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Head {
-    digest: u32,
-    /// The time of the log.
-    #[serde(default)]
-    time_ms: u64,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    commands: Option<BTreeSet<String>>,
-    sessions: Sessions,
+    pub(in crate::rsm) skipped: BTreeSet<Index>,
+    /// Commands that a later entry declares void.
+    pub(super) void: BTreeSet<Index>,
+    /// Entries up to here were written before this node started. Nobody asks for its state at their marks.
+    pub(super) history_end: Index,
+    /// Entries up to here are applied a second time, in a rebuild. Nobody asks for the state at their marks either.
+    pub(super) revisited_to: Index,
+    /// Verdicts up to here are not held against this program, at an operator's request.
+    pub(super) lenient_to: Index,
 }
 
 impl<M: RawStateMachine> Replica<M> {
@@ -95,16 +73,20 @@ impl<M: RawStateMachine> Replica<M> {
     pub(in crate::rsm) fn new(machine: M, skipped: BTreeSet<Index>) -> Self {
         Self {
             machine,
+            program: Program::new::<M>(),
+            sessions: Sessions::default(),
+            panics: Panics::default(),
+            versions: Versions::default(),
             clock: LogClock::default(),
             commands: KnownCommands::default(),
-            skipped,
-            panicked: Arc::default(),
-            sessions: Sessions::default(),
             applied: 0,
-            digest: 0,
-            digests: VecDeque::new(),
-            to_report: Vec::new(),
-            agreed: 0,
+            applied_term: 0,
+            restored_at: 0,
+            raised_at: 0,
+            is_used: false,
+            ledger: Ledger::default(),
+            first_digest: 0,
+            known: Known { skipped, ..Known::default() },
         }
     }
 
@@ -123,64 +105,65 @@ impl<M: RawStateMachine> Replica<M> {
 
     /// Applies an entry. Returns its id and the outcome for the waiting caller.
     ///
-    /// An invalid entry is skipped. It is committed, so refusing it would stop every node for good.
-    pub(in crate::rsm) fn apply(
-        &mut self,
-        index: Index,
-        entry: &raft::Entry,
-    ) -> Result<Option<(u64, CommandOutcome)>, FatalError> {
+    /// # Errors
+    /// After [`Halt::Panicked`] the state may be half changed, and must be restored.
+    pub(super) fn apply(&mut self, index: Index, entry: &raft::Entry) -> Result<Option<(u64, CommandOutcome)>, Halt> {
         let outcome = match &entry.payload {
-            Payload::Command(command) if self.skipped.contains(&index) => {
+            Payload::Command(command) if self.known.skipped.contains(&index) => {
                 tracing::warn!(index, "skipped a command at an operator's request: {}", Excerpt(command.json()));
-                self.digest = extended(self.digest, SKIPPED);
+                self.note_skipped(index);
+                None
+            }
+            Payload::Command(command) if Decision::is_in(command) => {
+                let read = Decision::read(command, entry.term).map_err(|error| Halt::unknown(index, &error))?;
+                if let Some((decision, at)) = read {
+                    self.clock.advance(at);
+                    self.carry_out(index, decision)?;
+                }
                 None
             }
             Payload::Command(command) => self.apply_command(index, command)?,
             Payload::Membership(membership) => {
                 // Nodes that disagree about the members must not continue, even if their states are the same.
-                let json = serde_json::to_vec(&**membership).expect("it has string keys and a Vec takes all");
-                self.digest = extended(self.digest, &json);
+                self.note(index, membership);
+                self.note_text(&serde_json::to_string(membership).expect("it has string keys"));
                 None
             }
             Payload::Blank => None,
         };
-        self.applied = index;
-        if self.digests.len() >= DIGESTS_KEPT {
-            self.digests.pop_front();
-        }
-        self.digests.push_back(self.digest);
-        if index.is_multiple_of(COMPARE_EVERY) {
-            self.to_report.push(StateDigest { index, digest: self.digest });
-        }
+        (self.applied, self.applied_term) = (index, entry.term);
         Ok(outcome)
     }
 
-    fn apply_command(&mut self, index: Index, command: &Command) -> Result<Option<(u64, CommandOutcome)>, FatalError> {
+    fn apply_command(&mut self, index: Index, command: &Command) -> Result<Option<(u64, CommandOutcome)>, Halt> {
         if let Some(RunEntry { id, at, ticket, command }) = RunEntry::recognize(command) {
-            let cx = ApplyContext::new(index, Duration::from_millis(self.clock.applied_ms().max(at)), id);
+            let cx = self.context_at(index, self.clock.applied_ms().max(at), id);
             let outcome = self.run_once(&cx, ticket.as_ref(), command);
             // A command that is not JSON has not run: its entry has more members, and needs the parser below.
-            if matches!(outcome, Ok(CommandOutcome::Reply(_))) || serde_json::from_str::<&RawValue>(command).is_ok() {
+            let has_run = matches!(outcome, Ok(CommandOutcome::Reply(_)) | Err(Halt::Panicked { .. }));
+            if has_run || serde_json::from_str::<serde::de::IgnoredAny>(command).is_ok() {
                 self.clock.advance(at);
                 return Ok(Some((id, outcome?)));
             }
         }
-        let Entry { id, owner, at, action } = match serde_json::from_str(command.json()) {
-            Ok(entry) => entry,
-            Err(error) => {
-                if let Some(suppressed) = SKIPPED_LOG.permit() {
-                    let (error, text) = (error.to_string(), Excerpt(command.json()));
-                    let error = Excerpt(&error);
-                    tracing::error!(index, suppressed, "skipped an entry that is not a command ({error}): {text}");
-                }
-                self.digest = extended(self.digest, SKIPPED);
-                return Ok(None);
+        let read = Entry::read(command, self.versions.has_checks()).map_err(|error| Halt::unknown(index, &error))?;
+        let Some(Entry { id, owner, at, action }) = read else {
+            if let Some(suppressed) = SKIPPED_LOG.permit() {
+                tracing::error!(
+                    index,
+                    suppressed,
+                    "skipped an entry that is not a command: {}",
+                    Excerpt(command.json())
+                );
             }
+            self.note_skipped(index);
+            return Ok(None);
         };
-        let cx = ApplyContext::new(index, Duration::from_millis(self.clock.advance(at)), id);
+        let cx = self.context_at(index, self.clock.advance(at), id);
         let outcome = match action {
             Action::Run { ticket, command } => self.run_once(&cx, ticket.as_ref(), command.get())?,
             Action::KnowCommands(names) => {
+                self.is_used |= !names.is_empty();
                 self.commands.add(names);
                 CommandOutcome::Reply("null".to_owned())
             }
@@ -188,159 +171,150 @@ impl<M: RawStateMachine> Replica<M> {
                 let opening = Opening { owner: owner.unwrap_or(0), name: owner.map(|_| id) };
                 CommandOutcome::Reply(self.sessions.open(index, opening).to_string())
             }
-            Action::Compare { index, digest, agreed } => {
-                let own = self.digest_at(index);
-                let differs = own.is_some_and(|own| own != digest);
-                if agreed.is_empty() {
-                    self.answer_claim(index, own, differs);
-                } else if differs {
-                    return Err(FatalError::Diverged { index, agreed });
-                } else if own.is_some() {
-                    self.agreed = self.agreed.max(index);
-                }
-                CommandOutcome::Reply("null".to_owned())
-            }
+            Action::Compare { .. } => CommandOutcome::Reply("null".to_owned()),
         };
         Ok(Some((id, outcome)))
     }
 
-    /// Answers the digest of the leader with that of this node. The leader alone proves nothing.
-    fn answer_claim(&mut self, index: Index, own: Option<u32>, differs: bool) {
-        if differs && let Some(suppressed) = CLAIM_LOG.permit() {
-            tracing::warn!(
-                index,
-                suppressed,
-                "this node's state differs from the leader's: the majority decides which is right"
-            );
+    fn carry_out(&mut self, index: Index, decision: Decision) -> Result<(), Halt> {
+        let refused = |reason| Halt::Version { index, reason };
+        match decision {
+            Decision::Begin(versions) if self.versions.is_empty() => {
+                self.versions = versions.into();
+                self.is_used = true;
+                self.program.can_run(&self.versions).map_err(refused)?;
+            }
+            Decision::Raise { service, to } if self.versions.get(&service).checked_add(1) == Some(to) => {
+                self.program.knows(&service, to).map_err(refused)?;
+                self.check_used(index)?;
+                self.versions.set(&service, to);
+                self.raised_at = index;
+                if service != MACHINERY {
+                    self.upgrade(index, &service, to)?;
+                }
+            }
+            Decision::Mark { with_state } => {
+                let state = (with_state && index > self.known.history_end.max(self.known.revisited_to)).then(|| {
+                    let mut digest = Digest::default();
+                    self.machine.add_to_digest(&mut digest);
+                    digest
+                });
+                self.ledger.mark(index, state);
+            }
+            Decision::Verdict(verdict) => {
+                let has_agreed = self.ledger.judge(verdict, index <= self.known.lenient_to)?;
+                self.ledger.has_agreed_on_replies |= has_agreed && index > self.known.history_end;
+            }
+            // What these say is known before the command is applied.
+            Decision::Void { .. } | Decision::Ran { .. } => {}
+            Decision::Begin(_) | Decision::Raise { .. } => {}
         }
-        self.to_report.extend(own.map(|digest| StateDigest { index, digest }));
+        Ok(())
     }
 
-    /// Runs a command, unless its ticket shows that it has run before.
-    fn run_once(
-        &mut self,
-        cx: &ApplyContext,
-        ticket: Option<&Ticket>,
-        command: &str,
-    ) -> Result<CommandOutcome, FatalError> {
-        let Some(ticket) = ticket else { return self.run(cx, command).map(CommandOutcome::Reply) };
-        Ok(match self.sessions.check(ticket, cx.revision(), command) {
-            Verdict::Run => {
-                let reply = self.run(cx, command)?;
-                self.sessions.keep(ticket, command, &reply);
-                CommandOutcome::Reply(reply)
+    fn upgrade(&mut self, index: Index, service: &str, to: u32) -> Result<(), Halt> {
+        // No snapshot is taken before the nodes have compared what follows.
+        self.note(index, &to);
+        let cx = self.context_at(index, self.clock.applied_ms(), index);
+        let upgrade = || {
+            if rules::upgrades_the_state() {
+                self.machine.upgrade_service(&cx, service, to);
             }
-            Verdict::Done(_) if !rules::runs_each_ticket_once() => CommandOutcome::Reply(self.run(cx, command)?),
-            Verdict::Done(reply) => CommandOutcome::Reply(reply),
-            Verdict::NoSession => CommandOutcome::Error(ReplyErr::NoSession),
-            Verdict::TooManyUnanswered => CommandOutcome::Error(ReplyErr::TooManyUnanswered),
-            Verdict::NumberTaken => CommandOutcome::Error(ReplyErr::Invalid(format!(
-                "another command of the session already used number {}: give each command its own number",
-                ticket.number
-            ))),
+        };
+        catch_unwind(AssertUnwindSafe(upgrade)).map_err(|_| {
+            let reason = format!("the upgrade of `{service}` to version {to} has panicked: correct it");
+            Halt::Version { index, reason }
         })
     }
 
-    fn run(&mut self, cx: &ApplyContext, command: &str) -> Result<String, FatalError> {
-        let index = cx.revision();
-        let noted = PanicNote { index, command, panicked: &self.panicked };
-        let reply = self.machine.apply_raw(cx, command);
-        drop(noted);
-        let reply = reply.map_err(|error| FatalError::Command { index, reason: error.0 })?;
-        self.digest = extended(self.digest, reply.as_bytes());
-        Ok(reply)
+    /// Notes that the initial state is about to change, and checks that this program has the rules for that.
+    pub(super) fn check_used(&mut self, index: Index) -> Result<(), Halt> {
+        self.is_used = true;
+        if self.versions.is_empty() {
+            self.program.can_run(&self.versions).map_err(|reason| Halt::Version { index, reason })?;
+        }
+        Ok(())
+    }
+
+    /// Adds what the machinery has done at an index to the digest of replies.
+    pub(super) fn note(&mut self, index: Index, what: &impl serde::Serialize) {
+        if self.versions.has_checks() {
+            self.ledger.add(index, what);
+        }
+    }
+
+    /// Adds a text to the digest of format 1.
+    pub(super) fn note_text(&mut self, text: &str) {
+        if self.versions.is_empty() {
+            let mut digest = crc32fast::Hasher::new_with_initial(self.first_digest);
+            digest.update(text.as_bytes());
+            self.first_digest = digest.finalize();
+        }
+    }
+
+    fn note_skipped(&mut self, index: Index) {
+        self.note(index, &SKIPPED);
+        self.note_text(SKIPPED);
     }
 
     /// The context of a query.
     pub(in crate::rsm) fn context(&self) -> ApplyContext {
-        ApplyContext::new(self.applied, Duration::from_millis(self.clock.applied_ms()), self.applied)
+        // A new cluster is about to get the versions of its program.
+        let versions = if self.is_used { self.versions.clone() } else { self.program.newest() };
+        self.context_with(versions, self.applied, self.clock.applied_ms(), self.applied)
     }
 
-    /// The digest after the entry at `index`, if it is still known.
-    pub(super) fn digest_at(&self, index: Index) -> Option<u32> {
-        let behind = usize::try_from(self.applied.checked_sub(index)?).ok()?;
-        let place = self.digests.len().checked_sub(behind + 1)?;
-        self.digests.get(place).copied()
+    fn context_at(&self, index: Index, time_ms: u64, seed: u64) -> ApplyContext {
+        let versions = if rules::runs_by_the_logs_version() { self.versions.clone() } else { self.program.newest() };
+        self.context_with(versions, index, time_ms, seed)
     }
 
-    /// The digests for the other nodes since the last call.
-    pub(super) fn take_reports(&mut self) -> Vec<StateDigest> {
-        std::mem::take(&mut self.to_report)
+    fn context_with(&self, versions: Versions, index: Index, time_ms: u64, seed: u64) -> ApplyContext {
+        let first = self.program.services().next().map_or(1, |service| versions.get(service));
+        ApplyContext::new(index, Duration::from_millis(time_ms), seed).with_version(first).in_log(versions)
     }
 
     /// The current state, to be read later.
-    pub(in crate::rsm) fn snapshot(&self) -> impl Read + Send + 'static {
-        let sessions = if rules::snapshots_include_sessions() { self.sessions.clone() } else { Sessions::default() };
-        let (time_ms, commands) = (self.clock.applied_ms(), self.commands.get());
-        let head = Head { digest: self.digest, time_ms, commands, sessions };
-        let head = serde_json::to_vec(&head).expect("it has string keys and a Vec takes all");
-        let length = (head.len() as u64).to_le_bytes();
-        io::Cursor::new(length).chain(io::Cursor::new(head)).chain(self.machine.snapshot())
+    pub(in crate::rsm) fn snapshot(&self) -> impl Read + Send + use<M> {
+        let mut head = Head::new(self.versions.clone(), self.first_digest);
+        if !rules::snapshots_include_versions() {
+            self.program.services().for_each(|service| head.versions.set(service, 1));
+        }
+        if rules::snapshots_include_sessions() {
+            head.sessions = self.sessions.clone();
+        }
+        (head.time_ms, head.commands, head.panics) =
+            (self.clock.applied_ms(), self.commands.get(), self.panics.clone());
+        head.write().chain(self.machine.snapshot())
     }
 
     /// Checks that a snapshot can be restored, without restoring it.
     pub(in crate::rsm) fn check(snapshot: &mut dyn Read) -> io::Result<()> {
         let mut snapshot = io::BufReader::new(snapshot);
-        read_head(&mut snapshot)?;
+        Program::new::<M>().can_run(&Head::read(&mut snapshot)?.versions).map_err(invalid)?;
         M::check_snapshot(&mut snapshot)
     }
 
-    pub(in crate::rsm) fn restore(&mut self, index: Index, mut snapshot: impl Read) -> io::Result<()> {
-        let head = read_head(&mut snapshot)?;
+    /// Replaces the state by that after the entry at `index` with `term`. After an error it may be half replaced.
+    pub(super) fn restore(&mut self, (index, term): (Index, Term), mut snapshot: impl Read) -> io::Result<()> {
+        let head = Head::read(&mut snapshot)?;
+        // The initial state has no version yet.
+        if index > 0 {
+            self.program.can_run(&head.versions).map_err(invalid)?;
+        }
         self.machine.restore(&mut snapshot)?;
-        head.sessions.replace(&mut self.sessions);
-        self.clock.restore(head.time_ms);
-        self.commands.restore(head.commands);
-        (self.digest, self.applied) = (head.digest, index);
-        self.digests.clear();
-        self.digests.push_back(self.digest);
-        self.to_report.clear();
+        self.first_digest = head.first_digest();
+        let Head { time_ms, commands, versions, panics, sessions, .. } = head;
+        sessions.replace(&mut self.sessions);
+        self.clock.restore(time_ms);
+        self.commands.restore(commands);
+        (self.versions, self.panics) = (versions, panics);
+        (self.applied, self.applied_term, self.restored_at, self.is_used) = (index, term, index, index > 0);
+        self.ledger.restart();
         Ok(())
     }
 }
 
-pub(super) fn read_head(mut snapshot: impl Read) -> io::Result<Head> {
-    let mut length = [0; 8];
-    snapshot.read_exact(&mut length)?;
-    let length = u64::from_le_bytes(length);
-    if length > HEAD_BYTES_MAX {
-        let message = format!("its head of {length} bytes exceeds the limit of {HEAD_BYTES_MAX}");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
-    }
-    let mut head = Vec::new();
-    snapshot.take(length).read_to_end(&mut head)?;
-    if head.len() as u64 != length {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    Ok(serde_json::from_slice(&head)?)
-}
-
-fn extended(digest: u32, bytes: &[u8]) -> u32 {
-    let mut digest = crc32fast::Hasher::new_with_initial(digest);
-    digest.update(bytes);
-    digest.finalize()
-}
-
-/// The outcome of a command, for the caller that waits for it.
-pub(in crate::rsm) enum CommandOutcome {
-    /// The reply as JSON.
-    Reply(String),
-    Error(ReplyErr),
-}
-
-impl CommandOutcome {
-    /// The length of the reply.
-    pub(in crate::rsm) fn bytes(&self) -> usize {
-        if let Self::Reply(reply) = self { reply.len() } else { 0 }
-    }
-
-    pub(in crate::rsm) fn outcome(self) -> Outcome {
-        match self {
-            Self::Reply(reply) => RawValue::from_string(reply).map_err(|error| {
-                let message = format!("the command was applied, but the state machine's reply is not JSON: {error}");
-                ReplyErr::NoAnswer { message, submitted: true, cause: None }
-            }),
-            Self::Error(error) => Err(error),
-        }
-    }
+fn invalid(message: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }

@@ -5,7 +5,8 @@ use std::io::Read;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::rsm::{RawStateMachine, RsmHandle, locked};
+use crate::rsm::apply::state::Replica;
+use crate::rsm::{RawStateMachine, RsmHandle};
 use crate::services::raft::{Index, SnapshotMeta};
 use crate::services::rsm::ReplyErr;
 
@@ -38,15 +39,12 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let late = |_| no_answer(format!("node {} has not caught up to index {index} in time", self.raft.id()));
         let stopping = || no_answer("the node is stopping".into());
         timeout_at(until, async {
-            if !self.applied.reach(index).await {
+            if !self.progress.applied.reach(index).await {
                 return Err(stopping());
             }
             for _ in 0..TRIES {
-                let (applied, state, bytes_estimate) = {
-                    let replica = locked(&self.replica);
-                    let bytes_estimate = replica.machine.snapshot_bytes_estimate();
-                    (replica.applied, replica.snapshot(), bytes_estimate)
-                };
+                let freeze = |it: &Replica<M>| (it.applied, it.snapshot(), it.machine.snapshot_bytes_estimate());
+                let (applied, state, bytes_estimate) = self.look(freeze).await?;
                 // Other nodes may have committed entries that are not on the disk of this one yet.
                 let mut status = self.raft.watch();
                 if status.wait_for(|status| status.durable_index >= applied).await.is_err() {

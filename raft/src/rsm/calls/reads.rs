@@ -1,10 +1,12 @@
 //! Reads of the state, which do not pass through the log.
 
+use std::sync::MutexGuard;
 use std::time::Duration;
 
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
+use crate::rsm::apply::state::Replica;
 use crate::rsm::large::LargeAnswers;
 use crate::rsm::{ApplyContext, RawStateMachine, RsmHandle, deadline, locked, refused, undecodable};
 use crate::rules;
@@ -16,6 +18,9 @@ const CATCH_UP_TIME: Duration = Duration::from_millis(200);
 
 /// How long the queries of a batch may occupy the node's thread: a tenth of the default election timeout.
 const BATCH_TIME: Duration = Duration::from_millis(20);
+
+/// How often a read looks whether the state has been rebuilt.
+const REBUILD_PAUSE: Duration = Duration::from_millis(10);
 
 impl<M: RawStateMachine> RsmHandle<M> {
     /// Like [`RsmHandle::query`], with a query and an answer in JSON.
@@ -68,7 +73,28 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// As [`RsmHandle::read`].
     pub async fn read_at<T>(&self, look: impl FnOnce(&ApplyContext, &M) -> T) -> Result<T, ReplyErr> {
         self.confirm_read().await?;
-        Ok(self.peek_at(look))
+        self.look(|replica| look(&replica.context(), &replica.machine)).await
+    }
+
+    /// Reads the state of this node once it is whole: it is not while the node rebuilds it after a panic.
+    pub(in crate::rsm) async fn look<T>(&self, look: impl FnOnce(&Replica<M>) -> T) -> Result<T, ReplyErr> {
+        let mut end = None;
+        loop {
+            if let Some(replica) = self.whole() {
+                return Ok(look(&replica));
+            }
+            if Instant::now() + REBUILD_PAUSE >= *end.get_or_insert_with(|| deadline(0)) {
+                let message = "the node is rebuilding its state".into();
+                return Err(ReplyErr::NoAnswer { message, submitted: false, cause: None });
+            }
+            Box::pin(tokio::time::sleep(REBUILD_PAUSE)).await;
+        }
+    }
+
+    fn whole(&self) -> Option<MutexGuard<'_, Replica<M>>> {
+        let is_whole = || !self.progress.is_rebuilding();
+        // Another thread holds the lock for as long as it restores a snapshot.
+        is_whole().then(|| locked(&self.replica)).filter(|_| is_whole())
     }
 
     /// The index up to which a node must have applied the log to see every command acknowledged before this call.
@@ -91,7 +117,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
                 return Ok(());
             }
             let index = self.raft.read_index().await.map_err(refused)?;
-            if !rules::reads_wait_for_apply() || self.applied.reach(index).await {
+            if !rules::reads_wait_for_apply() || self.progress.applied.reach(index).await {
                 Ok(())
             } else {
                 Err(ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None })
@@ -107,11 +133,12 @@ impl<M: RawStateMachine> RsmHandle<M> {
 
     /// Waits briefly for this node to apply the log up to `index`. Returns whether it has, and can take part.
     pub(crate) async fn catches_up(&self, index: Index) -> bool {
-        let caught_up = tokio::time::timeout(CATCH_UP_TIME, self.applied.reach(index)).await == Ok(true);
+        let caught_up = tokio::time::timeout(CATCH_UP_TIME, self.progress.applied.reach(index)).await == Ok(true);
         caught_up && self.raft.problems().own().is_none()
     }
 
-    /// Reads the state of this node, which may be behind.
+    /// Reads the state of this node, which may be behind. After a command has panicked, it may contain a part of that
+    /// command until the node has rebuilt it.
     pub fn peek<T>(&self, look: impl FnOnce(&M) -> T) -> T {
         self.peek_at(|_, machine| look(machine))
     }

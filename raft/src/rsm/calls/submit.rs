@@ -1,5 +1,7 @@
 //! Commands on their way into the log, and the wait for their replies.
 
+use std::sync::atomic::Ordering;
+
 use serde_json::value::RawValue;
 
 use crate::RaftError;
@@ -27,6 +29,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         command: &RawValue,
         ticket: Option<Ticket>,
     ) -> Result<Box<RawValue>, ReplyErr> {
+        self.begun().await?;
         if let Some(name) = name {
             self.check_every_voter_knows(name).await?;
         }
@@ -46,6 +49,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
+        self.begun().await?;
         for NumberedCommand { command, .. } in &commands {
             if let Some(name) = M::check_command(command.get())? {
                 self.check_every_voter_knows(name).await?;
@@ -70,6 +74,19 @@ impl<M: RawStateMachine> RsmHandle<M> {
         action: Action<'_>,
     ) -> Result<Box<RawValue>, ReplyErr> {
         only_outcome(self.propose(vec![id], vec![entry::encode(id, owner, self.now_ms(), &action)]).await?)
+    }
+
+    /// Waits until the log of a new cluster has its versions.
+    pub(super) async fn begun(&self) -> Result<(), ReplyErr> {
+        if self.progress.has_begun.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let message = match Box::pin(tokio::time::timeout_at(deadline(0), self.lead.begin())).await {
+            Ok(Err(ReplyErr::NoAnswer { message, .. })) => message,
+            Ok(result) => return result,
+            Err(_) => "no majority has answered in time".into(),
+        };
+        Err(ReplyErr::NoAnswer { message, submitted: false, cause: None })
     }
 
     /// The id of the session with this name.

@@ -6,10 +6,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Keeper, waits_to_be_added};
+use crate::outbound::protocol::Protocols;
 use crate::rsm::join::founding::{Answer, Decision, Own, decide, ids};
 use crate::services::raft::{ClusterId, Membership, NodeId};
 use crate::storage::{NodeIdentity, Standing};
-use crate::{KnownMembership, PROTOCOL, ProblemKind};
+use crate::{KnownMembership, ProblemKind};
 
 /// A new node that was started without peers listens for this many election timeouts before it founds a cluster alone.
 /// If it was started with the wrong folder, its cluster calls it in that time: a leader at each heartbeat, and a
@@ -39,7 +40,7 @@ impl Keeper {
         let own_url = self.url.clone().unwrap_or_default();
         let mut own = Own {
             cluster: self.config.cluster.clone(),
-            protocol: PROTOCOL,
+            protocol: Protocols::OWN.oldest,
             id: self.id,
             incarnation: identity.incarnation,
             cluster_id: identity.cluster_id,

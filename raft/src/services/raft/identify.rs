@@ -10,7 +10,7 @@ use super::{ClusterId, Incarnation, NodeId, RunId};
 pub struct IdentifyReply {
     /// The name of its cluster.
     pub cluster: String,
-    /// The version of the protocol that it speaks.
+    /// The oldest version of the protocol that it speaks.
     pub protocol: u32,
     /// Its id.
     pub id: NodeId,

@@ -181,14 +181,15 @@ fn payload(record: &Record<'_>) -> Result<Payload, String> {
             Command::from_json(text.to_owned()).map(Payload::Command).map_err(|error| wrong(&error))
         }
         Kind::Membership => {
-            serde_json::from_slice(record.payload).map(Payload::Membership).map_err(|error| wrong(&error))
+            let membership = crate::storage::format::read(record.payload, 1);
+            membership.map(Payload::Membership).map_err(|error| wrong(&format_args!("its membership {error}")))
         }
         Kind::Blank | Kind::Vote | Kind::Truncate | Kind::Install | Kind::Compact => Ok(Payload::Blank),
     }
 }
 
 fn snapshot(record: &Record<'_>) -> Result<SnapshotMeta, String> {
-    serde_json::from_slice(record.payload).map_err(|error| format!("snapshot {}: {error}", record.index))
+    crate::storage::format::read(record.payload, 1).map_err(|error| format!("snapshot {}: {error}", record.index))
 }
 
 #[cfg(test)]

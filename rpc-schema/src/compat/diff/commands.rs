@@ -91,13 +91,6 @@ impl Step<'_> {
     ) -> Vec<(Change, Verdict)> {
         let mut changes = self.codes(old, new);
         changes.extend(self.moved(&old.name, service));
-        // Only a warning, because generated clients always send an object.
-        if old.accepts_value && !new.accepts_value {
-            let what = "the value of the first argument is no longer accepted alone";
-            let text = "a node cannot read such a call in its log: if any caller omits the object, add a new command";
-            let verdict = Verdict { severity: Severity::Warning, text: text.to_owned() };
-            changes.push((Change::new(Rule::CallChanged, Effect::Warns, &old.name, what), verdict));
-        }
         changes
     }
 

@@ -11,11 +11,13 @@
 //! - `run.rs` runs a plan of the key-value store and its lock, and checks the results. `load.rs` contains their
 //!   clients, and `history.rs` records the calls. `watchers.rs` contains clients that watch.
 //! - [`timing`] measures how long callers wait while a cluster fails and recovers.
-//! - `simulate.rs` does the same for any replicated service. `witness.rs` records what its nodes and clients see.
+//! - `simulate.rs` does the same for any replicated service. `witness.rs` records what its nodes and clients see,
+//!   which `watched.rs` reports to it. `saved.rs` compares states, and `alike.rs` the replies of two programs.
 //!
 //! Virtual time cannot pause a single process, since its timers continue. Pauses are left to the simulator of cores and
 //! to the tests with real processes.
 
+mod alike;
 mod history;
 mod host;
 mod load;
@@ -23,9 +25,11 @@ mod log;
 mod plan;
 mod program;
 mod run;
+mod saved;
 pub mod scripts;
 mod simulate;
 pub mod timing;
+mod watched;
 mod watchers;
 mod wire;
 mod witness;

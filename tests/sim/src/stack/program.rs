@@ -1,15 +1,17 @@
 //! The program that the simulated machines run: any replicated service, without its type.
 
-use std::io::Read;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
 use traitwire::{RpcClient, Services};
 use traitwire_raft::replicated::{Machine, Replica, Replicated};
-use traitwire_raft::rsm::{RsmConfig, RsmHandle, Snapshot};
+use traitwire_raft::rsm::{RsmConfig, RsmHandle};
 use traitwire_raft::services::raft::{Index, NodeId};
-use traitwire_raft::services::rsm::ReplyErr;
+use traitwire_raft::services::rsm::{ReplyErr, VersionInfo};
 use traitwire_raft::{ApplyStream, RaftHandle};
+
+use super::saved::SavedState;
+use crate::violation::Violation;
 
 /// Starts the nodes of a cluster.
 pub(super) type Program = Arc<dyn Fn(Start) -> Arc<dyn Node> + Send + Sync>;
@@ -38,8 +40,10 @@ pub(super) trait Node: Send + Sync {
 
     fn services(&self) -> Services;
 
-    /// The state, as the service saves it.
-    fn state(&self) -> Vec<u8>;
+    fn state(&self) -> Result<SavedState, Violation>;
+
+    /// The versions of the machinery, and then of the services.
+    fn versions(&self) -> Vec<VersionInfo>;
 
     /// Submits a command without a client.
     async fn submit(&self, command: &RawValue) -> Result<Box<RawValue>, ReplyErr>;
@@ -93,10 +97,12 @@ impl<R: Replicated> Node for Running<R> {
         self.replica.services()
     }
 
-    fn state(&self) -> Vec<u8> {
-        let mut state = Vec::new();
-        self.rsm.peek(|machine| machine.snapshot().read_to_end(&mut state)).expect("a state is saved to memory");
-        state
+    fn state(&self) -> Result<SavedState, Violation> {
+        self.rsm.peek(SavedState::new)
+    }
+
+    fn versions(&self) -> Vec<VersionInfo> {
+        self.rsm.versions().versions
     }
 
     async fn submit(&self, command: &RawValue) -> Result<Box<RawValue>, ReplyErr> {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use traitwire::KvClient;
@@ -257,38 +256,10 @@ pub(super) async fn converge(world: &World) -> Result<(), Violation> {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     // Nothing happens between the two reads.
-    let states: BTreeSet<_> = world.nodes().map(|node| lines(&node.state())).collect();
-    ensure(states.len() == 1, Rule::EqualReplicas, || format!("{states:?}"))
-}
-
-/// A saved state as sorted lines. Their lists are sorted too, because the order in a hash map may differ.
-pub(super) fn lines(state: &[u8]) -> Vec<String> {
-    fn sort(value: &mut Value) {
-        match value {
-            Value::Array(items) => {
-                items.iter_mut().for_each(sort);
-                items.sort_by_cached_key(Value::to_string);
-            }
-            Value::Object(fields) => {
-                fields.values_mut().for_each(sort);
-                fields.sort_keys();
-            }
-            _ => {}
-        }
-    }
-    let lines = String::from_utf8_lossy(state);
-    let mut lines: Vec<_> = lines
-        .lines()
-        .map(|line| match serde_json::from_str(line) {
-            Ok(mut value) => {
-                sort(&mut value);
-                value.to_string()
-            }
-            Err(_) => line.to_owned(),
-        })
-        .collect();
-    lines.sort_unstable();
-    lines
+    let states = world.nodes().map(|node| node.state()).collect::<Result<Vec<_>, _>>()?;
+    let difference = states.iter().find_map(|state| state.difference(&states[0]));
+    let problem = || world.nodes().find_map(|node| node.raft().problems().all().filter(|it| it.contains(" differ")));
+    difference.or_else(problem).map_or(Ok(()), |what| Err(Violation::new(Rule::EqualReplicas, what)))
 }
 
 /// Reads all keys once more: acknowledged values are still there.

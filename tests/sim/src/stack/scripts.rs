@@ -57,7 +57,7 @@ pub fn reused_index(seed: u64) -> Result<(), Violation> {
         let perhaps = |returned: &Submitted| matches!(returned, Err(error) if error.may_be_submitted());
         ensure(perhaps(&one) && perhaps(&two), Rule::AppliedOnce, || format!("{one:?}, {two:?}"))?;
         let leader = world.leader_besides(&[]).await?;
-        let state = String::from_utf8_lossy(&node(&world, leader).state()).into_owned();
+        let state = node(&world, leader).state()?.lines.unwrap_or_default().concat();
         let found = ["one", "two"].map(|key| state.contains(&format!("\"{key}\"")));
         ensure(found == [true, false], Rule::Bar, || format!("the script does not work: {state}"))
     })

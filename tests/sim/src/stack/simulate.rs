@@ -11,13 +11,16 @@ use tokio::time::{Instant, sleep};
 use traitwire::{Retry, RpcClient};
 use traitwire_raft::client::ClusterTransport;
 use traitwire_raft::replicated::Replicated;
-use traitwire_raft::rsm::Snapshot;
+use traitwire_raft::rsm::MACHINERY;
+use traitwire_raft::services::rsm::VersionInfo;
 
 use super::log::RunLog;
 use super::plan::StackPlan;
 use super::program::{Program, nodes_of};
-use super::run::{in_virtual_time, lines, live};
-use super::witness::{Watched, WatchedClient, WatchedState, Witness};
+use super::run::{converge, in_virtual_time, live};
+use super::saved::SavedState;
+use super::watched::{Watched, WatchedState};
+use super::witness::{Expects, WatchedClient, Witness};
 use super::world::World;
 use crate::network::Span;
 use crate::trace::Trace;
@@ -31,6 +34,15 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// How long a cluster runs its first version before an upgrade. A leader names the commands of that version meanwhile.
 const BEFORE_UPGRADE: Duration = Duration::from_secs(1);
+
+/// How long a cluster without faults may take to raise its versions.
+const RAISE_MAX: Duration = Duration::from_secs(30);
+
+/// What to do about an upgrade in which the programs disagree.
+const UPGRADE_ADVICE: &str = "If only the upgrade fails, the new program cannot take over from the old one. To \
+    change what a command answers or stores, raise `version` in `#[service]`, and keep the old rule while \
+    `cx.version()` is lower. Give new fields of the state `#[serde(default)]`, and keep `oldest` at most at the \
+    version of the old program";
 
 /// Simulates clusters of a replicated service, with clients that each repeat `work`. The state begins as `first`.
 ///
@@ -83,7 +95,7 @@ const BEFORE_UPGRADE: Duration = Duration::from_secs(1);
 /// - each command has taken effect once, and none without a call,
 /// - the clients' replies are linearizable: a single copy of the service, which runs the same commands one after the
 ///   other, gives the same ones,
-/// - the cluster recovers, and no node ends by itself,
+/// - the cluster recovers, no node ends by itself, and no command panics,
 /// - `work` does not panic, so it can make assertions of its own.
 ///
 /// Random numbers must come from the generator that `work` gets; the run could not be repeated otherwise. For the same
@@ -103,6 +115,7 @@ pub fn simulate<R: Replicated>(
             }
         }),
         older: None,
+        expects: Expects::default(),
         first,
     }
 }
@@ -111,7 +124,7 @@ type First<R> = Arc<dyn Fn() -> <R as Replicated>::State + Send + Sync>;
 
 /// Checks the records of a run, given whether errors about calls that were not executed can be believed. Returns the
 /// state that the nodes must have in the end, if that is known.
-type Check = Box<dyn Fn(&Witness, bool) -> Result<Option<Vec<String>>, Violation>>;
+type Check = Box<dyn Fn(&Witness, bool) -> Result<Option<SavedState>, Violation>>;
 
 /// Lets clients work in tasks of their own.
 type BeginWork = Box<dyn Fn(Vec<Worker>, &mut JoinSet<()>)>;
@@ -125,6 +138,7 @@ pub struct Simulation<R: Replicated> {
     check: Check,
     begin_work: BeginWork,
     older: Option<MakeNodes>,
+    expects: Expects,
 }
 
 impl<R: Replicated> fmt::Debug for Simulation<R> {
@@ -185,10 +199,18 @@ impl<R: Replicated> Simulation<R> {
     }
 
     /// Simulates a rolling upgrade: all nodes begin with an earlier version of the service, whose state begins as
-    /// `first`, and restart one after the other with the new one.
+    /// `first`, and restart one after the other with the new one. Then the cluster must raise its versions. The two
+    /// programs must give the same replies and store the same, except for the words of errors and for fields that only
+    /// one of them has.
     pub fn upgraded_from<Old: Replicated>(self, first: impl Fn() -> Old::State + Send + Sync + 'static) -> Self {
         let first: First<Old> = Arc::new(first);
-        Self { older: Some(Box::new(move |witness| watched_nodes::<Old>(first.clone(), witness))), ..self }
+        let older: MakeNodes = Box::new(move |witness| watched_nodes::<Old>(first.clone(), witness));
+        Self { older: Some(older), expects: Expects { upgrade: true, ..self.expects }, ..self }
+    }
+
+    /// Lets commands panic. Each that does must have no effect.
+    pub fn allowing_panics(self) -> Self {
+        Self { expects: Expects { panics: true, ..self.expects }, ..self }
     }
 
     /// Runs the simulation once for each seed. If the environment variable `TRAITWIRE_TEST_SEED` is set, it runs only
@@ -232,11 +254,19 @@ impl<R: Replicated> Simulation<R> {
     fn run(&self, seed: u64, trace: Trace) -> (Result<Summary, Violation>, Vec<String>) {
         in_virtual_time(seed, async {
             let log = RunLog::new(trace);
-            let witness = Witness::new(log.clone());
+            let witness = Witness::new(log.clone(), self.expects);
             let result = LocalSet::new().run_until(self.run_cluster(seed, &witness)).await;
             let (_, lines) = log.trace();
-            (result, lines)
+            (result.map_err(|violation| self.with_advice(violation)), lines)
         })
+    }
+
+    fn with_advice(&self, violation: Violation) -> Violation {
+        let is_about_programs = matches!(violation.rule, Rule::EqualReplicas | Rule::Linearizable | Rule::StaysUp);
+        if self.older.is_none() || !is_about_programs {
+            return violation;
+        }
+        Violation::new(violation.rule, format!("{}\n\n{UPGRADE_ADVICE}", violation.what))
     }
 
     async fn run_cluster(&self, seed: u64, witness: &Arc<Witness>) -> Result<Summary, Violation> {
@@ -245,19 +275,29 @@ impl<R: Replicated> Simulation<R> {
         let mut world = World::new(plan, self.program(witness), witness.log.clone())?;
         let mut working = JoinSet::new();
         (self.begin_work)(workers(&world, witness), &mut working);
+        let mut before = None;
         if self.older.is_some() {
             world.leader_besides(&[]).await?;
             sleep(BEFORE_UPGRADE).await;
+            before = world.nodes().map(|node| node.versions()).find(|versions| versions[0].version > 1);
             world.restart_each();
         }
-        let lived = live(&mut world, working).await;
+        let mut lived = live(&mut world, working).await;
+        if lived.is_ok() && self.older.is_some() {
+            lived = finish_upgrade(&mut world, witness, before).await;
+        }
+        // A node that has ended explains what the others do afterwards.
+        witness.log.check().and(world.check_alive().await)?;
         // What clients saw matters more than a call that hangs.
         let alone = (self.check)(witness, promises_hold)?;
         lived?;
-        let state = world.nodes().next().map(|node| lines(&node.state()));
-        ensure(alone.is_none() || alone == state, Rule::EqualReplicas, || {
-            format!("a single copy ends as {alone:?}, and the nodes as {state:?}")
-        })?;
+        let state = world.nodes().next().map(|node| node.state()).transpose()?;
+        if let Some(difference) = alone.zip(state).and_then(|(alone, state)| alone.difference(&state)) {
+            return Err(Violation::new(
+                Rule::EqualReplicas,
+                format!("a single copy and the nodes end as {difference}"),
+            ));
+        }
         let [calls, answered] = witness.counts();
         Ok(Summary { seeds: 1, calls, answered, simulated: Duration::from_micros(witness.log.now_us()) })
     }
@@ -276,12 +316,33 @@ impl<R: Replicated> Simulation<R> {
 
 /// Runs the commands on one more copy, whose state must be that of the nodes in the end.
 fn check_against_itself<R: Replicated>(first: First<R>) -> Check {
-    Box::new(move |witness, promises_hold| {
-        let mut state = Vec::new();
-        let last = witness.check::<R>(first(), promises_hold)?;
-        last.snapshot().read_to_end(&mut state).map_err(|error| Violation::new(Rule::Storage, error.to_string()))?;
-        Ok(Some(lines(&state)))
-    })
+    Box::new(move |witness, promises_hold| SavedState::new(&witness.check::<R>(first(), promises_hold)?).map(Some))
+}
+
+/// Waits until all nodes run the new program by its versions. `before` has those with which the cluster began.
+async fn finish_upgrade(
+    world: &mut World,
+    witness: &Witness,
+    before: Option<Vec<VersionInfo>>,
+) -> Result<(), Violation> {
+    world.restart_the_rest().await?;
+    let end = Instant::now() + RAISE_MAX;
+    while !world.nodes().flat_map(|node| node.versions()).all(|it| it.version == it.newest) {
+        world.check_alive().await?;
+        ensure(Instant::now() < end, Rule::Liveness, || format!("the versions have not risen in {RAISE_MAX:?}"))?;
+        sleep(Duration::from_millis(50)).await;
+    }
+    let after = world.nodes().flat_map(|node| node.versions()).filter(|it| it.name != MACHINERY);
+    for VersionInfo { name, version, .. } in after {
+        let began = before.iter().flatten().find(|it| it.name == name).map_or(version, |it| it.version);
+        if let Some(to) = (began + 1..=version).find(|to| !witness.has_upgraded(&name, *to)) {
+            return Err(Violation::new(
+                Rule::AppliedOnce,
+                format!("`{name}` has reached version {to} without an upgrade"),
+            ));
+        }
+    }
+    converge(world).await
 }
 
 fn watched_nodes<R: Replicated>(first: First<R>, witness: Arc<Witness>) -> Program {

@@ -6,19 +6,19 @@
 //! run once more, alone, through the same commands; it must give the same replies.
 
 use std::collections::{BTreeMap, HashMap};
-use std::io::{self, Read};
-use std::marker::PhantomData;
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use traitwire::codegen::Unwritten;
-use traitwire::{Bytes, Call, Executed, Layer, MethodDescriptor, Next, RpcResult, ServiceDescriptor};
+use traitwire::{Bytes, Call, Executed, Layer, Next, RpcResult};
 use traitwire_raft::replicated::Replicated;
-use traitwire_raft::rsm::{ApplyContext, Snapshot};
+use traitwire_raft::rsm::{ApplyContext, Digest, Snapshot};
 use traitwire_raft::services::raft::{Index, NodeId};
 
+use super::alike;
 use super::log::RunLog;
-use crate::violation::{Rule, Violation, ensure};
+use super::saved::digest_of;
+use crate::violation::{Rule, Violation};
 
 /// Counts what happens in a run.
 type Moment = u64;
@@ -26,7 +26,16 @@ type Moment = u64;
 /// The records of a run.
 pub(super) struct Witness {
     pub(super) log: Arc<RunLog>,
+    expects: Expects,
     records: Mutex<Records>,
+}
+
+/// What a run may contain.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Expects {
+    /// Two programs, whose replies need only be [alike]. Their states are compared after each step.
+    pub(super) upgrade: bool,
+    pub(super) panics: bool,
 }
 
 #[derive(Default)]
@@ -34,6 +43,8 @@ struct Records {
     moment: Moment,
     applied: BTreeMap<Index, Applied>,
     calls: Vec<ClientCall>,
+    /// The context of the first query, for its versions.
+    first_query: Option<ApplyContext>,
 }
 
 impl Records {
@@ -43,14 +54,52 @@ impl Records {
     }
 }
 
-/// A command in the log, as the first node applied it.
+/// An entry of the log, as the first node applied it.
 struct Applied {
     node: NodeId,
     at: Moment,
     cx: ApplyContext,
-    method: String,
-    arguments: String,
-    outcome: RpcResult<String>,
+    step: Step,
+    /// The state after it, in an upgrade.
+    state: Option<Digest>,
+}
+
+/// What an entry has done to a service.
+#[derive(Clone, PartialEq)]
+pub(super) enum Step {
+    Command { method: String, arguments: String, outcome: RpcResult<String> },
+    Upgrade { service: String, to: u32 },
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Command { method, arguments, outcome } => write!(f, "{method} {arguments}: {outcome:?}"),
+            Self::Upgrade { service, to } => write!(f, "the upgrade of `{service}` to version {to}"),
+        }
+    }
+}
+
+impl Expects {
+    fn is_same_reply(self, one: &str, other: &str) -> bool {
+        if self.upgrade { alike::replies(one, other) } else { one == other }
+    }
+
+    /// How a step and the state after it differ from those of the first node.
+    fn difference(self, first: &Applied, step: &Step, state: &impl Snapshot) -> Option<String> {
+        let is_same = match (&first.step, step) {
+            (Step::Command { method, arguments, outcome }, Step::Command { method: m, arguments: a, outcome: o }) => {
+                (method, arguments) == (m, a) && (outcome == o || (self.upgrade && alike::outcomes(outcome, o)))
+            }
+            (one, other) => one == other,
+        };
+        let ran = || format!("at index {}, node {} ran {}", first.cx.revision(), first.node, first.step);
+        if !is_same {
+            return Some(format!("{}; another copy ran {step}", ran()));
+        }
+        let field = first.state.as_ref()?.difference(&digest_of(state))?;
+        Some(format!("{}; another copy has stored something else in `{field}`", ran()))
+    }
 }
 
 /// A call of a client.
@@ -64,8 +113,8 @@ struct ClientCall {
 }
 
 impl Witness {
-    pub(super) fn new(log: Arc<RunLog>) -> Arc<Self> {
-        Arc::new(Self { log, records: Mutex::default() })
+    pub(super) fn new(log: Arc<RunLog>, expects: Expects) -> Arc<Self> {
+        Arc::new(Self { log, expects, records: Mutex::default() })
     }
 
     fn records(&self) -> MutexGuard<'_, Records> {
@@ -79,29 +128,39 @@ impl Witness {
         [records.calls.len() as u64, answered.count() as u64]
     }
 
-    /// Notes a command that a node has applied. All nodes must see the same.
-    fn applied(&self, node: NodeId, cx: ApplyContext, method: &str, arguments: &str, outcome: &RpcResult<String>) {
+    /// Notes a step that a node has taken, and the state after it. All nodes must see the same.
+    pub(super) fn applied(&self, node: NodeId, cx: ApplyContext, step: Step, state: &impl Snapshot) {
         let mut records = self.records();
         let at = records.next_moment();
-        let index = cx.revision();
-        let Some(first) = records.applied.get(&index) else {
-            let (method, arguments, outcome) = (method.to_owned(), arguments.to_owned(), outcome.clone());
-            records.applied.insert(index, Applied { node, at, cx, method, arguments, outcome });
+        let Some(first) = records.applied.get(&cx.revision()) else {
+            let state = self.expects.upgrade.then(|| digest_of(state));
+            records.applied.insert(cx.revision(), Applied { node, at, cx, step, state });
             return;
         };
-        if (first.method.as_str(), first.arguments.as_str()) == (method, arguments) && first.outcome == *outcome {
-            return;
-        }
-        let first = format!("node {} ran {} {}: {:?}", first.node, first.method, first.arguments, first.outcome);
-        let what = format!("at index {index}, {first}; and node {node} ran {method} {arguments}: {outcome:?}");
+        let difference = self.expects.difference(first, &step, state);
         drop(records);
-        self.log.broken(Violation::new(Rule::EqualReplicas, what));
+        if let Some(what) = difference {
+            self.log.broken(Violation::new(Rule::EqualReplicas, format!("{what} (node {node})")));
+        }
     }
 
-    /// The context of a query that sees the log up to an index: that of the last command.
-    fn context(&self, index: Index) -> ApplyContext {
-        let records = self.records();
-        context_after(records.applied.range(..=index).next_back().map(|(_, applied)| applied))
+    pub(super) fn has_upgraded(&self, service: &str, to: u32) -> bool {
+        let step = Step::Upgrade { service: service.to_owned(), to };
+        self.records().applied.values().any(|applied| applied.step == step)
+    }
+
+    pub(super) fn panicked(&self, method: &str, arguments: &str) {
+        if !self.expects.panics {
+            let what = format!("{method} {arguments} has panicked; if it may, add `.allowing_panics()`");
+            self.log.broken(Violation::new(Rule::StaysUp, what));
+        }
+    }
+
+    /// The context of a query, with the revision and the time of the last step before it.
+    pub(super) fn context(&self, query: &ApplyContext) -> ApplyContext {
+        let mut records = self.records();
+        records.first_query.get_or_insert_with(|| query.clone());
+        moved_after(query, records.applied.range(..=query.revision()).next_back().map(|(_, applied)| applied))
     }
 
     /// Checks that a single copy of the service, which starts with `state`, explains everything. Returns its last
@@ -109,30 +168,33 @@ impl Witness {
     pub(super) fn check<M: Replicated>(&self, state: M::State, promises_hold: bool) -> Result<M::State, Violation> {
         self.log.check()?;
         let records = self.records();
-        let commands = match_commands(&records, promises_hold)?;
-        replay::<M>(&records, &commands, state)
+        let commands = match_commands(&records, self.expects, promises_hold)?;
+        replay::<M>(&records, self.expects, &commands, state)
     }
 }
 
-fn context_after(last: Option<&Applied>) -> ApplyContext {
+fn moved_after(cx: &ApplyContext, last: Option<&Applied>) -> ApplyContext {
     let (revision, time) = last.map_or((0, Duration::ZERO), |last| (last.cx.revision(), last.cx.time()));
-    ApplyContext::new(revision, time, revision)
+    cx.moved_to(revision, time)
 }
 
 /// Finds the call of each command in the log: exactly one, which was under way when the command took effect. Returns
 /// the ends of the answered calls and the indices of their commands.
-fn match_commands(records: &Records, promises_hold: bool) -> Result<Vec<(Moment, Index)>, Violation> {
+fn match_commands(records: &Records, expects: Expects, promises_hold: bool) -> Result<Vec<(Moment, Index)>, Violation> {
     let mut open: HashMap<(&str, &str), Vec<&ClientCall>> = HashMap::new();
     for call in records.calls.iter().filter(|call| !call.is_query) {
         open.entry((&call.method, &call.arguments)).or_default().push(call);
     }
     let mut answered = Vec::new();
     for (index, applied) in &records.applied {
-        let calls = open.get_mut(&(applied.method.as_str(), applied.arguments.as_str()));
+        let Step::Command { method, arguments, outcome } = &applied.step else { continue };
+        let calls = open.get_mut(&(method.as_str(), arguments.as_str()));
         // An answer ties a call to commands with this outcome, and the one that ended first has the fewest left.
-        let rank = |call: &ClientCall| match (&call.ended, &applied.outcome) {
+        let rank = |call: &ClientCall| match (&call.ended, outcome) {
             _ if call.began > applied.at => None,
-            (Some((end, Ok(reply))), Ok(outcome)) => (reply == outcome && *end > applied.at).then_some((0, *end)),
+            (Some((end, Ok(reply))), Ok(outcome)) => {
+                (*end > applied.at && expects.is_same_reply(reply, outcome)).then_some((0, *end))
+            }
             (Some((_, Ok(_))), Err(_)) => None,
             (Some((end, Err(error))), Err(outcome)) if error.code() == outcome.code() => Some((1, *end)),
             (Some((_, Err(error))), _) if promises_hold && error.executed() == Executed::No => None,
@@ -144,7 +206,6 @@ fn match_commands(records: &Records, promises_hold: bool) -> Result<Vec<(Moment,
             Some(calls.swap_remove(place))
         });
         let Some(call) = best else {
-            let Applied { method, arguments, outcome, .. } = applied;
             let what = format!("{method} {arguments} ran too often: no call explains index {index} ({outcome:?})");
             return Err(Violation::new(Rule::AppliedOnce, what));
         };
@@ -163,20 +224,28 @@ fn match_commands(records: &Records, promises_hold: bool) -> Result<Vec<(Moment,
 /// Runs the commands one after the other, and finds a moment for each query.
 fn replay<M: Replicated>(
     records: &Records,
+    expects: Expects,
     answered: &[(Moment, Index)],
     mut state: M::State,
 ) -> Result<M::State, Violation> {
     let queries = records.calls.iter().filter(|call| call.is_query);
     let mut open: Vec<OpenQuery<'_>> = queries.filter_map(|call| OpenQuery::new(call, answered)).collect();
-    answer_queries::<M>(&mut open, None, &state);
-    for (index, applied) in &records.applied {
+    if let Some(first) = &records.first_query {
+        answer_queries::<M>(&mut open, expects, &moved_after(first, None), &state);
+    }
+    for applied in records.applied.values() {
         missed(&open, applied.at)?;
-        let Applied { node, cx, method, arguments, outcome, .. } = applied;
-        let alone = M::run(&mut state, &cx.clone(), method, arguments).flatten();
-        ensure(alone == *outcome, Rule::EqualReplicas, || {
-            format!("{method} {arguments} at index {index}: {outcome:?} on node {node}, {alone:?} on a single copy")
-        })?;
-        answer_queries::<M>(&mut open, Some(applied), &state);
+        let (cx, mut alone) = (applied.cx.clone(), applied.step.clone());
+        match &mut alone {
+            Step::Command { method, arguments, outcome } => {
+                *outcome = M::run(&mut state, &cx, method, arguments).flatten();
+            }
+            Step::Upgrade { service, to } => M::upgrade_service(&mut state, &cx, service, *to),
+        }
+        if let Some(what) = expects.difference(applied, &alone, &state) {
+            return Err(Violation::new(Rule::EqualReplicas, format!("{what} (a single copy)")));
+        }
+        answer_queries::<M>(&mut open, expects, &moved_after(&cx, Some(applied)), &state);
     }
     missed(&open, Moment::MAX)?;
     Ok(state)
@@ -204,14 +273,13 @@ impl<'a> OpenQuery<'a> {
 
 /// Removes the queries that the state after a command explains. Each gets the earliest state that does: that leaves the
 /// most to those that began after its end.
-fn answer_queries<M: Replicated>(open: &mut Vec<OpenQuery<'_>>, last: Option<&Applied>, state: &M::State) {
-    let cx = context_after(last);
+fn answer_queries<M: Replicated>(open: &mut Vec<OpenQuery<'_>>, expects: Expects, cx: &ApplyContext, state: &M::State) {
     let mut first_end = Moment::MAX;
     open.retain_mut(|query| {
         let ClientCall { method, arguments, began, .. } = query.call;
         if query.sees <= cx.revision() && *began < first_end {
-            let answer = M::answer(state, &cx, method, arguments).flatten().and_then(|mut write| write(String::new()));
-            if answer.as_deref() == Ok(query.reply) {
+            let answer = M::answer(state, cx, method, arguments).flatten().and_then(|mut write| write(String::new()));
+            if answer.as_deref().is_ok_and(|answer| expects.is_same_reply(answer, query.reply)) {
                 return false;
             }
             query.latest = format!("{answer:?} after index {}", cx.revision());
@@ -260,70 +328,5 @@ impl Layer for WatchedClient {
         records.calls[place].ended = Some((moment, returned));
         drop(records);
         result
-    }
-}
-
-/// Services whose commands are recorded.
-pub(super) struct Watched<R>(PhantomData<fn() -> R>);
-
-/// The state of [`Watched`] services on one node.
-pub(super) struct WatchedState<S> {
-    pub(super) state: S,
-    pub(super) node: NodeId,
-    pub(super) witness: Arc<Witness>,
-}
-
-impl<R: Replicated> Replicated for Watched<R> {
-    type State = WatchedState<R::State>;
-
-    fn services() -> Vec<&'static ServiceDescriptor> {
-        R::services()
-    }
-
-    fn method(name: &str) -> Option<&'static MethodDescriptor> {
-        R::method(name)
-    }
-
-    fn check(method: &str, arguments: &str) -> RpcResult<()> {
-        R::check(method, arguments)
-    }
-
-    fn run(
-        WatchedState { state, node, witness }: &mut Self::State,
-        cx: &ApplyContext,
-        method: &str,
-        arguments: &str,
-    ) -> RpcResult<RpcResult<String>> {
-        let before = cx.clone();
-        let outcome = R::run(state, cx, method, arguments)?;
-        witness.applied(*node, before, method, arguments, &outcome);
-        Ok(outcome)
-    }
-
-    fn answer(
-        WatchedState { state, witness, .. }: &Self::State,
-        cx: &ApplyContext,
-        method: &str,
-        arguments: &str,
-    ) -> RpcResult<RpcResult<Unwritten>> {
-        R::answer(state, &witness.context(cx.revision()), method, arguments)
-    }
-}
-
-impl<S: Snapshot> Snapshot for WatchedState<S> {
-    fn snapshot(&self) -> Box<dyn Read + Send> {
-        self.state.snapshot()
-    }
-
-    fn snapshot_bytes_estimate(&self) -> Option<u64> {
-        self.state.snapshot_bytes_estimate()
-    }
-
-    fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        self.state.restore(snapshot)
-    }
-
-    fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
-        S::check_snapshot(snapshot)
     }
 }

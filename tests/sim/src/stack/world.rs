@@ -177,6 +177,15 @@ impl World {
         }
     }
 
+    /// Restarts the nodes that have not restarted yet.
+    pub(super) async fn restart_the_rest(&mut self) -> Result<(), Violation> {
+        for id in 1..=self.plan.nodes {
+            self.handle(Event::Restart(id)).await?;
+            self.start(id)?;
+        }
+        Ok(())
+    }
+
     /// Injects faults for as long as the plan says.
     pub(super) async fn go_wrong(&mut self) -> Result<(), Violation> {
         if !self.plan.faults.is_empty() {
@@ -346,7 +355,7 @@ impl World {
     }
 
     /// Checks that nodes stop only if they are made to.
-    async fn check_alive(&mut self) -> Result<(), Violation> {
+    pub(super) async fn check_alive(&mut self) -> Result<(), Violation> {
         // Let nodes that have stopped report that first.
         tokio::task::yield_now().await;
         for host in self.hosts.iter().filter(|host| !host.may_fail) {

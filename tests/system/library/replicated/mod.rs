@@ -3,7 +3,27 @@ mod batches;
 mod consistency;
 mod processes;
 mod queries;
+mod releases;
 mod upgrade;
+mod versions;
+
+/// The examples, for the tests of their histories.
+#[path = "../../../../examples"]
+#[expect(dead_code, reason = "their `main` is not called")]
+mod examples {
+    mod counter;
+    mod jobs;
+}
+
+#[path = "../../../../examples/seats"]
+mod seats {
+    pub(super) mod first;
+    pub(super) mod fourth;
+    pub(super) mod mistakes;
+    pub(super) mod reworded;
+    pub(super) mod second;
+    pub(super) mod third;
+}
 
 use std::collections::BTreeMap;
 
@@ -204,37 +224,58 @@ impl later::Notes for Texts {
 }
 
 #[tokio::test]
-async fn a_command_that_panics_ends_the_node_until_it_is_passed_over() {
+async fn a_command_that_panics_is_void_on_a_single_node() {
     let folder = tempfile::tempdir().unwrap();
     let config = NodeConfig::new("notes", 1, folder.path());
-    let open = || {
+    for count in [1, 2] {
         let node = NotesReplica::open(&config, Texts::default()).unwrap();
         let notes = NotesStub::new(RpcClient::in_process(node.services()));
-        (node, notes)
-    };
-    let (node, notes) = open();
-    assert_eq!(soon(notes.write("a")).await, Ok(1));
-    let lost = soon(notes.write("")).await.unwrap_err();
-    assert_eq!(lost.executed(), Executed::Unknown, "{lost}");
-    let failed = soon(node.node().failed()).await;
-    let FatalError::CommandPanicked { index, command } = &failed else { panic!("{failed}") };
-    assert_eq!(command, r#"{"notes.write":{"text":""}}"#);
-    assert!(failed.to_string().contains(&format!("--skip-entry {index}")), "{failed}");
-    node.stop().await;
-    drop((node, notes));
+        assert_eq!(soon(notes.write("a")).await, Ok(count));
+        let void = soon(notes.write("")).await.unwrap_err();
+        assert_eq!((void.code(), void.executed()), (Code::Internal, Executed::No), "{void}");
+        assert_eq!(soon(notes.count()).await, Ok(count));
+        node.stop().await;
+    }
+}
 
-    // The command is in the log, so a restart does not help.
-    let (node, notes) = open();
-    assert_eq!(soon(node.node().failed()).await.to_string(), failed.to_string());
-    node.stop().await;
-    drop((node, notes));
+#[tokio::test]
+async fn an_entry_that_no_program_can_run_ends_the_node_until_it_is_passed_over() {
+    for (entry, said) in [
+        (r#"{"format":3,"something":"new"}"#, "format 3, and this program reads up to format 2"),
+        (r#"{"format":2,"term":2,"at":0,"decision":"new"}"#, "unknown variant `new`"),
+        (r#"{"id":1,"action":"new"}"#, "unknown variant `new`"),
+        (r#"{"id":1,"action":"open_session","caller":"ada"}"#, "the field `caller`"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let config = NodeConfig::new("notes", 1, folder.path());
+        let open = || {
+            let node = NotesReplica::open(&config, Texts::default()).unwrap();
+            let notes = NotesStub::new(RpcClient::in_process(node.services()));
+            (node, notes)
+        };
+        let (node, notes) = open();
+        assert_eq!(soon(notes.write("a")).await, Ok(1));
+        let command = traitwire_raft::services::raft::Command::from_json(entry.to_owned()).unwrap();
+        let (index, _) = node.node().rsm().raft().submit(command).await.unwrap();
+        let failed = soon(node.node().failed()).await;
+        assert!(
+            matches!(&failed, FatalError::Command { index: at, reason } if *at == index && reason.contains(said)),
+            "{failed}"
+        );
+        drop((node, notes));
 
-    assert!(skip_entry(folder.path(), index + 1_000).is_err(), "there is no such entry");
-    assert!(skip_entry(folder.path(), *index).unwrap().contains("notes.write"));
-    let (node, notes) = open();
-    assert_eq!(soon(notes.count()).await, Ok(1), "nothing else is lost");
-    assert_eq!(soon(notes.write("b")).await, Ok(2));
-    node.stop().await;
+        // The entry is in the log, so a restart does not help.
+        let (node, notes) = open();
+        assert_eq!(soon(node.node().failed()).await.to_string(), failed.to_string());
+        drop((node, notes));
+
+        assert!(skip_entry(folder.path(), index + 1_000).is_err(), "there is no such entry");
+        assert!(skip_entry(folder.path(), 3).is_err(), "the versions of the cluster are not a command");
+        assert_eq!(skip_entry(folder.path(), index).unwrap(), entry);
+        let (node, notes) = open();
+        assert_eq!(soon(notes.write("b")).await, Ok(2), "nothing else is lost");
+        node.stop().await;
+    }
 }
 
 #[tokio::test]

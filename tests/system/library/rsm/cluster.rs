@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -15,8 +16,8 @@ use traitwire_kv::kv_raft::raft::FatalError;
 use traitwire_kv::kv_raft::raft::core::{RaftConfig, RaftRole, Reply, Request};
 use traitwire_kv::kv_raft::raft::storage::Memory;
 use traitwire_kv::kv_raft::raft::{PROTOCOL, PeerTransport, RaftHandle, RaftService};
-use traitwire_kv::kv_raft::rsm::{ApplyContext, InvalidInput, RawStateMachine, RsmConfig, RsmHandle, Snapshot};
-use traitwire_kv::services::raft::{Membership, NodeId, Raft as _, Sender};
+use traitwire_kv::kv_raft::rsm::{ApplyContext, Digest, InvalidInput, RawStateMachine, RsmConfig, RsmHandle, Snapshot};
+use traitwire_kv::services::raft::{Index, Membership, NodeId, NodeReport, Raft as _, Sender};
 
 pub(crate) const CLUSTER: &str = "test";
 pub(crate) const NODES: u64 = 3;
@@ -30,6 +31,12 @@ pub(crate) struct Count {
     /// A fault: what it wrongly adds to each command.
     pub(crate) wrong: AtomicU64,
     pub(crate) fault: Option<Fault>,
+    /// Whether `"panic"` only adds [`Count::PANIC_ADDS`].
+    pub(crate) is_corrected: AtomicBool,
+    /// Restoring waits until the sender of this is dropped.
+    pub(crate) gate: Option<Receiver<()>>,
+    /// The count after each command that this copy has run.
+    pub(crate) history: Arc<Mutex<BTreeMap<Index, u64>>>,
 }
 
 /// What a count cannot do.
@@ -39,9 +46,13 @@ pub(crate) enum Fault {
     Restore(io::ErrorKind),
     /// Reading a snapshot panics.
     Snapshot,
+    /// Its snapshots are not numbers.
+    Garbled,
 }
 
 impl Count {
+    pub(crate) const PANIC_ADDS: u64 = 1_000;
+
     pub(crate) fn wrong(by: u64) -> Self {
         Self { wrong: by.into(), ..Self::default() }
     }
@@ -52,10 +63,14 @@ impl RawStateMachine for Count {
         Ok(None)
     }
 
-    fn apply_raw(&mut self, _: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
-        assert_ne!(command, "\"panic\"", "the command says so");
+    fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
+        if command == "\"panic\"" {
+            self.count += Self::PANIC_ADDS;
+            assert!(self.is_corrected.load(Ordering::Relaxed), "the command says so");
+        }
         let wrong = self.wrong.load(Ordering::Relaxed);
         self.count += serde_json::from_str::<u64>(command).unwrap_or(0) + wrong;
+        self.history.lock().unwrap().insert(cx.revision(), self.count);
         Ok(self.count.to_string())
     }
 
@@ -68,7 +83,11 @@ impl RawStateMachine for Count {
 impl Snapshot for Count {
     fn snapshot(&self) -> Box<dyn Read + Send> {
         assert!(self.fault != Some(Fault::Snapshot), "this snapshot cannot be made");
-        Box::new(io::Cursor::new(self.count.to_string()))
+        Box::new(io::Cursor::new(if self.fault == Some(Fault::Garbled) {
+            "many".to_owned()
+        } else {
+            self.count.to_string()
+        }))
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
@@ -76,12 +95,17 @@ impl Snapshot for Count {
             return Err(kind.into());
         }
         self.count = serde_json::from_reader(snapshot)?;
+        let _dropped = self.gate.take().map(|gate| gate.recv());
         Ok(())
     }
 
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
         serde_json::from_reader::<_, u64>(snapshot)?;
         Ok(())
+    }
+
+    fn add_to_digest(&self, digest: &mut Digest) {
+        digest.add("count", &self.count);
     }
 }
 
@@ -93,7 +117,7 @@ pub(crate) struct Board(pub(crate) Arc<Mutex<Reachable>>);
 pub(crate) struct Reachable {
     pub(crate) services: BTreeMap<NodeId, Arc<RaftService>>,
     pub(crate) cut: BTreeSet<NodeId>,
-    /// The nodes of a version that does not report checksums of its state.
+    /// The nodes of a version that has no reports.
     pub(crate) silent: BTreeSet<NodeId>,
 }
 
@@ -103,25 +127,31 @@ struct Line {
     board: Board,
 }
 
-#[traitwire::async_trait]
-impl PeerTransport for Line {
-    async fn send(&self, to: NodeId, request: Request) -> RpcResult<Reply> {
-        let (peer, is_silent) = {
-            let board = self.board.0.lock().unwrap();
-            let is_cut = board.cut.contains(&self.from) || board.cut.contains(&to);
-            (board.services.get(&to).filter(|_| !is_cut).cloned(), board.silent.contains(&to))
-        };
-        let peer = peer.ok_or_else(|| RpcError::unavailable("cut"))?;
+impl Line {
+    fn peer(&self, to: NodeId) -> RpcResult<(Arc<RaftService>, Sender)> {
+        let board = self.board.0.lock().unwrap();
+        let is_cut = board.cut.contains(&self.from) || board.cut.contains(&to);
+        let peer = board.services.get(&to).filter(|_| !is_cut).ok_or_else(|| RpcError::unavailable("cut"))?;
         let sender =
             Sender { cluster: CLUSTER.to_owned(), protocol: PROTOCOL, from: self.from, to, ..Sender::default() };
+        Ok((peer.clone(), sender))
+    }
+}
+
+#[traitwire::async_trait]
+impl PeerTransport for Line {
+    async fn report(&self, of: NodeId) -> RpcResult<NodeReport> {
+        let (peer, sender) = self.peer(of)?;
+        let is_silent = self.board.0.lock().unwrap().silent.contains(&of);
+        if is_silent { Err(RpcError::unimplemented("no reports")) } else { peer.report(sender).await }
+    }
+
+    async fn send(&self, to: NodeId, request: Request) -> RpcResult<Reply> {
+        let (peer, sender) = self.peer(to)?;
         Ok(match request {
             Request::PreVote(args) => Reply::PreVote(peer.pre_vote(sender, args).await?),
             Request::Vote(args) => Reply::Vote(peer.request_vote(sender, args).await?),
-            Request::Append(args) => {
-                let mut reply = peer.append_entries(sender, args).await?;
-                reply.digest = reply.digest.filter(|_| !is_silent);
-                Reply::Append(reply)
-            }
+            Request::Append(args) => Reply::Append(peer.append_entries(sender, args).await?),
             Request::Snapshot(args) => Reply::Snapshot(peer.install_snapshot(sender, args).await?),
             Request::TimeoutNow(args) => Reply::TimeoutNow(peer.timeout_now(sender, args).await?),
         })

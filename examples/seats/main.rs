@@ -1,0 +1,55 @@
+//! A replicated service in several releases, for the page "Change a replicated service" of the guide. A real service
+//! has one program for each release. Here they share one, so that a cluster can go from each to the next:
+//!
+//! `seats FOLDER ID URL.. [--release=NAME] [--hold-version]`
+
+mod first;
+mod fourth;
+mod mistakes;
+mod reworded;
+mod second;
+mod third;
+
+use std::error::Error;
+
+use tokio::signal::unix::{SignalKind, signal};
+use traitwire_raft::replicated::{Replica, Replicated};
+use traitwire_raft::rsm::NodeConfig;
+
+const USAGE: &str = "usage: seats FOLDER ID URL.. [--release=first|reworded|second|third|fourth|lowered|replacing] \
+                     [--hold-version]";
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let (options, arguments): (Vec<_>, Vec<_>) = std::env::args().skip(1).partition(|it| it.starts_with("--"));
+    let [folder, id, urls @ ..] = &arguments[..] else { return Err(USAGE.into()) };
+    let config = NodeConfig::new("seats", id.parse()?, folder);
+    let mut config = (1..).zip(urls).fold(config, |config, (id, url)| config.peer(id, url));
+    let mut release = "first";
+    for option in &options {
+        match option.as_str() {
+            "--hold-version" => config = config.hold_version(),
+            other => release = other.strip_prefix("--release=").ok_or(USAGE)?,
+        }
+    }
+    match release {
+        "first" => serve::<first::SeatsCalls<first::Hall>>(&config).await,
+        "reworded" => serve::<reworded::SeatsCalls<reworded::Hall>>(&config).await,
+        "second" => serve::<second::SeatsCalls<reworded::Hall>>(&config).await,
+        "third" => serve::<third::SeatsCalls<third::Hall>>(&config).await,
+        "fourth" => serve::<fourth::SeatsCalls<fourth::Hall>>(&config).await,
+        "lowered" => serve::<reworded::SeatsCalls<mistakes::Lowered>>(&config).await,
+        "replacing" => serve::<reworded::SeatsCalls<mistakes::Replacing>>(&config).await,
+        _ => Err(USAGE.into()),
+    }
+}
+
+async fn serve<R: Replicated<State: Default>>(config: &NodeConfig) -> Result<(), Box<dyn Error>> {
+    let (id, mut terminate) = (config.id, signal(SignalKind::terminate())?);
+    let url = config.peers.get(&id).ok_or("there is no URL for this id")?;
+    let node = Replica::<R>::open(config, R::State::default())?;
+    let listener = tokio::net::TcpListener::bind(url.trim_start_matches("http://")).await?;
+    println!(r#"{{"event":"listening","id":{id},"url":"{url}"}}"#);
+    node.serve(listener, async move { terminate.recv().await.unwrap_or_default() }).await?;
+    Ok(())
+}

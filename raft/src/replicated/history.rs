@@ -1,0 +1,326 @@
+//! Recorded history: calls that a version of a service has run, kept in files and run again by every later version.
+//!
+//! A file is named after its versions, such as `seats-2.jsonl`. Each line is a [`Line`]: a header, the commands with
+//! the digests of their replies and of the state after them, and the snapshot at the end.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use traitwire::codegen::{text, to_wire, unknown_method};
+use traitwire::sync::Mutex;
+use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcResult, Server, ServiceDescriptor};
+
+use super::call::{LoggedCall, read_outcome};
+use super::{Machine, Replicated};
+use crate::rsm::digest::{DIGEST_FORMAT, Sums, difference};
+use crate::rsm::program::Program;
+use crate::rsm::version::Versions;
+use crate::rsm::{ApplyContext, Digest, MACHINERY, RawStateMachine, Snapshot};
+use crate::services::raft::SnapshotBytes;
+use crate::storage::format;
+
+const FORMAT: u32 = 1;
+
+/// With this variable, a history that is missing is recorded.
+const RECORD: &str = "TRAITWIRE_TEST_RECORD";
+
+const ADVICE: &str = "raise `version` in `#[service]`, and keep the old rule while `cx.version()` is lower";
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Line {
+    Header {
+        digests: u32,
+        versions: Versions,
+        /// The state that the upgrade to these versions makes of the snapshot in each earlier file.
+        upgraded: BTreeMap<String, Sums>,
+    },
+    Command {
+        call: String,
+        reply: String,
+        reply_digest: Sums,
+        state_digest: Sums,
+    },
+    Snapshot {
+        bytes: SnapshotBytes,
+        digest: Sums,
+    },
+}
+
+/// Checks that today's code runs the recorded history of every version as that version did, and reads its snapshot.
+///
+/// `calls` uses the service through a client, beginning with the state that `first` returns. Let it reach each rule of
+/// each command. If `folder` has no history of these commands at the current version, the test fails and says how to
+/// record one: with `TRAITWIRE_TEST_RECORD=1`. Commit the files, and never change them. Those of versions below
+/// `oldest` are passed over. Each command happens one second after the one before.
+///
+/// ```no_run
+/// # #[traitwire::service(prefix = "counter", replicated)]
+/// # trait Counter {
+/// #     fn add(&mut self, by: i64) -> i64;
+/// # }
+/// # impl Counter for i64 {
+/// #     fn add(&mut self, by: i64) -> i64 {
+/// #         *self += by;
+/// #         *self
+/// #     }
+/// # }
+/// # fn main() {
+/// traitwire_raft::replicated::assert_history_holds::<CounterCalls<i64>>("history", i64::default, async |client| {
+///     CounterStub::new(client).add(2).await.unwrap();
+/// });
+/// # }
+/// ```
+///
+/// # Panics
+/// If a recorded command gets another reply or stores something else, if a recorded snapshot cannot be read or
+/// upgraded, or if a history is missing. Also within a tokio runtime, since it starts its own.
+#[track_caller]
+pub fn assert_history_holds<R: Replicated>(
+    folder: impl AsRef<Path>,
+    first: impl Fn() -> R::State,
+    calls: impl AsyncFnOnce(RpcClient),
+) {
+    let records = std::env::var_os(RECORD).is_some_and(|value| value == "1");
+    if let Err(message) = check::<R>(folder.as_ref(), &first, calls, records) {
+        panic!("{message}");
+    }
+}
+
+fn check<R: Replicated>(
+    folder: &Path,
+    first: &dyn Fn() -> R::State,
+    calls: impl AsyncFnOnce(RpcClient),
+    records: bool,
+) -> Result<(), String> {
+    let program = Program::new::<Machine<R>>();
+    let mut newest = BTreeMap::from(program.newest());
+    newest.remove(MACHINERY);
+    let newest = Versions::from(newest);
+    let mut files = read_folder(folder)?;
+    files.retain(|file| program.can_run(&file.versions).is_ok() || !is_below(&program, &file.versions, &newest));
+    let mut upgraded = BTreeMap::new();
+    for file in &files {
+        let failed = |message| format!("{}: {message}", folder.join(&file.name).display());
+        program.can_run(&file.versions).map_err(failed)?;
+        let saved = replay::<R>(file, first).map_err(failed)?;
+        let state = upgrade(saved, &program, file, &files).map_err(failed)?;
+        upgraded.extend(state.map(|state| (file.name.clone(), state)));
+    }
+    let mut lines = vec![Line::Header { digests: DIGEST_FORMAT, versions: newest.clone(), upgraded }];
+    lines.extend(record::<R>(first(), newest.clone(), calls)?);
+    if files.iter().any(|file| file.versions == newest && commands(&file.lines).eq(commands(&lines))) {
+        return Ok(());
+    }
+    let path = free_path(folder, &program, &newest);
+    if !records {
+        return Err(format!(
+            "these commands have no history yet: run the test with {RECORD}=1, and commit {}",
+            path.display()
+        ));
+    }
+    let text: Result<String, _> =
+        lines.iter().map(|line| serde_json::to_string(line).map(|line| line + "\n")).collect();
+    let text = format!("{{\"format\":{FORMAT}}}\n{}", text.map_err(|error| error.to_string())?);
+    let written = std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&path, text));
+    written.map_err(|error| format!("{}: {error}", path.display()))
+}
+
+fn is_below(program: &Program, versions: &Versions, newest: &Versions) -> bool {
+    program.services().all(|service| versions.get(service) <= newest.get(service))
+}
+
+fn commands(lines: &[Line]) -> impl Iterator<Item = &String> {
+    lines.iter().filter_map(|line| if let Line::Command { call, .. } = line { Some(call) } else { None })
+}
+
+fn free_path(folder: &Path, program: &Program, versions: &Versions) -> PathBuf {
+    let names: Vec<_> = program.services().map(|service| format!("{service}-{}", versions.get(service))).collect();
+    let path = |count| folder.join(format!("{}{count}.jsonl", names.join("-")));
+    let mut paths = std::iter::once(String::new()).chain((2_u64..).map(|count| format!(".{count}"))).map(path);
+    paths.find(|path| !path.exists()).expect("a folder has fewer files than there are numbers")
+}
+
+/// A recorded history.
+struct File {
+    name: String,
+    versions: Versions,
+    /// Whether its digests have today's format. Otherwise its commands only have to run.
+    is_judged: bool,
+    upgraded: BTreeMap<String, Sums>,
+    lines: Vec<Line>,
+}
+
+fn read_folder(folder: &Path) -> Result<Vec<File>, String> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut names: Vec<_> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+    names.retain(|name| name.ends_with(".jsonl"));
+    names.sort();
+    let read =
+        |name: String| read_file(folder, &name).map_err(|error| format!("{} {error}", folder.join(name).display()));
+    names.into_iter().map(read).collect()
+}
+
+fn read_file(folder: &Path, name: &str) -> Result<File, String> {
+    let text = std::fs::read_to_string(folder.join(name)).map_err(|error| format!("cannot be read: {error}"))?;
+    let mut lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty());
+    format::check(lines.next().unwrap_or_default().as_bytes(), FORMAT).map_err(|error| error.to_string())?;
+    let lines: Result<Vec<Line>, _> = lines.map(|line| format::read(line.as_bytes(), FORMAT)).collect();
+    let lines = lines.map_err(|error| error.to_string())?;
+    let [Line::Header { digests, versions, upgraded }, .., Line::Snapshot { .. }] = &lines[..] else {
+        return Err("is not a whole history: take it from version control again".to_owned());
+    };
+    let (name, is_judged) = (name.to_owned(), *digests == DIGEST_FORMAT);
+    Ok(File { name, versions: versions.clone(), is_judged, upgraded: upgraded.clone(), lines })
+}
+
+/// A state that runs commands as a node would.
+struct Running<R: Replicated> {
+    machine: Machine<R>,
+    versions: Versions,
+    index: u64,
+}
+
+impl<R: Replicated> Running<R> {
+    fn new(state: R::State, versions: Versions) -> Self {
+        Self { machine: Machine::new(state), versions, index: 0 }
+    }
+
+    fn context(&self) -> ApplyContext {
+        ApplyContext::new(self.index, Duration::from_secs(self.index), self.index).in_log(self.versions.clone())
+    }
+
+    /// Returns the reply to a command, and its digest.
+    fn run(&mut self, call: &str) -> Result<(String, Sums), String> {
+        self.index += 1;
+        let (cx, mut digest) = (self.context(), None);
+        let reply = cx.digesting(&mut digest, || self.machine.apply_raw(&cx, call)).map_err(|error| error.0)?;
+        Ok((reply, digest.unwrap_or_default().sums()))
+    }
+
+    fn digest(&self) -> Sums {
+        let mut digest = Digest::default();
+        self.machine.add_to_digest(&mut digest);
+        digest.sums()
+    }
+
+    fn snapshot(&self) -> Result<Vec<u8>, String> {
+        let mut bytes = Vec::new();
+        let saved =
+            self.machine.snapshot().read_to_end(&mut bytes).and_then(|_| R::State::check_snapshot(&mut &bytes[..]));
+        saved.map(|()| bytes).map_err(|error| format!("the state cannot be saved: {error}"))
+    }
+}
+
+/// Runs the commands of a file. Returns the state of its snapshot.
+fn replay<R: Replicated>(file: &File, first: &dyn Fn() -> R::State) -> Result<Running<R>, String> {
+    let mut running = Running::<R>::new(first(), file.versions.clone());
+    let differs = |own: &Sums, recorded| difference(own, recorded).filter(|_| file.is_judged).map(str::to_owned);
+    for line in &file.lines {
+        match line {
+            Line::Header { .. } => {}
+            Line::Command { call, reply, reply_digest, state_digest } => {
+                let unread = |error| format!("{call} can no longer be run, but logs hold such calls: {error}");
+                let (now, digest) = running.run(call).map_err(unread)?;
+                if differs(&digest, reply_digest).is_some() {
+                    return Err(format!("{call} was answered with {reply}, and now with {now}: {ADVICE}"));
+                }
+                if let Some(field) = differs(&running.digest(), state_digest) {
+                    return Err(format!("{call} now stores something else in `{field}`: {ADVICE}"));
+                }
+            }
+            Line::Snapshot { bytes, digest } => {
+                running.machine = Machine::new(first());
+                running.machine.restore(&mut &bytes.0[..]).map_err(|error| {
+                    format!(
+                        "its snapshot can no longer be read ({error}): keep old fields, and give new ones a default"
+                    )
+                })?;
+                if let Some(field) = differs(&running.digest(), digest) {
+                    return Err(format!("`{field}` does not come back from its snapshot as it was"));
+                }
+            }
+        }
+    }
+    Ok(running)
+}
+
+/// Upgrades the state of a file step by step, and compares it with what later files have recorded of that. Returns its
+/// digest in the end, unless it needs no upgrade.
+fn upgrade<R: Replicated>(
+    mut running: Running<R>,
+    program: &Program,
+    file: &File,
+    files: &[File],
+) -> Result<Option<Sums>, String> {
+    let mut upgraded = None;
+    while let Some((service, to)) = program.next(&running.versions, |service, _| service != MACHINERY) {
+        running.versions.set(service, to);
+        running.index += 1;
+        let cx = running.context();
+        running.machine.upgrade_service(&cx, service, to);
+        running.snapshot()?;
+        let digest = running.digest();
+        let later = files.iter().filter(|later| later.is_judged && later.versions == running.versions);
+        if let Some(field) = later.filter_map(|it| it.upgraded.get(&file.name)).find_map(|it| difference(&digest, it)) {
+            return Err(format!("the upgrade of `{service}` to version {to} now stores something else in `{field}`"));
+        }
+        upgraded = Some(digest);
+    }
+    Ok(upgraded)
+}
+
+fn record<R: Replicated>(
+    state: R::State,
+    versions: Versions,
+    calls: impl AsyncFnOnce(RpcClient),
+) -> Result<Vec<Line>, String> {
+    let recorded = Arc::new(Mutex::new((Running::<R>::new(state, versions), Vec::new())));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    let client = async { calls(RpcClient::in_process(Recorder(recorded.clone()))).await };
+    runtime.map_err(|error| error.to_string())?.block_on(client);
+    let (running, lines) = &mut *recorded.lock();
+    if lines.is_empty() {
+        return Err("no command was called, so there is no history".to_owned());
+    }
+    lines.push(Line::Snapshot { bytes: SnapshotBytes(running.snapshot()?.into()), digest: running.digest() });
+    Ok(std::mem::take(lines))
+}
+
+/// Serves a state, and notes its commands.
+struct Recorder<R: Replicated>(Arc<Mutex<(Running<R>, Vec<Line>)>>);
+
+#[traitwire::async_trait]
+impl<R: Replicated> Server for Recorder<R> {
+    async fn dispatch(&self, name: &str, args: String) -> String {
+        let result = self.try_dispatch(name, args.into()).await;
+        to_wire(result.map(|reply| String::from_utf8_lossy(&reply).into_owned()))
+    }
+
+    async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
+        let method = R::method(name).ok_or_else(|| unknown_method(&R::services(), name))?;
+        R::check(method.name, text(&args)?)?;
+        let (running, lines) = &mut *self.0.lock();
+        if method.is_read_only() {
+            let mut write = running.machine.answer(&running.context(), method.name, text(&args)?)??;
+            return write(String::new()).map(Bytes::from);
+        }
+        let call = LoggedCall::write(method.name, &args)?.get().to_owned();
+        let (reply, reply_digest) = running.run(&call).map_err(traitwire::RpcError::internal)?;
+        let outcome = serde_json::value::RawValue::from_string(reply.clone());
+        lines.push(Line::Command { call, reply, reply_digest, state_digest: running.digest() });
+        read_outcome(outcome.map_err(|error| traitwire::RpcError::internal(error.to_string()))?)
+    }
+
+    fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {
+        R::method(name)
+    }
+
+    fn services(&self) -> Vec<&'static ServiceDescriptor> {
+        R::services()
+    }
+}

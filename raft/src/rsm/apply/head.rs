@@ -1,0 +1,83 @@
+//! The part of a snapshot before that of the state machine: its length in 8 bytes (little-endian), and JSON.
+//!
+//! The head has format 1, without a number, while everything has version 1. Format 2 adds `versions` and `panics`. The
+//! versions in it are also those of what follows: the sessions, and the state of each service.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+
+use serde::{Deserialize, Serialize};
+
+use super::panics::Panics;
+use super::sessions::Sessions;
+use crate::rsm::version::Versions;
+use crate::storage::format;
+
+const FORMAT: u32 = 2;
+
+/// The greatest length. The sessions take far less, since their replies have at most 64 MiB.
+const HEAD_BYTES_MAX: u64 = 256 << 20;
+
+/// Programs that know only format 1 ignore unknown fields. They fail at this one, and quote it.
+const STOPS_FORMAT_1: &str = "needs format 2";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Head {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    format: Option<u32>,
+    digest: FirstDigest,
+    /// The time of the log.
+    #[serde(default)]
+    pub(super) time_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) commands: Option<BTreeSet<String>>,
+    #[serde(default, skip_serializing_if = "Versions::is_empty")]
+    pub(super) versions: Versions,
+    #[serde(default, skip_serializing_if = "Panics::is_empty")]
+    pub(super) panics: Panics,
+    pub(super) sessions: Sessions,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum FirstDigest {
+    Checksum(u32),
+    Gone(String),
+}
+
+impl Head {
+    /// A head with these versions, and with the digest of format 1 if all are 1.
+    pub(super) fn new(versions: Versions, first_digest: u32) -> Self {
+        let (format, digest) = match versions.is_empty() {
+            true => (None, FirstDigest::Checksum(first_digest)),
+            false => (Some(FORMAT), FirstDigest::Gone(STOPS_FORMAT_1.to_owned())),
+        };
+        let (panics, sessions) = Default::default();
+        Self { format, digest, time_ms: 0, commands: None, versions, panics, sessions }
+    }
+
+    pub(super) fn first_digest(&self) -> u32 {
+        if let FirstDigest::Checksum(checksum) = self.digest { checksum } else { 0 }
+    }
+
+    pub(super) fn write(&self) -> impl Read + Send + use<> {
+        let head = serde_json::to_vec(self).expect("it has string keys and a Vec takes all");
+        io::Cursor::new((head.len() as u64).to_le_bytes()).chain(io::Cursor::new(head))
+    }
+
+    pub(super) fn read(mut snapshot: impl Read) -> io::Result<Self> {
+        let invalid = |message| io::Error::new(io::ErrorKind::InvalidData, message);
+        let mut length = [0; 8];
+        snapshot.read_exact(&mut length)?;
+        let length = u64::from_le_bytes(length);
+        if length > HEAD_BYTES_MAX {
+            return Err(invalid(format!("its head of {length} bytes exceeds the limit of {HEAD_BYTES_MAX}")));
+        }
+        let mut head = Vec::new();
+        snapshot.take(length).read_to_end(&mut head)?;
+        if head.len() as u64 != length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        format::read(&head, FORMAT).map_err(|error| invalid(format!("its head {error}")))
+    }
+}

@@ -1,0 +1,108 @@
+//! Runs one command on the state: once for each ticket, and not at all if it is void.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use serde_json::value::RawValue;
+use traitwire::RpcError;
+use traitwire::log::Excerpt;
+
+use super::halt::Halt;
+use super::sessions::Verdict;
+use super::state::Replica;
+use crate::rsm::waiters::Outcome;
+use crate::rsm::{ApplyContext, RawStateMachine};
+use crate::rules;
+use crate::services::rsm::{ReplyErr, Ticket};
+
+/// Begins the reply to a command that has not run because of a panic. A message follows. Sessions keep it like any
+/// reply, so that no later copy of the command runs after its caller has learnt that it has no effect.
+const NOT_RUN: char = '\0';
+
+impl<M: RawStateMachine> Replica<M> {
+    /// Runs a command, unless its ticket shows that it has run before.
+    pub(super) fn run_once(
+        &mut self,
+        cx: &ApplyContext,
+        ticket: Option<&Ticket>,
+        command: &str,
+    ) -> Result<CommandOutcome, Halt> {
+        let Some(ticket) = ticket else { return self.run(cx, command).map(CommandOutcome::Reply) };
+        let (what, outcome) = match self.sessions.check(ticket, cx.revision(), command) {
+            Verdict::Run => {
+                let reply = self.run(cx, command)?;
+                self.sessions.keep(ticket, command, &reply);
+                return Ok(CommandOutcome::Reply(reply));
+            }
+            Verdict::Done(_) if !rules::runs_each_ticket_once() => {
+                return self.run(cx, command).map(CommandOutcome::Reply);
+            }
+            Verdict::Done(reply) => ("copy", CommandOutcome::Reply(reply)),
+            Verdict::NoSession => ("no session", CommandOutcome::Error(ReplyErr::NoSession)),
+            Verdict::TooManyUnanswered => ("too many", CommandOutcome::Error(ReplyErr::TooManyUnanswered)),
+            Verdict::NumberTaken => {
+                let number = ticket.number;
+                let message = format!(
+                    "another command of the session already used number {number}: give each command its own number"
+                );
+                ("number taken", CommandOutcome::Error(ReplyErr::Invalid(message)))
+            }
+        };
+        self.note(cx.revision(), &what);
+        Ok(outcome)
+    }
+
+    fn run(&mut self, cx: &ApplyContext, command: &str) -> Result<String, Halt> {
+        let index = cx.revision();
+        self.check_used(index)?;
+        if let Some(message) = self.reason_not_to_run(cx, command) {
+            self.note(index, &"not run");
+            return Ok(format!("{NOT_RUN}{message}"));
+        }
+        let Self { machine, ledger, versions, .. } = self;
+        let run = || match versions.has_checks() {
+            true => cx.digesting(&mut ledger.recent, || machine.apply_raw(cx, command)),
+            false => machine.apply_raw(cx, command),
+        };
+        let reply = catch_unwind(AssertUnwindSafe(run));
+        let reply = reply.map_err(|_| Halt::Panicked { index, command: Excerpt(command).to_string() })?;
+        let reply = reply.map_err(|error| Halt::Unknown { index, reason: error.0 })?;
+        self.note_text(&reply);
+        Ok(reply)
+    }
+
+    fn reason_not_to_run(&mut self, cx: &ApplyContext, command: &str) -> Option<String> {
+        if self.panics.is_empty() && self.known.void.is_empty() {
+            return None;
+        }
+        let now_ms = u64::try_from(cx.time().as_millis()).unwrap_or(u64::MAX);
+        let refusal = self.panics.refusal(command, now_ms);
+        refusal.or_else(|| self.known.void.contains(&cx.revision()).then(|| self.panics.note(command, now_ms)))
+    }
+}
+
+/// The outcome of a command, for the caller that waits for it.
+pub(super) enum CommandOutcome {
+    /// The reply as JSON, or one that begins with [`NOT_RUN`].
+    Reply(String),
+    Error(ReplyErr),
+}
+
+impl CommandOutcome {
+    /// The length of the reply.
+    pub(super) fn bytes(&self) -> usize {
+        if let Self::Reply(reply) = self { reply.len() } else { 0 }
+    }
+
+    pub(super) fn outcome(self) -> Outcome {
+        match self {
+            Self::Reply(reply) if reply.starts_with(NOT_RUN) => {
+                Err(ReplyErr::Failed(RpcError::internal(&reply[NOT_RUN.len_utf8()..]).not_executed()))
+            }
+            Self::Reply(reply) => RawValue::from_string(reply).map_err(|error| {
+                let message = format!("the command was applied, but the state machine's reply is not JSON: {error}");
+                ReplyErr::NoAnswer { message, submitted: true, cause: None }
+            }),
+            Self::Error(error) => Err(error),
+        }
+    }
+}

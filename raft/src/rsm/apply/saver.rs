@@ -1,0 +1,293 @@
+//! Decides when a node takes a snapshot, and saves it.
+//!
+//! A snapshot makes a state permanent. So the state is frozen at a mark, and saved only if the verdict for that mark
+//! agrees with this node. It is read back before it replaces the log.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use traitwire::log::{Excerpt, LogThrottle};
+
+use super::ledger::Standing;
+use super::state::Replica;
+use crate::rsm::saved::WithoutCbor;
+use crate::rsm::{RawStateMachine, RsmConfig};
+use crate::services::raft::{Entry, Index};
+use crate::shared::problems::Trouble;
+use crate::storage::{Check, Saving};
+use crate::{FatalError, RaftHandle};
+
+/// A snapshot is taken early by up to this part of the log size, at random.
+const EARLIEST: f64 = 0.25;
+
+/// Under load, there are at least this many marks in the least distance between two snapshots.
+const MARKS_PER_SNAPSHOT: usize = 4;
+
+/// A shorter log is replayed in about a tenth of a second, so no snapshot is taken to save that time.
+const QUICK_LOG_BYTES: usize = 4 << 20;
+
+pub(super) struct Saver {
+    raft: Arc<RaftHandle>,
+    config: RsmConfig,
+    check: Check,
+    /// The index of the newest snapshot that was begun or restored.
+    newest: Index,
+    /// The size of the entries since then.
+    log_bytes: usize,
+    /// The same since the last mark, and since the last comparison of states.
+    unmarked_bytes: usize,
+    uncompared_bytes: usize,
+    /// The size of the last snapshot that was saved or restored. 0 from the start of the next one until it is read.
+    snapshot_bytes: Arc<AtomicUsize>,
+    /// How early the next snapshot is, from 0 to 1. It is random, so that the nodes do not save their snapshots at the
+    /// same time.
+    jitter: f64,
+    /// Whether a snapshot is due whatever the size of the log.
+    is_wanted: bool,
+    is_stopping: bool,
+    /// Whether the node takes a snapshot before it stops.
+    saves_before_stop: bool,
+    /// A state that waits for the verdict on this mark.
+    frozen: Option<(Index, Frozen)>,
+    saving: Option<JoinHandle<()>>,
+}
+
+struct Frozen {
+    index: Index,
+    /// The size of the entries in it since the snapshot before.
+    log_bytes: usize,
+    /// Entries up to here belong to earlier versions, and must leave the log.
+    raised_at: Index,
+    state: Box<dyn Read + Send>,
+}
+
+/// What snapshots need of the leader.
+pub(super) struct Needs {
+    pub(super) mark: bool,
+    pub(super) state: bool,
+}
+
+impl Saver {
+    pub(super) fn new(raft: Arc<RaftHandle>, config: RsmConfig, check: Check) -> Self {
+        Self {
+            newest: raft.status().snapshot_index,
+            raft,
+            config,
+            check,
+            log_bytes: 0,
+            unmarked_bytes: 0,
+            uncompared_bytes: 0,
+            snapshot_bytes: Arc::default(),
+            jitter: fastrand::f64(),
+            is_wanted: false,
+            is_stopping: false,
+            saves_before_stop: false,
+            frozen: None,
+            saving: None,
+        }
+    }
+
+    /// Counts the next entries of the log.
+    pub(super) fn count(&mut self, first: Index, entries: &[Entry]) {
+        let new = (first..).zip(entries).filter(|(index, _)| *index > self.newest);
+        let bytes: usize = new.map(|(_, entry)| entry.command_bytes()).sum();
+        self.log_bytes += bytes;
+        self.unmarked_bytes += bytes;
+        self.uncompared_bytes += bytes;
+    }
+
+    /// Notes what the decision at an index has done.
+    pub(super) fn note_decision<M>(&mut self, replica: &Replica<M>, index: Index) {
+        if let Some(marked) = replica.ledger.marked.as_ref().filter(|marked| marked.mark == index) {
+            self.unmarked_bytes = 0;
+            if marked.state.is_some() {
+                self.uncompared_bytes = 0;
+            }
+        }
+    }
+
+    /// Measures a snapshot while it is read.
+    pub(super) fn measure<R: Read>(&self, snapshot: R) -> impl Read + use<R> {
+        Counted { snapshot, read: 0, bytes: self.snapshot_bytes.clone() }
+    }
+
+    /// Notes that the state was replaced by the snapshot at an index.
+    pub(super) fn restored(&mut self, index: Index) {
+        self.frozen = None;
+        if index > self.newest {
+            (self.newest, self.log_bytes) = (index, 0);
+        }
+        let bytes = self.snapshot_bytes.load(Ordering::Relaxed);
+        if index > 0 {
+            log_snapshot(&INSTALLED, || tracing::info!(index, bytes, "snapshot installed"));
+        }
+    }
+
+    /// Makes a snapshot due if replaying the log takes longer than loading one.
+    pub(super) fn want_if_quicker(&mut self) {
+        self.is_wanted |= self.is_quicker();
+    }
+
+    fn is_quicker(&self) -> bool {
+        self.log_bytes > QUICK_LOG_BYTES.max(self.snapshot_bytes.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn begin_to_stop(&mut self) {
+        let is_enabled = self.config.snapshot_log_bytes > 0;
+        self.is_stopping = true;
+        self.saves_before_stop = is_enabled && (self.is_quicker() || self.is_wanted);
+        // A snapshot that was begun is finished instead, since little has come after it.
+        self.is_wanted = self.saves_before_stop && !self.is_saving();
+    }
+
+    /// Whether the node can stop now. After `is_late`, it no longer waits for a verdict.
+    pub(super) fn lets_stop(&self, is_late: bool) -> bool {
+        !self.saves_before_stop || (!self.is_saving() && (is_late || !self.is_wanted))
+    }
+
+    pub(super) fn is_saving(&self) -> bool {
+        self.saving.is_some()
+    }
+
+    /// Freezes or saves the state, as far as that is due and allowed.
+    pub(super) fn step<M: RawStateMachine>(&mut self, replica: &Replica<M>) -> Needs {
+        let ledger = &replica.ledger;
+        if let Some((_, frozen)) = self.frozen.take_if(|(mark, _)| *mark == ledger.agreed) {
+            self.save(frozen);
+        }
+        self.frozen.take_if(|(mark, _)| ledger.marked.as_ref().is_none_or(|marked| marked.mark != *mark));
+        if self.config.snapshot_log_bytes == 0 {
+            return Needs { mark: false, state: false };
+        }
+        let distance = due_after(self.config, self.expected_snapshot_bytes(replica), self.jitter);
+        // A later program may lack the rules of the old version, and a later start will not accept changed replies.
+        let obsolete = [replica.raised_at, replica.known.lenient_to];
+        self.is_wanted |=
+            !self.is_stopping && obsolete.iter().any(|last| (self.newest + 1..=replica.applied).contains(last));
+        let is_due = self.is_wanted || (!self.is_stopping && self.log_bytes >= distance);
+        let is_due = is_due && replica.applied > self.newest && self.frozen.is_none() && !self.is_saving();
+        let standing = ledger.standing();
+        match standing {
+            Standing::Settled if is_due => self.save(self.freeze(replica)),
+            Standing::Marked(mark) if is_due => self.frozen = Some((mark, self.freeze(replica))),
+            Standing::Settled | Standing::Marked(_) | Standing::Disputed | Standing::Open => {}
+        }
+        let is_far = self.unmarked_bytes >= self.config.snapshot_log_bytes / MARKS_PER_SNAPSHOT;
+        Needs { mark: standing == Standing::Open && (is_due || is_far), state: self.uncompared_bytes >= distance }
+    }
+
+    /// The size of the last snapshot, or less if the state has shrunk since.
+    fn expected_snapshot_bytes<M: RawStateMachine>(&self, replica: &Replica<M>) -> usize {
+        let last = self.snapshot_bytes.load(Ordering::Relaxed);
+        let is_large = last.saturating_mul(self.config.snapshot_ratio) > self.config.snapshot_log_bytes;
+        let estimate = is_large.then(|| replica.machine.snapshot_bytes_estimate()).flatten();
+        estimate.and_then(|bytes| usize::try_from(bytes).ok()).map_or(last, |bytes| bytes.min(last))
+    }
+
+    /// The state as it is now. It is read while commands continue.
+    fn freeze<M: RawStateMachine>(&self, replica: &Replica<M>) -> Frozen {
+        let state: Box<dyn Read + Send> = match replica.versions.is_empty() {
+            true => Box::new(WithoutCbor(replica.snapshot())),
+            false => Box::new(replica.snapshot()),
+        };
+        Frozen { index: replica.applied, log_bytes: self.log_bytes, raised_at: replica.raised_at, state }
+    }
+
+    fn save(&mut self, Frozen { index, log_bytes, raised_at, state }: Frozen) {
+        // If this snapshot is not saved, the next attempt comes after the least distance.
+        self.snapshot_bytes.store(0, Ordering::Relaxed);
+        self.log_bytes = self.log_bytes.saturating_sub(log_bytes);
+        (self.newest, self.jitter, self.is_wanted) = (index, fastrand::f64(), false);
+        let (state, saving) = (self.measure(state), Saving { check: Some(self.check), is_paced: !self.is_stopping });
+        let (raft, bytes, began) = (self.raft.clone(), self.snapshot_bytes.clone(), Instant::now());
+        self.saving = Some(tokio::spawn(async move {
+            let saved = raft.save_as(index, state, saving, raised_at).await;
+            if saved.is_ok() {
+                let (bytes, took) = (bytes.load(Ordering::Relaxed), began.elapsed());
+                log_snapshot(&TAKEN, || tracing::info!(index, bytes, ?took, "snapshot taken"));
+            }
+            let trouble = saved.err().map(|error| {
+                format!("a snapshot could not be saved, so the log keeps growing: {}", Excerpt(&error.to_string()))
+            });
+            raft.problems().set(raft.id(), Trouble::Snapshot, trouble);
+        }));
+    }
+
+    /// Waits until the snapshot that is being saved is done. Never returns if there is none.
+    pub(super) async fn ended(&mut self) -> Result<(), FatalError> {
+        let Some(saving) = &mut self.saving else { return std::future::pending().await };
+        let has_panicked = saving.await.is_err_and(|error| error.is_panic());
+        self.saving = None;
+        if has_panicked { Err(FatalError::MachinePanicked) } else { Ok(()) }
+    }
+
+    pub(super) fn abort(&self) {
+        if let Some(saving) = &self.saving {
+            saving.abort();
+        }
+    }
+}
+
+/// The size of the log at which the next snapshot is due, if that one will have `expected` bytes. Up to a quarter is
+/// subtracted, as `jitter` says, which is from 0 to 1.
+fn due_after(config: RsmConfig, expected: usize, jitter: f64) -> usize {
+    let bytes = expected.saturating_mul(config.snapshot_ratio).max(config.snapshot_log_bytes);
+    bytes - (bytes as f64 * EARLIEST * jitter) as usize
+}
+
+/// Small snapshots can come many times a second. One line of each kind is enough in this time.
+const SNAPSHOT_LOG_INTERVAL: Duration = Duration::from_secs(1);
+static TAKEN: LogThrottle = LogThrottle::new(SNAPSHOT_LOG_INTERVAL);
+static INSTALLED: LogThrottle = LogThrottle::new(SNAPSHOT_LOG_INTERVAL);
+
+fn log_snapshot(throttle: &LogThrottle, log: impl FnOnce()) {
+    if throttle.permit().is_some() {
+        log();
+    }
+}
+
+/// A snapshot that is being read. Once it was read to its end, `bytes` is its size.
+struct Counted<R> {
+    snapshot: R,
+    read: usize,
+    bytes: Arc<AtomicUsize>,
+}
+
+impl<R: Read> Read for Counted<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.snapshot.read(buffer)?;
+        self.read += count;
+        if count == 0 && !buffer.is_empty() {
+            self.bytes.store(self.read, Ordering::Relaxed);
+        }
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_states_are_saved_less_often() {
+        for (last, snapshot_ratio, latest) in [(0, 4, 1_000), (250, 4, 1_000), (2_000, 4, 8_000), (2_000, 0, 1_000)] {
+            let config = RsmConfig { snapshot_log_bytes: 1_000, snapshot_ratio };
+            assert_eq!(due_after(config, last, 0.0), latest);
+            assert_eq!(due_after(config, last, 1.0), latest / 4 * 3);
+        }
+    }
+
+    #[test]
+    fn a_snapshot_counts_once_it_is_read() {
+        let bytes = Arc::new(AtomicUsize::new(7));
+        let mut snapshot = Counted { snapshot: &[0; 100_000][..], read: 0, bytes: bytes.clone() };
+        snapshot.read_exact(&mut [0; 50_000]).unwrap();
+        assert_eq!(bytes.load(Ordering::Relaxed), 7);
+        snapshot.read_to_end(&mut Vec::new()).unwrap();
+        assert_eq!(bytes.load(Ordering::Relaxed), 100_000);
+    }
+}

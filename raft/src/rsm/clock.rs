@@ -1,0 +1,92 @@
+//! The clock that all nodes share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tokio::time::Instant;
+use traitwire::sync::Mutex;
+
+use crate::services::raft::Term;
+
+/// The clock of the log, in milliseconds. A leader stamps its entries with it, and continues from the latest stamp that
+/// it has applied.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LogClock {
+    applied_ms: Arc<AtomicU64>,
+    reign: Arc<Mutex<Option<Reign>>>,
+}
+
+/// The clock during one term.
+#[derive(Debug)]
+struct Reign {
+    term: Term,
+    began: Instant,
+    from_ms: u64,
+}
+
+impl LogClock {
+    /// Notes the stamp of an applied entry, and returns the time after it.
+    pub(super) fn advance(&self, stamp_ms: u64) -> u64 {
+        self.applied_ms.fetch_max(stamp_ms, Ordering::AcqRel).max(stamp_ms)
+    }
+
+    /// The time after the last applied entry.
+    pub(super) fn applied_ms(&self) -> u64 {
+        self.applied_ms.load(Ordering::Acquire)
+    }
+
+    /// Takes over the time of a snapshot.
+    pub(super) fn restore(&self, applied_ms: u64) {
+        self.applied_ms.store(applied_ms, Ordering::Release);
+    }
+
+    /// The stamp for a new entry of this node, which leads in `term`.
+    pub(super) fn stamp(&self, term: Term) -> u64 {
+        let now = Instant::now();
+        let mut reign = self.reign.lock();
+        let current = match &mut *reign {
+            Some(reign) if reign.term == term => reign,
+            other => other.insert(Reign { term, began: now, from_ms: self.applied_ms() }),
+        };
+        let passed = now.saturating_duration_since(current.began).as_millis();
+        let stamp = current.from_ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX));
+        // A new leader may still apply the entries of earlier ones: the time continues from there.
+        let applied_ms = self.applied_ms();
+        if stamp < applied_ms {
+            (current.began, current.from_ms) = (now, applied_ms);
+        }
+        stamp.max(applied_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_leader_continues_from_the_latest_stamp() {
+        let second = Duration::from_secs(1);
+        let [old, new] = [(); 2].map(|()| LogClock::default());
+        tokio::time::advance(second).await;
+        assert_eq!(old.stamp(1), 0, "the clock starts with the first entry");
+        tokio::time::advance(second).await;
+        let stamp = old.stamp(1);
+        assert_eq!((stamp, new.advance(stamp), new.advance(3)), (1_000, 1_000, 1_000));
+        tokio::time::advance(60 * second).await;
+        assert_eq!(new.stamp(2), 1_000, "nobody led for a minute");
+        tokio::time::advance(second).await;
+        assert_eq!(new.stamp(2), 2_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_clock_runs_on_after_entries_that_a_leader_applies_late() {
+        let clock = LogClock::default();
+        assert_eq!(clock.stamp(3), 0, "it leads, and has applied nothing yet");
+        clock.advance(3_600_000);
+        assert_eq!(clock.stamp(3), 3_600_000);
+        tokio::time::advance(Duration::from_secs(2)).await;
+        assert_eq!(clock.stamp(3), 3_602_000);
+    }
+}

@@ -1,0 +1,143 @@
+//! The entries that a leader writes of its own accord, from version 2 of the machinery on.
+//!
+//! An entry is `{"format":2,"term":7,"at":1500,"decision":{…}}`. It counts only if it is in the log with that term: the
+//! leader knew the whole log before it, and nobody else has written since.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::digest::Sums;
+use crate::services::raft::{Command, Entry, Index, NodeId, Payload, Term};
+
+/// The newest format of entries. One without a number has format 1.
+pub(super) const ENTRY_FORMAT: u32 = 2;
+
+const BEGINNING: &str = r#"{"format":2,"#;
+
+/// Programs that know only format 1 skip an entry that they cannot read, but stop at a command that they cannot read.
+/// So an entry that raises a version ends like this. No type accepts the number.
+const STOPS_FORMAT_1: &str =
+    r#","id":0,"action":{"run":{"command":{"the log has format 2, and this program reads format 1":1e999}}}}"#;
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Envelope {
+    format: u32,
+    term: Term,
+    /// The time of the log, in milliseconds.
+    at: u64,
+    decision: Decision,
+}
+
+/// What a leader has decided.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(super) enum Decision {
+    /// A new cluster begins with these versions.
+    Begin(BTreeMap<String, u32>),
+    /// All members know the next version of a service.
+    Raise { service: String, to: u32 },
+    /// Each node keeps its digests at this entry, for the leader to collect.
+    Mark { with_state: bool },
+    /// What the digests at a mark have shown.
+    Verdict(Verdict),
+    /// The command at this index has panicked on these nodes, which are a majority. It has no effect.
+    Void { index: Index, nodes: Vec<NodeId> },
+    /// A majority has run the command at this index without a panic.
+    Ran { index: Index },
+}
+
+/// The result of a comparison.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Verdict {
+    pub(super) mark: Index,
+    /// The format of the digests.
+    pub(super) digests: u32,
+    pub(super) replies: Finding,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) state: Option<Finding>,
+}
+
+/// What the digests of the nodes say about replies, or about states.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(super) enum Finding {
+    /// These nodes, a majority, have these sums.
+    Agreed { nodes: Vec<NodeId>, sums: Sums },
+    /// No majority agrees about this field.
+    Disputed { field: String },
+}
+
+impl Decision {
+    /// The entry of a leader in `term`, whose clock shows `at`.
+    pub(super) fn encode(self, term: Term, at: u64) -> Command {
+        let raises = matches!(self, Self::Begin(_) | Self::Raise { .. });
+        let envelope = Envelope { format: ENTRY_FORMAT, term, at, decision: self };
+        let mut json = serde_json::to_string(&envelope).expect("it has string keys and no other way to fail");
+        if raises {
+            json.pop();
+            json.push_str(STOPS_FORMAT_1);
+        }
+        Command::from_json(json).expect("both parts are JSON")
+    }
+
+    /// Whether an entry is written as a decision is.
+    pub(super) fn is_in(command: &Command) -> bool {
+        command.json().starts_with(BEGINNING)
+    }
+
+    /// Reads an entry of the log with this term. Returns the decision and its time, unless it does not count.
+    pub(super) fn read(command: &Command, term: Term) -> serde_json::Result<Option<(Self, u64)>> {
+        let envelope: Envelope = match command.json().strip_suffix(STOPS_FORMAT_1) {
+            Some(begun) => serde_json::from_str(&format!("{begun}}}"))?,
+            None => serde_json::from_str(command.json())?,
+        };
+        Ok((envelope.term == term).then_some((envelope.decision, envelope.at)))
+    }
+
+    /// The decision in an entry that is not applied yet. One that cannot be read stops the node when it is applied.
+    pub(super) fn ahead(entry: &Entry) -> Option<Self> {
+        match &entry.payload {
+            Payload::Command(command) if Self::is_in(command) => Some(Self::read(command, entry.term).ok()??.0),
+            Payload::Command(_) | Payload::Blank | Payload::Membership(_) => None,
+        }
+    }
+
+    /// The index up to which a majority has finished all commands, if this decision shows that.
+    pub(super) fn settles(&self) -> Option<Index> {
+        match self {
+            Self::Verdict(Verdict { mark: index, replies: Finding::Agreed { .. }, .. })
+            | Self::Void { index, .. }
+            | Self::Ran { index } => Some(*index),
+            Self::Begin(_) | Self::Raise { .. } | Self::Mark { .. } | Self::Verdict(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::entry::{self, Action};
+    use super::*;
+
+    #[test]
+    fn a_decision_counts_only_in_its_term() {
+        for decision in [Decision::Mark { with_state: true }, Decision::Raise { service: "seats".into(), to: 2 }] {
+            let entry = decision.clone().encode(7, 1_500);
+            assert!(Decision::is_in(&entry));
+            assert_eq!(Decision::read(&entry, 7).unwrap(), Some((decision, 1_500)));
+            assert_eq!(Decision::read(&entry, 8).unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn to_a_reader_of_format_1_a_raise_is_a_command_that_nobody_understands() {
+        let entry = Decision::Begin([("rsm".to_owned(), 2)].into()).encode(1, 0);
+        let entry::Entry { action: Action::Run { command, .. }, .. } = serde_json::from_str(entry.json()).unwrap()
+        else {
+            panic!("{entry:?} would be skipped");
+        };
+        assert!(serde_json::from_str::<serde_json::Value>(command.get()).is_err());
+    }
+}

@@ -1,0 +1,142 @@
+//! What the state machine of a leader does of its own accord: it gives a new cluster its versions, raises them,
+//! compares the nodes, and decides about commands that have panicked. Each result is a [`Decision`] in the log.
+
+mod checks;
+mod poll;
+mod tally;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use self::poll::Poll;
+use super::clock::LogClock;
+use super::decision::Decision;
+use super::progress::Progress;
+use super::version::MACHINERY;
+use super::{refused, stopping};
+use crate::core::RaftRole;
+use crate::services::raft::{Index, NodeReport, Term};
+use crate::services::rsm::ReplyErr;
+use crate::{RaftHandle, rules};
+
+/// How long the leader of a new cluster waits to learn whether a member runs a program without versions.
+const BEGIN_WAIT: Duration = Duration::from_millis(300);
+
+/// How often a leader asks the members whether they are ready for a version that its own program has.
+const RAISE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after the log has refused a decision.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) struct Lead {
+    raft: Arc<RaftHandle>,
+    progress: Arc<Progress>,
+    clock: LogClock,
+    beginning: tokio::sync::Mutex<()>,
+}
+
+impl Lead {
+    pub(super) fn new(raft: Arc<RaftHandle>, progress: Arc<Progress>, clock: LogClock) -> Self {
+        Self { raft, progress, clock, beginning: tokio::sync::Mutex::default() }
+    }
+
+    /// Does the work of each term in which this node leads, until the node ends.
+    pub(super) async fn run(self: Arc<Self>) {
+        let mut status = self.raft.watch();
+        loop {
+            let Ok(term) = status.wait_for(|it| it.role == RaftRole::Leader).await.map(|it| it.term) else { return };
+            tokio::select! {
+                biased;
+                _ = status.wait_for(|it| it.role != RaftRole::Leader || it.term != term) => {}
+                () = self.lead(term) => {}
+            }
+        }
+    }
+
+    async fn lead(&self, term: Term) {
+        while self.begin().await.is_err() || !self.progress.seen.reach(self.raft.status().last_index).await {
+            sleep(RETRY_PAUSE).await;
+        }
+        tokio::join!(self.check_nodes(term), self.raise_versions(term));
+    }
+
+    /// Makes sure that the log has the versions of a new cluster. Commands must wait for that.
+    ///
+    /// # Errors
+    /// If this node does not lead.
+    pub(super) async fn begin(&self) -> Result<(), ReplyErr> {
+        let has_begun = || self.progress.has_begun.load(Ordering::Acquire);
+        if has_begun() {
+            return Ok(());
+        }
+        let _alone = self.beginning.lock().await;
+        let term = self.raft.status().term;
+        // Not `applied`: a command that has panicked waits for this leader.
+        if !has_begun() && !self.progress.seen.reach(self.raft.read_index().await.map_err(refused)?).await {
+            return Err(stopping());
+        }
+        if has_begun() {
+            return Ok(());
+        }
+        // Members that do not answer are taken to run this program, as the nodes of a new cluster should.
+        let mut poll = Poll::begin(&self.raft, &self.progress);
+        let _some_are_silent = timeout(BEGIN_WAIT, poll.until_all_have_ended()).await;
+        let mut versions = BTreeMap::from(self.progress.program.newest());
+        if !poll.unable().is_empty() {
+            versions.remove(MACHINERY);
+        }
+        drop(poll);
+        if versions.is_empty() {
+            self.progress.has_begun.store(true, Ordering::Release);
+            return Ok(());
+        }
+        self.decide(term, Decision::Begin(versions)).await?;
+        if has_begun() { Ok(()) } else { Err(ReplyErr::WrongLeader { leader: None, submitted: false }) }
+    }
+
+    /// Raises the versions towards those of this program, as far as all members offer them.
+    async fn raise_versions(&self, term: Term) {
+        loop {
+            let versions = self.progress.view().versions;
+            if self.progress.program.next(&versions, |_, _| true).is_none() {
+                return;
+            }
+            let Some((service, to)) = self.next_version().await else {
+                sleep(RAISE_INTERVAL).await;
+                continue;
+            };
+            let raised = self.decide(term, Decision::Raise { service: service.to_owned(), to }).await;
+            if raised.is_ok() && self.progress.view().versions.get(service) == to {
+                tracing::info!(service, version = to, "all members know the next version, and it applies from now on");
+            } else {
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    async fn next_version(&self) -> Option<(&'static str, u32)> {
+        let versions = self.progress.view().versions;
+        let offers = |report: &NodeReport, service: &str, to| report.offers.get(service).is_some_and(|it| *it >= to);
+        let own = self.progress.report();
+        self.progress.program.next(&versions, |service, to| offers(&own, service, to))?;
+        let mut poll = Poll::begin(&self.raft, &self.progress);
+        poll.until_all_have_ended().await;
+        let members = self.raft.membership().borrow().membership.nodes();
+        let reports = poll.reports();
+        self.progress.program.next(&versions, |service, to| {
+            let is_ready = |member| reports.get(member).is_some_and(|report| offers(report, service, to));
+            members.iter().all(is_ready) || !rules::raises_once_all_know()
+        })
+    }
+
+    /// Writes a decision to the log, and waits until this node has read the entry at its index.
+    async fn decide(&self, term: Term, decision: Decision) -> Result<Index, ReplyErr> {
+        let entry = decision.encode(term, self.clock.stamp(term));
+        let (index, _) = self.raft.propose(vec![entry]).await.map_err(refused)?;
+        if self.progress.seen.reach(index).await { Ok(index) } else { Err(stopping()) }
+    }
+}

@@ -1,0 +1,148 @@
+//! The versions that a program can run.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use super::RawStateMachine;
+use super::version::{MACHINERY, Versions};
+use crate::services::rsm::VersionInfo;
+
+/// The versions of the machinery that this program runs.
+///
+/// | version | what it adds |
+/// |---|---|
+/// | 1 | |
+/// | 2 | entries and heads of snapshots of format 2, digests of format 2, void commands, states in CBOR |
+const MACHINERY_VERSIONS: RangeInclusive<u32> = 1..=2;
+
+/// The versions that a program can run: of the machinery, and then of its services.
+#[derive(Clone, Debug)]
+pub(crate) struct Program(Vec<(&'static str, RangeInclusive<u32>)>);
+
+impl Program {
+    pub(crate) fn new<M: RawStateMachine>() -> Self {
+        let mut all = vec![(MACHINERY, MACHINERY_VERSIONS)];
+        for service in M::service_versions() {
+            // Services with one prefix share a version. A name without versions does not matter.
+            if !all.contains(&service) && service != (MACHINERY, 1..=1) {
+                all.push(service);
+            }
+        }
+        Self(all)
+    }
+
+    /// Checks that each name has one range of versions, which begins at 1 or later.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        for (place, (name, versions)) in self.0.iter().enumerate() {
+            if self.0[..place].iter().any(|(earlier, _)| earlier == name) {
+                return Err(format!("two services have the name `{name}`: give them the same `version` and `oldest`"));
+            }
+            if versions.is_empty() || *versions.start() == 0 {
+                return Err(format!("`{name}` has the versions {versions:?}: they begin at 1 or later, oldest first"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The names of the services.
+    pub(crate) fn services(&self) -> impl Iterator<Item = &'static str> {
+        self.0.iter().skip(1).map(|(name, _)| *name)
+    }
+
+    pub(crate) fn newest(&self) -> Versions {
+        self.0.iter().map(|(name, versions)| ((*name).to_owned(), *versions.end())).collect::<BTreeMap<_, _>>().into()
+    }
+
+    /// The first step from the versions of a log towards those of this program that `is_allowed` accepts.
+    pub(crate) fn next(&self, log: &Versions, is_allowed: impl Fn(&str, u32) -> bool) -> Option<(&'static str, u32)> {
+        let steps = self.0.iter().filter(|(name, versions)| log.get(name) < *versions.end());
+        steps.map(|(name, _)| (*name, log.get(name) + 1)).find(|(name, to)| is_allowed(name, *to))
+    }
+
+    /// Checks that this program can work on a state with these versions.
+    pub(crate) fn can_run(&self, log: &Versions) -> Result<(), String> {
+        log.iter().try_for_each(|(name, version)| self.knows(name, version))?;
+        match self.0.iter().find(|(name, versions)| log.get(name) < *versions.start()) {
+            None => Ok(()),
+            Some((name, versions)) => Err(format!(
+                "the data holds version {} of `{name}`, and this program has dropped the rules before version {} \
+                 (`oldest`). Start a program that still has them, and let the cluster raise its version first",
+                log.get(name),
+                versions.start()
+            )),
+        }
+    }
+
+    /// Checks that this program is not older than a version.
+    pub(crate) fn knows(&self, name: &str, version: u32) -> Result<(), String> {
+        let newest = self.0.iter().find(|(known, _)| *known == name).map_or(1, |(_, versions)| *versions.end());
+        if version <= newest {
+            return Ok(());
+        }
+        let name = traitwire::log::Excerpt(name);
+        Err(format!(
+            "the data has version {version} of `{name}`, and this program has version {newest}. A version cannot be \
+             taken back: start a program with version {version} or later"
+        ))
+    }
+
+    /// The versions of this program beside those of a log.
+    pub(crate) fn beside(&self, log: &Versions) -> Vec<VersionInfo> {
+        let info = |(name, versions): &(&str, RangeInclusive<u32>)| VersionInfo {
+            name: (*name).to_owned(),
+            version: log.get(name),
+            oldest: *versions.start(),
+            newest: *versions.end(),
+        };
+        self.0.iter().map(info).collect()
+    }
+}
+
+/// The versions that a program with the state machine `M` can run, each beside the version of a new cluster.
+pub fn program_versions<M: RawStateMachine>() -> Vec<VersionInfo> {
+    let program = Program::new::<M>();
+    program.beside(&program.newest())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn log(versions: &[(&str, u32)]) -> Versions {
+        versions.iter().map(|(name, version)| ((*name).to_owned(), *version)).collect::<BTreeMap<_, _>>().into()
+    }
+
+    fn program() -> Program {
+        Program(vec![(MACHINERY, 1..=2), ("seats", 2..=4), ("names", 1..=2)])
+    }
+
+    #[test]
+    fn a_program_runs_the_versions_from_its_oldest_to_its_own() {
+        assert_eq!(program().can_run(&log(&[("seats", 2)])), Ok(()));
+        assert_eq!(program().can_run(&program().newest()), Ok(()));
+        for (versions, said) in [
+            (log(&[]), "version 1 of `seats`, and this program has dropped the rules before version 2"),
+            (log(&[("seats", 5)]), "version 5 of `seats`, and this program has version 4"),
+            (log(&[("seats", 2), ("rsm", 3)]), "version 3 of `rsm`, and this program has version 2"),
+            (log(&[("seats", 2), ("rooms", 2)]), "version 2 of `rooms`, and this program has version 1"),
+        ] {
+            let refused = program().can_run(&versions).unwrap_err();
+            assert!(refused.contains(said), "{refused}");
+        }
+    }
+
+    #[test]
+    fn versions_rise_one_step_at_a_time_and_each_by_itself() {
+        let now = log(&[("rsm", 2), ("seats", 2)]);
+        assert_eq!(program().next(&now, |_, _| true), Some(("seats", 3)));
+        assert_eq!(program().next(&now, |name, _| name != "seats"), Some(("names", 2)));
+        assert_eq!(program().next(&program().newest(), |_, _| true), None);
+    }
+
+    #[test]
+    fn a_name_has_one_range_of_versions() {
+        assert_eq!(program().check(), Ok(()));
+        assert!(Program(vec![("a", 1..=2), ("a", 1..=1)]).check().unwrap_err().contains("two services"));
+        assert!(Program(vec![("a", 0..=2)]).check().is_err());
+    }
+}

@@ -1,0 +1,92 @@
+//! What the task that applies entries shares with the rest of a node, which must not wait for the lock of the state.
+
+mod applied;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::Notify;
+use traitwire::sync::Mutex;
+
+use self::applied::Applied;
+use super::program::Program;
+use super::version::Versions;
+use crate::services::raft::{Index, MarkDigests, NodeReport};
+use crate::services::rsm::{StateCheck, VersionsReply};
+
+pub(super) struct Progress {
+    pub(super) program: Program,
+    pub(super) applied: Applied,
+    /// The last entry whose decision is known. It is ahead of `applied` while a command that has panicked waits for
+    /// one.
+    pub(super) seen: Applied,
+    /// Whether the state in memory is half changed, or older than `applied`. It is set under the lock of the state.
+    is_rebuilding: AtomicBool,
+    /// Whether a leader may put commands into the log, because the versions of a new cluster are there.
+    pub(super) has_begun: AtomicBool,
+    pub(super) holds_version: AtomicBool,
+    pub(super) view: Mutex<View>,
+    /// Wakes the leader for what must not wait for its next look.
+    pub(super) urgent: Notify,
+}
+
+/// The state of a node in outline.
+#[derive(Clone, Debug, Default)]
+pub(super) struct View {
+    pub(super) versions: Versions,
+    pub(super) is_used: bool,
+    /// The command that has panicked here, until the log says what becomes of it.
+    pub(super) panicked: Option<Index>,
+    /// A majority has finished all commands up to here.
+    pub(super) settled: Index,
+    pub(super) marked: Option<Arc<MarkDigests>>,
+    /// Whether no majority has agreed on some replies yet.
+    pub(super) is_open: bool,
+    /// Whether a snapshot, on this node or probably on another one, waits for a mark.
+    pub(super) needs_mark: bool,
+    /// Whether the log has grown by the distance between two snapshots since the states were compared.
+    pub(super) needs_state: bool,
+    pub(super) state_values: Option<u64>,
+    pub(super) check: Option<StateCheck>,
+}
+
+impl Progress {
+    pub(super) fn new(program: Program) -> Self {
+        Self {
+            program,
+            applied: Applied::default(),
+            seen: Applied::default(),
+            is_rebuilding: AtomicBool::new(false),
+            has_begun: AtomicBool::new(false),
+            holds_version: AtomicBool::new(false),
+            view: Mutex::default(),
+            urgent: Notify::new(),
+        }
+    }
+
+    pub(super) fn view(&self) -> View {
+        self.view.lock().clone()
+    }
+
+    pub(super) fn is_rebuilding(&self) -> bool {
+        self.is_rebuilding.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_rebuilding(&self, is_rebuilding: bool) {
+        self.is_rebuilding.store(is_rebuilding, Ordering::Release);
+    }
+
+    /// What this node tells its leader.
+    pub(super) fn report(&self) -> NodeReport {
+        // In this order: a command that has panicked is never taken for applied.
+        let applied = self.applied.index();
+        let View { versions, panicked, marked, .. } = self.view();
+        let offers = if self.holds_version.load(Ordering::Relaxed) { versions } else { self.program.newest() };
+        NodeReport { applied, offers: offers.into(), panicked, digests: marked.as_deref().cloned() }
+    }
+
+    pub(super) fn versions(&self) -> VersionsReply {
+        let versions = self.program.beside(&self.view.lock().versions);
+        VersionsReply { versions, holds_version: self.holds_version.load(Ordering::Relaxed) }
+    }
+}

@@ -1,0 +1,178 @@
+//! The snapshot of a state that implements serde's traits: JSON if that holds the state exactly, and CBOR otherwise.
+//!
+//! JSON has no infinities and no keys but strings, and confuses `Some(None)` with `None`. The CBOR (RFC 8949) begins
+//! with [`MAGIC`] and has the structure that the JSON would have, with three additions:
+//!
+//! - Tag 2 and tag 3 hold integers of more than 64 bits.
+//! - The tag [`SOME`] stands before a `Some` whose content would be taken for `None`.
+//! - `()` is `undefined`, and `None` is `null`.
+
+mod read;
+mod write;
+
+use std::io::{self, Read};
+use std::marker::PhantomData;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use self::write::Written;
+use super::Digest;
+
+/// The deepest nesting in a state: four times what a caller can send. Reading it fits the stack of any thread.
+const DEPTH_MAX: usize = 512;
+
+/// The tag of self-described CBOR, and an array of a name, the version of this format and the state.
+const MAGIC: [u8; 15] = *b"\xd9\xd9\xf7\x83\x69traitwire\x01";
+
+/// "Some" in ASCII.
+const SOME: u64 = 0x536f_6d65;
+
+/// The major types of CBOR, in the upper bits of the first byte of an item.
+mod major {
+    pub(super) const UNSIGNED: u8 = 0x00;
+    pub(super) const NEGATIVE: u8 = 0x20;
+    pub(super) const BYTES: u8 = 0x40;
+    pub(super) const TEXT: u8 = 0x60;
+    pub(super) const TAG: u8 = 0xc0;
+}
+
+/// First bytes that say all about the kind of their item.
+mod byte {
+    pub(super) const ARRAY: u8 = 0x9f;
+    pub(super) const MAP: u8 = 0xbf;
+    pub(super) const BIG_UNSIGNED: u8 = 0xc2;
+    pub(super) const BIG_NEGATIVE: u8 = 0xc3;
+    pub(super) const FALSE: u8 = 0xf4;
+    pub(super) const TRUE: u8 = 0xf5;
+    pub(super) const NULL: u8 = 0xf6;
+    pub(super) const UNDEFINED: u8 = 0xf7;
+    pub(super) const F32: u8 = 0xfa;
+    pub(super) const F64: u8 = 0xfb;
+    pub(super) const END: u8 = 0xff;
+}
+
+/// Why a state cannot be written or read.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Error(Box<str>);
+
+impl Error {
+    fn too_deep() -> Self {
+        Self(format!("the state is nested deeper than {DEPTH_MAX} levels").into())
+    }
+}
+
+impl serde::ser::Error for Error {
+    fn custom<T: std::fmt::Display>(message: T) -> Self {
+        Self(message.to_string().into())
+    }
+}
+
+impl serde::de::Error for Error {
+    fn custom<T: std::fmt::Display>(message: T) -> Self {
+        Self(message.to_string().into())
+    }
+}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
+    }
+}
+
+/// The snapshot of a state. Only writing the CBOR happens now. The rest is left to the first read, so that commands
+/// need not wait for it. A read fails if the state would not come back.
+pub(super) fn save<T: Serialize + DeserializeOwned + 'static>(state: &T) -> impl Read + Send + 'static {
+    Saved::<T> { written: Some(write::write(state)), bytes: None, state: PhantomData }
+}
+
+/// A snapshot for programs that know only JSON. Reading it fails if some part of it is CBOR.
+pub(super) struct WithoutCbor<R>(pub(super) R);
+
+impl<R: Read> Read for WithoutCbor<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(buffer)?;
+        if memchr::memmem::find(&buffer[..count], &MAGIC).is_some() {
+            return Err(io::Error::other("JSON cannot hold the state, and CBOR must wait until `rsm` has version 2"));
+        }
+        Ok(count)
+    }
+}
+
+/// Reads a snapshot in either form.
+pub(super) fn load<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io::Result<T> {
+    let mut bytes = Vec::new();
+    snapshot.read_to_end(&mut bytes)?;
+    match bytes.split_first_chunk::<{ MAGIC.len() }>() {
+        Some((&MAGIC, cbor)) => Ok(read::read(cbor)?),
+        Some(([tag @ .., format], _)) if *tag == MAGIC[..MAGIC.len() - 1] => {
+            Err(Error(format!("the state has format {format}, and this program reads format 1").into()).into())
+        }
+        _ => from_json(&bytes),
+    }
+}
+
+fn from_json<T: DeserializeOwned>(json: &[u8]) -> io::Result<T> {
+    if json_depth(json) > DEPTH_MAX {
+        return Err(Error::too_deep().into());
+    }
+    let mut reader = serde_json::Deserializer::from_slice(json);
+    reader.disable_recursion_limit();
+    let state = T::deserialize(&mut reader)?;
+    reader.end()?;
+    Ok(state)
+}
+
+fn json_depth(json: &[u8]) -> usize {
+    let (mut depth, mut deepest, mut is_text) = (0_usize, 0, false);
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match (is_text, byte) {
+            (true, b'\\') => drop(bytes.next()),
+            (_, b'"') => is_text = !is_text,
+            (false, b'[' | b'{') => {
+                depth += 1;
+                deepest = deepest.max(depth);
+            }
+            (false, b']' | b'}') => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    deepest
+}
+
+struct Saved<T> {
+    /// Until the first read.
+    written: Option<Result<Written, Error>>,
+    bytes: Option<io::Cursor<Vec<u8>>>,
+    state: PhantomData<fn() -> T>,
+}
+
+impl<T: Serialize + DeserializeOwned> Read for Saved<T> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if let Some(written) = self.written.take() {
+            self.bytes = Some(io::Cursor::new(finish::<T>(written?)?));
+        }
+        self.bytes.as_mut().ok_or(io::ErrorKind::InvalidData)?.read(buffer)
+    }
+}
+
+/// Chooses the form. JSON is tried, since some types misread their own: a flattened map with numbers as keys fails,
+/// and an untagged key turns from a number into a string.
+fn finish<T: Serialize + DeserializeOwned>(Written { cbor, fits_json }: Written) -> io::Result<Vec<u8>> {
+    let copy: T = read::read(&cbor[MAGIC.len()..])
+        .map_err(|error| Error(format!("the state does not come back from its snapshot: {error}").into()))?;
+    let json = fits_json.then(|| serde_json::to_vec(&copy).ok()).flatten();
+    let Some(json) = json else { return Ok(cbor) };
+    let digest = |state: T| {
+        let mut digest = Digest::default();
+        digest.add("state", &state);
+        digest
+    };
+    let exact = digest(copy);
+    Ok(if from_json(&json).is_ok_and(|read| digest(read).difference(&exact).is_none()) { json } else { cbor })
+}
+
+#[cfg(test)]
+mod tests;

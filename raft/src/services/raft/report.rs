@@ -1,0 +1,39 @@
+//! What the state machine of a node tells its leader.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Index;
+
+/// The progress of a node's state machine, and what it is ready for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct NodeReport {
+    /// The last index that it has applied.
+    pub applied: Index,
+    /// The version up to which the leader may raise each service. It is 1 for a service that is absent.
+    pub offers: BTreeMap<String, u32>,
+    /// The index of a command that has panicked. The node waits for the leader's decision about it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub panicked: Option<Index>,
+    /// Its digests at the last mark in the log, until the leader has judged them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digests: Option<MarkDigests>,
+}
+
+/// The digests of a node at a mark in the log. Each has a sum for each field.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct MarkDigests {
+    /// The version of the rules by which they are computed.
+    pub format: u32,
+    /// The index of the mark.
+    pub mark: Index,
+    /// The digest of the replies since the nodes last agreed.
+    pub replies: BTreeMap<String, u32>,
+    /// The digest of the state, if the mark asks for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<BTreeMap<String, u32>>,
+}

@@ -1,0 +1,66 @@
+//! Reads stored JSON without dropping anything.
+//!
+//! An object names its format in the field `format`, and has format 1 without it. serde would ignore a field that a
+//! newer program has written, and it would be lost with the next copy.
+
+use serde::Deserialize;
+use traitwire::log::Excerpt;
+
+/// Why stored JSON is refused. The text continues the name of what was read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FormatError {
+    #[error("has format {format}, and this program reads up to format {newest}: start a newer program")]
+    Newer { format: u64, newest: u32 },
+    #[error("has the field `{}`, which this program does not know: start a newer program", Excerpt(.0))]
+    Unknown(String),
+    #[error("is not valid: {0}")]
+    Invalid(serde_json::Error),
+}
+
+/// Reads a value of a format up to `newest`.
+pub(crate) fn read<'a, T: Deserialize<'a>>(json: &'a [u8], newest: u32) -> Result<T, FormatError> {
+    check(json, newest)?;
+    let (mut reader, mut unknown) = (serde_json::Deserializer::from_slice(json), None);
+    let value = serde_ignored::deserialize(&mut reader, |path| {
+        let path = path.to_string();
+        if path != "format" {
+            unknown.get_or_insert(path);
+        }
+    });
+    let value = value.and_then(|value| reader.end().map(|()| value)).map_err(FormatError::Invalid)?;
+    unknown.map_or(Ok(value), |field| Err(FormatError::Unknown(field)))
+}
+
+/// Refuses an object of a format above `newest`.
+pub(crate) fn check(json: &[u8], newest: u32) -> Result<(), FormatError> {
+    #[derive(Deserialize)]
+    struct Numbered {
+        format: u64,
+    }
+    let is_object = json.trim_ascii_start().starts_with(b"{");
+    match serde_json::from_slice(json) {
+        Ok(Numbered { format }) if is_object && format > newest.into() => Err(FormatError::Newer { format, newest }),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::raft::SnapshotMeta;
+
+    #[test]
+    fn newer_formats_and_unknown_fields_are_refused_by_name() {
+        let read = |more: &str, member: &str| {
+            let membership = format!(r#"{{"voters":[1],"members":[{{"id":1,"url":""{member}}}]}}"#);
+            let json = format!(r#"{{"last_index":1,"last_term":1,"membership":{membership}{more}}}"#);
+            read::<SnapshotMeta>(json.as_bytes(), 1).map(drop).map_err(|error| error.to_string())
+        };
+        assert_eq!((read("", ""), read(r#","format":1"#, "")), (Ok(()), Ok(())));
+        assert!(
+            read(r#","format":2,"new":7"#, "").unwrap_err().contains("format 2, and this program reads up to format 1")
+        );
+        assert!(read("", r#","witness":true"#).unwrap_err().contains("`membership.members.0.witness`"));
+        assert!(read(",", "").unwrap_err().starts_with("is not valid"));
+    }
+}
