@@ -36,6 +36,18 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of node {{ $labels.instance }} is full: it accepts no writes"
+      - alert: TraitwireStatesDiffer
+        expr: traitwire_server_states_differ == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Node {{ $labels.instance }} has found different states: `traitwire status` says where"
+      - alert: TraitwireSnapshotFails
+        expr: traitwire_server_snapshot_fails == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.instance }} cannot save a snapshot: its log keeps growing"
       - alert: TraitwireSlowDisk
         expr: >-
           histogram_quantile(0.99, rate(traitwire_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.1

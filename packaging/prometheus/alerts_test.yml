@@ -81,3 +81,18 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations: { summary: "The disk of node a takes 0.199 s for a sync" }
+  - interval: 1m
+    input_series:
+      - { series: 'traitwire_server_states_differ{instance="a"}', values: "0 1 1 1" }
+      - { series: 'traitwire_server_snapshot_fails{instance="b"}', values: "0 1 1 1" }
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: TraitwireStatesDiffer
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations: { summary: "Node a has found different states: `traitwire status` says where" }
+      - eval_time: 3m
+        alertname: TraitwireSnapshotFails
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: b }
+            exp_annotations: { summary: "Node b cannot save a snapshot: its log keeps growing" }
