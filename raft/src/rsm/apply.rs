@@ -7,6 +7,7 @@ pub(super) mod answers;
 mod halt;
 mod head;
 mod ledger;
+mod outcome;
 mod panics;
 mod rebuild;
 pub(super) mod replay;

@@ -2,21 +2,15 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use serde_json::value::RawValue;
-use traitwire::RpcError;
 use traitwire::log::Excerpt;
 
 use super::halt::Halt;
+use super::outcome::{CommandOutcome, NOT_RUN};
 use super::sessions::Verdict;
 use super::state::Replica;
-use crate::rsm::waiters::Outcome;
 use crate::rsm::{ApplyContext, RawStateMachine};
 use crate::rules;
 use crate::services::rsm::{ReplyErr, Ticket};
-
-/// Begins the reply to a command that has not run because of a panic. A message follows. Sessions keep it like any
-/// reply, so that no later copy of the command runs after its caller has learnt that it has no effect.
-const NOT_RUN: char = '\0';
 
 impl<M: RawStateMachine> Replica<M> {
     /// Runs a command, unless its ticket shows that it has run before.
@@ -77,32 +71,5 @@ impl<M: RawStateMachine> Replica<M> {
         let now_ms = u64::try_from(cx.time().as_millis()).unwrap_or(u64::MAX);
         let refusal = self.panics.refusal(command, now_ms);
         refusal.or_else(|| self.known.void.contains(&cx.revision()).then(|| self.panics.note(command, now_ms)))
-    }
-}
-
-/// The outcome of a command, for the caller that waits for it.
-pub(super) enum CommandOutcome {
-    /// The reply as JSON, or one that begins with [`NOT_RUN`].
-    Reply(String),
-    Error(ReplyErr),
-}
-
-impl CommandOutcome {
-    /// The length of the reply.
-    pub(super) fn bytes(&self) -> usize {
-        if let Self::Reply(reply) = self { reply.len() } else { 0 }
-    }
-
-    pub(super) fn outcome(self) -> Outcome {
-        match self {
-            Self::Reply(reply) if reply.starts_with(NOT_RUN) => {
-                Err(ReplyErr::Failed(RpcError::internal(&reply[NOT_RUN.len_utf8()..]).not_executed()))
-            }
-            Self::Reply(reply) => RawValue::from_string(reply).map_err(|error| {
-                let message = format!("the command was applied, but the state machine's reply is not JSON: {error}");
-                ReplyErr::NoAnswer { message, submitted: true, cause: None }
-            }),
-            Self::Error(error) => Err(error),
-        }
     }
 }
