@@ -21,6 +21,7 @@ use super::routing::{Route, Router, Tries};
 use super::session::{OpenTicket, Session};
 use crate::COMMAND_BYTES_MAX;
 use crate::access::cluster_header::{self, CLUSTER_ID};
+use crate::replicated::ticket_header::{self, TICKET};
 use crate::replicated::{Consistency, LoggedCall, bytes_of, read_outcome};
 use crate::rsm::time_for;
 use crate::rules;
@@ -206,11 +207,14 @@ impl ClusterTransport {
                     let attempt = Attempt { stub, batcher: may_batch(options, &tries).then_some(&endpoint.commands) };
                     self.submit_ticketed(&endpoint, attempt, logged, &mut ticketed, &mut tries, call.deadline).await
                 }
-                // A forwarded copy has no ticket, so it must be the only one that may take effect.
+                // A node may forward a copy without its ticket, so it must be the only one that may take effect.
                 Route::Forwarded(_) if may_be_executed(&ticketed) => {
                     return Err(uncertain("its leader is out of reach"));
                 }
-                Route::Forwarded(client) => {
+                Route::Forwarded(mut client) => {
+                    if let Some(sent) = &ticketed {
+                        client = client.with(ticket_header::write(*sent.ticket));
+                    }
                     let mut forwarded = Box::pin(forward(&client, call));
                     match self.router.call(&endpoint, &mut tries, call.deadline, forwarded.as_mut()).await {
                         Err(error) if error.may_be_submitted() => {
@@ -356,6 +360,7 @@ impl Transport for ClusterTransport {
     async fn send(&self, mut call: Call) -> RpcResult<Bytes> {
         // A call that is passed on may come from a client of another cluster.
         call.remove_header(&CLUSTER_ID);
+        call.remove_header(&TICKET);
         let is_stale = call.is_read_only() && Consistency::from_headers(&call.headers)? == Consistency::Stale;
         if is_stale || call.wants_stream() {
             return Box::pin(self.ask_any_node(&call)).await;

@@ -88,6 +88,7 @@ mod history;
 mod local;
 mod machine;
 mod replica;
+pub(crate) mod ticket_header;
 
 use traitwire::codegen::Unwritten;
 use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};

@@ -12,11 +12,11 @@ use traitwire::{
 };
 
 use super::call::{LoggedCall, bytes_of, read_outcome};
-use super::{Consistency, Machine, Replicated};
+use super::{Consistency, Machine, Replicated, ticket_header};
 use crate::node::{Leader, LeaderClient, Node};
 use crate::rsm::{ApplyContext, NodeConfig, OpenError, RsmHandle};
 use crate::services::raft::NodeId;
-use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, SubmitArgs};
+use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, SubmitArgs, Ticket};
 
 /// One node of replicated services. The generated `CounterReplica` is this type for the service `Counter`. Clones are
 /// the same node.
@@ -111,8 +111,8 @@ impl<R: Replicated> Replica<R> {
     }
 }
 
-/// Serves the calls of any client by passing them to the leader. Its commands have no tickets, because such a client
-/// has no session that could detect a second copy.
+/// Serves the calls of any client by passing them to the leader. Its commands have no tickets, unless a
+/// [header](ticket_header) brings one.
 struct ReplicaService<R: Replicated> {
     rsm: Arc<RsmHandle<Machine<R>>>,
     leader: LeaderClient<Machine<R>>,
@@ -152,17 +152,22 @@ impl<R: Replicated> ReplicaService<R> {
     }
 
     /// Runs a command whose arguments were checked.
-    async fn submit(&self, name: &'static str, command: &RawValue) -> RpcResult<Bytes> {
-        let submit = |leader: Leader<Machine<R>>| async move {
-            match leader {
-                Leader::Local(rsm) => rsm.submit_checked(Some(name), command, None).await,
-                Leader::Remote(stub) => {
-                    let args = SubmitArgs { ticket: None, command: command.to_owned() };
-                    Ok(stub.submit(args).await?.reply)
+    async fn submit(&self, name: &'static str, command: &RawValue, mut ticket: Option<Ticket>) -> RpcResult<Bytes> {
+        loop {
+            let submit = |leader: Leader<Machine<R>>| async move {
+                match leader {
+                    Leader::Local(rsm) => rsm.submit_checked(Some(name), command, ticket).await,
+                    Leader::Remote(stub) => {
+                        Ok(stub.submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply)
+                    }
                 }
+            };
+            match self.leader.call(command.get().len(), submit).await {
+                // No other copy can run any more, and the client cannot reach the leader for a new session.
+                Err(ReplyErr::NoSession) if ticket.is_some() => ticket = None,
+                replied => return read_outcome(replied?),
             }
-        };
-        read_outcome(self.leader.call(command.get().len(), submit).await?)
+        }
     }
 }
 
@@ -178,7 +183,8 @@ impl<R: Replicated> Server for ReplicaService<R> {
         // An invalid call gets its answer even if there is no leader.
         R::check(method.name, text(&args)?)?;
         if !method.is_read_only() {
-            return self.submit(method.name, &LoggedCall::write(method.name, &args)?).await;
+            let ticket = CallContext::current().map_or(Ok(None), |context| ticket_header::read(&context.headers))?;
+            return self.submit(method.name, &LoggedCall::write(method.name, &args)?, ticket).await;
         }
         let consistency = CallContext::current().map(|context| Consistency::from_headers(&context.headers));
         match consistency.transpose()?.unwrap_or_default() {

@@ -139,6 +139,12 @@ mod tests {
         assert!(total.answered > 1_000 && cleared.get() > 100);
     }
 
+    /// In this run, the network repeats a command that its client has meanwhile sent through another node.
+    #[test]
+    fn a_late_copy_of_a_forwarded_command_has_no_effect() {
+        assert!(upgrade(&Rc::default()).seeds([372]).answered > 0);
+    }
+
     #[test]
     fn a_command_that_panics_has_no_effect_and_costs_no_other() {
         let panicked = Rc::default();

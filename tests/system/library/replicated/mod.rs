@@ -30,11 +30,12 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use traitwire::{Code, Executed, RpcClient, RpcError, RpcResult, Server, ServiceError};
+use traitwire::{CallOptions, Code, Executed, RpcClient, RpcError, RpcResult, Server, ServiceError};
 use traitwire_raft::FatalError;
 use traitwire_raft::backup::skip_entry;
 use traitwire_raft::replicated::Machine;
 use traitwire_raft::rsm::{NodeConfig, RawStateMachine};
+use traitwire_raft::services::rsm::{Rsm as _, RsmStub};
 use traitwire_testkit::wait::soon;
 
 /// Accounts that never go below zero.
@@ -154,6 +155,29 @@ async fn a_service_without_a_log_behaves_like_a_replicated_one() {
     let node = BankReplica::open(&config, Accounts::default()).unwrap();
     let client = BankStub::new(RpcClient::in_process(node.services()));
     assert_eq!(soon(client.balance("bob", 0)).await, Ok(4));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_command_runs_once_although_one_copy_is_forwarded() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = BankReplica::open(&NodeConfig::new("bank", 1, folder.path()), Accounts::default()).unwrap();
+    let client = RpcClient::in_process(node.services());
+    let forwarded = async |ticket: &str| {
+        let options = CallOptions::new().header("x-traitwire-ticket".parse().unwrap(), ticket.parse().unwrap());
+        soon(BankStub::new(client.with(options)).deposit("ada", 5)).await
+    };
+    assert_eq!(forwarded("7.1.1").await, Ok(5), "without its session, the command runs without a ticket");
+
+    let rsm = RsmStub::new(client.clone());
+    let session = soon(rsm.open_session()).await.unwrap().session;
+    assert_eq!(forwarded(&format!("{session}.1.1")).await, Ok(10));
+    assert_eq!(forwarded(&format!("{session}.1.1")).await, Ok(10));
+    assert_eq!(forwarded(&format!("{session}.2.1")).await, Ok(15));
+    for malformed in ["", "1.2", "1.2.3.4", "1.2.x"] {
+        let error = forwarded(malformed).await.unwrap_err();
+        assert_eq!((error.code(), error.executed()), (Code::InvalidArgument, Executed::No), "{malformed}");
+    }
     node.stop().await;
 }
 

@@ -1,0 +1,29 @@
+//! The ticket of a command that a client first sent to the leader, and then through another node.
+//!
+//! The leader may still receive a copy of the first attempt, for example from a proxy that repeats requests. With the
+//! same ticket on both ways, the command runs once.
+
+use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
+use traitwire::{CallOptions, RpcError, RpcResult};
+
+use crate::services::rsm::Ticket;
+
+/// Holds `session.number.answered_below`.
+pub(crate) static TICKET: HeaderName = HeaderName::from_static("x-traitwire-ticket");
+
+pub(crate) fn write(Ticket { session, number, answered_below }: Ticket) -> CallOptions {
+    let value = HeaderValue::try_from(format!("{session}.{number}.{answered_below}")).expect("digits and dots fit");
+    CallOptions::new().header(TICKET.clone(), value)
+}
+
+pub(super) fn read(headers: &HeaderMap) -> RpcResult<Option<Ticket>> {
+    let Some(value) = headers.get(&TICKET) else { return Ok(None) };
+    let mut numbers = value.to_str().unwrap_or_default().split('.').map(str::parse);
+    match std::array::from_fn(|_| numbers.next()) {
+        [Some(Ok(session)), Some(Ok(number)), Some(Ok(answered_below)), None] => {
+            Ok(Some(Ticket { session, number, answered_below }))
+        }
+        _ => Err(RpcError::invalid_argument(format!("`{TICKET}` must be three numbers with dots between them"))
+            .not_executed()),
+    }
+}
