@@ -67,16 +67,16 @@ async fn a_node_whose_committed_log_contradicts_the_leader_says_so_and_can_rejoi
         let key = format!("lost-{number}");
         client.try_put(&key, "x", 0, PATIENCE).await.unwrap();
     }
-    let (term, committed) = {
-        let status = &machines.settled().await[0];
-        (status.term, status.commit_index)
-    };
-    // The witness is stopped, not killed: it remembers what is committed.
-    machines.process(witness).signal("STOP").await;
+    machines.settled().await;
     for id in others {
         machines.kill(id).await;
         copy_folder(&machines.data(id).with_extension("old"), &machines.data(id));
     }
+    // A leader commits comparisons at any time, so the index is final only without one.
+    let alone = machines.status_when(witness, "no leader", |status| status.leader.is_none()).await;
+    let (term, committed) = (alone.term, alone.commit_index);
+    // The witness is stopped, not killed: it remembers what is committed.
+    machines.process(witness).signal("STOP").await;
     for id in others {
         machines.start(id, &[]).await;
     }
