@@ -90,8 +90,15 @@ async fn a_difference_is_reported_in_three_formats_and_by_the_exit_code() {
     assert_eq!((code, &document["compatible"], &document["errors"]), (1, &json!(false), &json!(1)));
     let finding = document["findings"].as_array().unwrap().iter().find(|it| it["rule"] == "R07").unwrap();
     assert_eq!(finding["breaks"], "B");
-    // In the other direction the field is removed. Clients that still send it are served, so this is compatible.
-    assert_eq!(schema(&["diff", "self", &old]).await.0, 0);
+    // In the other direction the field is removed. Old nodes could not run such a command.
+    let (code, text, _) = schema(&["diff", "self", &old]).await;
+    assert!(code == 1 && text.contains("error[R09] put.arguments.version\n"), "{text}");
+    // A query may lose a field, because clients that still send it are served.
+    let without_key = contracts.write("new.json", |document| {
+        document["types"]["KvGetArgs"]["properties"] = json!({});
+        document["types"]["KvGetArgs"]["required"] = json!([]);
+    });
+    assert_eq!(schema(&["diff", "self", &without_key]).await.0, 0);
     assert_eq!(
         schema(&["diff", "self", "."]).await,
         (0, "compatible: nothing relevant has changed\n".into(), String::new())
