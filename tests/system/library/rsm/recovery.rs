@@ -141,10 +141,12 @@ async fn entries_after_a_snapshot_that_was_replaced_run_on_no_other_state() {
     for _ in 0..3 {
         cluster.cut(slow);
         let had = cluster.nodes[&slow].raft().status().last_index;
-        cluster.add_ones(100).await;
+        // Wherever a snapshot falls among the first commands, enough follow for another one.
+        cluster.add_ones(300).await;
         cluster.until("a snapshot", |it| it.nodes[&leader].raft().status().snapshot_index > had + 50).await;
         cluster.heal();
-        cluster.until("it arrives", |it| it.nodes[&slow].raft().status().snapshot_index > had + 50).await;
+        // The leader may have begun to send an earlier snapshot than its last one.
+        cluster.until("it arrives", |it| it.nodes[&slow].raft().status().snapshot_index > had).await;
         cluster.add(1).await;
         let last = cluster.nodes[&leader].applied_index();
         cluster.until("entries follow", |it| it.nodes[&slow].raft().status().commit_index >= last).await;
