@@ -53,7 +53,7 @@ pub trait PeerTransport: Send + Sync {
     /// versions.
     ///
     /// # Errors
-    /// If there is no answer; `unimplemented` if the transport or the node has no reports.
+    /// Fails if the node does not answer. The code is `unimplemented` if the transport or the node lacks this method.
     async fn report(&self, of: NodeId) -> RpcResult<NodeReport> {
         Err(RpcError::unimplemented(format!("this transport cannot ask node {of} for a report")))
     }
