@@ -76,8 +76,7 @@ impl Bed {
             tokio::spawn(load_at(PACE, clients, KEYS, move || is_over.load(Ordering::Relaxed)))
         };
         tokio::time::sleep(WARM_UP).await;
-        let statuses = cluster.status(leader).await.expect("the leader answers");
-        let (term, resident_bytes) = (statuses.term, BTreeMap::new());
+        let (term, resident_bytes) = (cluster.status_of(leader).await.term, BTreeMap::new());
         let mut bed = Self { secrets, cluster, load, is_over, leader, term, resident_bytes };
         bed.resident_bytes = bed.memory();
         bed

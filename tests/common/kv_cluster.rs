@@ -15,7 +15,7 @@ use traitwire_kv::services::rsm::{Rsm, RsmStub, StatusReply};
 
 use super::credentials::{Connect, Credentials};
 use super::history::{RecordedClient, Recorder};
-use super::machines::{Machines, Program};
+use super::machines::{Machines, Program, required_status};
 use super::network::NetworkConfig;
 use super::process::{ServerProcess, traitwire};
 use super::proxy::Proxy;
@@ -123,9 +123,15 @@ impl Cluster {
         self.machines.data(id)
     }
 
+    /// One look at a node that may be stopped. A busy node can miss it too.
     pub(crate) async fn status(&self, id: u64) -> Option<StatusReply> {
         let answer = tokio::time::timeout(STATUS_TIMEOUT, RsmStub::new(self.line(id)).status()).await;
         answer.ok()?.ok()
+    }
+
+    /// The status of a node that must be running, however busy it is.
+    pub(crate) async fn status_of(&self, id: u64) -> StatusReply {
+        required_status(id, self.line(id)).await
     }
 
     /// Waits until one of these nodes leads, and returns it.

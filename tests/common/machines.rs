@@ -285,6 +285,12 @@ impl Machines {
         &self.running[&id]
     }
 
+    /// The status of a node that must be running, however busy it is.
+    pub(crate) async fn status_of(&self, id: u64) -> StatusReply {
+        required_status(id, RpcClient::new(self.url(id), 0)).await
+    }
+
+    /// One look at a node that may be stopped. A busy node can miss it too.
     pub(crate) async fn status(&self, id: u64) -> Option<StatusReply> {
         let stub = RsmStub::new(RpcClient::new(self.url(id), 0));
         tokio::time::timeout(STATUS_TIMEOUT, stub.status()).await.ok()?.ok()
@@ -398,4 +404,10 @@ impl Machines {
         let response = client.get(format!("{}/readyz?verbose", self.url(id))).send().await.unwrap();
         (response.status().as_u16(), response.text().await.unwrap())
     }
+}
+
+/// The status of a node. Panics if it gives none.
+pub(crate) async fn required_status(id: u64, line: RpcClient) -> StatusReply {
+    let stub = RsmStub::new(line.with(traitwire::CallOptions::new().timeout(PATIENCE)));
+    stub.status().await.unwrap_or_else(|error| panic!("node {id} does not report its status: {error}"))
 }

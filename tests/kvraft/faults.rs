@@ -68,7 +68,7 @@ async fn a_leader_that_is_cut_off_acknowledges_nothing() {
     let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
     assert_eq!(soon(cluster.client().put("k", "x", 0)).await, Ok(()));
     let leader = cluster.leader().await;
-    let before = cluster.status(leader).await.unwrap().last_log_index;
+    let before = cluster.status_of(leader).await.last_log_index;
     cluster.cut(leader);
     let puts = puts_at(&cluster, leader);
     has_grown(&cluster, leader, before).await;
@@ -90,7 +90,7 @@ async fn a_node_that_ends_leaves_nobody_waiting() {
         let mut cluster = Cluster::start(3, NetworkConfig::reliable()).await;
         assert_eq!(soon(cluster.client().put("k", "x", 0)).await, Ok(()));
         let leader = cluster.leader().await;
-        let before = cluster.status(leader).await.unwrap().last_log_index;
+        let before = cluster.status_of(leader).await.last_log_index;
         cluster.cut(leader);
         let puts = puts_at(&cluster, leader);
         has_grown(&cluster, leader, before).await;

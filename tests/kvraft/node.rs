@@ -297,7 +297,7 @@ async fn callers_that_leave_are_forgotten() {
     let client = cluster.client();
     assert_eq!(soon(client.put("k", "v", 0)).await, Ok(()));
     let before = cluster.machines.running[&leader].descriptors();
-    let log_before = cluster.status(leader).await.unwrap().last_log_index;
+    let log_before = cluster.status_of(leader).await.last_log_index;
     let address = cluster.machines.running[&leader].url().strip_prefix("http://").unwrap().to_owned();
     for round in 0..CALLERS / 50 {
         let callers = (0..50).map(|caller| put_and_leave(address.clone(), format!("{round}-{caller}")));
@@ -312,7 +312,7 @@ async fn callers_that_leave_are_forgotten() {
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let in_log = cluster.status(leader).await.unwrap().last_log_index - log_before;
+    let in_log = cluster.status_of(leader).await.last_log_index - log_before;
     assert!(in_log >= CALLERS as u64 / 10, "only {in_log} have left while their puts were under way");
     assert_eq!(soon(client.put("k", "w", 1)).await, Ok(()));
     cluster.finish().await;

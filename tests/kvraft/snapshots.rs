@@ -66,7 +66,7 @@ async fn a_snapshot_is_as_large_as_the_state() {
         cluster.restart_all().await;
         assert_eq!(soon(client.get("k")).await, Ok(("value".to_owned(), (round + 1) * PUTS)));
         let leader = cluster.leader().await;
-        let status = cluster.status(leader).await.unwrap();
+        let status = cluster.status_of(leader).await;
         for id in cluster.ids() {
             let caught_up = cluster.caught_up(id, status.commit_index).await;
             assert!(caught_up.snapshot_index >= (round + 1) * PUTS / 2, "{caught_up:?}");
@@ -108,10 +108,10 @@ async fn a_node_that_was_away_gets_a_snapshot() {
     let leader = cluster.leader().await;
     let others = cluster.others(leader);
     let (away, third) = (others[0], others[1]);
-    let had = cluster.status(away).await.unwrap().last_log_index;
+    let had = cluster.status_of(away).await.last_log_index;
     cluster.kill(away).await;
     overwrite(&cluster, KEYS, PUTS, &"v".repeat(100)).await;
-    let status = cluster.status(cluster.leader().await).await.unwrap();
+    let status = cluster.status_of(cluster.leader().await).await;
     assert!(status.snapshot_index > had + 1_000, "its log may still reach: {status:?}, it had {had}");
     cluster.restart(away).await;
     let caught_up = cluster.caught_up(away, status.commit_index).await;

@@ -391,7 +391,7 @@ async fn a_recovered_node_has_all_that_its_folder_had() {
     assert_eq!((code, error.contains("in use by another process")), (1, true), "{error}");
     let mut last: BTreeMap<u64, u64> = BTreeMap::new();
     for id in cluster.ids() {
-        last.insert(id, cluster.status(id).await.unwrap().last_log_index);
+        last.insert(id, cluster.status_of(id).await.last_log_index);
         cluster.kill(id).await;
     }
     let (code, _, error) = desk.traitwire(&recover[..3]).await;

@@ -15,7 +15,7 @@ async fn a_node_without_peers_is_still_a_member_of_its_cluster() {
     machines.start(leader, &[]).await;
     machines.status_when(leader, "a candidate, for want of others", |status| status.role == NodeRole::Candidate).await;
     machines.refused(leader).await;
-    let status = machines.status(leader).await.unwrap();
+    let status = machines.status_of(leader).await;
     assert_eq!((status.id, status.leader), (leader, None));
     for id in machines.ids().into_iter().filter(|id| *id != leader) {
         machines.start(id, &[]).await;
@@ -39,7 +39,7 @@ async fn a_member_with_a_wrong_folder_founds_no_cluster() {
         machines.start(id, &[]).await;
         machines.problem(id, &["new", "node 1", &format!("its node {id}"), "--data", "--bootstrap"]).await;
         machines.refused(id).await;
-        assert_eq!(machines.status(id).await.unwrap().cluster_id, None);
+        assert_eq!(machines.status_of(id).await.cluster_id, None);
     }
     // All nodes start at the same time, as after a power failure.
     machines.kill_all().await;

@@ -37,7 +37,7 @@ async fn folders_of_an_earlier_version_are_migrated_once() {
     }
     machines.leader().await;
     machines.write(&[1, 2], "earlier").await;
-    assert_eq!(machines.status(1).await.unwrap().cluster_id, None);
+    assert_eq!(machines.status_of(1).await.cluster_id, None);
     machines.kill(1).await;
     machines.start(1, &[]).await;
     machines.start_with_peers(3, &peers, &[]).await;

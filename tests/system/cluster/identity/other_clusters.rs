@@ -27,7 +27,7 @@ async fn a_wrong_url_does_not_mix_two_clusters() {
     first.write(&[1, 2, 3], "first").await;
     second.write(&[1, 2, 3], "second").await;
     let cluster = |status: &StatusReply| status.cluster_id.unwrap();
-    let ids = [cluster(&first.status(1).await.unwrap()), cluster(&second.status(1).await.unwrap())];
+    let ids = [cluster(&first.status_of(1).await), cluster(&second.status_of(1).await)];
     assert_ne!(ids[0], ids[1]);
     // All nodes of the first cluster reach node 3 of the second one.
     let peers = crossed(&first, &second, 3);
@@ -52,8 +52,8 @@ async fn a_wrong_url_does_not_mix_two_clusters() {
     first.leader().await;
     first.settled().await;
     first.check(&[1, 2, 3]).await;
-    assert_eq!(cluster(&first.status(3).await.unwrap()), ids[0]);
-    assert_eq!(cluster(&second.status(3).await.unwrap()), ids[1]);
+    assert_eq!(cluster(&first.status_of(3).await), ids[0]);
+    assert_eq!(cluster(&second.status_of(3).await), ids[1]);
 }
 
 /// The leader reaches the follower, so the follower seems well, but its own URL for the leader is wrong.
@@ -188,7 +188,7 @@ async fn a_new_cluster_from_the_data_of_an_old_one_does_not_mix_with_it() {
         missing(machines.client(others).try_get(&mine, PATIENCE).await);
         machines.check(&[node]).await;
         machines.check(&others).await;
-        assert_eq!(machines.status(leader).await.unwrap().cluster_id, Some(old));
-        assert_eq!(machines.status(node).await.unwrap().cluster_id, new.cluster_id);
+        assert_eq!(machines.status_of(leader).await.cluster_id, Some(old));
+        assert_eq!(machines.status_of(node).await.cluster_id, new.cluster_id);
     }
 }

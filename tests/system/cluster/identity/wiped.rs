@@ -17,13 +17,13 @@ async fn a_wiped_node_rejoins_and_votes_once_it_has_caught_up() {
     machines.write(&[1, 2, 3], "before").await;
     let peers = machines.peers([1, 2, 3]);
     for id in [2, 1] {
-        let before = machines.status(id).await.unwrap();
+        let before = machines.status_of(id).await;
         machines.kill(id).await;
         machines.wipe(id);
         machines.start_with_peers(id, &peers, &[]).await;
         machines.leader().await;
         machines.settled().await;
-        let after = machines.status(id).await.unwrap();
+        let after = machines.status_of(id).await;
         assert_eq!(after.cluster_id, before.cluster_id);
         assert_ne!(after.incarnation, before.incarnation);
         machines.write(&[1, 2, 3], &format!("after {id}")).await;
@@ -95,7 +95,7 @@ async fn a_node_that_is_wiped_while_the_leader_is_down_does_not_vote() {
     assert_eq!((status.role, status.last_log_index), (NodeRole::Learner, 0));
     // The other one asks for votes in vain.
     machines.process(behind).logged(&["peer unreachable", &machines.url(wiped), "incarnation"]).await;
-    assert_eq!(machines.status(behind).await.unwrap().leader, None);
+    assert_eq!(machines.status_of(behind).await.leader, None);
     machines.refused(behind).await;
     // The old leader returns with what was acknowledged.
     machines.start_with_peers(leader, &peers, &[]).await;
@@ -129,7 +129,7 @@ async fn two_of_three_wiped_nodes_do_not_serve() {
 async fn a_node_that_has_lost_its_log_alone_rejoins_as_another_one() {
     let mut machines = Machines::founded(3).await;
     machines.write(&[1, 2, 3], "before").await;
-    let before = machines.status(2).await.unwrap();
+    let before = machines.status_of(2).await;
     machines.kill(2).await;
     machines.remove_files(2, "wal-");
     machines.remove_files(2, "snapshot-");
@@ -137,7 +137,7 @@ async fn a_node_that_has_lost_its_log_alone_rejoins_as_another_one() {
     machines.process(2).logged(&["the log of this folder is gone"]).await;
     machines.leader().await;
     machines.settled().await;
-    let after = machines.status(2).await.unwrap();
+    let after = machines.status_of(2).await;
     assert_eq!(after.cluster_id, before.cluster_id);
     assert_ne!(after.incarnation, before.incarnation);
     machines.check(&[1, 2, 3]).await;
