@@ -3,12 +3,13 @@
 mod events;
 mod history;
 mod leases;
+mod scans;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 mod watchers;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -26,6 +27,9 @@ use crate::store::{Found, Store};
 
 /// A page of keys ends once its keys and values have this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
+
+/// About how much memory a key takes besides its text and its value.
+const KEY_OVERHEAD_BYTES: usize = 96;
 
 /// Longer keys are not prefetched. This bounds the work for calls that have not been checked yet.
 const PREFETCHED_KEY_BYTES_MAX: usize = 256;
@@ -62,6 +66,33 @@ impl KvState {
     /// Whether a lease has expired at `time_ms` of the log, so that `lease.expire` has something to do.
     pub fn has_due_lease(&self, time_ms: u64) -> bool {
         self.leases.first_due(time_ms).is_some()
+    }
+
+    /// The keys in these ranges, or all keys if there are none. `None` if they have more than `bytes_max`.
+    pub(crate) fn few_keys(&self, ranges: &[KeyRange], bytes_max: usize) -> Option<BTreeMap<&str, Found<'_>>> {
+        let (all, mut keys, mut bytes) = ([KeyRange::default()], BTreeMap::new(), 0);
+        for range in if ranges.is_empty() { &all } else { ranges } {
+            for key in self.names_in(range, None) {
+                let found = self.store.find(key)?;
+                bytes += KEY_OVERHEAD_BYTES + key.len() + found.value.len();
+                if bytes > bytes_max {
+                    return None;
+                }
+                keys.insert(key, found);
+            }
+        }
+        Some(keys)
+    }
+
+    /// The keys of a range in order, after a key if one is given.
+    fn names_in<'a>(&'a self, range: &KeyRange, after: Option<&str>) -> impl Iterator<Item = &'a str> {
+        let first = range.prefix.as_deref().or(range.start.as_deref()).unwrap_or_default();
+        let first = match after {
+            Some(after) if after >= first => Bound::Excluded(after),
+            _ => Bound::Included(first),
+        };
+        // The keys of a prefix or before an end are next to each other.
+        self.names.range::<str, _>((first, Bound::Unbounded)).map(|key| &**key).take_while(|key| range.contains(key))
     }
 
     /// The number of leases.
@@ -251,16 +282,9 @@ impl Kv for KvState {
     fn range(&self, cx: &ApplyContext, range: Range) -> RangeReply {
         let Range { prefix, start, end, after, limit, keys_only } = range;
         let keys = KeyRange { prefix, start, end };
-        let first = keys.prefix.as_deref().or(keys.start.as_deref()).unwrap_or_default();
-        let first = match after.as_deref() {
-            Some(after) if after >= first => Bound::Excluded(after),
-            _ => Bound::Included(first),
-        };
         let mut page = RangeReply { revision: cx.revision(), entries: Vec::new(), more: false };
         let mut bytes = 0;
-        // The keys of a prefix or before an end are next to each other.
-        let names = self.names.range::<str, _>((first, Bound::Unbounded));
-        for key in names.take_while(|key| keys.contains(key)) {
+        for key in self.names_in(&keys, after.as_deref()) {
             let Some(found) = self.find(cx, key) else { continue };
             if page.entries.len() >= limit as usize || bytes >= PAGE_BYTES {
                 page.more = true;

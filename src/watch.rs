@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout_at};
 use traitwire::stream::{ItemSender, RpcStream};
 use traitwire::{RpcError, RpcResult};
 pub use traitwire_raft::WatchPermit;
@@ -12,7 +13,8 @@ pub use traitwire_raft::WatchPermit;
 use crate::rules;
 use crate::services::kv::KeyRange;
 use crate::services::watch::{Change, ChangeKind, Changes, KvWatch, check_ranges, future_revision};
-use crate::state::{Events, KvState, Page, View};
+use crate::state::{Events, KvState, Page, View, Watcher};
+use crate::store::Found;
 
 /// After a look at the changes, further ones are gathered for this long, so that the watchers of a busy store cost
 /// little.
@@ -28,6 +30,9 @@ const GATHER_TIME_MAX: Duration = Duration::from_millis(15);
 /// How often a watcher without changes learns the current revision, so that it can continue from there.
 const PROGRESS_TIME: Duration = Duration::from_secs(10);
 
+/// While other keys change fast, it learns the revision sooner, but at most once in this time.
+const PROGRESS_TIME_MIN: Duration = Duration::from_millis(250);
+
 /// A report of current keys ends with the key that brings it to this size.
 const INITIAL_BYTES: usize = 64 << 10;
 
@@ -41,6 +46,12 @@ pub trait ReadState: Send + Sync + 'static {
     /// without replication is never behind.
     async fn catch_up(&self) -> bool {
         true
+    }
+
+    /// Completes once the state may be out of date, with the error that ends its watches. That of a server without
+    /// replication never is.
+    async fn outdated(&self) -> RpcError {
+        std::future::pending().await
     }
 
     /// The revision of the state.
@@ -79,38 +90,46 @@ impl<S: ReadState> Watching<S> {
         Self { node, events: events.unwrap_or_default() }
     }
 
+    /// Waits until the node has the revision after which a watch begins. Without one, that is the latest of the store.
+    async fn prepare(&self, after: Option<u64>) -> RpcResult<()> {
+        match after {
+            Some(after) if reaches(&*self.node, after).await? => self.events.check(after),
+            Some(after) => Err(future_revision(after, self.node.revision())),
+            None if self.node.catch_up().await => Ok(()),
+            None => Err(RpcError::unavailable("this node cannot confirm that it is current").not_executed()),
+        }
+    }
+
     /// Reports the current keys, and returns their revision.
     async fn report_current(&self, ranges: &[KeyRange], items: &ItemSender<Changes>) -> RpcResult<u64> {
-        let mut frozen = None;
-        // The keys are frozen here, and read while commands continue.
-        self.node.read(&mut |revision, state| frozen = Some((revision, state.store().freeze())));
-        let Some((revision, parts)) = frozen else { return Err(RpcError::internal("the node has no state")) };
+        let few = look(&*self.node, |revision, state| {
+            let keys = state.few_keys(ranges, INITIAL_BYTES)?.into_iter();
+            Some((revision, keys.map(current_key).collect::<Vec<_>>()))
+        });
+        let Some((revision, changes)) = few? else { return self.report_many(ranges, items).await };
+        items.send(Changes { revision: Some(revision), restart: true, changes: changes.into() }).await?;
+        Ok(revision)
+    }
+
+    /// The same for more keys than fit into one report. They are frozen, and read while commands continue.
+    async fn report_many(&self, ranges: &[KeyRange], items: &ItemSender<Changes>) -> RpcResult<u64> {
+        let begin = self.events.scan().await?;
+        let (revision, scan) = look(&*self.node, |revision, state| (revision, begin(state.store(), revision)))?;
         let (mut restart, mut changes, mut bytes) = (true, Vec::new(), 0);
-        for (number, part) in parts.enumerate() {
-            // The node does other work between parts.
-            if number > 0 {
-                tokio::task::yield_now().await;
-            }
-            for (key, found) in part.entries() {
-                if !KeyRange::any_contains(ranges, key) {
-                    continue;
-                }
+        while let Some(part) = scan.next_part()? {
+            for (key, found) in part.entries().filter(|(key, _)| KeyRange::any_contains(ranges, key)) {
                 bytes += key.len() + found.value.len();
-                changes.push(Change {
-                    revision: found.revision,
-                    kind: ChangeKind::Put,
-                    key: key.to_owned(),
-                    value: Some(found.value.to_owned()),
-                    version: found.version,
-                    previous: None,
-                });
+                changes.push(current_key((key, found)));
                 if bytes >= INITIAL_BYTES {
                     let changes = std::mem::take(&mut changes).into();
                     items.send(Changes { revision: None, restart, changes }).await?;
                     (restart, bytes) = (false, 0);
                 }
             }
+            // The node does other work between parts.
+            tokio::task::yield_now().await;
         }
+        drop(scan);
         items.send(Changes { revision: Some(revision), restart, changes: changes.into() }).await?;
         Ok(revision)
     }
@@ -120,40 +139,74 @@ impl<S: ReadState> Watching<S> {
             Some(after) => after,
             None if initial => self.report_current(&view.ranges, &items).await?,
             None => {
-                let revision = self.node.revision();
+                let revision = look(&*self.node, |revision, _| revision)?;
                 items.send(Changes { revision: Some(revision), ..Changes::default() }).await?;
                 revision
             }
         };
         let revision = if rules::watches_from_initial_read() { revision } else { self.node.revision() };
-        let watcher = self.events.watch(view, revision)?;
-        let mut reported = Instant::now();
+        self.follow(&self.events.watch(view, revision)?, &items).await
+    }
+
+    /// Reports changes until the node cannot vouch for them. An idle watcher learns the last revision before that.
+    async fn follow(&self, watcher: &Watcher, items: &ItemSender<Changes>) -> RpcResult<()> {
+        let (mut outdated, mut progress) = (self.node.outdated(), self.events.progress());
+        let (mut reported, mut is_due, mut end) = (Instant::now(), false, None);
         loop {
             let looked = Instant::now();
-            let is_due = reported + PROGRESS_TIME <= looked;
             // All changes up to this revision are known by now.
             let current = if is_due { self.node.revision() } else { 0 };
             let Page { changes, revision, is_full, watchers } = watcher.next_page()?;
-            if changes.is_empty() {
-                if is_due {
-                    let revision = Some(revision.max(current));
-                    items.send(Changes { revision, ..Changes::default() }).await?;
-                    reported = Instant::now();
-                }
-                tokio::select! {
-                    () = watcher.changed() => {}
-                    () = sleep_until(reported + PROGRESS_TIME) => {}
-                }
-                continue;
+            let is_idle = changes.is_empty();
+            if std::mem::take(&mut is_due) || !is_idle {
+                let revision = Some(if is_idle { revision.max(current) } else { revision });
+                progress.mark_unchanged();
+                items.send(Changes { revision, restart: false, changes }).await?;
+                reported = Instant::now();
             }
-            items.send(Changes { revision: Some(revision), restart: false, changes }).await?;
-            reported = Instant::now();
-            if !is_full {
-                let each = GATHER_TIME_EACH.saturating_mul(u32::try_from(watchers).unwrap_or(u32::MAX));
-                sleep_until(looked + each.clamp(GATHER_TIME, GATHER_TIME_MAX)).await;
-            }
+            end.map_or(Ok(()), Err)?;
+            let wait = async {
+                if is_idle {
+                    tokio::select! {
+                        biased;
+                        () = watcher.changed() => {}
+                        () = progress_is_due(&mut progress, reported) => is_due = true,
+                    }
+                } else if !is_full {
+                    let each = GATHER_TIME_EACH.saturating_mul(u32::try_from(watchers).unwrap_or(u32::MAX));
+                    sleep_until(looked + each.clamp(GATHER_TIME, GATHER_TIME_MAX)).await;
+                }
+            };
+            end = tokio::select! {
+                biased;
+                error = &mut outdated => Some(error),
+                () = wait => None,
+            };
+            is_due |= end.is_some();
         }
     }
+}
+
+/// Waits until a watcher that has had no changes since `reported` should learn the revision.
+async fn progress_is_due(progress: &mut watch::Receiver<()>, reported: Instant) {
+    let much_has_changed = async {
+        let _the_events_outlive_their_watchers = progress.changed().await;
+        // This wait is dropped if the watcher is woken for another reason.
+        progress.mark_changed();
+        sleep_until(reported + PROGRESS_TIME_MIN).await;
+    };
+    let _either = timeout_at(reported + PROGRESS_TIME, much_has_changed).await;
+}
+
+fn look<T>(node: &dyn ReadState, look: impl FnOnce(u64, &KvState) -> T) -> RpcResult<T> {
+    let (mut look, mut seen) = (Some(look), None);
+    node.read(&mut |revision, state| seen = look.take().map(|look| look(revision, state)));
+    seen.ok_or_else(|| RpcError::internal("the node has no state"))
+}
+
+fn current_key((key, Found { value, version, revision }): (&str, Found<'_>)) -> Change {
+    let (key, value) = (key.to_owned(), Some(value.to_owned()));
+    Change { revision, kind: ChangeKind::Put, key, value, version, previous: None }
 }
 
 #[traitwire::service]
@@ -166,11 +219,10 @@ impl<S: ReadState> KvWatch for Watching<S> {
         previous: bool,
     ) -> RpcResult<RpcStream<Changes>> {
         check_ranges(&ranges)?;
-        if let Some(after) = after {
-            if !reaches(&*self.node, after).await? {
-                return Err(future_revision(after, self.node.revision()));
-            }
-            self.events.check(after)?;
+        tokio::select! {
+            biased;
+            error = self.node.outdated() => return Err(error),
+            ready = self.prepare(after) => ready?,
         }
         let watching = Self { node: self.node.clone(), events: self.events.clone() };
         Ok(WatchPermit::generate(move |items: ItemSender<Changes>| {

@@ -110,3 +110,16 @@ pub mod versions {
 
     seeded_bugs!(VersionBug);
 }
+
+/// Bugs of nodes that are unwell.
+pub mod health {
+    /// A bug in what a node does while it is cut off.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    #[non_exhaustive]
+    pub enum HealthBug {
+        /// A node that cannot vouch for its state keeps its streams open.
+        OutdatedStreamsGoOn,
+    }
+
+    seeded_bugs!(HealthBug);
+}

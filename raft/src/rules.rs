@@ -1,5 +1,6 @@
 //! Rules that state machines and their clients follow. Each holds unless a test has seeded the bug that breaks it.
 
+use crate::bugs::health::{self, HealthBug};
 use crate::bugs::versions::{self, VersionBug};
 use crate::bugs::{RsmBug, has};
 
@@ -76,4 +77,9 @@ pub(crate) fn snapshots_include_versions() -> bool {
 /// Whether a node rebuilds its state after a panic, which may have left it half changed.
 pub(crate) fn rebuilds_after_a_panic() -> bool {
     !versions::has(VersionBug::PanicWithoutRebuild)
+}
+
+/// Whether a node that cannot vouch for its state ends its streams. Their callers would otherwise never move on.
+pub(crate) fn ends_outdated_streams() -> bool {
+    !health::has(HealthBug::OutdatedStreamsGoOn)
 }

@@ -1,11 +1,12 @@
 //! One node of the replicated store. Everything that does not depend on keys is in [`traitwire_raft::replicated`].
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use serde_json::value::RawValue;
 use traitwire::http::HeaderValue;
-use traitwire::{HttpServer, Reading};
+use traitwire::{HttpServer, Reading, RpcError};
 use traitwire_raft::node::LeaderClient;
 use traitwire_raft::replicated::Machine;
 use traitwire_schema::Catalogue;
@@ -76,9 +77,13 @@ pub fn http(node: &KvNode) -> HttpServer {
     node.server().metrics(|registry| {
         let registry = registry.sub_registry_with_prefix("traitwire_kv");
         let mut gauge = |name: &str, help: &str, read: fn(&KvState) -> u64| {
-            let rsm = rsm.clone();
+            // During a restore, a gauge keeps its last value.
+            let (rsm, last) = (rsm.clone(), AtomicU64::new(0));
             #[expect(clippy::cast_precision_loss, reason = "there are fewer than 2^53")]
-            let read = move || rsm.peek(|machine| read(machine.state())) as f64;
+            let read = move || {
+                rsm.try_peek(|_, machine| last.store(read(machine.state()), Ordering::Relaxed));
+                last.load(Ordering::Relaxed) as f64
+            };
             registry.register(name, help, Reading::gauge(read));
         };
         gauge("keys", "Keys in the store", |state| state.store().len() as u64);
@@ -116,6 +121,15 @@ impl ReadState for NodeState {
     async fn catch_up(&self) -> bool {
         matches!(tokio::time::timeout(CATCH_UP_TIME, self.leader.catch_up()).await, Ok(Ok(())))
     }
+
+    async fn outdated(&self) -> RpcError {
+        self.leader.outdated().await
+    }
+
+    /// 0 during a restore, for which nobody should wait on this thread.
+    fn revision(&self) -> u64 {
+        self.rsm.try_peek(|cx, _| cx.revision()).unwrap_or(0)
+    }
 }
 
 /// Submits `lease.expire` whenever this node leads and a lease has expired. Other commands end such a lease too, but
@@ -127,7 +141,7 @@ async fn end_leases(rsm: Weak<RsmHandle<KvMachine>>) {
         let Some(rsm) = rsm.upgrade() else { return };
         let Some(time) = rsm.log_time() else { continue };
         let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        if rsm.peek(|machine| machine.state().has_due_lease(time_ms))
+        if rsm.try_peek(|_, machine| machine.state().has_due_lease(time_ms)) == Some(true)
             && let Err(error) = rsm.submit_raw(&expire, None).await
         {
             tracing::debug!(%error, "leases could not be ended yet");

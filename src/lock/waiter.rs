@@ -13,6 +13,9 @@ use crate::kv_raft::client::ClusterKvClient;
 use crate::services::kv::{Condition, KeyRange, Operation, RANGE_KEYS_MAX, Range, Txn};
 use crate::services::watch::{Change, KvWatch as _};
 
+/// How often a waiter reads the key that it watches.
+const READ_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
 /// One attempt to take a lock.
 pub(super) struct Waiter<'a> {
     pub(super) kv: &'a ClusterKvClient,
@@ -139,7 +142,20 @@ impl Waiter<'_> {
         Ok(claimed.succeeded.then_some(claimed.revision))
     }
 
-    /// Waits until a key has changed after a revision. Returns `None` if it may have changed.
+    /// Waits until a read shows that a key is no longer as it was at a revision. A watch at a node of an earlier
+    /// release stays silent if that node is cut off.
+    async fn read_change_of(&self, key: &str, revision: u64) {
+        loop {
+            tokio::time::sleep(READ_AGAIN_AFTER).await;
+            let range = Range { keys_only: true, ..Range::new(KeyRange::only(key)) };
+            let Ok(page) = self.held.kv.range(range).await else { continue };
+            if page.entries.first().is_none_or(|entry| entry.revision > revision) {
+                return;
+            }
+        }
+    }
+
+    /// Waits until a key that existed at a revision has changed. Returns `None` if it may have changed.
     async fn change_of(&self, key: &str, revision: u64) -> Option<Seen> {
         let changed = async {
             let mut reports = self.kv.watcher().watch(vec![KeyRange::only(key)], Some(revision), false, false).await?;
@@ -150,7 +166,12 @@ impl Waiter<'_> {
             }
             Err(RpcError::unavailable("the stream has ended"))
         };
-        match changed.await {
+        let changed = tokio::select! {
+            biased;
+            changed = changed => changed,
+            () = self.read_change_of(key, revision) => return None,
+        };
+        match changed {
             Ok(seen) => Some(seen),
             Err(_) => {
                 tokio::time::sleep(RETRY_PAUSE).await;

@@ -5,18 +5,28 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use traitwire::stream::Shared;
 use traitwire::sync::Mutex;
 use traitwire::{Code, RpcError, RpcResult};
 
 use super::history::{Event, History};
+use super::scans::{Scan, Scans};
 use super::watchers::{Inbox, Watchers};
 use crate::rules;
 use crate::services::kv::KeyRange;
 use crate::services::watch::Change;
+use crate::store::Store;
 
-/// The bytes of all changes that are kept. The oldest ones make room for new ones.
+/// The bytes of all changes that are kept. The oldest ones make room for new ones, and the newest revision always stays.
 pub const KEPT_BYTES_MAX: usize = 16 << 20;
+
+/// A larger revision keeps only those previous values that a watcher waits for, so that it displaces little.
+const REVISION_BYTES_MAX: usize = KEPT_BYTES_MAX / 2;
+
+/// After this many bytes of changes, watchers of other keys learn the revision, or they could soon not continue from
+/// their last one.
+const PROGRESS_BYTES: usize = KEPT_BYTES_MAX / 4;
 
 /// A page ends after the revision with which it reaches this size.
 const PAGE_BYTES: usize = 64 << 10;
@@ -28,6 +38,9 @@ const SHARED_PAGES_MAX: usize = 32;
 #[derive(Default)]
 pub struct Events {
     ring: Mutex<Ring>,
+    /// Changes after each [`PROGRESS_BYTES`].
+    progress: watch::Sender<()>,
+    scans: Scans,
 }
 
 /// A watcher of some keys.
@@ -54,7 +67,11 @@ struct Ring {
     complete_after: u64,
     /// The revision of the last change.
     last: u64,
+    /// The bytes of the changes since watchers were last told of progress.
+    untold_bytes: usize,
     watchers: Watchers,
+    /// The views of those that want previous values.
+    with_previous: Vec<Arc<View>>,
     /// The latest pages, so that watchers with the same view share them.
     pages: VecDeque<MadePage>,
 }
@@ -86,16 +103,38 @@ impl Events {
             return;
         }
         let mut ring = self.ring.lock();
-        for event in changes.drain(..) {
+        let is_large = changes.iter().map(Event::bytes).sum::<usize>() > REVISION_BYTES_MAX;
+        for mut event in changes.drain(..) {
+            if is_large && !ring.with_previous.iter().any(|view| KeyRange::any_contains(&view.ranges, event.key())) {
+                event.drop_previous();
+            }
             ring.last = event.revision;
+            ring.untold_bytes += event.bytes();
             ring.watchers.notify(event.key(), event.revision);
             ring.history.push(event);
         }
         while ring.history.bytes() > KEPT_BYTES_MAX
+            && ring.history.oldest() < Some(ring.last)
             && let Some(oldest) = ring.history.pop()
         {
             ring.complete_after = oldest;
         }
+        if ring.untold_bytes >= PROGRESS_BYTES {
+            ring.untold_bytes = 0;
+            self.progress.send_replace(());
+            self.scans.end_before(ring.complete_after);
+        }
+    }
+
+    /// Changes whenever a good part of the kept changes has been replaced.
+    pub(crate) fn progress(&self) -> watch::Receiver<()> {
+        self.progress.subscribe()
+    }
+
+    /// Waits until there is room for another scan of all keys. The returned function begins it, given the store and its
+    /// revision.
+    pub(crate) async fn scan(&self) -> RpcResult<impl FnOnce(&Store, u64) -> Scan> {
+        self.scans.admit().await
     }
 
     /// Forgets all changes, because the state was replaced by that of `revision`.
@@ -108,6 +147,7 @@ impl Events {
             ring.complete_after = 0;
         }
         ring.watchers.tell_all();
+        self.scans.end_before(revision);
     }
 
     /// Watches what `view` shows, after a revision.
@@ -119,7 +159,11 @@ impl Events {
         let mut ring = self.ring.lock();
         ring.check(after)?;
         ring.watchers.add(&view.ranges, &inbox);
-        Ok(Watcher { events: self.clone(), view: view.into(), inbox })
+        let view = Arc::new(view);
+        if view.previous {
+            ring.with_previous.push(view.clone());
+        }
+        Ok(Watcher { events: self.clone(), view, inbox })
     }
 
     /// Fails if the changes after a revision are no longer all there.
@@ -133,17 +177,16 @@ impl Events {
 
 impl Ring {
     fn check(&self, revision: u64) -> RpcResult<()> {
-        let oldest = self.complete_after;
-        if revision >= oldest {
-            return Ok(());
-        }
-        let message = format!(
-            "the changes after revision {revision} are gone; those after {oldest} are still there: begin again with \
-             `initial`"
-        );
-        let error = RpcError::new(Code::OutOfRange, message);
-        Err(error.with_detail(serde_json::json!({ "oldest": oldest })))
+        if revision >= self.complete_after { Ok(()) } else { Err(gone(revision, self.complete_after)) }
     }
+}
+
+fn gone(revision: u64, oldest: u64) -> RpcError {
+    let message = format!(
+        "the changes after revision {revision} are gone; those after {oldest} are still there: begin again with \
+         `initial`"
+    );
+    RpcError::new(Code::OutOfRange, message).with_detail(serde_json::json!({ "oldest": oldest }))
 }
 
 impl Watcher {
@@ -163,7 +206,7 @@ impl Watcher {
             Some(first) => {
                 // Changes of other keys may be gone; this one must be there.
                 ring.check(first - 1)?;
-                ring.page(view, first)
+                ring.page(view, first)?
             }
             None => None,
         };
@@ -184,12 +227,14 @@ impl View {
 
 impl Ring {
     /// The page that begins with the first change since `first` that `view` shows, if there is one.
-    fn page(&mut self, view: &Arc<View>, first: u64) -> Option<Page> {
-        let first = self.history.since(first).find(|event| view.shows(event))?.revision;
+    fn page(&mut self, view: &Arc<View>, first: u64) -> RpcResult<Option<Page>> {
+        let Some(Event { revision: first, .. }) = self.history.since(first).find(|event| view.shows(event)) else {
+            return Ok(None);
+        };
         let made =
             self.pages.iter().find(|made| made.first == first && (Arc::ptr_eq(&made.view, view) || made.view == *view));
         if let Some(MadePage { page, .. }) = made {
-            return Some(page.clone());
+            return Ok(Some(page.clone()));
         }
         let watchers = self.watchers.count(&view.ranges);
         let (mut changes, mut bytes) = (Vec::new(), 0);
@@ -203,6 +248,9 @@ impl Ring {
             }
             page.revision = event.revision;
             if view.shows(&event) {
+                if view.previous && event.lacks_previous() {
+                    return Err(gone(first - 1, event.revision));
+                }
                 bytes += event.bytes();
                 changes.push(event.change(view.previous));
             }
@@ -212,13 +260,17 @@ impl Ring {
             self.pages.truncate(SHARED_PAGES_MAX - 1);
             self.pages.push_front(MadePage { first, view: view.clone(), page: page.clone() });
         }
-        Some(page)
+        Ok(Some(page))
     }
 }
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.events.ring.lock().watchers.remove(&self.view.ranges, &self.inbox);
+        let mut ring = self.events.ring.lock();
+        ring.watchers.remove(&self.view.ranges, &self.inbox);
+        if self.view.previous {
+            ring.with_previous.retain(|view| !Arc::ptr_eq(view, &self.view));
+        }
     }
 }
 
@@ -281,6 +333,30 @@ mod tests {
             let page = watcher.next_page().unwrap();
             assert_eq!((page.changes.len(), page.changes[0].revision, page.revision), (1, 3, 3));
         }
+    }
+
+    #[test]
+    fn a_revision_larger_than_the_history_reaches_every_current_watcher() {
+        let events = Arc::new(Events::default());
+        let with_previous = |key| View { previous: true, ..only(KeyRange::only(key)) };
+        let views = [only(KeyRange::only("small")), View::default(), with_previous("big/0")];
+        let [small, all, one] = views.map(|view| events.watch(view, 0).unwrap());
+        let put = |revision| Event::new(revision, "small", revision, [Some("v"), None]);
+        let old = "v".repeat(KEPT_BYTES_MAX / 5);
+        let removed = (0..7).map(|key| Event::new(2, &format!("big/{key}"), 0, [None, Some(&old)]));
+        events.add(&mut vec![put(1)]);
+        events.add(&mut removed.chain([put(2)]).collect());
+        events.add(&mut vec![put(3)]);
+        assert!(small.next_page().unwrap().changes.iter().map(|change| change.revision).eq(1..=3));
+        assert_eq!(all.next_page().unwrap().changes.len(), 10);
+        assert!(one.next_page().unwrap().changes[0].previous.as_ref() == Some(&old));
+        // A later watcher is told that the values are gone, and not that the keys had none.
+        let late = events.watch(with_previous("big/1"), 0).unwrap();
+        assert_eq!(late.next_page().unwrap_err().details()[0]["oldest"], 2);
+
+        let everything = events.watch(View { previous: true, ..View::default() }, 3).unwrap();
+        events.add(&mut (0..7).map(|key| Event::new(4, &format!("big/{key}"), 0, [None, Some(&old)])).collect());
+        assert_eq!(everything.next_page().unwrap().changes.iter().filter(|it| it.previous.is_some()).count(), 7);
     }
 
     #[test]

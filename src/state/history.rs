@@ -26,7 +26,15 @@ pub(super) struct Event<Text = String> {
     text: Text,
     key_bytes: u32,
     value_bytes: u32,
-    has_previous: bool,
+    previous: Previous,
+}
+
+/// What has become of the value before a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Previous {
+    Absent,
+    Kept,
+    Dropped,
 }
 
 /// Where a text is.
@@ -84,6 +92,11 @@ impl History {
         Some(revision)
     }
 
+    /// The revision of the oldest change.
+    pub(super) fn oldest(&self) -> Option<u64> {
+        self.events.front().map(|event| event.revision)
+    }
+
     /// The changes from a revision on.
     pub(super) fn since(&self, revision: u64) -> impl Iterator<Item = Event<&str>> {
         let first = self.events.partition_point(|event| event.revision < revision);
@@ -105,14 +118,28 @@ impl Event {
         let value = value.unwrap_or_default();
         let [key_bytes, value_bytes] = [key, value].map(|text| text.len() as u32);
         let text = [key, value, previous.unwrap_or_default()].concat();
-        Self { revision, version, text, key_bytes, value_bytes, has_previous: previous.is_some() }
+        let previous = if previous.is_some() { Previous::Kept } else { Previous::Absent };
+        Self { revision, version, text, key_bytes, value_bytes, previous }
+    }
+
+    /// Frees the value before the change.
+    pub(super) fn drop_previous(&mut self) {
+        if self.previous == Previous::Kept {
+            self.previous = Previous::Dropped;
+            self.text.truncate((self.key_bytes + self.value_bytes) as usize);
+            self.text.shrink_to_fit();
+        }
     }
 }
 
 impl<Text> Event<Text> {
     fn with_text<Other>(&self, text: Other) -> Event<Other> {
-        let Self { revision, version, key_bytes, value_bytes, has_previous, .. } = *self;
-        Event { revision, version, text, key_bytes, value_bytes, has_previous }
+        let Self { revision, version, key_bytes, value_bytes, previous, .. } = *self;
+        Event { revision, version, text, key_bytes, value_bytes, previous }
+    }
+
+    pub(super) fn lacks_previous(&self) -> bool {
+        self.previous == Previous::Dropped
     }
 }
 
@@ -134,7 +161,7 @@ impl<Text: AsRef<str>> Event<Text> {
             key: self.key().to_owned(),
             value: (self.version > 0).then(|| value.to_owned()),
             version: self.version,
-            previous: (with_previous && self.has_previous).then(|| previous.to_owned()),
+            previous: (with_previous && self.previous == Previous::Kept).then(|| previous.to_owned()),
         }
     }
 }

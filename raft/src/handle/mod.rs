@@ -55,6 +55,7 @@ pub struct RaftHandle {
     reporter: Arc<Reporter>,
     transport: Arc<dyn PeerTransport>,
     id: NodeId,
+    election_timeout: Duration,
     pub(crate) membership: watch::Receiver<Arc<KnownMembership>>,
     service: Arc<RaftService>,
     contacts: Arc<Contacts>,
@@ -109,7 +110,7 @@ impl RaftHandle {
             config.log_cache_bytes = usize::MAX;
         }
         let core = Core::new(config, restored, Time(0));
-        let id = core.id();
+        let (id, election_timeout) = (core.id(), core.config().election_timeout);
         let contacts = Arc::new(Contacts::default());
         let (inbox, driver_end) = Inbox::new();
         let (apply_stream, applied) = mpsc::channel(APPLY_BATCHES_MAX);
@@ -162,6 +163,7 @@ impl RaftHandle {
             reporter,
             transport,
             id,
+            election_timeout,
             membership,
             service,
             contacts,
@@ -176,6 +178,11 @@ impl RaftHandle {
     /// The id of this node.
     pub fn id(&self) -> NodeId {
         self.id
+    }
+
+    /// The shortest election timeout, as it is configured.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.election_timeout
     }
 
     /// The name of its cluster.

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
+use traitwire::RpcError;
 
+use super::currency::Currency;
 use super::others::Others;
 use crate::rsm::{RawStateMachine, RsmHandle, StateMachine, deadline, undecodable};
 use crate::rules;
@@ -20,6 +22,7 @@ const LEADER_PAUSE: Duration = Duration::from_millis(20);
 pub struct LeaderClient<M> {
     rsm: Arc<RsmHandle<M>>,
     others: Arc<Others>,
+    currency: Arc<Currency>,
 }
 
 /// How to reach the leader.
@@ -32,7 +35,7 @@ pub enum Leader<M> {
 
 impl<M> Clone for LeaderClient<M> {
     fn clone(&self) -> Self {
-        Self { rsm: self.rsm.clone(), others: self.others.clone() }
+        Self { rsm: self.rsm.clone(), others: self.others.clone(), currency: self.currency.clone() }
     }
 }
 
@@ -52,8 +55,8 @@ impl<M> fmt::Debug for Leader<M> {
 }
 
 impl<M: RawStateMachine> LeaderClient<M> {
-    pub(super) fn new(rsm: Arc<RsmHandle<M>>, others: Arc<Others>) -> Self {
-        Self { rsm, others }
+    pub(super) fn new(rsm: Arc<RsmHandle<M>>, others: Arc<Others>, currency: Arc<Currency>) -> Self {
+        Self { rsm, others, currency }
     }
 
     /// Calls the leader. Repeats the call while it has certainly had no effect: this node cannot know whether the
@@ -110,6 +113,13 @@ impl<M: RawStateMachine> LeaderClient<M> {
             return Ok(());
         }
         Err(ReplyErr::NoAnswer { message: "this node is behind the leader".into(), submitted: false, cause: None })
+    }
+
+    /// Completes once this node cannot vouch for its state: it is stopping, has left its cluster, has known no leader
+    /// for five election timeouts, or is 5 s behind. End streams of the state with the returned `unavailable`, so that
+    /// their callers continue at another node.
+    pub async fn outdated(&self) -> RpcError {
+        RpcError::unavailable(self.currency.outdated(&self.rsm).await).not_executed()
     }
 
     /// The leader, as far as this node knows.

@@ -39,7 +39,7 @@ pub(super) fn register<M: RawStateMachine>(parts: &Arc<Parts<M>>, registry: &mut
     });
     gauge("proposals_pending", "Commands that wait for their replies", |parts| count(parts.rsm.waiting() as u64));
     gauge("behind_seconds", "For how long the node has lacked entries that its leader had committed", |parts| {
-        parts.lag.behind(Instant::now(), parts.rsm.applied_index()).as_secs_f64()
+        parts.currency.lag.behind(Instant::now(), parts.rsm.applied_index()).as_secs_f64()
     });
     gauge("disk_full", "Whether writes are refused because the disk is full", |parts| {
         truth(parts.status().disk == DiskSpace::Full)

@@ -6,23 +6,25 @@
 
 mod backup_service;
 mod backups;
+mod currency;
 mod leader;
 mod members;
 mod metrics;
 mod monitor;
+mod observations;
 mod others;
 mod server;
 mod service;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::task::AbortHandle;
 use traitwire::{RpcClient, Services};
 
+use self::currency::Currency;
 use self::members::MemberService;
-use self::monitor::{Lag, Monitor};
+use self::monitor::Monitor;
 use self::others::Others;
 use self::service::NodeService;
 use crate::FatalError;
@@ -83,9 +85,8 @@ pub struct Node<M>(Arc<Parts<M>>);
 struct Parts<M> {
     rsm: Arc<RsmHandle<M>>,
     others: Arc<Others>,
-    lag: Arc<Lag>,
+    currency: Arc<Currency>,
     monitor: AbortHandle,
-    is_stopping: AtomicBool,
 }
 
 impl<M> Clone for Node<M> {
@@ -126,10 +127,10 @@ impl<M: RawStateMachine> Node<M> {
 
     fn new(rsm: Arc<RsmHandle<M>>, others: Others) -> Self {
         let others = Arc::new(others.in_cluster(rsm.raft().profile().identity.clone()));
-        let lag = Arc::new(Lag::new());
-        let monitor = Monitor::new(rsm.clone(), others.clone(), lag.clone());
+        let currency = Arc::new(Currency::new());
+        let monitor = Monitor::new(rsm.clone(), others.clone(), currency.clone());
         let monitor = tokio::spawn(monitor.run()).abort_handle();
-        Self(Arc::new(Parts { rsm, others, lag, monitor, is_stopping: AtomicBool::new(false) }))
+        Self(Arc::new(Parts { rsm, others, currency, monitor }))
     }
 
     /// The services of the node: those for its peers, for clients of the cluster and for operators.
@@ -152,7 +153,7 @@ impl<M: RawStateMachine> Node<M> {
 
     /// Calls the leader of the cluster, wherever it is.
     pub fn leader(&self) -> LeaderClient<M> {
-        LeaderClient::new(self.0.rsm.clone(), self.0.others.clone())
+        LeaderClient::new(self.0.rsm.clone(), self.0.others.clone(), self.0.currency.clone())
     }
 
     /// The state machine of this node.
@@ -167,7 +168,7 @@ impl<M: RawStateMachine> Node<M> {
 
     /// Stops the node. A leader hands the leadership over first.
     pub async fn stop(&self) {
-        self.0.is_stopping.store(true, Ordering::Relaxed);
+        self.0.currency.begin_to_stop();
         self.0.monitor.abort();
         if !self.0.others.is_empty() {
             self.0.rsm.raft().transfer(None).await;

@@ -2,7 +2,6 @@
 //! a leader.
 
 mod commands;
-mod observations;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +11,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use traitwire::RpcError;
 use traitwire::log::Excerpt;
 
-pub(super) use self::observations::Lag;
-use self::observations::{ContactChange, PeerContact, Quorum, QuorumChange};
+use super::currency::Currency;
+use super::observations::{ContactChange, PeerContact, Quorum, QuorumChange};
 use super::others::Others;
 use crate::rsm::{RawStateMachine, RsmHandle};
 use crate::services::raft::{Index, Membership, NodeId};
@@ -44,7 +43,7 @@ pub(super) struct Monitor<M> {
     /// The index of the membership that was logged last.
     logged_index: Index,
     quorum: Quorum,
-    lag: Arc<Lag>,
+    currency: Arc<Currency>,
     /// When this node asks for the commands of the voters, if it leads.
     asks_at: Instant,
     /// When this node may note the time again, if it leads.
@@ -52,7 +51,7 @@ pub(super) struct Monitor<M> {
 }
 
 impl<M: RawStateMachine> Monitor<M> {
-    pub(super) fn new(rsm: Arc<RsmHandle<M>>, others: Arc<Others>, lag: Arc<Lag>) -> Self {
+    pub(super) fn new(rsm: Arc<RsmHandle<M>>, others: Arc<Others>, currency: Arc<Currency>) -> Self {
         let now = Instant::now();
         let quorum = Quorum::new(now);
         Self {
@@ -63,7 +62,7 @@ impl<M: RawStateMachine> Monitor<M> {
             voters: 0,
             logged_index: 0,
             quorum,
-            lag,
+            currency,
             asks_at: now,
             notes_at: now,
         }
@@ -89,9 +88,9 @@ impl<M: RawStateMachine> Monitor<M> {
             let now = Instant::now();
             let status = self.rsm.raft().status();
             let applied = self.rsm.applied_index();
-            self.lag.note(now, status.leader_commit_index, applied);
+            self.currency.lag.note(now, status.leader_commit_index, applied);
             // The start must end even if nobody asks whether the node is ready.
-            self.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
+            self.currency.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
             self.observe_peers(now);
             if status.leader.is_some() {
                 self.rsm.raft().problems().resolve(ProblemKind::Refused);
@@ -116,6 +115,7 @@ impl<M: RawStateMachine> Monitor<M> {
             if let Some(change) = self.quorum.observe(now, is_led) {
                 self.log_quorum(change, status.term, status.leader);
             }
+            self.currency.observe(&self.rsm, self.quorum.missing_for(now));
         }
     }
 

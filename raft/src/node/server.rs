@@ -1,10 +1,8 @@
 //! The HTTP server of a node: what it offers besides the services.
 
 use std::io;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::Instant;
 use traitwire::{AllowedHost, HttpServer, Listener, Probe, Services};
 
 use super::{Node, Parts, metrics, service};
@@ -14,9 +12,6 @@ use crate::{Caller, RequireCaller};
 
 /// A disk that takes this long for one batch hangs: `/livez` fails.
 const DISK_HANGS_AFTER: Duration = Duration::from_secs(10);
-
-/// A node that lacks what the leader had committed this long ago is too far behind: `/readyz` fails.
-const BEHIND_MAX: Duration = Duration::from_secs(5);
 
 impl<M: RawStateMachine> Node<M> {
     /// An HTTP server for `services`, which are [`Node::services`] and any others.
@@ -113,16 +108,11 @@ impl<M: RawStateMachine> Parts<M> {
     /// Checks that the node has replayed its log, and has applied everything that was committed a while ago.
     fn check_log(&self) -> Result<(), String> {
         let (status, applied) = (self.rsm.raft().status(), self.rsm.applied_index());
-        let left = self.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
+        let left = self.currency.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
         if left > 0 {
             return Err(format!("the node is starting, and has {left} entries left to apply"));
         }
-        let behind = self.lag.behind(Instant::now(), applied);
-        if behind < BEHIND_MAX {
-            return Ok(());
-        }
-        let entries = status.leader_commit_index.saturating_sub(applied);
-        Err(format!("{entries} entries behind the leader, for {} s", behind.as_secs()))
+        self.currency.check_lag(&self.rsm)
     }
 
     fn check_member(&self) -> Result<(), String> {
@@ -130,9 +120,6 @@ impl<M: RawStateMachine> Parts<M> {
     }
 
     fn check_shutdown(&self) -> Result<(), String> {
-        match self.is_stopping.load(Ordering::Relaxed) {
-            true => Err("the node is stopping".to_owned()),
-            false => Ok(()),
-        }
+        self.currency.check_running()
     }
 }

@@ -185,12 +185,10 @@ impl<M: RawStateMachine> Applier<M> {
             }
             None => (Box::new(io::Cursor::new(self.initial.bytes().map_err(failed)?)), None),
         };
-        let (replica, progress) = (self.replica.clone(), self.progress.clone());
-        let restore = move || {
-            let mut replica = locked(&replica);
-            progress.set_rebuilding(true);
-            replica.restore((index, term), io::BufReader::new(state))
-        };
+        // First, so that no reader on this thread waits for the lock.
+        self.progress.set_rebuilding(true);
+        let replica = self.replica.clone();
+        let restore = move || locked(&replica).restore((index, term), io::BufReader::new(state));
         match self.raft.with_disk(restore).await.map_err(io::Error::other).flatten() {
             Ok(()) => {}
             Err(_) if superseded.is_some_and(|superseded| superseded.get()) => return Ok(None),

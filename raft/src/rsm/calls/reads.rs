@@ -42,7 +42,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         for _ in queries {
             tokio::task::coop::consume_budget().await;
         }
-        self.peek(|machine| machine.prefetch(&mut queries.iter().map(|query| query.get())));
+        self.try_peek(|_, machine| machine.prefetch(&mut queries.iter().map(|query| query.get())));
         let (mut outcomes, mut bytes, began) = (Vec::with_capacity(queries.len()), 0, Instant::now());
         for query in queries.iter().map(|query| query.get()) {
             let omits = bytes >= BATCH_REPLY_BYTES || began.elapsed() >= BATCH_TIME || self.large.expects(&query);
@@ -137,8 +137,15 @@ impl<M: RawStateMachine> RsmHandle<M> {
         caught_up && self.raft.problems().own().is_none()
     }
 
-    /// Reads the state of this node, which may be behind. After a command has panicked, it may contain a part of that
-    /// command until the node has rebuilt it.
+    /// Reads the state of this node, which may be behind. Returns `None` at once while the node restores a snapshot, or
+    /// rebuilds its state after a panic.
+    pub fn try_peek<T>(&self, look: impl FnOnce(&ApplyContext, &M) -> T) -> Option<T> {
+        self.whole().map(|replica| look(&replica.context(), &replica.machine))
+    }
+
+    /// Reads the state of this node, which may be behind. This blocks the thread while the node restores a snapshot.
+    /// After a command has panicked, the state may contain a part of that command until the node has rebuilt it.
+    /// [`RsmHandle::try_peek`] avoids both.
     pub fn peek<T>(&self, look: impl FnOnce(&M) -> T) -> T {
         self.peek_at(|_, machine| look(machine))
     }

@@ -30,7 +30,7 @@ const NO_LEADER_REPEAT: Duration = Duration::from_secs(60);
 const STARTED_WITHIN_ENTRIES: u64 = 1_000;
 
 /// How long the node has been behind its leader.
-pub(in super::super) struct Lag(Mutex<Mark>);
+pub(super) struct Lag(Mutex<Mark>);
 
 /// A position that was committed when it was noted.
 struct Mark {
@@ -40,7 +40,7 @@ struct Mark {
 }
 
 impl Lag {
-    pub(in super::super) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self(Mutex::new(Mark { index: 0, at: Instant::now(), has_started: false }))
     }
 
@@ -55,7 +55,7 @@ impl Lag {
 
     /// How many entries the node has yet to apply before its start is finished; 0 ever after. `newest` is the last
     /// entry that it has or knows of. Without a leader, it cannot know of all.
-    pub(in super::super) fn left_of_start(&self, newest: Index, applied: Index, knows_leader: bool) -> u64 {
+    pub(super) fn left_of_start(&self, newest: Index, applied: Index, knows_leader: bool) -> u64 {
         let (mut mark, left) = (self.0.lock(), newest.saturating_sub(applied));
         let is_near = left <= STARTED_WITHIN_ENTRIES;
         mark.has_started |= is_near && knows_leader;
@@ -63,7 +63,7 @@ impl Lag {
     }
 
     /// How long ago the marked position was committed, if the node has yet to apply it.
-    pub(in super::super) fn behind(&self, now: Instant, applied: Index) -> Duration {
+    pub(super) fn behind(&self, now: Instant, applied: Index) -> Duration {
         let mark = self.0.lock();
         if applied < mark.index { now.saturating_duration_since(mark.at) } else { Duration::ZERO }
     }
@@ -172,6 +172,11 @@ pub(super) enum QuorumChange {
 impl Quorum {
     pub(super) fn new(now: Instant) -> Self {
         Self { missing: Some(now), logged: None }
+    }
+
+    /// For how long there has been no leader.
+    pub(super) fn missing_for(&self, now: Instant) -> Duration {
+        self.missing.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
     /// Takes in whether there is a leader. Returns what is to be reported, if anything.

@@ -1,0 +1,93 @@
+//! Frozen copies of all keys, which watchers read at their own pace.
+//!
+//! A copy keeps the values alive that are overwritten meanwhile. So there are few copies, and one is taken from its
+//! reader once the changes after it are no longer kept: that watcher could not continue anyway.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use traitwire::sync::Mutex;
+use traitwire::{Code, RpcError, RpcResult};
+
+use crate::store::{FrozenPart, Store};
+
+/// The greatest number of copies.
+const SCANS_MAX: usize = 32;
+
+/// How long a further watcher waits for one of them to end.
+const SCAN_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The parts that are not read yet. `None` once they were taken from their reader.
+type Unread = Mutex<Option<(Box<dyn Iterator<Item = FrozenPart> + Send>, OwnedSemaphorePermit)>>;
+
+pub(super) struct Scans {
+    places: Arc<Semaphore>,
+    /// Each copy with its revision.
+    open: Mutex<Vec<(u64, Weak<Unread>)>>,
+}
+
+/// The reader's end of a copy.
+pub(crate) struct Scan(Arc<Unread>);
+
+impl Default for Scans {
+    fn default() -> Self {
+        Self { places: Arc::new(Semaphore::new(SCANS_MAX)), open: Mutex::default() }
+    }
+}
+
+impl Scans {
+    /// Waits for a place. The returned function freezes a store at its revision.
+    pub(super) async fn admit(&self) -> RpcResult<impl FnOnce(&Store, u64) -> Scan> {
+        let Ok(Ok(place)) = tokio::time::timeout(SCAN_WAIT_MAX, self.places.clone().acquire_owned()).await else {
+            let message = format!("{SCANS_MAX} watchers are reading the current keys, the limit of a node");
+            return Err(RpcError::unavailable(message).not_executed());
+        };
+        Ok(move |store: &Store, revision| {
+            let unread: Arc<Unread> = Arc::new(Mutex::new(Some((Box::new(store.freeze()), place))));
+            let mut open = self.open.lock();
+            open.retain(|(_, unread)| unread.strong_count() > 0);
+            open.push((revision, Arc::downgrade(&unread)));
+            Scan(unread)
+        })
+    }
+
+    /// Frees the copies of earlier revisions.
+    pub(super) fn end_before(&self, revision: u64) {
+        for (_, unread) in self.open.lock().extract_if(.., |(frozen_at, _)| *frozen_at < revision) {
+            drop(unread.upgrade().and_then(|unread| unread.lock().take()));
+        }
+    }
+}
+
+impl Scan {
+    /// The next part of the keys.
+    pub(crate) fn next_part(&self) -> RpcResult<Option<FrozenPart>> {
+        let overtaken = || {
+            let message = "the keys have changed faster than they were read: begin again with `initial`";
+            RpcError::new(Code::OutOfRange, message)
+        };
+        self.0.lock().as_mut().map(|(parts, _)| parts.next()).ok_or_else(overtaken)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn copies_are_few_and_overtaken_ones_make_room() {
+        let (scans, store) = (Scans::default(), Store::new());
+        let mut open = Vec::new();
+        for revision in 0..SCANS_MAX as u64 {
+            open.push(scans.admit().await.unwrap()(&store, revision));
+        }
+        assert_eq!(scans.admit().await.err().map(|error| error.code()), Some(Code::Unavailable));
+        scans.end_before(2);
+        assert_eq!(scans.places.available_permits(), 2, "their readers still hold them");
+        let codes = open.iter().take(3).map(|scan| scan.next_part().err().map(|error| error.code()));
+        assert!(codes.eq([Some(Code::OutOfRange), Some(Code::OutOfRange), None]));
+        drop(open);
+        assert_eq!(scans.places.available_permits(), SCANS_MAX);
+    }
+}
