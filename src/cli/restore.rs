@@ -20,7 +20,8 @@ use super::output::print_line;
 /// --data DIR`; it forms a cluster of one node with all keys of the backup. Add more nodes with `traitwire member add`;
 /// they start with empty folders.
 ///
-/// The cluster has a new id, so that it cannot mix with the cluster that the backup came from.
+/// The cluster has a new id, so that it cannot mix with the cluster that the backup came from. Its revisions,
+/// and with them the tokens of locks and the numbers of leases, continue far above those of the old cluster.
 ///
 /// If the restore is interrupted, run it again before you start the node.
 ///
@@ -76,7 +77,8 @@ impl Restore {
                 "id": self.id,
                 "cluster": cluster,
                 "cluster_id": cluster_id,
-                "revision": snapshot.last_index,
+                "revision": header.revision,
+                "continues_after": snapshot.last_index,
                 "from_cluster": header.cluster,
                 "from_cluster_id": header.membership.cluster_id,
             }))?;

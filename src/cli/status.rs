@@ -113,9 +113,11 @@ impl Status {
 
     fn print(&self, answers: &Answers) -> Result<(), Failure> {
         let newest = nodes(answers).map(|status| status.last_log_index).max();
+        let widths = Widths::new(answers, newest);
+        let Widths { index: width, lag: lag_width } = widths;
         if !self.json {
             print_line(format_args!(
-                "{:<4}{:<12}{:>6}{:>8}{:>10}{:>10}{:>6}  url",
+                "{:<4}{:<12}{:>6}{:>8}{:>width$}{:>width$}{:>lag_width$}  url",
                 "id", "role", "term", "leader", "commit", "applied", "lag"
             ))?;
         }
@@ -131,16 +133,16 @@ impl Status {
                     print_line(line)?;
                 }
                 Ok(Answer::Node(status, _)) => {
-                    print_line(format_args!("{}{url}{}", row(status, newest), warning(status)))?;
+                    print_line(format_args!("{}{url}{}", row(status, newest, widths), warning(status)))?;
                 }
                 Ok(Answer::Memory) if self.json => print_line(json!({ "url": url, "role": "memory" }))?,
-                Ok(Answer::Memory) => print_line(format_args!("{:<4}{:<52}  {url}", "-", "memory"))?,
+                Ok(Answer::Memory) => print_line(format_args!("{:<4}{:<2$}  {url}", "-", "memory", widths.row() - 4))?,
                 Err(error) if self.json => {
                     let error = json!({ "code": error.code().as_str(), "message": error.message() });
                     print_line(json!({ "url": url, "error": error }))?;
                 }
                 Err(error) => {
-                    print_line(format_args!("{:<56}  {url}: {}", "-", readable(&error.to_string())))?;
+                    print_line(format_args!("{:<2$}  {url}: {}", "-", readable(&error.to_string()), widths.row()))?;
                 }
             }
         }
@@ -212,11 +214,30 @@ fn warning(status: &StatusReply) -> String {
     if problem.is_empty() { states } else { problem }
 }
 
-fn row(status: &StatusReply, newest: Option<u64>) -> String {
+/// The widths of the columns whose numbers can be long.
+#[derive(Clone, Copy)]
+struct Widths {
+    index: usize,
+    lag: usize,
+}
+
+impl Widths {
+    fn new(answers: &Answers, newest: Option<u64>) -> Self {
+        let width = |number: Option<u64>| number.unwrap_or(0).to_string().len() + 1;
+        Self { index: width(newest).max(10), lag: width(nodes(answers).map(|it| lag(it, newest)).max()).max(6) }
+    }
+
+    /// The width of all columns before the URL.
+    fn row(self) -> usize {
+        30 + 2 * self.index + self.lag
+    }
+}
+
+fn row(status: &StatusReply, newest: Option<u64>, Widths { index: width, lag: lag_width }: Widths) -> String {
     let role = format!("{:?}", status.role).to_lowercase();
     let leader = status.leader.map_or("-".to_owned(), |leader| leader.to_string());
     format!(
-        "{:<4}{role:<12}{:>6}{leader:>8}{:>10}{:>10}{:>6}  ",
+        "{:<4}{role:<12}{:>6}{leader:>8}{:>width$}{:>width$}{:>lag_width$}  ",
         status.id,
         status.term,
         status.commit_index,

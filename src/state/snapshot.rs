@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use traitwire::Version;
+use traitwire_raft::backup::REVISION_JUMP_MIN;
 use traitwire_raft::rsm::{Digest, Snapshot};
 
 use super::leases::Leases;
@@ -97,6 +98,13 @@ impl Snapshot for KvState {
         // A set that is made of all keys at once is sorted first, which is faster than inserting them one by one.
         *self = Self { store, names: BTreeSet::from_iter(names), leases, sum, revision, events, changes: Vec::new() };
         Ok(())
+    }
+
+    fn note_restored(&mut self, revision: u64) {
+        // The revisions in between are those of another cluster, whose changes this one never had.
+        if revision.saturating_sub(self.revision) >= REVISION_JUMP_MIN {
+            self.events.restart(revision);
+        }
     }
 
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {

@@ -7,8 +7,10 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use super::error::BackupError;
+use super::jump::first_index;
 use super::reader::Reader;
 use crate::SnapshotReader;
 use crate::core::Op;
@@ -38,7 +40,8 @@ pub struct RestoredNode {
     pub snapshot: SnapshotMeta,
 }
 
-/// Restores a backup of a state machine `M` to a folder.
+/// Restores a backup of a state machine `M` to a folder. Revisions continue far above all that the old cluster can have
+/// reached, as long as the clock of this machine is about right.
 ///
 /// # Errors
 /// If the backup is not intact, or if the folder is not empty or cannot be written. The folder is unchanged then.
@@ -98,8 +101,8 @@ fn restore_into<M: RawStateMachine>(
     let opened = Wal::open_unfinished(disk.clone(), whose, WalConfig::default())?;
     let identity = founder(node.id, node.cluster.clone());
     let header = backup.header();
-    // A snapshot needs an index and a term. The backup of a new cluster has neither.
-    let (last_index, last_term) = (header.revision.max(1), header.term.max(1));
+    // The backup of a new cluster has no term.
+    let (last_index, last_term) = (first_index(header.revision, SystemTime::now()), header.term.max(1));
     let snapshot = SnapshotMeta { last_index, last_term, membership: membership(&identity).into() };
     let snapshots = opened.storage.snapshots();
     if let Err(error) = snapshots.save(&snapshot, backup) {

@@ -5,9 +5,11 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use super::error::BackupError;
 use super::folder::{begin, cluster_id, founder, membership};
+use super::jump::first_index;
 use crate::core::Op;
 use crate::rsm::{RawStateMachine, check_state, replay, runs_command};
 use crate::services::raft::{ClusterId, Index, NodeId, Payload, SnapshotMeta, Term};
@@ -62,7 +64,7 @@ pub fn skip_entry(folder: &Path, index: Index) -> Result<String, BackupError> {
 }
 
 /// Turns a node's folder into a new cluster of one node. Keeps all entries, committed or not. `machine` is a state
-/// machine in its initial state.
+/// machine in its initial state. Revisions jump ahead as after [`restore`](super::restore).
 ///
 /// # Errors
 /// If the folder is in use or damaged, has no log, or has a state that `machine` cannot rebuild.
@@ -85,7 +87,7 @@ pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovere
     // The folder has no snapshot of this index yet. The term need not be new, because the new cluster has no other
     // nodes.
     let snapshot = SnapshotMeta {
-        last_index: last_index + 1,
+        last_index: first_index(last_index, SystemTime::now()),
         last_term: restored.term.max(1),
         membership: membership(&identity).into(),
     };

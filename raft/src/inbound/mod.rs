@@ -31,8 +31,8 @@ use crate::services::raft::{
 /// The greatest credible index. A log with a new entry each nanosecond would take ages to reach it.
 const INDICES: RangeInclusive<Index> = 1..=u64::MAX >> 1;
 
-/// A snapshot may be ahead of the log by this much: 89 years at 100,000 entries a second.
-const INDEX_JUMP_MAX: Index = 1 << 48;
+/// A snapshot may be ahead of the log by this much. The log of a restored cluster begins anywhere below it.
+const INDEX_JUMP_MAX: Index = 1 << 53;
 
 /// A line that another node can cause is logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);

@@ -120,6 +120,11 @@ impl<A: Snapshot, B: Snapshot> Snapshot for Both<A, B> {
         self.1.restore(snapshot)
     }
 
+    fn note_restored(&mut self, revision: u64) {
+        self.0.note_restored(revision);
+        self.1.note_restored(revision);
+    }
+
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
         let mut first = Joined { pieces: snapshot, left: 0, ended: false };
         A::check_snapshot(&mut first)?;

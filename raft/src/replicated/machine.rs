@@ -159,6 +159,10 @@ impl<R: Replicated> Snapshot for Machine<R> {
         self.state.restore(snapshot)
     }
 
+    fn note_restored(&mut self, revision: u64) {
+        self.state.note_restored(revision);
+    }
+
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
         R::State::check_snapshot(snapshot)
     }

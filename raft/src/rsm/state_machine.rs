@@ -116,6 +116,12 @@ pub trait Snapshot: Send + 'static {
     /// If the snapshot cannot be read, or holds a different kind of state. The node then stops.
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()>;
 
+    /// Tells a state that was just restored the revision of its snapshot. In a cluster that begins with a backup, that
+    /// is [far above](crate::backup::REVISION_JUMP_MIN) the revision of the last command.
+    fn note_restored(&mut self, revision: u64) {
+        let _unread = revision;
+    }
+
     /// Checks that [`Snapshot::restore`] will accept a snapshot: a new one before it replaces the log, and one of
     /// another node before it replaces the state. It may read only a part: checksums cover the whole snapshot in any
     /// case.

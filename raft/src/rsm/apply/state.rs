@@ -303,6 +303,7 @@ impl<M: RawStateMachine> Replica<M> {
             self.program.can_run(&head.versions).map_err(invalid)?;
         }
         self.machine.restore(&mut snapshot)?;
+        self.machine.note_restored(index);
         self.first_digest = head.first_digest();
         let Head { time_ms, commands, versions, panics, sessions, .. } = head;
         sessions.replace(&mut self.sessions);
