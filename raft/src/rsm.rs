@@ -227,6 +227,11 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.waiters.len()
     }
 
+    /// Hands the leadership over, if this node has it.
+    pub(crate) async fn hand_over(&self) {
+        self.lead.hand_over().await;
+    }
+
     /// Ends all waits, and stops the node. It saves a snapshot first if its next start would otherwise spend more time
     /// on the log than on loading one.
     pub async fn stop(&self) {

@@ -13,7 +13,7 @@
 
 use super::config::NEAR_WINDOW_APPENDS;
 use super::io::{EntrySpan, Request, Time};
-use super::leader::Leadership;
+use super::leader::{Leadership, quorum_timeout_us};
 use super::node::Node;
 use super::progress::{Carried, ConflictOutcome, Progress, ProgressState, Repeat};
 use super::size::entry_bytes;
@@ -312,11 +312,13 @@ pub(super) fn measure(node: &mut Node, from: NodeId, carried: Option<Carried>) {
     }
 }
 
-/// While much is in flight to a node, its silence does not mean that it is unreachable.
+/// While much is in flight to a node, its silence does not mean that it is unreachable. What is sent to a node that
+/// has been silent for long does not move the beginning of its excuse, or each repetition would renew it.
 pub(super) fn excuse_while_busy(progress: &mut Progress, node: &Node, to: NodeId) {
     let busy_us = node.busy_us(to, progress.inflight().bytes());
     if busy_us > 0 {
-        progress.excuse_until(node.now.after_us(busy_us));
+        let from = node.now.min(progress.answered_at().after_us(quorum_timeout_us(node)));
+        progress.excuse_until(from.after_us(busy_us));
     }
 }
 

@@ -171,7 +171,7 @@ impl<M: RawStateMachine> Node<M> {
         self.0.currency.begin_to_stop();
         self.0.monitor.abort();
         if !self.0.others.is_empty() {
-            self.0.rsm.raft().transfer(None).await;
+            self.0.rsm.hand_over().await;
         }
         self.0.rsm.stop().await;
     }

@@ -3,6 +3,7 @@
 
 mod checks;
 mod poll;
+mod successor;
 mod tally;
 
 use std::collections::BTreeMap;
@@ -52,7 +53,7 @@ impl Lead {
             tokio::select! {
                 biased;
                 _ = status.wait_for(|it| it.role != RaftRole::Leader || it.term != term) => {}
-                () = self.lead(term) => {}
+                _ = async { tokio::join!(self.lead(term), self.make_way_while_behind()) } => {}
             }
         }
     }

@@ -97,7 +97,7 @@ impl Lead {
     /// A leader sends its state to nodes that are behind, so one that differs from the majority makes way.
     async fn hand_over_if_wrong(&self) {
         if self.progress.view().check.is_some_and(|check| check.agreement == Agreement::Differs) {
-            self.raft.transfer(None).await;
+            self.hand_over().await;
         }
     }
 }
