@@ -12,6 +12,7 @@ mod watchers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use traitwire::{KVError, RpcError, RpcResult, Version};
 use traitwire_raft::rsm::{ApplyContext, Digest};
@@ -66,6 +67,11 @@ impl KvState {
     /// Whether a lease has expired at `time_ms` of the log, so that `lease.expire` has something to do.
     pub fn has_due_lease(&self, time_ms: u64) -> bool {
         self.leases.first_due(time_ms).is_some()
+    }
+
+    /// When the next lease ends, by the time of the log.
+    pub(crate) fn next_lease_due(&self) -> Option<Duration> {
+        self.leases.next_due_ms().map(Duration::from_millis)
     }
 
     /// The keys in these ranges, or all keys if there are none. `None` if they have more than `bytes_max`.

@@ -9,6 +9,7 @@ use traitwire::http::HeaderValue;
 use traitwire::{HttpServer, Reading, RpcError};
 use traitwire_raft::node::LeaderClient;
 use traitwire_raft::replicated::Machine;
+use traitwire_raft::rsm::ApplyContext;
 use traitwire_schema::Catalogue;
 
 use super::rsm::{NodeConfig, OpenError, RsmHandle};
@@ -20,6 +21,10 @@ use crate::watch::{ReadState, Watching};
 
 /// How often a leader looks for expired leases.
 const LEASE_CHECK: Duration = Duration::from_millis(50);
+
+/// A failed leader adds at most this part (an eighth) to the time that a lease has left, or [`UNNOTED_MIN`].
+const UNNOTED_PART: u32 = 8;
+const UNNOTED_MIN: Duration = Duration::from_millis(250);
 
 /// How long a node tries to reach the state of the leader before the caller had better ask another node.
 const CATCH_UP_TIME: Duration = Duration::from_millis(500);
@@ -134,14 +139,21 @@ impl ReadState for NodeState {
 
 /// Submits `lease.expire` whenever this node leads and a lease has expired. Other commands end such a lease too, but
 /// there may be none.
+///
+/// The command also notes the time: a new leader continues from the last entry, so the time since then would be added
+/// to every lease.
 async fn end_leases(rsm: Weak<RsmHandle<KvMachine>>) {
     let expire = RawValue::from_string(r#"{"lease.expire":{}}"#.to_owned()).expect("a constant is valid JSON");
     loop {
         tokio::time::sleep(LEASE_CHECK).await;
         let Some(rsm) = rsm.upgrade() else { return };
         let Some(time) = rsm.log_time() else { continue };
-        let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        if rsm.try_peek(|_, machine| machine.state().has_due_lease(time_ms)) == Some(true)
+        let is_due = |cx: &ApplyContext, machine: &KvMachine| {
+            let Some(due) = machine.state().next_lease_due() else { return false };
+            let unnoted_max = (due.saturating_sub(cx.time()) / UNNOTED_PART).max(UNNOTED_MIN);
+            time >= due.min(cx.time() + unnoted_max)
+        };
+        if rsm.try_peek(is_due) == Some(true)
             && let Err(error) = rsm.submit_raw(&expire, None).await
         {
             tracing::debug!(%error, "leases could not be ended yet");

@@ -108,6 +108,11 @@ impl Leases {
         self.due.first().filter(|(due_ms, _)| *due_ms <= now_ms).map(|(_, lease)| *lease)
     }
 
+    /// When the next lease ends.
+    pub(super) fn next_due_ms(&self) -> Option<u64> {
+        self.due.first().map(|(due_ms, _)| *due_ms)
+    }
+
     /// The lease of a key.
     pub(super) fn lease_of(&self, key: &str) -> Option<u64> {
         self.by_key.get(key).copied()

@@ -18,6 +18,7 @@ mod service;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::AbortHandle;
 use traitwire::{RpcClient, Services};
@@ -35,6 +36,13 @@ use crate::services::raft::NodeId;
 use crate::services::rsm::{RsmServer, StatusReply};
 
 pub use self::leader::{Leader, LeaderClient};
+
+/// A leader that stops notes the time in the log if this much has passed since the last entry. Its successor continues
+/// from there.
+const NOTED_TIME_MIN: Duration = Duration::from_millis(100);
+
+/// How long it waits for that entry.
+const NOTE_WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// One node of a replicated state machine.
 ///
@@ -170,6 +178,9 @@ impl<M: RawStateMachine> Node<M> {
     pub async fn stop(&self) {
         self.0.currency.begin_to_stop();
         self.0.monitor.abort();
+        if self.0.rsm.time_since_last_entry().is_some_and(|time| time >= NOTED_TIME_MIN) {
+            let _lost_with_the_majority = tokio::time::timeout(NOTE_WAIT_MAX, self.0.rsm.note_time()).await;
+        }
         if !self.0.others.is_empty() {
             self.0.rsm.hand_over().await;
         }

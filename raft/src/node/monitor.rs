@@ -102,7 +102,6 @@ impl<M: RawStateMachine> Monitor<M> {
                     tokio::spawn(commands::add_known(self.rsm.clone(), self.others.clone()));
                 }
             }
-            // Reading a new leader's clock starts it, so that it does not wait for the first command.
             let is_silent = self.rsm.time_since_last_entry().is_some_and(|time| time >= NOTE_TIME_EVERY);
             if is_silent && now >= self.notes_at {
                 self.notes_at = now + NOTE_TIME_EVERY;

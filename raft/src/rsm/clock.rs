@@ -2,11 +2,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use tokio::time::Instant;
 use traitwire::sync::Mutex;
 
 use crate::services::raft::Term;
+
+/// How often a leader reads its clock at least.
+const TICK: Duration = Duration::from_millis(100);
+
+/// A leader that has not read its clock for this long was paused. It has served nobody, so that time does not count.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The clock of the log, in milliseconds. A leader stamps its entries with it, and continues from the latest stamp that
 /// it has applied.
@@ -22,6 +29,8 @@ struct Reign {
     term: Term,
     began: Instant,
     from_ms: u64,
+    /// When the clock was last read. `None` unless it is read regularly.
+    read_at: Option<Instant>,
 }
 
 impl LogClock {
@@ -46,8 +55,14 @@ impl LogClock {
         let mut reign = self.reign.lock();
         let current = match &mut *reign {
             Some(reign) if reign.term == term => reign,
-            other => other.insert(Reign { term, began: now, from_ms: self.applied_ms() }),
+            other => other.insert(Reign { term, began: now, from_ms: self.applied_ms(), read_at: None }),
         };
+        if let Some(read_at) = &mut current.read_at {
+            let unread = now.saturating_duration_since(std::mem::replace(read_at, now));
+            if unread >= PAUSE_MIN {
+                current.began += unread - TICK;
+            }
+        }
         let passed = now.saturating_duration_since(current.began).as_millis();
         let stamp = current.from_ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX));
         // A new leader may still apply the entries of earlier ones: the time continues from there.
@@ -57,13 +72,33 @@ impl LogClock {
         }
         stamp.max(applied_ms)
     }
+
+    /// Keeps reading the clock of the leader of a term, so that it notices if the process is paused. Never returns.
+    pub(super) async fn tick(&self, term: Term) {
+        loop {
+            self.stamp(term);
+            if let Some(reign) = &mut *self.reign.lock() {
+                reign.read_at.get_or_insert_with(Instant::now);
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_of_a_paused_leader_does_not_count() {
+        let clock = LogClock::default();
+        let _never = tokio::time::timeout(50 * TICK, clock.tick(1)).await;
+        assert_eq!(clock.stamp(1), 5_000, "an idle leader counts");
+        tokio::time::advance(Duration::from_secs(40)).await;
+        assert_eq!(clock.stamp(1), 5_100);
+        tokio::time::advance(3 * TICK).await;
+        assert_eq!(clock.stamp(1), 5_400);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_new_leader_continues_from_the_latest_stamp() {

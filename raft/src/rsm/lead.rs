@@ -53,7 +53,7 @@ impl Lead {
             tokio::select! {
                 biased;
                 _ = status.wait_for(|it| it.role != RaftRole::Leader || it.term != term) => {}
-                _ = async { tokio::join!(self.lead(term), self.make_way_while_behind()) } => {}
+                _ = async { tokio::join!(self.lead(term), self.make_way_while_behind(), self.clock.tick(term)) } => {}
             }
         }
     }
