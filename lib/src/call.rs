@@ -9,6 +9,7 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, header};
 use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
+use crate::layer::wrapped::WrappedLayers;
 use crate::stream::StreamSlot;
 use crate::sync::Mutex;
 
@@ -136,7 +137,7 @@ impl Call {
     /// What the handler needs: its context, and the method and arguments to dispatch.
     pub(crate) fn into_context(self) -> (CallContext, Cow<'static, str>, Bytes) {
         let Self { method, arguments, deadline, headers, extensions, reply_headers, stream, .. } = self;
-        (CallContext { deadline, headers, extensions, reply_headers, stream }, method, arguments)
+        (CallContext { deadline, headers, extensions, reply_headers, stream, wrapped: None }, method, arguments)
     }
 
     /// Whether the caller wants a stream. A transport passes such a call on, as [`RpcClient::forward`] does, and
@@ -211,8 +212,9 @@ pub struct CallContext {
     pub headers: Arc<HeaderMap>,
     /// The extensions of the call as it left the innermost layer; see [`Call::extensions`].
     pub extensions: Arc<Extensions>,
-    reply_headers: Option<ReplyHeaders>,
+    pub(crate) reply_headers: Option<ReplyHeaders>,
     pub(crate) stream: Option<StreamSlot>,
+    pub(crate) wrapped: Option<Arc<WrappedLayers>>,
 }
 
 impl CallContext {
@@ -229,6 +231,10 @@ impl CallContext {
     /// The deadline of the call that this task handles, without a copy of its context.
     pub fn current_deadline() -> Option<Instant> {
         CURRENT.try_with(|context| context.deadline).ok().flatten()
+    }
+
+    pub(crate) fn current_layers() -> Option<Arc<WrappedLayers>> {
+        CURRENT.try_with(|context| context.wrapped.clone()).ok().flatten()
     }
 
     /// The extension of type `T` of the call that this task serves, such as the user whom a layer has recognized.
@@ -321,6 +327,7 @@ impl From<&Call> for CallContext {
             extensions: Arc::clone(&call.extensions),
             reply_headers: call.reply_headers.clone(),
             stream: call.stream.clone(),
+            wrapped: None,
         }
     }
 }

@@ -17,6 +17,7 @@ pub use traitwire_schema::{
 
 pub use crate::dispatch::{to_wire, unknown_method};
 pub use crate::json::text;
+pub use crate::layer::wrapped::WrappedLayers;
 pub use bounds::{
     BoxFuture, Described, DescribedState, FromFailedCall, Method, answer, answer_typed, arguments_schema, ask,
     ask_typed, error_response, error_schema, reply_schema, state_schema, unanswered,

@@ -22,6 +22,7 @@ use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 use crate::call::{Call, CallContext};
 use crate::dispatch::Server;
 use crate::error::{RpcError, RpcResult};
+use crate::layer::wrapped::WrappedLayers;
 use crate::layer::{Endpoint, Layer, Next};
 use crate::log::{Excerpt, LogThrottle};
 
@@ -32,6 +33,8 @@ const PANIC_LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Handler {
     server: Arc<dyn Server>,
     layers: Arc<[Arc<dyn Layer>]>,
+    /// Those that see wrapped calls.
+    wrapped: Arc<[Arc<dyn Layer>]>,
 }
 
 /// What the layers surround. They may have changed the call, and may run it more than once.
@@ -41,6 +44,7 @@ struct ServerEndpoint {
     guard: Arc<dyn Any + Send + Sync>,
     /// Whether any of the methods that were called may change state.
     may_change_state: Arc<AtomicBool>,
+    wrapped: Option<Arc<WrappedLayers>>,
 }
 
 #[async_trait]
@@ -57,14 +61,15 @@ impl Endpoint for ServerEndpoint {
         if is_past(deadline) {
             return Err(too_late(method));
         }
-        let handler = dispatch(Arc::clone(&self.server), call, Arc::clone(&self.guard));
+        let handler = dispatch(Arc::clone(&self.server), call, self.wrapped.clone(), Arc::clone(&self.guard));
         RunningHandler::new(handler, method, deadline).await
     }
 }
 
 impl Handler {
     pub(crate) fn new(server: Arc<dyn Server>, layers: Vec<Arc<dyn Layer>>) -> Self {
-        Self { server, layers: layers.into() }
+        let wrapped = layers.iter().filter(|layer| layer.sees_wrapped_calls()).cloned().collect();
+        Self { server, layers: layers.into(), wrapped }
     }
 
     pub(crate) fn services(&self) -> Vec<&'static ServiceDescriptor> {
@@ -102,7 +107,7 @@ impl Handler {
             return RunningHandler::failed(too_late(method));
         }
         if self.layers.is_empty() {
-            return RunningHandler::new(dispatch(Arc::clone(&self.server), call, guard), method, deadline);
+            return RunningHandler::new(dispatch(Arc::clone(&self.server), call, None, guard), method, deadline);
         }
         let may_change_state = Arc::new(AtomicBool::new(false));
         let handler = self.dispatch_with_layers(call, guard, Arc::clone(&may_change_state));
@@ -120,7 +125,10 @@ impl Handler {
     ) -> BoxFuture<'static, RpcResult<Bytes>> {
         let context = CallContext::from(&call);
         let layers = Arc::clone(&self.layers);
-        let endpoint = ServerEndpoint { server: Arc::clone(&self.server), guard: Arc::new(guard), may_change_state };
+        let wrapped = || WrappedLayers { layers: Arc::clone(&self.wrapped), headers: Arc::clone(&call.headers) };
+        let wrapped = (!self.wrapped.is_empty()).then(|| Arc::new(wrapped()));
+        let endpoint =
+            ServerEndpoint { server: Arc::clone(&self.server), guard: Arc::new(guard), may_change_state, wrapped };
         let running = async move {
             // The block also catches the panic of a layer that has not returned its future yet.
             let layered = async { Next::new(&layers, &endpoint).run(call).await };
@@ -133,8 +141,14 @@ impl Handler {
 }
 
 /// Starts the handler of a call. `guard` is dropped when it has ended.
-fn dispatch<G: Send + 'static>(server: Arc<dyn Server>, call: Call, guard: G) -> BoxFuture<'static, RpcResult<Bytes>> {
-    let (context, method, arguments) = call.into_context();
+fn dispatch<G: Send + 'static>(
+    server: Arc<dyn Server>,
+    call: Call,
+    wrapped: Option<Arc<WrappedLayers>>,
+    guard: G,
+) -> BoxFuture<'static, RpcResult<Bytes>> {
+    let (mut context, method, arguments) = call.into_context();
+    context.wrapped = wrapped;
     let handler = async move {
         // The call is made inside the block, so that a panic before it returns a future is caught as well.
         let dispatched = async { (*server).try_dispatch(&method, arguments).await };

@@ -1,5 +1,7 @@
 //! Layers: what a user puts around every call, on the client or on the server, such as tracing or authentication.
 
+pub(crate) mod wrapped;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -39,6 +41,13 @@ use crate::error::RpcResult;
 pub trait Layer: Send + Sync {
     /// Handles one call.
     async fn call(&self, call: Call, next: Next<'_>) -> RpcResult<Bytes>;
+
+    /// Whether the layer also gets the calls inside others, each under its own name: the commands and queries that a
+    /// cluster client sends to a node as `rsm.submit`, `rsm.query` or a batch of them. A layer that looks only at the
+    /// caller can return `false`. If all do, a node runs each batch as a whole, which is faster.
+    fn sees_wrapped_calls(&self) -> bool {
+        true
+    }
 }
 
 /// What is inside the innermost layer: a transport on the client, a server on the server.

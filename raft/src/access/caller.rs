@@ -69,8 +69,9 @@ impl Caller {
         matches!(Self::from_extensions(extensions, cluster).as_deref(), Some(Self::Node(_)))
     }
 
-    /// The caller of the call that this task serves.
-    pub(crate) fn current(cluster: &str) -> Option<Self> {
+    /// The caller of the call that this task serves, if it has a certificate of this cluster or a layer has recognized
+    /// it.
+    pub fn current(cluster: &str) -> Option<Self> {
         Self::from_extensions(&CallContext::current()?.extensions, cluster).map(Cow::into_owned)
     }
 
@@ -150,6 +151,10 @@ impl Layer for RequireCaller {
     async fn call(&self, call: Call, next: Next<'_>) -> RpcResult<Bytes> {
         self.check(&call)?;
         next.run(call).await
+    }
+
+    fn sees_wrapped_calls(&self) -> bool {
+        false
     }
 }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
-use traitwire::RpcError;
+use traitwire::codegen::WrappedLayers;
+use traitwire::http::HeaderName;
+use traitwire::{Call, CallOptions, RpcError};
 
 use super::currency::Currency;
 use super::others::Others;
@@ -128,7 +130,14 @@ impl<M: RawStateMachine> LeaderClient<M> {
         match raft.status().leader {
             Some(leader) if leader == raft.id() => Some(Leader::Local(self.rsm.clone())),
             leader if raft.problems().misplaced(leader).is_some() => None,
-            Some(leader) => self.others.rsm(leader).map(Leader::Remote),
+            Some(leader) => {
+                let stub = self.others.rsm(leader)?;
+                let options = raft.profile().http.is_none().then(headers_for_layers).flatten();
+                Some(Leader::Remote(match options {
+                    Some(options) => stub.with(options),
+                    None => stub,
+                }))
+            }
             None => None,
         }
     }
@@ -165,6 +174,20 @@ impl<M: StateMachine> LeaderClient<M> {
         let answer = self.query_raw(&query).await?;
         serde_json::from_str(answer.get()).map_err(|error| undecodable(&error, false))
     }
+}
+
+/// The headers of the current call, if layers will judge it again at the leader. Without certificates, the leader cannot
+/// tell a node from a client.
+fn headers_for_layers() -> Option<CallOptions> {
+    let is_ours = |name: &HeaderName| {
+        let prefixes = ["accept", "connect-", "content-", "sec-", "user-agent", "x-traitwire-"];
+        prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
+    };
+    let layers = WrappedLayers::current()?;
+    let theirs = layers.headers().iter().filter(|(name, _)| !is_ours(name));
+    let mut call = Call::new("", "");
+    call.headers = Arc::new(theirs.map(|(name, value)| (name.clone(), value.clone())).collect());
+    CallOptions::from_call(&call)
 }
 
 async fn submit<M: RawStateMachine>(leader: Leader<M>, command: Box<RawValue>) -> Result<Box<RawValue>, ReplyErr> {

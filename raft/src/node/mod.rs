@@ -33,7 +33,7 @@ use crate::rsm::{NodeConfig, OpenError, RawStateMachine, RsmHandle};
 use crate::services::backup::BackupServer;
 use crate::services::member::MembersServer;
 use crate::services::raft::NodeId;
-use crate::services::rsm::{RsmServer, StatusReply};
+use crate::services::rsm::{Rsm, RsmServer, StatusReply};
 
 pub use self::leader::{Leader, LeaderClient};
 
@@ -149,12 +149,21 @@ impl<M: RawStateMachine> Node<M> {
     /// Adds the services of the node to others, which come first in documents.
     #[must_use]
     pub fn mount_on(&self, services: Services) -> Services {
+        self.mount_with(services, |rsm| rsm)
+    }
+
+    /// The same, with something around the `rsm` methods.
+    pub(crate) fn mount_with<S: Rsm + 'static>(
+        &self,
+        services: Services,
+        around: impl FnOnce(Arc<NodeService<M>>) -> Arc<S>,
+    ) -> Services {
         let Parts { rsm, others, .. } = &*self.0;
         let service = Arc::new(NodeService { rsm: rsm.clone(), leader: self.leader(), backups: Arc::default() });
         let members = MemberService { rsm: rsm.clone(), others: others.clone() };
         services
             .mount(rsm.raft().server())
-            .mount(RsmServer::from_arc(service.clone()))
+            .mount(RsmServer::from_arc(around(service.clone())))
             .mount(MembersServer::new(members))
             .mount(BackupServer::from_arc(service))
     }

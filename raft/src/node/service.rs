@@ -15,7 +15,7 @@ use crate::services::rsm::{
 };
 
 /// Serves the state machine and its backups.
-pub(super) struct NodeService<M> {
+pub(crate) struct NodeService<M> {
     pub(super) rsm: Arc<RsmHandle<M>>,
     pub(super) leader: LeaderClient<M>,
     pub(super) backups: Arc<Backups>,

@@ -25,6 +25,13 @@ impl<'a> LoggedCall<'a> {
         RawValue::from_string(member(method, arguments.trim_ascii())).map_err(|error| malformed(&error))
     }
 
+    /// The method and the arguments of a call.
+    pub(super) fn parts(text: &'a str) -> Result<(&'a str, &'a str), InvalidInput> {
+        let call = serde_json::from_str::<Self>(text);
+        let call = call.map_err(|error| InvalidInput(format!("this is not a call: {error}")))?;
+        Ok((call.method, call.arguments.get()))
+    }
+
     /// Passes the method and the arguments of a call to `decode`, which must refuse arguments that are not JSON.
     ///
     /// Usually only `decode` reads the arguments. The whole call is parsed if it has an unusual form, or is refused.
@@ -32,11 +39,9 @@ impl<'a> LoggedCall<'a> {
         text: &'a str,
         decode: impl FnOnce(&'a str, &'a str) -> Result<T, InvalidInput>,
     ) -> Result<T, InvalidInput> {
-        let parse =
-            || serde_json::from_str::<Self>(text).map_err(|error| InvalidInput(format!("this is not a call: {error}")));
         match first_member(text) {
-            Some((method, arguments)) => decode(method, arguments).or_else(|error| parse().and(Err(error))),
-            None => parse().and_then(|call| decode(call.method, call.arguments.get())),
+            Some((method, arguments)) => decode(method, arguments).or_else(|error| Self::parts(text).and(Err(error))),
+            None => Self::parts(text).and_then(|(method, arguments)| decode(method, arguments)),
         }
     }
 }

@@ -85,6 +85,7 @@ mod both;
 mod call;
 mod consistency;
 mod history;
+mod layered;
 mod local;
 mod machine;
 mod replica;

@@ -12,6 +12,7 @@ use traitwire::{
 };
 
 use super::call::{LoggedCall, bytes_of, read_outcome};
+use super::layered::Layered;
 use super::{Consistency, Machine, Replicated, ticket_header};
 use crate::node::{Leader, LeaderClient, Node};
 use crate::rsm::{ApplyContext, NodeConfig, OpenError, RsmHandle};
@@ -97,7 +98,7 @@ impl<R: Replicated> Replica<R> {
         let replica_service: ReplicaService<R> =
             ReplicaService { rsm: self.node.rsm().clone(), leader: self.node.leader() };
         let services = self.beside.iter().cloned().fold(Services::new().mount(replica_service), Services::mount);
-        self.node.mount_on(services)
+        self.node.mount_with(services, |rsm| Arc::new(Layered::<R, _>::new(rsm, self.node.rsm().raft().cluster())))
     }
 
     /// The node below the services: its status and its health.

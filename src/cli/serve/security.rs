@@ -95,4 +95,8 @@ impl Layer for RequireToken {
         let message = "a token is needed, because this node runs with `--client-auth none`: see `traitwire token`";
         Err(RpcError::new(Code::Unauthenticated, message).not_executed())
     }
+
+    fn sees_wrapped_calls(&self) -> bool {
+        false
+    }
 }

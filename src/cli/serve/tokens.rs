@@ -177,6 +177,11 @@ impl Layer for RecognizeTokens {
         }
         next.run(call).await
     }
+
+    /// The rights are checked on everything that a call wraps.
+    fn sees_wrapped_calls(&self) -> bool {
+        false
+    }
 }
 
 #[cfg(test)]

@@ -88,6 +88,10 @@ impl Layer for TraceCalls {
         span.end();
         result
     }
+
+    fn sees_wrapped_calls(&self) -> bool {
+        false
+    }
 }
 
 /// The HTTP client for the collector, which uses the node's runtime.
