@@ -11,7 +11,10 @@ use traitwire::{Bytes, Call, Code, RpcError, RpcResult};
 
 use self::needs::{Access, Needs, needs};
 use crate::services::kv::{KeyRange, no_lease};
-use crate::watch::{ReadState, reaches};
+use crate::watch::{ReadState, catch_up, look, reaches};
+
+/// A transaction becomes an entry of the log even if it only reads. This bounds those of a caller without `write`.
+const READER_COMMAND_BYTES_MAX: usize = 256 << 10;
 
 /// The keys that a caller may read and change, by prefix. An empty prefix stands for all keys.
 ///
@@ -58,6 +61,9 @@ impl Rights {
         if self.write.iter().any(String::is_empty) {
             return Ok(call.arguments.clone());
         }
+        if self.write.is_empty() && !call.is_read_only() && call.arguments.len() > READER_COMMAND_BYTES_MAX {
+            return denied(&format!("send commands of more than {READER_COMMAND_BYTES_MAX} bytes: it may only read"));
+        }
         // The futures are boxed, or every call would keep room for them until its reply.
         let Needs { keys, arguments, is_known } = Box::pin(needs(name, call)).await?;
         if !is_known {
@@ -68,7 +74,9 @@ impl Rights {
                 return denied(&match access {
                     Access::Read => format!("read {}", described(range)),
                     Access::Write => format!("change {}", described(range)),
-                    Access::Lease | Access::Attach(_) => "use leases, because it may not change any key".to_owned(),
+                    Access::Lease | Access::Attach(_) | Access::Revoke(_) => {
+                        "use leases, because it may not change any key".to_owned()
+                    }
                 });
             }
             if let Access::Attach(lease) = *access
@@ -76,15 +84,28 @@ impl Rights {
             {
                 return Err(no_lease(lease));
             }
+            if let Access::Revoke(lease) = *access
+                && !Box::pin(self.may_revoke(node, name, lease)).await?
+            {
+                return denied(&format!("revoke lease {lease}, which has keys that it may not change"));
+            }
         }
         Ok(arguments)
+    }
+
+    /// Whether the caller may change all keys of its lease. It may have lost that right since it wrote them.
+    async fn may_revoke(&self, node: &dyn ReadState, name: &str, lease: u64) -> RpcResult<bool> {
+        catch_up(node).await?;
+        let may_change = |key: &str| self.write.iter().any(|prefix| key.starts_with(prefix));
+        // The store itself refuses the lease of another caller, as one that does not exist.
+        look(node, |_, state| !state.is_lease_of(lease, name) || state.keys_of(lease).all(may_change))
     }
 
     fn allow(&self, access: Access, range: &KeyRange) -> bool {
         let read = match access {
             Access::Read => self.read.as_slice(),
             Access::Write => &[],
-            Access::Lease | Access::Attach(_) => return !self.write.is_empty(),
+            Access::Lease | Access::Attach(_) | Access::Revoke(_) => return !self.write.is_empty(),
         };
         read.iter().chain(&self.write).any(|prefix| is_within(range, prefix))
     }
@@ -263,6 +284,40 @@ mod tests {
                 let checked = rights().check("ada", &Call::new(method, arguments.to_string()), &store).await;
                 let expected = (!is_allowed).then(|| no_lease(lease));
                 assert_eq!(checked.err(), expected, "{method} {arguments}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_lease_is_revoked_only_with_the_right_to_all_its_keys() {
+        let store = SingleKvServer::new();
+        let call = async |method, arguments: Value| {
+            let reply = store.try_dispatch(method, arguments.to_string().into()).await.unwrap();
+            serde_json::from_slice::<Value>(&reply).unwrap()
+        };
+        let lease = call("lease.grant", json!({ "ttl_ms": 600_000, "owner": "ada" })).await["lease"].clone();
+        let revoke = json!({ "lease": lease });
+        for (key, refusal) in [("b/1", None), ("a/1", Some(Code::PermissionDenied))] {
+            call("put", json!({ "key": key, "value": "", "version": 0, "lease": lease })).await;
+            let batched = batch(&[json!({ "lease.revoke": revoke })]);
+            for (method, arguments) in [("lease.revoke", &revoke), ("rsm.submit_batch", &batched)] {
+                let checked = rights().check("ada", &Call::new(method, arguments.to_string()), &store).await;
+                assert_eq!(checked.err().map(|error| error.code()), refusal, "{method} with {key}");
+            }
+        }
+        let other = rights().check("grace", &Call::new("lease.revoke", revoke.to_string()), &store).await;
+        assert!(other.is_ok(), "a refusal would show that the lease exists");
+    }
+
+    #[tokio::test]
+    async fn a_reader_puts_nothing_large_into_the_log() {
+        let (reader, store) = (Rights { read: vec!["a/".to_owned()], write: Vec::new() }, SingleKvServer::new());
+        let read = txn(json!([]), json!([{ "get": { "key": "a/1" } }]), json!([]));
+        for (padding, refusal) in [(0, None), (READER_COMMAND_BYTES_MAX, Some(Code::PermissionDenied))] {
+            let padded = format!("{}{read}", " ".repeat(padding));
+            let submitted = format!(r#"{{"command":{{"txn":{padded}}}}}"#);
+            for call in [Call::new("txn", padded), Call::new("rsm.submit", submitted)] {
+                assert_eq!(reader.check("ada", &call, &store).await.err().map(|error| error.code()), refusal);
             }
         }
     }

@@ -116,6 +116,11 @@ impl KvState {
         self.leases.has(lease) && self.leases.is_of(lease, Some(owner))
     }
 
+    /// The keys of a lease.
+    pub(crate) fn keys_of(&self, lease: u64) -> impl Iterator<Item = &str> {
+        self.leases.keys_of(lease)
+    }
+
     /// Carries out a command, and reports its changes. Expired leases end first, on every node alike.
     fn command<T>(&mut self, cx: &ApplyContext, run: impl FnOnce(&mut Self) -> T) -> T {
         self.end_due_leases(cx);

@@ -76,6 +76,12 @@ pub(crate) async fn reaches(node: &dyn ReadState, revision: u64) -> RpcResult<bo
     Err(RpcError::unavailable(format!("this node has not reached revision {revision}")).not_executed())
 }
 
+/// Waits until a node has every command that was acknowledged before this call.
+pub(crate) async fn catch_up(node: &dyn ReadState) -> RpcResult<()> {
+    let failed = || RpcError::unavailable("this node cannot confirm that it is current").not_executed();
+    node.catch_up().await.then_some(()).ok_or_else(failed)
+}
+
 /// The watching part of a node.
 pub struct Watching<S> {
     node: Arc<S>,
@@ -95,8 +101,7 @@ impl<S: ReadState> Watching<S> {
         match after {
             Some(after) if reaches(&*self.node, after).await? => self.events.check(after),
             Some(after) => Err(future_revision(after, self.node.revision())),
-            None if self.node.catch_up().await => Ok(()),
-            None => Err(RpcError::unavailable("this node cannot confirm that it is current").not_executed()),
+            None => catch_up(&*self.node).await,
         }
     }
 
@@ -198,7 +203,8 @@ async fn progress_is_due(progress: &mut watch::Receiver<()>, reported: Instant) 
     let _either = timeout_at(reported + PROGRESS_TIME, much_has_changed).await;
 }
 
-fn look<T>(node: &dyn ReadState, look: impl FnOnce(u64, &KvState) -> T) -> RpcResult<T> {
+/// Reads the state of a node.
+pub(crate) fn look<T>(node: &dyn ReadState, look: impl FnOnce(u64, &KvState) -> T) -> RpcResult<T> {
     let (mut look, mut seen) = (Some(look), None);
     node.read(&mut |revision, state| seen = look.take().map(|look| look(revision, state)));
     seen.ok_or_else(|| RpcError::internal("the node has no state"))

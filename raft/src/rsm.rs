@@ -67,7 +67,7 @@ use crate::core::ClientRefusal;
 use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, StateCheck, Ticket, VersionsReply};
-use crate::{ApplyStream, FatalError, RaftError, RaftHandle};
+use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
 
 pub(crate) use apply::replay::{check_state, replay, skip_head};
 pub use calls::freeze::Frozen;
@@ -180,7 +180,9 @@ impl<M: RawStateMachine> RsmHandle<M> {
     pub async fn open_session(&self) -> Result<u64, ReplyErr> {
         let context = CallContext::current();
         let client = context.as_ref().and_then(|context| context.headers.get(&traitwire::CLIENT_ID));
-        let owner = client.map_or(0, |client| hash_of(client.as_bytes()) >> 32);
+        // A known caller cannot pose as many, to end the sessions of others.
+        let caller = Caller::current(self.raft.cluster()).map(|caller| hash_of(caller.to_string()));
+        let owner = caller.or(client.map(|client| hash_of(client.as_bytes()))).map_or(0, |hash| hash >> 32);
         // The next ids of `fastrand` can be computed from earlier ones. A keyed hash of them cannot.
         let name = hash_of((self.session_key, fastrand::u64(..)));
         let reply = self.act(name, Some(owner), Action::OpenSession).await?;

@@ -30,6 +30,8 @@ pub(super) enum Access {
     Lease,
     /// Gives a key this lease, which must belong to the caller.
     Attach(u64),
+    /// Removes the keys of this lease.
+    Revoke(u64),
 }
 
 /// What a call needs.
@@ -191,7 +193,7 @@ impl Kv for Notes {
     }
 
     fn revoke_lease(&mut self, _: &ApplyContext, lease: u64, _: Option<String>) -> bool {
-        self.note(Access::Lease, KeyRange::default());
+        self.note(Access::Revoke(lease), KeyRange::default());
         self.arguments = Some(json!({ "lease": lease, "owner": self.owner }).to_string());
         true
     }

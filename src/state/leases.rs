@@ -113,6 +113,10 @@ impl Leases {
         self.due.first().map(|(due_ms, _)| *due_ms)
     }
 
+    pub(super) fn keys_of(&self, lease: u64) -> impl Iterator<Item = &str> {
+        self.by_id.get(&lease).into_iter().flat_map(|lease| &lease.keys).map(|key| &**key)
+    }
+
     /// The lease of a key.
     pub(super) fn lease_of(&self, key: &str) -> Option<u64> {
         self.by_key.get(key).copied()

@@ -11,7 +11,7 @@ use rustls::pki_types::UnixTime;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 
-use super::files::{Certificates, Tls, has_expired};
+use super::files::{Certificates, Tls, expires};
 use crate::log::LogThrottle;
 
 /// Limits the reports about connections that were ended: one caller may have many.
@@ -19,25 +19,27 @@ static ENDED_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(1));
 
 /// A connection of a [`TlsListener`](crate::TlsListener).
 ///
-/// When the certificate files change, the next read or write verifies the caller again. It fails with
-/// [`ErrorKind::PermissionDenied`] if the certificate is no longer accepted.
+/// When the certificate files change, or the certificate of the caller expires, the next read or write verifies the
+/// caller again. It fails with [`ErrorKind::PermissionDenied`] if the certificate is no longer accepted.
 pub struct TlsConnection<S> {
     stream: TlsStream<S>,
     tls: Tls,
     /// The files for which the certificate of the caller was found valid.
     accepted_by: Arc<Certificates>,
+    /// When that certificate expires.
+    expires: Option<UnixTime>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
     pub(super) fn new(stream: TlsStream<S>, tls: Tls, accepted_by: Arc<Certificates>) -> Self {
-        Self { stream, tls, accepted_by }
+        Self { expires: caller_expires(&stream), stream, tls, accepted_by }
     }
 
-    /// Checks the certificate of the caller again if the files have changed: it may have been revoked.
+    /// Checks the certificate of the caller again if it has expired, or if the files have changed and may revoke it.
     fn check(&mut self) -> Result<()> {
         let current = self.tls.current();
         // This runs for every read and write, so the chain is verified only once for each version of the files.
-        if Arc::ptr_eq(&current, &self.accepted_by) {
+        if Arc::ptr_eq(&current, &self.accepted_by) && !is_past(self.expires) {
             return Ok(());
         }
         if let Some(verifier) = &current.callers
@@ -60,12 +62,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
 /// Refuses a caller whose certificate has expired. rustls does not check that when it resumes a session, and each
 /// resumed session can be resumed again.
 pub(super) fn refuse_expired<S>(stream: TlsStream<S>) -> Result<TlsStream<S>> {
-    match stream.get_ref().1.peer_certificates() {
-        Some([certificate, ..]) if has_expired(certificate) => {
-            Err(Error::new(ErrorKind::PermissionDenied, "the certificate of a resumed session has expired"))
-        }
-        Some(_) | None => Ok(stream),
+    if is_past(caller_expires(&stream)) {
+        return Err(Error::new(ErrorKind::PermissionDenied, "the certificate of a resumed session has expired"));
     }
+    Ok(stream)
+}
+
+fn caller_expires<S>(stream: &TlsStream<S>) -> Option<UnixTime> {
+    expires(stream.get_ref().1.peer_certificates()?.first()?)
+}
+
+fn is_past(time: Option<UnixTime>) -> bool {
+    time.is_some_and(|time| time < UnixTime::now())
 }
 
 impl<S> fmt::Debug for TlsConnection<S> {

@@ -320,11 +320,10 @@ fn certified_key(chain: Vec<CertificateDer<'static>>, file: File<'_>) -> Result<
     })
 }
 
-/// Whether a certificate has expired.
+/// When a certificate expires.
 #[cfg(feature = "server")]
-pub(super) fn has_expired(certificate: &CertificateDer<'_>) -> bool {
-    let expires = EndEntityCert::try_from(certificate).ok().and_then(|parsed| expiry(&parsed));
-    expires.is_some_and(|time| time < UnixTime::now())
+pub(super) fn expires(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
+    expiry(&EndEntityCert::try_from(certificate).ok()?)
 }
 
 /// When a certificate expires. Fails if it has expired already, or is not valid yet.
