@@ -215,13 +215,17 @@ impl ServerState {
 
     /// The response to `GET /metrics` with these headers; `None` if the server has no metrics.
     pub(super) fn metrics(&self, headers: &HeaderMap) -> Option<Response<Body>> {
-        let Shared { metrics, connections, streams, unread_replies, limits, .. } = &*self.shared;
+        let Shared { metrics, connections, unread_replies, .. } = &*self.shared;
         let load = Load {
             connections: connections.len(),
-            streams: limits.streams.min(PERMITS_MAX).saturating_sub(streams.available_permits()),
+            streams: self.open_streams(),
             unread_reply_bytes: unread_replies.used(),
         };
         metrics.as_ref().map(|metrics| metrics.response(headers, &load))
+    }
+
+    fn open_streams(&self) -> usize {
+        self.limits().streams.min(PERMITS_MAX).saturating_sub(self.shared.streams.available_permits())
     }
 
     /// Whether null can be the message of a method, or the value of its only parameter: the message has no fields, or

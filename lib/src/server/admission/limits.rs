@@ -57,8 +57,9 @@ settings! {
         percent_per_address: usize = 50,
         /// Open connections. Beyond that, those that have been idle longest are closed to make room. The number of
         /// files that the process may open can lower this limit: see
-        /// [`Limits::reserved_descriptors`](#structfield.reserved_descriptors). 4,096.
-        connections: usize = 4_096,
+        /// [`Limits::reserved_descriptors`](#structfield.reserved_descriptors). Streams leave the last sixteenth to
+        /// calls. 4,608.
+        connections: usize = 4_608,
         /// File descriptors that connections leave to the rest of the process, such as for files and connections to
         /// other servers; at most half of those that the process may open. 128.
         reserved_descriptors: usize = 128,

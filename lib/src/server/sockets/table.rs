@@ -19,6 +19,9 @@ const STALL_MAX: Duration = Duration::from_secs(1);
 /// proportion to all connections, so a flood of new ones must not cause a search for each.
 const EVICTED_PART: usize = 64;
 
+/// Of this many connections, one is reserved for calls without a stream.
+const CONNECTIONS_PER_RESERVED: usize = 16;
+
 /// Up to this many connections of peers are never closed to make room. There is a bound because anybody can claim
 /// to be a peer, unless the server checks that.
 const PROTECTED_PEERS_MAX: usize = 64;
@@ -28,6 +31,8 @@ pub(in crate::server) struct Connections {
     since: Instant,
     open: Mutex<HashMap<u64, Arc<Connection>>>,
     next_id: AtomicU64,
+    /// The limit with which the last connection was added.
+    limit: AtomicUsize,
     /// Notified whenever a connection has closed.
     closed: Notify,
 }
@@ -83,6 +88,7 @@ impl Connections {
             since: Instant::now(),
             open: Mutex::default(),
             next_id: AtomicU64::new(0),
+            limit: AtomicUsize::new(usize::MAX),
             closed: Notify::new(),
         })
     }
@@ -90,6 +96,7 @@ impl Connections {
     /// Adds a connection. If there are `limit` already, some that matter least are closed. Returns `None` if all of
     /// them are in use.
     pub(in crate::server) fn add(self: &Arc<Self>, limit: usize) -> Option<OpenConnection> {
+        self.limit.store(limit, Ordering::Relaxed);
         let mut open = self.open();
         if open.len() >= limit && !evict(&mut open, limit / EVICTED_PART) {
             return None;
@@ -103,6 +110,15 @@ impl Connections {
     /// The number of open connections.
     pub(in crate::server) fn len(&self) -> usize {
         self.open().len()
+    }
+
+    /// Whether another stream leaves enough connections to calls, if this many are open. A connection with a stream is
+    /// never closed to make room.
+    pub(in crate::server) fn has_room_for_stream(&self, streams: usize) -> bool {
+        let limit = self.limit.load(Ordering::Relaxed);
+        // Streams on WebSockets share their connections.
+        let streaming_max = limit - limit / CONNECTIONS_PER_RESERVED;
+        streams < streaming_max || self.len() <= streaming_max
     }
 
     /// Closes some connections that matter least, because file descriptors have run out. Returns whether there were
@@ -346,6 +362,15 @@ mod tests {
     }
 
     #[test]
+    fn streams_leave_connections_to_calls() {
+        let all = Connections::new();
+        let mut open: Vec<_> = (0..60).map(|_| all.add(64).unwrap()).collect();
+        assert!(all.has_room_for_stream(59) && all.has_room_for_stream(4_000), "they may share connections");
+        open.push(all.add(64).unwrap());
+        assert!(all.has_room_for_stream(59) && !all.has_room_for_stream(60));
+    }
+
+    #[test]
     fn claimed_peers_are_protected_up_to_a_bound() {
         let all = Connections::new();
         let open: Vec<_> = (0..=PROTECTED_PEERS_MAX).map(|_| all.add(100).unwrap()).collect();
@@ -374,8 +399,7 @@ mod tests {
     #[test]
     fn stalled_connections_make_room_after_a_while() {
         let since = Instant::now().checked_sub(2 * STALL_MAX).unwrap();
-        let all =
-            Arc::new(Connections { since, open: Mutex::default(), next_id: AtomicU64::new(0), closed: Notify::new() });
+        let all = Arc::new(Connections { since, ..Arc::into_inner(Connections::new()).unwrap() });
         let (stalled, sending) = (all.add(9).unwrap(), all.add(9).unwrap());
         let (_one, _two) = (stalled.connection.begin_request(), sending.connection.begin_request());
         stalled.connection.set_stalled(true);

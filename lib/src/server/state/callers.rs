@@ -109,6 +109,10 @@ impl ServerState {
 
     /// Makes room for a stream until the permit is dropped.
     pub(in crate::server) fn stream_permit(&self) -> RpcResult<StreamPermit> {
+        if !self.shared.connections.has_room_for_stream(self.open_streams()) {
+            let message = "streams take all connections that this server has for them: try again later";
+            return Err(RpcError::resource_exhausted(message));
+        }
         let own = match &self.quota {
             Some(quota) => Some(Arc::clone(&quota.streams).try_acquire_owned().map_err(|_| quota_exceeded("streams"))?),
             None => None,
