@@ -100,8 +100,8 @@ pub(crate) struct Calls {
     /// Whether the transport repeats calls itself until the deadline.
     is_persistent: bool,
     /// The lease and the lock of all puts.
-    lease: Option<u64>,
-    fence: Option<Fence>,
+    pub(crate) lease: Option<u64>,
+    pub(crate) fence: Option<Fence>,
 }
 
 impl Calls {

@@ -2,6 +2,7 @@
 
 mod keys;
 mod lease;
+mod list;
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -15,8 +16,9 @@ use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_raft::raft::COMMAND_BYTES_MAX;
 use traitwire_kv::services::kv::Fence;
 
-use self::keys::{Delete, List, Transaction, Watch};
+use self::keys::{Delete, Transaction, Watch, changed_since, failed};
 pub(super) use self::lease::Lease;
+use self::list::List;
 use super::arguments::{Endpoints, key, seconds};
 use super::failure::{Failure, USAGE};
 use super::output::{note, print_line, print_text};
@@ -46,6 +48,9 @@ pub(super) enum Kv {
         /// The key.
         #[arg(value_parser = key)]
         key: String,
+        /// Also print the revision of its last put, for --revision of `put` and `delete`.
+        #[arg(long)]
+        with_revision: bool,
         #[command(flatten)]
         options: Options,
     },
@@ -84,6 +89,10 @@ pub(super) struct Put {
     /// The current version of the key; 0 to create it.
     #[arg(long, default_value_t = 0)]
     version: u64,
+    /// The revision of its last put, in place of --version. That never fits a key that was deleted and created again.
+    /// The output is the new revision, and the exit code is 4 if the key has changed.
+    #[arg(long, conflicts_with = "version")]
+    revision: Option<u64>,
     /// The lease with which the key disappears, from `traitwire lease grant`.
     #[arg(long)]
     lease: Option<u64>,
@@ -119,16 +128,7 @@ impl Options {
 impl Kv {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         match self {
-            Self::Get { key, options } => {
-                let (value, version) = options.endpoints.kv().try_get(&key, options.timeout).await.map_err(failure)?;
-                if options.json {
-                    print_line(json!({ "value": value, "version": version }))?;
-                } else {
-                    let line_break = if io::stdout().is_terminal() { "\n" } else { "" };
-                    print_text(format_args!("{value}{line_break}"))?;
-                    note(format_args!("version {version}"));
-                }
-            }
+            Self::Get { key, with_revision, options } => get(&key, with_revision, &options).await?,
             Self::Put(put) => put.run().await?,
             Self::List(list) => return list.run().await,
             Self::Delete(delete) => return delete.run().await,
@@ -139,18 +139,44 @@ impl Kv {
     }
 }
 
+async fn get(key: &str, with_revision: bool, options: &Options) -> Result<(), Failure> {
+    let (value, version, revision) = if with_revision {
+        let entry = options.kv().entry(key).await.map_err(failed)?.ok_or_else(|| failure(KVError::NoKey.into()))?;
+        (entry.value.unwrap_or_default(), entry.version, Some(entry.revision))
+    } else {
+        let (value, version) = options.endpoints.kv().try_get(key, options.timeout).await.map_err(failure)?;
+        (value, version, None)
+    };
+    if options.json {
+        let mut line = json!({ "value": value, "version": version });
+        revision.iter().for_each(|revision| line["revision"] = json!(revision));
+        return print_line(line);
+    }
+    let line_break = if io::stdout().is_terminal() { "\n" } else { "" };
+    print_text(format_args!("{value}{line_break}"))?;
+    let revision = revision.map_or_else(String::new, |revision| format!(", revision {revision}"));
+    note(format_args!("version {version}{revision}"));
+    Ok(())
+}
+
 impl Put {
     async fn run(self) -> Result<(), Failure> {
         let Self { version, ref options, .. } = self;
         let (key, value) = self.key_and_value()?;
-        let kv = options.endpoints.kv();
+        let kv = if self.revision.is_some() { options.kv() } else { options.endpoints.kv() };
         let kv = self.lease.map_or(kv.clone(), |lease| kv.with_lease(lease));
         let kv = self.fence.clone().map_or(kv.clone(), |fence| kv.with_fence(fence));
-        kv.try_put(&key, &value, version, options.timeout).await.map_err(failure)?;
-        if options.json {
-            print_line(json!({ "version": version + 1 }))?;
+        let (name, number) = if let Some(revision) = self.revision {
+            let written = kv.put_if_revision(&key, &value, revision).await.map_err(failed)?;
+            ("revision", written.ok_or_else(|| changed_since(revision))?)
         } else {
-            note(format_args!("version {}", version + 1));
+            kv.try_put(&key, &value, version, options.timeout).await.map_err(failure)?;
+            ("version", version + 1)
+        };
+        if options.json {
+            print_line(json!({ name: number }))?;
+        } else {
+            note(format_args!("{name} {number}"));
         }
         Ok(())
     }

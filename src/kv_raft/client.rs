@@ -41,7 +41,7 @@ use crate::services::watch::KvWatchStub;
 /// ```
 #[derive(Clone)]
 pub struct ClusterKvClient {
-    calls: Calls,
+    pub(super) calls: Calls,
     stub: KvStub,
 }
 

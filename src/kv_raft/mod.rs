@@ -4,5 +4,6 @@
 pub mod backup;
 pub mod client;
 pub mod raft;
+mod revisions;
 pub mod rsm;
 pub mod server;

@@ -1,4 +1,4 @@
-//! `traitwire kv list`, `delete`, `watch` and `txn`.
+//! `traitwire kv delete`, `watch` and `txn`.
 
 use std::{fmt, io};
 
@@ -7,7 +7,7 @@ use traitwire::stream::StreamExt;
 use traitwire::{KVError, RpcError};
 use traitwire_kv::call::CallError;
 use traitwire_kv::index::SERVICES;
-use traitwire_kv::services::kv::{Fence, KeyRange, RANGE_KEYS_MAX, Range, Txn};
+use traitwire_kv::services::kv::{Fence, KeyRange, Txn};
 use traitwire_kv::services::watch::{Changes, KvWatch as _};
 use traitwire_schema::{Catalogue, SchemaViolation, check};
 
@@ -18,46 +18,33 @@ use crate::cli::output::{note, print_line};
 
 /// Which keys are meant.
 #[derive(clap::Args)]
-struct Keys {
+pub(super) struct Keys {
     /// The prefix of the keys. The default is all keys.
     #[arg(default_value = "")]
     prefix: String,
 }
 
 impl Keys {
-    fn range(self) -> KeyRange {
-        KeyRange::with_prefix(self.prefix)
+    pub(super) fn range(&self) -> KeyRange {
+        KeyRange::with_prefix(&self.prefix)
     }
-}
-
-/// List keys in order.
-///
-/// Each line has a key, its version and its value, separated by tabs and written as JSON where they have special
-/// characters. With --json, each line is an object.
-///
-/// Exit codes: 0 done; 1 the call failed; 2 wrong usage.
-#[derive(clap::Args)]
-pub(in crate::cli) struct List {
-    #[command(flatten)]
-    keys: Keys,
-    /// Leave out the values.
-    #[arg(long)]
-    keys_only: bool,
-    #[command(flatten)]
-    options: Options,
 }
 
 /// Delete a key if it has the expected version.
 ///
-/// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 the key does not exist; 4 the key has another version.
+/// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 the key does not exist; 4 the key has another version, or
+/// not the revision.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Delete {
     /// The key.
     #[arg(value_parser = key)]
     key: String,
     /// The current version of the key.
-    #[arg(long)]
-    version: u64,
+    #[arg(long, required_unless_present = "revision")]
+    version: Option<u64>,
+    /// The revision of its last put, in place of --version. That never fits a key that was deleted and created again.
+    #[arg(long, conflicts_with = "version", value_parser = clap::value_parser!(u64).range(1..))]
+    revision: Option<u64>,
     /// Change the key only while this lock is held with this token, such as backup=$TRAITWIRE_LOCK_TOKEN.
     #[arg(long, value_name = "LOCK=TOKEN", value_parser = lock_and_token)]
     fence: Option<Fence>,
@@ -119,45 +106,30 @@ pub(super) fn failed(error: RpcError) -> Failure {
     failure(CallError::Rpc(error))
 }
 
-/// A text as it is, or as JSON if it would disturb the table.
-fn cell(text: &str) -> String {
-    let is_plain = !text.is_empty() && !text.contains(|it: char| it.is_control() || it == '"');
-    if is_plain { text.to_owned() } else { json!(text).to_string() }
-}
-
-impl List {
-    pub(super) async fn run(self) -> Result<u8, Failure> {
-        let kv = self.options.kv();
-        let keys_only = self.keys_only;
-        let mut range = Range { limit: RANGE_KEYS_MAX, keys_only, ..Range::new(self.keys.range()) };
-        loop {
-            let page = kv.stub().range(range.clone()).await.map_err(failed)?;
-            for entry in &page.entries {
-                if self.options.json {
-                    print_line(json!(entry))?;
-                    continue;
-                }
-                let value = entry.value.as_deref().map(|value| format!("\t{}", cell(value)));
-                let (key, version) = (cell(&entry.key), entry.version);
-                print_line(format_args!("{key}\t{version}{}", value.unwrap_or_default()))?;
-            }
-            match page.entries.into_iter().last() {
-                Some(last) if page.more => range.after = Some(last.key),
-                _ => return Ok(0),
-            }
-        }
-    }
+/// The failure of a change that depends on the revision of its key.
+pub(super) fn changed_since(revision: u64) -> Failure {
+    Failure::with_code(4, format!("the key does not have revision {revision}")).with("code", "revision")
 }
 
 impl Delete {
     pub(super) async fn run(self) -> Result<u8, Failure> {
-        let Self { key, version, fence, options } = self;
-        let reply = options.kv().stub().delete(&key, version, fence).await.map_err(failed)?;
-        match reply.err {
-            None if options.json => print_line(json!({ "revision": reply.revision }))?,
-            None => note(format_args!("deleted at revision {}", reply.revision)),
-            Some(KVError::Version) => return Err(failure(CallError::OtherVersion { version: reply.version })),
-            Some(error) => return Err(failure(CallError::Kv(error))),
+        let Self { key, version, revision, fence, options } = self;
+        let kv = options.kv();
+        let revision = if let Some(revision) = revision {
+            let kv = fence.map_or(kv.clone(), |fence| kv.with_fence(fence));
+            kv.delete_if_revision(&key, revision).await.map_err(failed)?.ok_or_else(|| changed_since(revision))?
+        } else {
+            let reply = kv.stub().delete(&key, version.unwrap_or(0), fence).await.map_err(failed)?;
+            match reply.err {
+                None => reply.revision,
+                Some(KVError::Version) => return Err(failure(CallError::OtherVersion { version: reply.version })),
+                Some(error) => return Err(failure(CallError::Kv(error))),
+            }
+        };
+        if options.json {
+            print_line(json!({ "revision": revision }))?;
+        } else {
+            note(format_args!("deleted at revision {revision}"));
         }
         Ok(0)
     }

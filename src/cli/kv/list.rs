@@ -1,0 +1,126 @@
+//! `traitwire kv list`. The store lists keys in pages, each as it is at its own revision, and this command makes one
+//! revision of them.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+use traitwire::RpcResult;
+use traitwire::stream::StreamExt;
+use traitwire_kv::kv_raft::client::ClusterKvClient;
+use traitwire_kv::services::kv::{KeyEntry, KeyRange, RANGE_KEYS_MAX, Range};
+use traitwire_kv::services::watch::{Change, KvWatch as _};
+
+use super::Options;
+use super::keys::{Keys, failed};
+use crate::cli::failure::Failure;
+use crate::cli::output::{note, print_line};
+
+/// A longer list is printed while it is read.
+const HELD_BYTES_MAX: usize = 64 << 20;
+
+/// List keys in order.
+///
+/// Each line has a key, its version and its value, separated by tabs and written as JSON where they have special
+/// characters. With --json, each line is an object.
+///
+/// The list shows the keys at one revision, so it has all of a transaction or nothing. Beyond 64 MiB it may mix
+/// revisions, and then says so on standard error.
+///
+/// Exit codes: 0 done; 1 the call failed; 2 wrong usage.
+#[derive(clap::Args)]
+pub(in crate::cli) struct List {
+    #[command(flatten)]
+    keys: Keys,
+    /// Leave out the values.
+    #[arg(long)]
+    keys_only: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+impl List {
+    pub(super) async fn run(self) -> Result<u8, Failure> {
+        let (kv, keys) = (self.options.kv(), self.keys.range());
+        let mut range = Range { limit: RANGE_KEYS_MAX, keys_only: self.keys_only, ..Range::new(keys.clone()) };
+        let (mut held, mut bytes, mut first) = (Vec::new(), 0, None);
+        let (first, last) = loop {
+            let page = kv.stub().range(range.clone()).await.map_err(failed)?;
+            let first = *first.get_or_insert(page.revision);
+            range.after = page.entries.last().map(|last| last.key.clone());
+            bytes += page.entries.iter().map(|entry| size(&entry.key, entry.value.as_deref())).sum::<usize>();
+            held.extend(page.entries);
+            if bytes > HELD_BYTES_MAX {
+                self.print(&std::mem::take(&mut held))?;
+            }
+            if !page.more || range.after.is_none() {
+                break (first, page.revision);
+            }
+        };
+        if first != last {
+            let whole = if bytes > HELD_BYTES_MAX { None } else { at_one_revision(&kv, keys).await.map_err(failed)? };
+            match whole {
+                Some(whole) => held = self.entries(&kv, whole, &held).await.map_err(failed)?,
+                None => note(format_args!("this list mixes the revisions {first} to {last}: it is too long for one")),
+            }
+        }
+        self.print(&held).map(|()| 0)
+    }
+
+    /// Adds the leases, which a watch does not report. They are those of `listed`, unless a key has changed since.
+    async fn entries(
+        &self,
+        kv: &ClusterKvClient,
+        keys: BTreeMap<String, Change>,
+        listed: &[KeyEntry],
+    ) -> RpcResult<Vec<KeyEntry>> {
+        let listed: BTreeMap<_, _> = listed.iter().map(|entry| ((&entry.key, entry.revision), entry.lease)).collect();
+        let mut entries = Vec::new();
+        for Change { key, value, version, revision, .. } in keys.into_values() {
+            let lease = match listed.get(&(&key, revision)).copied() {
+                None if self.options.json => kv.entry(&key).await?.and_then(|entry| entry.lease),
+                lease => lease.flatten(),
+            };
+            entries.push(KeyEntry { key, value: value.filter(|_| !self.keys_only), version, revision, lease });
+        }
+        Ok(entries)
+    }
+
+    fn print(&self, entries: &[KeyEntry]) -> Result<(), Failure> {
+        entries.iter().try_for_each(|entry| {
+            if self.options.json {
+                return print_line(json!(entry));
+            }
+            let value = entry.value.as_deref().map(|value| format!("\t{}", cell(value)));
+            print_line(format_args!("{}\t{}{}", cell(&entry.key), entry.version, value.unwrap_or_default()))
+        })
+    }
+}
+
+/// The current keys, as a watch begins with them. `None` if they are too many.
+async fn at_one_revision(kv: &ClusterKvClient, keys: KeyRange) -> RpcResult<Option<BTreeMap<String, Change>>> {
+    let mut reports = kv.watcher().watch(vec![keys], None, true, false).await?;
+    let (mut keys, mut bytes) = (BTreeMap::new(), 0);
+    while let Some(report) = reports.next().await.transpose()?.filter(|_| bytes <= HELD_BYTES_MAX) {
+        if report.restart {
+            (keys, bytes) = (BTreeMap::new(), 0);
+        }
+        for change in report.changes {
+            bytes += size(&change.key, change.value.as_deref());
+            keys.insert(change.key.clone(), change);
+        }
+        if report.revision.is_some() {
+            return Ok(Some(keys));
+        }
+    }
+    Ok(None)
+}
+
+fn size(key: &str, value: Option<&str>) -> usize {
+    size_of::<KeyEntry>() + key.len() + value.map_or(0, str::len)
+}
+
+/// A text as it is, or as JSON if it would disturb the table.
+fn cell(text: &str) -> String {
+    let is_plain = !text.is_empty() && !text.contains(|it: char| it.is_control() || it == '"');
+    if is_plain { text.to_owned() } else { json!(text).to_string() }
+}
