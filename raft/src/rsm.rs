@@ -36,6 +36,7 @@ pub(crate) mod program;
 mod progress;
 mod saved;
 mod state_machine;
+mod upkeep;
 pub(crate) mod version;
 mod waiters;
 

@@ -21,7 +21,6 @@ use tokio::net::{TcpListener, TcpSocket, lookup_host};
 use tokio::time::timeout;
 use traitwire::{DocumentInfo, HttpServer, Listener, Tls, raise_descriptor_limit};
 use traitwire_kv::kv_raft;
-use traitwire_kv::kv_raft::raft::storage::{IdentityFile, RealDisk};
 use traitwire_kv::kv_raft::raft::{Caller, RequireCaller};
 use traitwire_kv::kv_raft::rsm::{ConfigError, NodeConfig, RsmConfig};
 use traitwire_kv::kv_raft::server::{KvNode, NodeState};
@@ -264,9 +263,9 @@ impl Serve {
             join: None,
         };
         if !self.memory
-            && let Some(found) = IdentityFile::read(&RealDisk::view(&self.data)).map_err(Failure::new)?
+            && let Some((id, cluster)) = settings::owner(&self.data)?
         {
-            return Ok(identity(found.node, found.cluster));
+            return Ok(identity(id, cluster));
         }
         let Some(url) = &self.join else {
             let (id, cluster) = certified.unwrap_or_else(|| (1, DEFAULT_CLUSTER.to_owned()));

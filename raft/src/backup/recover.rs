@@ -73,7 +73,7 @@ pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovere
     if Unfinished::read(&*disk)? == Some(Unfinished::Restore) {
         return Err(BackupError::UnfinishedRestore { path: folder.to_owned() });
     }
-    let opened = Wal::open_unfinished(disk.clone(), owner.clone(), WalConfig::default())?;
+    let opened = Wal::open_with(disk.clone(), owner.clone(), WalConfig::default(), Arc::default())?;
     let restored = &opened.restored;
     let snapshots = opened.storage.snapshots();
     let before = restored.snapshot.as_ref();

@@ -1,9 +1,13 @@
 //! Hands committed entries to the state machine, and loads evicted ones for it and for other nodes.
 
+use std::time::Duration;
+
+use traitwire::log::LogThrottle;
+
 use super::Driver;
 use super::inbox::{Consumer, Inbound};
-use crate::core::{Committed, EntrySpan, Input};
-use crate::services::raft::Entry;
+use crate::core::{Committed, EntrySpan, Input, Sent};
+use crate::services::raft::{Entry, NodeId};
 use crate::storage::StorageError;
 
 /// The approximate size of a batch of committed entries from memory. One from the disk is at most a segment.
@@ -11,6 +15,9 @@ const APPLY_BYTES: usize = 1 << 20;
 
 /// The greatest number of batches that wait for the state machine.
 pub(crate) const APPLY_BATCHES_MAX: usize = 16;
+
+/// The pause before entries that another node needs are read again, while they are damaged.
+const DAMAGE_PAUSE: Duration = Duration::from_millis(500);
 
 impl Driver {
     /// How many free slots the state machine's queue must have for the next batch. `None` if none is due.
@@ -46,8 +53,15 @@ impl Driver {
 
     /// Reads evicted entries in the background. The result arrives in the inbox.
     pub(super) fn load(&self, consumer: Consumer, span: EntrySpan) {
+        self.load_after(Duration::ZERO, consumer, span);
+    }
+
+    fn load_after(&self, pause: Duration, consumer: Consumer, span: EntrySpan) {
         let (reader, inbox) = (self.entries.clone(), self.own_inbox.clone());
         tokio::spawn(async move {
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
             let entries = reader.read(span).await;
             // The driver may have stopped.
             if let Some(inbox) = inbox.upgrade() {
@@ -56,10 +70,19 @@ impl Driver {
         });
     }
 
+    /// The snapshot that another node needs cannot be read.
+    pub(super) fn on_unreadable_snapshot(&mut self, to: NodeId, sent: Sent, error: &StorageError) {
+        static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(10));
+        if !self.problems.note_damage(self.core.id(), error) && THROTTLE.permit().is_some() {
+            tracing::error!(peer = to, "cannot read the snapshot that another node needs: {error}");
+        }
+        self.step(Input::Failed { to, sent });
+    }
+
     /// Passes on the result of a load.
     ///
     /// # Errors
-    /// If entries that are still in the log cannot be read. The node must stop then.
+    /// If entries that are still in the log cannot be read, and no snapshot will replace them. The node must stop then.
     pub(super) fn on_loaded(
         &mut self,
         consumer: Consumer,
@@ -68,7 +91,14 @@ impl Driver {
     ) -> Result<(), StorageError> {
         // The segment of entries that were compacted meanwhile may be gone.
         let is_in_log = self.core.evicted(span.first).is_some_and(|now| now.term == span.term);
-        let entries = if is_in_log { entries? } else { Vec::new() };
+        let entries = match (entries, consumer) {
+            _ if !is_in_log => Vec::new(),
+            (Err(error), Consumer::Node(_)) if self.problems.note_damage(self.core.id(), &error) => {
+                self.load_after(DAMAGE_PAUSE, consumer, span);
+                return Ok(());
+            }
+            (entries, _) => entries?,
+        };
         match consumer {
             Consumer::Node(to) => self.step(Input::Loaded { to, span, entries }),
             Consumer::StateMachine => {

@@ -35,6 +35,8 @@ pub(crate) enum Inbound {
     Failed { to: NodeId, sent: Sent },
     /// The snapshot of which a piece should have been sent no longer exists.
     SnapshotGone { to: NodeId, sent: Sent },
+    /// The same if the disk cannot read that snapshot.
+    SnapshotUnreadable { to: NodeId, sent: Sent, error: StorageError },
     /// Evicted entries were read from the disk.
     Loaded { consumer: Consumer, span: EntrySpan, entries: Result<Vec<Entry>, StorageError> },
     /// A caller proposes commands. The driver reports the outcome directly, which saves a wake-up.

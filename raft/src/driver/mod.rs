@@ -231,6 +231,7 @@ impl Driver {
                 }
                 Inbound::Failed { to, sent } => self.step(Input::Failed { to, sent }),
                 Inbound::SnapshotGone { to, sent } => self.step(Input::SnapshotGone { to, sent }),
+                Inbound::SnapshotUnreadable { to, sent, error } => self.on_unreadable_snapshot(to, sent, &error),
                 Inbound::Loaded { consumer, span, entries } => {
                     if let Err(error) = self.on_loaded(consumer, span, entries) {
                         return Break(Err(error));

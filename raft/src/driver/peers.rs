@@ -15,7 +15,7 @@ use crate::core::{Reply, Request, Sent};
 use crate::outbound::PeerTransport;
 use crate::services::raft::{InstallSnapshotArgs, NodeId, SnapshotProgress};
 use crate::shared::contacts::Contacts;
-use crate::storage::SnapshotAccess;
+use crate::storage::{SnapshotAccess, StorageError};
 
 /// The greatest number of calls in flight to one node.
 const CALLS_MAX: usize = 64;
@@ -55,6 +55,8 @@ enum RequestError {
     Failed(RpcError),
     /// A newer snapshot has replaced the one that should have been sent.
     SnapshotGone,
+    /// This node cannot read it.
+    Unreadable(StorageError),
 }
 
 impl From<RpcError> for RequestError {
@@ -116,7 +118,7 @@ impl Peers {
                 Ok(reply) => contacts.note(to, Ok(reply)),
                 Err(RequestError::Failed(error)) => contacts.note::<Reply>(to, Err(error)),
                 // Nothing was sent.
-                Err(RequestError::SnapshotGone) => {}
+                Err(RequestError::SnapshotGone | RequestError::Unreadable(_)) => {}
             }
             log_snapshot_sent(to, &outcome);
             // The driver may have stopped.
@@ -163,6 +165,7 @@ fn inbound(from: NodeId, sent: Sent, outcome: Result<Reply, RequestError>, since
     match outcome {
         Ok(reply) => Inbound::Reply { from, reply, round_trip: since.map(|since| since.elapsed()) },
         Err(RequestError::SnapshotGone) => Inbound::SnapshotGone { to: from, sent },
+        Err(RequestError::Unreadable(error)) => Inbound::SnapshotUnreadable { to: from, sent, error },
         Err(RequestError::Failed(error)) => {
             tracing::debug!(to = from, ?sent, "no answer: {error}");
             Inbound::Failed { to: from, sent }
@@ -176,7 +179,7 @@ async fn complete(request: Request, snapshots: SnapshotAccess, piece_bytes: usiz
     let (snapshot, offset) = (args.snapshot.clone(), args.offset);
     let read = snapshots.run(move |it| it.read(&snapshot, offset, piece_bytes)).await;
     let piece = read.map_err(|_| RpcError::internal("reading the snapshot was interrupted"))?;
-    let piece = piece.map_err(|error| RpcError::internal(format!("cannot read the snapshot: {error}")))?;
+    let piece = piece.map_err(RequestError::Unreadable)?;
     let (data, last) = piece.ok_or(RequestError::SnapshotGone)?;
     Ok(Request::Snapshot(InstallSnapshotArgs { data, last, ..args }))
 }

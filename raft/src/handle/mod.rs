@@ -50,7 +50,7 @@ pub struct RaftHandle {
     /// The reason if the node stops by itself.
     end_reason: Arc<OnceLock<FatalError>>,
     pub(crate) snapshots: SnapshotAccess,
-    entries: EntryAccess,
+    pub(crate) entries: EntryAccess,
     pub(crate) snapshot_check: Arc<OwnedCheck>,
     reporter: Arc<Reporter>,
     transport: Arc<dyn PeerTransport>,

@@ -50,6 +50,9 @@ pub(super) fn register<M: RawStateMachine>(parts: &Arc<Parts<M>>, registry: &mut
     gauge("snapshot_fails", "Whether the last snapshot could not be saved, so that the log keeps growing", |parts| {
         truth(parts.rsm.raft().problems().has(Trouble::Snapshot))
     });
+    gauge("damaged", "Whether a file is damaged, and not replaced yet", |parts| {
+        truth(parts.rsm.raft().problems().has(Trouble::Damage))
+    });
     gauge("states_differ", "Whether the last comparison has found different replies or states", |parts| {
         truth(parts.rsm.raft().problems().has(Trouble::Comparison))
     });

@@ -190,6 +190,7 @@ impl<M: RawStateMachine> Applier<M> {
                     self.follow_up();
                 }
                 () = at(wakes_at) => self.follow_up(),
+                () = self.progress.snapshot_request.notified() => self.follow_up(),
             }
             self.end_if_ready().await;
         }
@@ -314,7 +315,7 @@ impl<M: RawStateMachine> Applier<M> {
         if !is_whole || replica.applied > self.seen {
             return;
         }
-        let needs = self.saver.step(&replica);
+        let needs = self.saver.step(&replica, self.progress.snapshot_wanted());
         drop(replica);
         let mut view = self.progress.view.lock();
         view.needs_state = needs.state;

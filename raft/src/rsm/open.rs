@@ -10,10 +10,13 @@ use super::config::NodeConfig;
 use super::error::OpenError;
 use super::join::Keeper;
 use super::join::identity;
+use super::upkeep::scrub::Scrub;
+use super::upkeep::start_over::start_over;
 use super::{RawStateMachine, RsmHandle};
 use crate::core::{RaftConfig, Restored};
 use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
-use crate::storage::wal::{Wal, WalConfig};
+use crate::storage::folder::SnapshotScan;
+use crate::storage::wal::{Signals, Wal, WalConfig};
 use crate::storage::{Disk, Identity, NodeIdentity, Opened, RealDisk, Standing, StorageError, Unfinished};
 use crate::{Profile, RaftHandle, RpcTransport};
 
@@ -49,17 +52,21 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// See [`OpenError`].
     pub fn open(config: &NodeConfig, machine: M) -> Result<Arc<Self>, OpenError> {
         config.check()?;
-        let NodeConfig { cluster, id, peers, data, rsm, .. } = config;
-        let failed = |error| OpenError::Io { path: data.clone(), error };
-        let disk = Arc::new(RealDisk::new(data).map_err(failed)?);
-        let found = identity::read(&*disk, config)?;
-        let whose = Identity { cluster: cluster.clone(), node: *id };
-        let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::default() };
-        let opened = Wal::open(disk.clone(), whose, wal_config)?;
+        let failed = |error| OpenError::Io { path: config.data.clone(), error };
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(&config.data).map_err(failed)?);
+        let (mut config, signals) = (config.clone(), Arc::new(Signals::default()));
+        let (found, opened) = match open_folder(&disk, &config, &signals) {
+            Err(OpenError::Storage(damage)) if damage.is_damage() => {
+                config.peers = start_over(&disk, &config, damage)?;
+                open_folder(&disk, &config, &signals)?
+            }
+            opened => opened?,
+        };
+        let config @ NodeConfig { cluster, id, peers, rsm, .. } = &config;
         log_recovery(*id, &opened.restored);
         let file = Arc::new(identity::settle(disk.clone(), config, found, &opened.restored)?);
         let NodeIdentity { static_members, skipped, .. } = file.get();
-        let start = resume(config, (disk, file.ids().0), &opened, Replica::new(machine, skipped))?;
+        let start = resume(config, (disk.clone(), file.ids().0), &opened, Replica::new(machine, skipped))?;
         let membership = Membership::from_voters(static_members.keys().copied());
         identity::warn_of_peers(config, identity::membership(&opened.restored).unwrap_or(&membership));
         let mut raft_config = RaftConfig::new(*id, membership, fastrand::u64(..))
@@ -87,15 +94,38 @@ impl<M: RawStateMachine> RsmHandle<M> {
         };
         let transport = Arc::new(RpcTransport::new(profile.clone(), *id, &urls));
         let (raft, apply_stream) = RaftHandle::start(profile, raft_config, opened, transport).map_err(failed)?;
-        tokio::spawn(Keeper::new(raft.clone(), file, config).run());
-        Ok(Self::start_with(raft, apply_stream, start, *rsm))
+        tokio::spawn(Keeper::new(raft.clone(), file.clone(), config).run());
+        let rsm = Self::start_with(raft.clone(), apply_stream, start, *rsm);
+        let scrub = Scrub { rsm: rsm.clone(), disk, identity: file, signals };
+        tokio::spawn(async move {
+            tokio::select! {
+                _ended = raft.join() => {}
+                () = scrub.run() => {}
+            }
+        });
+        Ok(rsm)
     }
+}
+
+/// Reads the identity and opens the log, and checks the checksums of all files.
+fn open_folder(
+    disk: &Arc<dyn Disk>,
+    config: &NodeConfig,
+    signals: &Arc<Signals>,
+) -> Result<(Option<NodeIdentity>, Opened), OpenError> {
+    Unfinished::refuse(&**disk)?;
+    let found = identity::read(&**disk, config)?;
+    let whose = Identity { cluster: config.cluster.clone(), node: config.id };
+    let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::default() };
+    let opened = Wal::open_with(disk.clone(), whose, wal_config, signals.clone())?;
+    SnapshotScan::all(&**disk)?;
+    Ok((found, opened))
 }
 
 /// Checks that this program can continue from a folder, before the node serves or votes.
 fn resume<M: RawStateMachine>(
     config: &NodeConfig,
-    (disk, incarnation): (Arc<RealDisk>, Incarnation),
+    (disk, incarnation): (Arc<dyn Disk>, Incarnation),
     opened: &Opened,
     replica: Replica<M>,
 ) -> Result<Start<M>, OpenError> {

@@ -3,7 +3,7 @@
 mod applied;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 use traitwire::sync::Mutex;
@@ -28,6 +28,10 @@ pub(super) struct Progress {
     pub(super) view: Mutex<View>,
     /// Wakes the leader for what must not wait for its next look.
     pub(super) urgent: Notify,
+    /// The log up to here should make way for a snapshot, whatever its size.
+    snapshot_wanted: AtomicU64,
+    /// Wakes the task that applies entries when that changes.
+    pub(super) snapshot_request: Notify,
 }
 
 /// The state of a node in outline.
@@ -61,7 +65,19 @@ impl Progress {
             holds_version: AtomicBool::new(false),
             view: Mutex::default(),
             urgent: Notify::new(),
+            snapshot_wanted: AtomicU64::new(0),
+            snapshot_request: Notify::new(),
         }
+    }
+
+    /// Asks for a snapshot that replaces all entries up to an index.
+    pub(super) fn want_snapshot(&self, index: Index) {
+        self.snapshot_wanted.fetch_max(index, Ordering::Relaxed);
+        self.snapshot_request.notify_one();
+    }
+
+    pub(super) fn snapshot_wanted(&self) -> Index {
+        self.snapshot_wanted.load(Ordering::Relaxed)
     }
 
     pub(super) fn view(&self) -> View {

@@ -1,13 +1,16 @@
 //! The problems of a node, for the log, the status and the health checks.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use traitwire::sync::Mutex;
 
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::services::raft::NodeId;
+use crate::storage::StorageError;
 
 /// A problem with a changing text is logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
@@ -60,6 +63,8 @@ pub(crate) enum Trouble {
     Comparison,
     /// The last snapshot could not be saved.
     Snapshot,
+    /// A file is damaged, and not replaced yet.
+    Damage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,7 +75,12 @@ enum Kind {
 
 /// The current problems of a node. Each is logged when it begins, and when its text changes.
 #[derive(Debug, Default)]
-pub struct Problems(Mutex<BTreeMap<Kind, Problem>>);
+pub struct Problems {
+    current: Mutex<BTreeMap<Kind, Problem>>,
+    /// Whether a task repairs damage.
+    is_repaired: AtomicBool,
+    damage_found: Notify,
+}
 
 #[derive(Debug)]
 struct Problem {
@@ -89,16 +99,38 @@ impl Problems {
     pub(crate) fn set(&self, id: NodeId, trouble: Trouble, text: Option<String>) {
         match text {
             Some(text) => self.add(id, Kind::Machine(trouble), text),
-            None => drop(self.0.lock().remove(&Kind::Machine(trouble))),
+            None => drop(self.current.lock().remove(&Kind::Machine(trouble))),
         }
     }
 
     pub(crate) fn has(&self, trouble: Trouble) -> bool {
-        self.0.lock().contains_key(&Kind::Machine(trouble))
+        self.current.lock().contains_key(&Kind::Machine(trouble))
+    }
+
+    /// Reports a file that cannot be read. Returns `false` if that is no damage, or if nobody will repair it.
+    pub(crate) fn note_damage(&self, id: NodeId, error: &StorageError) -> bool {
+        if !error.is_damage() || !self.is_repaired.load(Ordering::Relaxed) {
+            return false;
+        }
+        let damage = match error {
+            StorageError::Damaged { path, offset, .. } => format!("{} is damaged at byte {offset}", path.display()),
+            _ => error.to_string(),
+        };
+        self.set(id, Trouble::Damage, Some(format!("{damage}: the node replaces the file; check its disk")));
+        self.damage_found.notify_one();
+        true
+    }
+
+    /// Waits until there is damage, for the task that repairs it.
+    pub(crate) async fn damage(&self) {
+        self.is_repaired.store(true, Ordering::Relaxed);
+        while !self.has(Trouble::Damage) {
+            self.damage_found.notified().await;
+        }
     }
 
     fn add(&self, id: NodeId, kind: Kind, text: String) {
-        let mut problems = self.0.lock();
+        let mut problems = self.current.lock();
         let now = Instant::now();
         let mut logged = Vec::new();
         if let Some(problem) = problems.get_mut(&kind) {
@@ -122,7 +154,7 @@ impl Problems {
 
     /// Removes the problem of a kind. Returns whether there was one.
     pub fn resolve(&self, kind: ProblemKind) -> bool {
-        self.0.lock().remove(&Kind::Node(kind)).is_some()
+        self.current.lock().remove(&Kind::Node(kind)).is_some()
     }
 
     /// The problem that keeps this node from taking part in its cluster.
@@ -141,7 +173,7 @@ impl Problems {
     }
 
     fn texts(&self, is_wanted: impl Fn(Kind) -> bool) -> Option<String> {
-        let problems = self.0.lock();
+        let problems = self.current.lock();
         let texts: Vec<_> =
             problems.iter().filter(|(kind, _)| is_wanted(**kind)).map(|(_, problem)| problem.text.as_str()).collect();
         (!texts.is_empty()).then(|| texts.join("; "))

@@ -182,6 +182,14 @@ impl IdentityFile {
         Ok(())
     }
 
+    /// Writes the file again if it is damaged. It blocks.
+    pub(crate) fn repair(&self) -> Result<(), StorageError> {
+        let _replacing = self.replacing.lock();
+        let Err(damage) = Self::read(&*self.disk) else { return Ok(()) };
+        tracing::error!("the identity of the node is written again: {damage}");
+        write(&*self.disk, &self.get())
+    }
+
     fn saved(&self) -> MutexGuard<'_, NodeIdentity> {
         self.saved.lock()
     }

@@ -155,6 +155,7 @@ impl LogState {
 
     /// Drops a log that a snapshot has overtaken: it ends before the last index of the snapshot, or has another entry
     /// there. This happens if a node crashes after it has saved a snapshot and before it has recorded that in the log.
+    /// A log with a gap is compacted up to the snapshot, which must contain the missing entries.
     ///
     /// Returns the operation that records it. The error is the index up to which entries are compacted and in no
     /// snapshot.
@@ -162,10 +163,11 @@ impl LogState {
         let Some(snapshot) = newest.filter(|snapshot| snapshot.last_index >= self.head.base_index) else {
             return if self.head.base_index == 0 { Ok(None) } else { Err(self.head.base_index) };
         };
-        if self.term_at(snapshot.last_index) == Some(snapshot.last_term) {
-            return Ok(None);
-        }
-        let op = Op::Install { snapshot: snapshot.clone(), keep_suffix: false };
+        let op = match (self.term_at(snapshot.last_index) == Some(snapshot.last_term), self.gap()) {
+            (true, None) => return Ok(None),
+            (true, Some(_)) => Op::Compact { index: snapshot.last_index, term: snapshot.last_term },
+            (false, _) => Op::Install { snapshot: snapshot.clone(), keep_suffix: false },
+        };
         self.apply(op.clone()).expect("the snapshot is not older than the base");
         Ok(Some(op))
     }

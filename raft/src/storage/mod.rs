@@ -6,6 +6,7 @@
 
 pub mod disk;
 mod evicted;
+pub(crate) mod folder;
 pub(crate) mod format;
 mod identity_file;
 mod log_state;
@@ -333,6 +334,14 @@ impl StorageError {
     fn io(disk: &dyn Disk, name: &str) -> impl FnOnce(io::Error) -> Self {
         let path = disk.path(name);
         move |error| Self::Io { path, error }
+    }
+
+    /// Whether the disk has lost bytes: they have changed, or cannot be read.
+    pub(crate) fn is_damage(&self) -> bool {
+        /// The number of the error `EIO`.
+        const UNREADABLE: i32 = 5;
+        matches!(self, Self::Damaged { .. })
+            || matches!(self, Self::Io { error, .. } if error.raw_os_error() == Some(UNREADABLE))
     }
 
     /// Whether the disk is full, and otherwise works.

@@ -358,7 +358,7 @@ fn file_name(meta: &SnapshotMeta) -> String {
     format!("snapshot-{:020}-{:020}.snap", meta.last_index, meta.last_term)
 }
 
-fn is_snapshot(name: &str) -> bool {
+pub(super) fn is_snapshot(name: &str) -> bool {
     name.starts_with("snapshot-") && name.ends_with(".snap")
 }
 

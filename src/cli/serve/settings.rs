@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use serde_json::json;
 use traitwire::Tls;
+use traitwire_kv::kv_raft::raft::storage::{IdentityFile, RealDisk, StorageError, wal};
 use traitwire_kv::kv_raft::rsm::NodeConfig;
 
 use super::Serve;
@@ -20,6 +21,19 @@ pub(super) fn check_writable(data: &Path) -> Result<(), Failure> {
             "--data: {data}: cannot create files in {existing} ({reason}): name a folder that this user can write to"
         ))
     })
+}
+
+/// The node and the cluster that a data folder belongs to. The log names them too, in case the identity is damaged.
+pub(super) fn owner(data: &Path) -> Result<Option<(u64, String)>, Failure> {
+    let disk = RealDisk::view(data);
+    match IdentityFile::read(&disk) {
+        Ok(found) => Ok(found.map(|found| (found.node, found.cluster))),
+        Err(damage @ StorageError::Damaged { .. }) => {
+            let owner = wal::owner(&disk).ok().flatten().ok_or_else(|| Failure::new(damage))?;
+            Ok(Some((owner.node, owner.cluster)))
+        }
+        Err(error) => Err(Failure::new(error)),
+    }
 }
 
 fn days_left(expires: Option<SystemTime>) -> Option<u64> {

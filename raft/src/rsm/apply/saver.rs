@@ -60,8 +60,8 @@ struct Frozen {
     index: Index,
     /// The size of the entries in it since the snapshot before.
     log_bytes: usize,
-    /// Entries up to here belong to earlier versions, and must leave the log.
-    raised_at: Index,
+    /// Entries up to here must leave the log: they belong to earlier versions, or their files must go.
+    obsolete: Index,
     state: Box<dyn Read + Send>,
 }
 
@@ -153,31 +153,36 @@ impl Saver {
         self.saving.is_some()
     }
 
-    /// Freezes or saves the state, as far as that is due and allowed.
-    pub(super) fn step<M: RawStateMachine>(&mut self, replica: &Replica<M>) -> Needs {
+    /// Freezes or saves the state, as far as that is due and allowed. The log up to `unwanted` must go, even if
+    /// snapshots are disabled.
+    pub(super) fn step<M: RawStateMachine>(&mut self, replica: &Replica<M>, unwanted: Index) -> Needs {
         let ledger = &replica.ledger;
         if let Some((_, frozen)) = self.frozen.take_if(|(mark, _)| *mark == ledger.agreed) {
             self.save(frozen);
         }
         self.frozen.take_if(|(mark, _)| ledger.marked.as_ref().is_none_or(|marked| marked.mark != *mark));
-        if self.config.snapshot_log_bytes == 0 {
+        let is_enabled = self.config.snapshot_log_bytes > 0;
+        if !is_enabled && unwanted <= self.newest {
             return Needs { mark: false, state: false };
         }
         let distance = due_after(self.config, self.expected_snapshot_bytes(replica), self.jitter);
         // A later program may lack the rules of the old version, and a later start will not accept changed replies.
-        let obsolete = [replica.raised_at, replica.known.lenient_to];
+        let obsolete = [replica.raised_at, replica.known.lenient_to, unwanted];
         self.is_wanted |=
             !self.is_stopping && obsolete.iter().any(|last| (self.newest + 1..=replica.applied).contains(last));
-        let is_due = self.is_wanted || (!self.is_stopping && self.log_bytes >= distance);
+        let is_due = self.is_wanted || (is_enabled && !self.is_stopping && self.log_bytes >= distance);
         let is_due = is_due && replica.applied > self.newest && self.frozen.is_none() && !self.is_saving();
         let standing = ledger.standing();
         match standing {
-            Standing::Settled if is_due => self.save(self.freeze(replica)),
-            Standing::Marked(mark) if is_due => self.frozen = Some((mark, self.freeze(replica))),
+            Standing::Settled if is_due => self.save(self.freeze(replica, unwanted)),
+            Standing::Marked(mark) if is_due => self.frozen = Some((mark, self.freeze(replica, unwanted))),
             Standing::Settled | Standing::Marked(_) | Standing::Disputed | Standing::Open => {}
         }
-        let is_far = self.unmarked_bytes >= self.config.snapshot_log_bytes / MARKS_PER_SNAPSHOT;
-        Needs { mark: standing == Standing::Open && (is_due || is_far), state: self.uncompared_bytes >= distance }
+        let is_far = is_enabled && self.unmarked_bytes >= self.config.snapshot_log_bytes / MARKS_PER_SNAPSHOT;
+        Needs {
+            mark: standing == Standing::Open && (is_due || is_far),
+            state: is_enabled && self.uncompared_bytes >= distance,
+        }
     }
 
     /// The size of the last snapshot, or less if the state has shrunk since.
@@ -189,15 +194,15 @@ impl Saver {
     }
 
     /// The state as it is now. It is read while commands continue.
-    fn freeze<M: RawStateMachine>(&self, replica: &Replica<M>) -> Frozen {
+    fn freeze<M: RawStateMachine>(&self, replica: &Replica<M>, unwanted: Index) -> Frozen {
         let state: Box<dyn Read + Send> = match replica.versions.is_empty() {
             true => Box::new(WithoutCbor(replica.snapshot())),
             false => Box::new(replica.snapshot()),
         };
-        Frozen { index: replica.applied, log_bytes: self.log_bytes, raised_at: replica.raised_at, state }
+        Frozen { index: replica.applied, log_bytes: self.log_bytes, obsolete: replica.raised_at.max(unwanted), state }
     }
 
-    fn save(&mut self, Frozen { index, log_bytes, raised_at, state }: Frozen) {
+    fn save(&mut self, Frozen { index, log_bytes, obsolete, state }: Frozen) {
         // If this snapshot is not saved, the next attempt comes after the least distance.
         self.snapshot_bytes.store(0, Ordering::Relaxed);
         self.log_bytes = self.log_bytes.saturating_sub(log_bytes);
@@ -205,7 +210,7 @@ impl Saver {
         let (state, saving) = (self.measure(state), Saving { check: Some(self.check), is_paced: !self.is_stopping });
         let (raft, bytes, began) = (self.raft.clone(), self.snapshot_bytes.clone(), Instant::now());
         self.saving = Some(tokio::spawn(async move {
-            let saved = raft.save_as(index, state, saving, raised_at).await;
+            let saved = raft.save_as(index, state, saving, obsolete).await;
             if saved.is_ok() {
                 let (bytes, took) = (bytes.load(Ordering::Relaxed), began.elapsed());
                 log_snapshot(&TAKEN, || tracing::info!(index, bytes, ?took, "snapshot taken"));

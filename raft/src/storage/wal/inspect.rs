@@ -3,8 +3,9 @@
 use super::super::{Disk, Identity, StorageError, Unfinished, snapshots};
 use super::format::{FRAME_HEADER_BYTES, SegmentHeader};
 use super::open::{Recovery, reconcile};
-use super::read::{Frame, Visit, torn_bytes, walk};
+use super::read::{End, Frame, Visit, torn_bytes, walk, walk_from};
 use super::record::{self, Kind};
+use super::salvage::first_sound_segment;
 
 /// One item of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +62,11 @@ pub struct Inspection {
 /// If the disk cannot be read.
 pub fn inspect(disk: &dyn Disk, show: &mut dyn FnMut(Line)) -> Result<Inspection, StorageError> {
     let mut shown = Shown { show, recovery: Recovery::default() };
-    let read = walk(disk, None, &mut shown).and_then(|end| {
+    let read = walk(disk, None, &mut shown).or_else(|damage| {
+        shown.recovery = Recovery::default();
+        walk_past(disk, damage, &mut shown)
+    });
+    let read = read.and_then(|end| {
         Unfinished::refuse(disk)?;
         let mut recovery = shown.recovery.checked(disk)?;
         let newest = snapshots::newest_in(disk)?;
@@ -82,13 +87,18 @@ pub fn inspect(disk: &dyn Disk, show: &mut dyn FnMut(Line)) -> Result<Inspection
     Ok(Inspection { verdict, needs_sentinel: end.tail.is_some_and(|tail| tail.needs_sentinel) })
 }
 
+/// Reads the log after `damage`, if it does not need what comes before.
+fn walk_past(disk: &dyn Disk, damage: StorageError, visit: &mut dyn Visit) -> Result<End, StorageError> {
+    walk_from(disk, None, first_sound_segment(disk, None, &damage).ok_or(damage)?, visit)
+}
+
 /// The owner of the log in a folder. `None` if there is no log.
 ///
 /// # Errors
 /// If the disk cannot be read, or the log is damaged.
-pub(crate) fn owner(disk: &dyn Disk) -> Result<Option<Identity>, StorageError> {
+pub fn owner(disk: &dyn Disk) -> Result<Option<Identity>, StorageError> {
     let mut owner = Owner(None);
-    walk(disk, None, &mut owner)?;
+    walk(disk, None, &mut owner).or_else(|damage| walk_past(disk, damage, &mut owner))?;
     Ok(owner.0)
 }
 

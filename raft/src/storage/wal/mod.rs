@@ -81,8 +81,8 @@
 //!    write or sync the log accepts nothing more. Only opening it again, with this rule, shows what is on the disk.
 //! 6. The header of a segment contains the state of the stream at that place, including the vote. Earlier segments are
 //!    needed only for their entries, and are recycled or removed once those are compacted: the oldest first, each
-//!    durably before the next. If entries before the oldest segment are not compacted by the end of the stream,
-//!    segments are missing.
+//!    durably before the next. If entries before the oldest segment are neither compacted by the end of the
+//!    stream nor in the snapshot, segments are missing. Damaged segments that the log does not need are removed.
 //! 7. A received snapshot is durable before the record of its installation is written, and everything before it in the
 //!    stream is durable before the snapshot. After a crash in between, the snapshot is ahead of the log. The log then
 //!    restarts after the snapshot, whose state contains everything that the log had.
@@ -97,13 +97,17 @@ mod load;
 mod open;
 mod read;
 mod record;
+mod salvage;
 mod segments;
+mod signals;
 
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::super::core::{DiskSpace, Op};
+use super::folder::remove;
 use super::log_state::{Change, LogHead};
 use super::snapshots::SnapshotFiles;
 use super::{Disk, DiskLock, EntryReader, Identity, Snapshots, Storage, StorageError};
@@ -115,9 +119,11 @@ use segments::{ActiveSegment, IDLE_SPARES, NextSegment, SegmentAllocator, Segmen
 
 #[allow(deprecated)]
 pub use crate::deprecated::WalOptions;
-pub(crate) use inspect::owner;
-pub use inspect::{Inspection, Line, Verdict, inspect};
+pub use inspect::{Inspection, Line, Verdict, inspect, owner};
 pub use open::WalConfig;
+pub(crate) use salvage::{Remains, remains};
+pub(super) use segments::number as segment_number;
+pub(crate) use signals::Signals;
 
 /// After a frame of this size, the next segment is reserved instead of filled with zeros. Writing each byte twice would
 /// cost such frames more than the metadata that their syncs then have to write.
@@ -143,6 +149,7 @@ pub struct Wal {
     needs_sentinel: bool,
     space: Space,
     snapshots: Arc<SnapshotFiles>,
+    signals: Arc<Signals>,
     poisoned: bool,
     _lock: DiskLock,
 }
@@ -261,6 +268,9 @@ impl Wal {
     fn flush(&mut self) -> Result<(), StorageError> {
         let pending = std::mem::take(&mut self.pending);
         let mut rest = &pending[..];
+        if !rest.is_empty() && self.signals.ends_segment.load(Ordering::Acquire) {
+            self.end_segment()?;
+        }
         while !rest.is_empty() {
             let mut bytes = record::bytes_within(rest, self.active.room());
             if bytes == 0 && self.active.header.is_none() {
@@ -312,6 +322,16 @@ impl Wal {
         // `ActiveSegment::room` leaves space for this frame. Only a segment that a large record has extended grows once
         // more.
         if self.needs_sentinel { self.write_frame(&[]) } else { Ok(()) }
+    }
+
+    /// Leaves the active segment before it is full, if there is space for the next one.
+    fn end_segment(&mut self) -> Result<(), StorageError> {
+        self.prepare(self.allocator.segment_bytes)?;
+        if self.space == Space::Free && self.active.header.is_none() {
+            self.begin_segment()?;
+            self.signals.ends_segment.store(false, Ordering::Release);
+        }
+        Ok(())
     }
 
     /// Makes the next segment the active one.
@@ -378,12 +398,7 @@ impl Wal {
         let (count, kept) = if self.space == Space::Free { (count, IDLE_SPARES) } else { (usize::MAX, 1) };
         for _ in 0..count {
             let Some(number) = self.segments.spare(self.head.base_index, kept) else { break };
-            let name = file_name(number);
-            let remove = || {
-                self.disk.remove(&name)?;
-                self.disk.sync_names()
-            };
-            remove().map_err(StorageError::io(&*self.disk, &name))?;
+            remove(&*self.disk, &file_name(number))?;
             self.segments.forget_oldest();
         }
         Ok(())

@@ -4,13 +4,15 @@ use std::io;
 use std::sync::Arc;
 
 use super::super::super::core::{LOG_CACHE_BYTES, Op};
+use super::super::folder::remove;
 use super::super::log_state::{LogHead, LogState};
-use super::super::snapshots::SnapshotFiles;
+use super::super::snapshots::{SnapshotFiles, newest_in};
 use super::super::{Disk, DiskFile, Identity, Opened, StorageError, Unfinished, lock};
 use super::format::{FramePosition, SegmentHeader};
 use super::read::{End, Frame, Tail, Visit, walk};
-use super::segments::{ActiveSegment, NextSegment, SegmentAllocator, SegmentIndex, damaged, file_name, scrub};
-use super::{Space, Wal, record};
+use super::salvage::first_sound_segment;
+use super::segments::{ActiveSegment, NextSegment, SegmentAllocator, SegmentIndex, damaged, file_name, numbers, scrub};
+use super::{Signals, Space, Wal, record};
 use crate::services::raft::SnapshotMeta;
 
 /// The settings of a [`Wal`].
@@ -39,18 +41,23 @@ impl Wal {
     /// - [`StorageError::Io`] if the disk fails.
     pub fn open(disk: Arc<dyn Disk>, identity: Identity, options: WalConfig) -> Result<Opened, StorageError> {
         Unfinished::refuse(&*disk)?;
-        Self::open_unfinished(disk, identity, options)
+        Self::open_with(disk, identity, options, Arc::default())
     }
 
-    /// The same for a folder that a restore or a recovery has marked as unfinished, and is about to complete.
-    pub(crate) fn open_unfinished(
+    /// The same, also for a folder that a restore or a recovery has marked as unfinished.
+    pub(crate) fn open_with(
         disk: Arc<dyn Disk>,
         identity: Identity,
         options: WalConfig,
+        signals: Arc<Signals>,
     ) -> Result<Opened, StorageError> {
         let guard = lock(&*disk)?;
-        let mut recovery = Recovery { cache_bytes: options.cache_bytes, ..Recovery::default() };
-        let end = walk(&*disk, Some(&identity), &mut recovery)?;
+        let read = || {
+            let mut recovery = Recovery { cache_bytes: options.cache_bytes, ..Recovery::default() };
+            walk(&*disk, Some(&identity), &mut recovery).map(|end| (recovery, end))
+        };
+        let (recovery, end) =
+            read().or_else(|damage| remove_unneeded(&*disk, &identity, damage).and_then(|()| read()))?;
         let Recovery { mut state, segments, .. } = recovery.checked(&*disk)?;
         let head = state.head.clone();
         let snapshots = SnapshotFiles::open(disk.clone())?;
@@ -78,6 +85,7 @@ impl Wal {
             needs_sentinel,
             space: Space::Free,
             snapshots,
+            signals,
             poisoned: false,
             _lock: guard,
         };
@@ -98,6 +106,14 @@ impl Wal {
         self.delete_obsolete_segments(usize::MAX)?;
         self.prepare_in_step()
     }
+}
+
+/// Removes the segments up to a damaged one. Fails with `damage` if the log needs them.
+fn remove_unneeded(disk: &dyn Disk, owner: &Identity, damage: StorageError) -> Result<(), StorageError> {
+    let Some(first) = first_sound_segment(disk, Some(owner), &damage) else { return Err(damage) };
+    let file = disk.path(&file_name(first));
+    tracing::warn!("removes damaged segments that nobody needs: the log begins with {}", file.display());
+    numbers(disk)?.into_iter().filter(|it| *it < first).try_for_each(|number| remove(disk, &file_name(number)))
 }
 
 /// Rebuilds the state of the log from the stream.
@@ -132,10 +148,12 @@ impl Visit for Recovery {
 }
 
 impl Recovery {
-    /// Checks that no segments are missing before the first one.
+    /// Checks that no segments are missing before the first one, unless the snapshot contains their entries.
     pub(super) fn checked(self, disk: &dyn Disk) -> Result<Self, StorageError> {
+        // The log must still have the last entry of the snapshot, or nothing shows that the next ones continue it.
+        let is_covered = |to| matches!(newest_in(disk), Ok(Some(newest)) if to < newest.meta.last_index);
         match (self.first, self.state.gap()) {
-            (Some(first), Some((from, to))) => {
+            (Some(first), Some((from, to))) if !is_covered(to) => {
                 let what = format!("the segments before this one are missing, with entries {from} to {to}");
                 Err(damaged(disk, first, 0, what))
             }
@@ -172,12 +190,7 @@ fn files(
     let disk = &*allocator.disk;
     // There can be several only if a whole segment was lost before anything in it was proven.
     while let [_, .., last] = unused[..] {
-        let name = file_name(last);
-        let remove = || {
-            disk.remove(&name)?;
-            disk.sync_names()
-        };
-        remove().map_err(StorageError::io(disk, &name))?;
+        remove(disk, &file_name(last))?;
         unused.pop();
     }
     let next_segment = unused.first().map(|number| allocator.reuse(*number)).transpose()?;

@@ -46,7 +46,18 @@ pub(super) struct Tail {
 
 /// Reads all segments of a folder in order. If an owner is given, the folder must belong to it.
 pub(super) fn walk(disk: &dyn Disk, owner: Option<&Identity>, visit: &mut dyn Visit) -> Result<End, StorageError> {
+    walk_from(disk, owner, 0, visit)
+}
+
+/// The same without the segments before a number.
+pub(super) fn walk_from(
+    disk: &dyn Disk,
+    owner: Option<&Identity>,
+    from: u64,
+    visit: &mut dyn Visit,
+) -> Result<End, StorageError> {
     let mut unread = numbers(disk)?;
+    unread.retain(|number| *number >= from);
     let first = unread.first().copied().unwrap_or(1);
     let mut tail: Option<Tail> = None;
     while let Some(&number) = unread.first() {

@@ -34,14 +34,16 @@ pub(super) fn file_name(number: u64) -> String {
     format!("wal-{number:016}.log")
 }
 
+/// The number of the segment with this name.
+pub(crate) fn number(name: &str) -> Option<u64> {
+    let number = name.strip_prefix("wal-")?.strip_suffix(".log")?.parse().ok()?;
+    (file_name(number) == name).then_some(number)
+}
+
 /// The numbers of the existing segments, in order.
 pub(super) fn numbers(disk: &dyn Disk) -> Result<Vec<u64>, StorageError> {
     let names = disk.list().map_err(StorageError::io(disk, ""))?;
-    let number = |name: &String| {
-        let number = name.strip_prefix("wal-")?.strip_suffix(".log")?.parse().ok()?;
-        (file_name(number) == *name).then_some(number)
-    };
-    let mut numbers: Vec<u64> = names.iter().filter_map(number).collect();
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| number(name)).collect();
     numbers.sort_unstable();
     match numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
         Some(pair) => {

@@ -1,0 +1,68 @@
+//! The files of a data folder as a whole.
+
+use super::snapshot_file::Reader;
+use super::snapshots::{is_snapshot, newest_in};
+use super::wal::segment_number;
+use super::{Disk, StorageError};
+use crate::services::raft::Index;
+
+/// How much of a snapshot is checked at once.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// Checks the checksums of the newest snapshot, piece by piece.
+pub(crate) struct SnapshotScan {
+    reader: Reader,
+    offset: u64,
+}
+
+impl SnapshotScan {
+    /// Checks the header. `None` if there is no snapshot.
+    pub(crate) fn begin(disk: &dyn Disk) -> Result<Option<Self>, StorageError> {
+        Ok(newest_in(disk)?.map(|reader| Self { reader, offset: 0 }))
+    }
+
+    pub(crate) fn index(&self) -> Index {
+        self.reader.meta.last_index
+    }
+
+    /// Checks the next piece. `None` if it was the last one.
+    pub(crate) fn step(self) -> Result<Option<Self>, StorageError> {
+        let (piece, is_last) = self.reader.read(self.offset, PIECE_BYTES)?;
+        Ok((!is_last).then(|| Self { offset: self.offset + piece.len() as u64, ..self }))
+    }
+
+    /// Checks the whole snapshot, if there is one.
+    pub(crate) fn all(disk: &dyn Disk) -> Result<(), StorageError> {
+        let mut scan = Self::begin(disk)?;
+        while let Some(rest) = scan {
+            scan = rest.step()?;
+        }
+        Ok(())
+    }
+}
+
+/// The snapshots and then the segments, each the oldest first.
+fn data_files(disk: &dyn Disk) -> Result<Vec<String>, StorageError> {
+    let mut names = disk.list().map_err(StorageError::io(disk, ""))?;
+    names.retain(|name| is_snapshot(name) || segment_number(name).is_some());
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Drops the files that are no longer written from the system's cache, so that the next read shows what the disk has.
+pub(crate) fn evict_cold_files(disk: &dyn Disk) {
+    // The last two are the active segment and the next one.
+    for name in data_files(disk).unwrap_or_default().iter().rev().skip(2) {
+        disk.open(name).iter().for_each(|file| file.evict());
+    }
+}
+
+/// Removes the snapshot and the log. Whatever a crash leaves of them lacks its beginning, and so counts as damaged.
+pub(crate) fn remove_data(disk: &dyn Disk) -> Result<(), StorageError> {
+    data_files(disk)?.iter().try_for_each(|name| remove(disk, name))
+}
+
+/// Removes a file, durably.
+pub(super) fn remove(disk: &dyn Disk, name: &str) -> Result<(), StorageError> {
+    disk.remove(name).and_then(|()| disk.sync_names()).map_err(StorageError::io(disk, name))
+}

@@ -1,0 +1,78 @@
+//! What can still be used of a damaged log.
+
+use super::super::{Disk, Identity, StorageError, read_all, snapshots};
+use super::format::{ALIGNMENT, FrameHeader, SegmentHeader, frame_bytes, written_end};
+use super::open::{Recovery, reconcile};
+use super::read::walk_from;
+use super::record::{self, Kind};
+use super::segments::{file_name, number};
+use crate::services::raft::{Membership, Payload};
+
+/// The segment from which the log is whole, if nobody needs the damaged ones before it. The header of a segment has
+/// the term and the vote, so they are needed only for entries that no snapshot contains.
+pub(super) fn first_sound_segment(disk: &dyn Disk, owner: Option<&Identity>, damage: &StorageError) -> Option<u64> {
+    let after = |damage: &StorageError| match damage {
+        StorageError::Damaged { path, .. } => Some(number(path.file_name()?.to_str()?)? + 1),
+        _ => None,
+    };
+    let mut first = after(damage)?;
+    let newest = snapshots::newest_in(disk).ok()??;
+    loop {
+        let mut recovery = Recovery::default();
+        let read = walk_from(disk, owner, first, &mut recovery)
+            .and_then(|end| reconcile(disk, &mut recovery.checked(disk)?.state, &end, Some(&newest.meta)));
+        match read {
+            Ok(_) => return Some(first),
+            Err(damage) if disk.open(&file_name(first)).is_ok() => first = after(&damage).filter(|it| *it > first)?,
+            Err(_) => return None,
+        }
+    }
+}
+
+/// What the intact parts of a folder say about its node.
+#[derive(Debug, Default)]
+pub(crate) struct Remains {
+    pub(crate) owner: Option<Identity>,
+    /// The newest one that is readable.
+    pub(crate) membership: Option<Membership>,
+}
+
+/// Reads every header and frame of a folder that is intact, wherever it is.
+pub(crate) fn remains(disk: &dyn Disk) -> Remains {
+    let snapshot = snapshots::newest_in(disk).ok().flatten().map(|snapshot| snapshot.meta);
+    let mut newest = snapshot.map(|meta| ((meta.last_term, meta.last_index), *meta.membership));
+    let mut owner = None;
+    for name in disk.list().unwrap_or_default().iter().filter(|name| number(name).is_some()) {
+        let bytes = read_all(disk, name).unwrap_or_default();
+        owner = owner.or_else(|| Some(SegmentHeader::decode(&bytes).ok()?.0.identity));
+        for mut body in bodies(&bytes) {
+            while let Some(record) = record::first(body) {
+                let place = (record.term, record.index);
+                if record.kind == Kind::Membership
+                    && newest.as_ref().is_none_or(|(known, _)| *known < place)
+                    && let Ok(Payload::Membership(membership)) = record::entry(&record).map(|entry| entry.payload)
+                {
+                    newest = Some((place, *membership));
+                }
+                body = &body[record.bytes()..];
+            }
+        }
+    }
+    Remains { owner, membership: newest.map(|(_, membership)| membership) }
+}
+
+/// The bodies of the intact frames in a segment.
+fn bodies(segment: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let (mut place, end) = (0, written_end(segment, 0));
+    std::iter::from_fn(move || {
+        while place < end {
+            let rest = &segment[place..];
+            let body = FrameHeader::decode(rest).and_then(|header| header.body(rest)).map(|(body, _)| body);
+            place += body.map_or(ALIGNMENT, |body| frame_bytes(body.len()));
+            if body.is_some() {
+                return body;
+            }
+        }
+        None
+    })
+}
