@@ -276,6 +276,13 @@ async fn certificates_and_their_authority_are_renewed_under_load() {
     }
     in_use(&secured, 2).await;
     until(PATIENCE, "the new certificate of the client", async || (tls.expires() != first_expiry).then_some(())).await;
+    // A call that is under way still uses the old certificates, and would end with their authority.
+    for id in 1..=3 {
+        let (kv, key) = (secured.kv("ada"), format!("plain-{id}"));
+        let version = async || kv.try_get(&key, PATIENCE).await.map_or(0, |(_, version)| version);
+        let before = version().await;
+        until(PATIENCE, "a call on a new connection", async || (version().await >= before + 2).then_some(())).await;
+    }
     std::fs::write(&ca, new_ca).unwrap();
     in_use(&secured, 3).await;
     is_renewed.store(true, Ordering::Relaxed);
