@@ -111,6 +111,24 @@ impl KvState {
         self.store.prefetch(arguments.filter_map(leading_key));
     }
 
+    /// Whether a call with these JSON arguments cannot make the store larger: a transaction without puts, or a put of a
+    /// shorter value, which is how a plain lock is released.
+    pub(crate) fn frees_space(&self, method: &str, arguments: &str) -> bool {
+        #[derive(serde::Deserialize)]
+        struct Put {
+            key: String,
+            value: String,
+        }
+        let is_shorter = |put: Put| self.store.get(&put.key).is_some_and(|(value, _)| put.value.len() < value.len());
+        let is_put = |operation: &Operation| matches!(operation, Operation::Put { .. });
+        let has_no_puts = |txn: Txn| !txn.then.iter().chain(&txn.otherwise).any(is_put);
+        match method {
+            "put" => serde_json::from_str(arguments).is_ok_and(is_shorter),
+            "txn" => serde_json::from_str(arguments).is_ok_and(has_no_puts),
+            _ => false,
+        }
+    }
+
     /// Whether a lease exists, and belongs to this owner.
     pub(crate) fn is_lease_of(&self, lease: u64, owner: &str) -> bool {
         self.leases.has(lease) && self.leases.is_of(lease, Some(owner))

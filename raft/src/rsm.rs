@@ -19,6 +19,7 @@
 //! - A command that panics on a majority is void: the nodes rebuild their state without it.
 
 mod apply;
+mod budget;
 mod calls;
 mod clock;
 mod config;
@@ -67,7 +68,7 @@ use self::waiters::Waiters;
 use crate::core::ClientRefusal;
 use crate::rules;
 use crate::services::raft::Index;
-use crate::services::rsm::{ReplyErr, StateCheck, Ticket, VersionsReply};
+use crate::services::rsm::{ReplyErr, SpaceReply, StateCheck, Ticket, VersionsReply};
 use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
 
 pub(crate) use apply::replay::{check_state, replay, skip_head};
@@ -218,6 +219,12 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// The versions that this node works by, and those that its program can run.
     pub fn versions(&self) -> VersionsReply {
         self.progress.versions()
+    }
+
+    /// The size of the state and what limits it, as measured in the last second. Only a node that
+    /// [`RsmHandle::open`] has started measures that.
+    pub fn space(&self) -> SpaceReply {
+        self.progress.budget.measured().space.clone()
     }
 
     /// Keeps the cluster from raising its versions, or allows that again. See [`NodeConfig::hold_version`].

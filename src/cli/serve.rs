@@ -169,6 +169,7 @@ impl Serve {
             (Some(node), state, server)
         };
         let server = console::add(self.options.allow(server));
+        let server = security::watch_expiry(server, tls.clone(), node.clone());
         let mut server = server.metrics(|registry| metrics::register(registry, tls.clone()));
         if let Some(tokens) = tokens {
             let info = DocumentInfo::new().version(env!("CARGO_PKG_VERSION")).bearer_security();
@@ -234,7 +235,7 @@ impl Serve {
             .election_timeout(self.options.election_timeout)
             .heartbeat(self.options.heartbeat);
         (config.peers, config.bootstrap, config.join) = (peers, self.bootstrap, join);
-        config.holds_version = self.options.hold_version;
+        (config.holds_version, config.quota_bytes) = (self.options.hold_version, self.options.quota_bytes);
         config.http = tls.map(Tls::renewing_http_client);
         config.check().map_err(|error| {
             let argument = match &error {

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use indicatif::HumanBytes;
 use serde_json::json;
 use tokio::time::timeout;
 use traitwire::{Code, RpcClient, RpcError};
 use traitwire_kv::services::kv::KvStub;
 use traitwire_kv::services::member::{MemberInfo, Members as _, MembersStub};
-use traitwire_kv::services::rsm::{Agreement, Rsm, RsmStub, StateCheck, StatusReply, VersionInfo, VersionsReply};
+use traitwire_kv::services::rsm::{
+    Agreement, Rsm, RsmStub, SpaceReply, StateCheck, StatusReply, VersionInfo, VersionsReply,
+};
 
 use super::arguments::{Endpoints, seconds};
 use super::failure::Failure;
@@ -20,12 +23,13 @@ const ANY_KEY: &str = "status";
 /// Show the role and the progress of each node.
 ///
 /// Shows the nodes of --endpoints and all other members of their cluster. A message behind the URL of a node means that
-/// it needs attention. A server that keeps its keys in memory belongs to no cluster and has the role `memory`. A last
-/// line, on standard error, has the version of each service. See also `traitwire member list`.
+/// it needs attention. A server that keeps its keys in memory belongs to no cluster and has the role `memory`. The last
+/// lines, on standard error, have the version of each service and the size of the state. See also `traitwire member list`.
 ///
-/// Exit codes: 0 all nodes answer, and one of them knows a leader; 1 a node does not answer, or none knows a leader; 2
-/// wrong usage. With --json, each node is one line: its status, or `{"url","error":{"code","message"}}`. If none knows
-/// a leader, the last line is `{"error":{"code":"no_leader","message"}}`.
+/// Exit codes: 0 all nodes answer, and the cluster serves; 1 a node does not answer, there is no leader within reach,
+/// the leader refuses writes for lack of space, or the nodes belong to several clusters; 2 wrong usage. With --json,
+/// each node is one line: its status, or `{"url","error":{"code","message"}}`. If the cluster cannot serve, the last
+/// line is `{"error":{"code","message"}}`, with `no_leader`, `leader_unreachable`, `no_space` or `several_clusters`.
 #[derive(clap::Args)]
 pub(super) struct Status {
     #[command(flatten)]
@@ -33,6 +37,9 @@ pub(super) struct Status {
     /// How long to wait for the answer of each node, such as 5, 0.5 or 500ms.
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds)]
     timeout: Duration,
+    /// Also exit with 1 if any node has a problem or knows no leader, although the cluster serves.
+    #[arg(long)]
+    strict: bool,
     /// Print one JSON object per line.
     #[arg(long)]
     json: bool,
@@ -40,8 +47,8 @@ pub(super) struct Status {
 
 /// The answer of a server.
 enum Answer {
-    /// A node, with its versions if its program has any.
-    Node(Box<StatusReply>, Option<VersionsReply>),
+    /// A node, with its versions and sizes if its program reports them.
+    Node(Box<StatusReply>, Option<VersionsReply>, Option<SpaceReply>),
     Memory,
 }
 
@@ -54,24 +61,45 @@ impl Status {
         let given: Vec<_> = self.endpoints.clients(None).collect();
         let mut answers = self.ask_all(given.clone()).await?;
         let others = self.other_members(&given, &answers).await;
-        answers.extend(self.ask_all(others).await?);
+        let knows_members = others.is_some() || nodes(&answers).next().is_none();
+        answers.extend(self.ask_all(others.unwrap_or_default()).await?);
         self.print(&answers)?;
         if let Some(versions) = versions(&answers).filter(|_| !self.json) {
             note(readable(&versions));
         }
-        let clusters: BTreeSet<_> = nodes(&answers).filter_map(|status| status.cluster_id).collect();
+        if let Some(space) = leader(&answers).and_then(|(_, space)| space).filter(|_| !self.json) {
+            note(sizes(space));
+        }
+        if !knows_members {
+            note("warning: no node has listed the members in time, so some may be missing here");
+        }
+        self.check(&answers, knows_members)?;
+        Ok(u8::from(!answers.iter().all(|(_, answer)| answer.is_ok())))
+    }
+
+    /// Fails if the cluster cannot serve, and with --strict for any problem.
+    fn check(&self, answers: &Answers, knows_members: bool) -> Result<(), Failure> {
+        let fail = |code: &str, message: &str| Err(Failure::new(message).with("code", code));
+        let clusters: BTreeSet<_> = nodes(answers).filter_map(|status| status.cluster_id).collect();
+        let is_memory = answers.iter().any(|(_, answer)| matches!(answer, Ok(Answer::Memory)));
+        if !is_memory && nodes(answers).all(|status| status.leader.is_none()) {
+            return fail("no_leader", "no node knows a leader");
+        }
         if clusters.len() > 1 {
-            note("warning: these nodes belong to different clusters, and a client of all of them would mix their data");
+            let message = "these nodes belong to different clusters, and a client of all of them would mix their data";
+            return fail("several_clusters", message);
         }
-        let all_answered = answers.iter().all(|(_, answer)| answer.is_ok());
-        let knows_leader = |answer: &Answer| match answer {
-            Answer::Node(status, _) => status.leader.is_some(),
-            Answer::Memory => true,
-        };
-        if !answers.iter().any(|(_, answer)| answer.as_ref().is_ok_and(knows_leader)) {
-            return Err(Failure::new("no node knows a leader").with("code", "no_leader"));
+        match leader(answers) {
+            None if !knows_members => return fail("leader_unreachable", "the leader cannot be reached"),
+            Some((_, Some(space))) if space.refuses_growth => {
+                return fail("no_space", "the cluster accepts only writes that free space");
+            }
+            Some(_) | None => {}
         }
-        Ok(u8::from(!all_answered))
+        if self.strict && (!knows_members || nodes(answers).any(|it| it.leader.is_none() || !warning(it).is_empty())) {
+            return fail("problem", "a node needs attention");
+        }
+        Ok(())
     }
 
     /// Asks all servers at the same time.
@@ -90,10 +118,14 @@ impl Status {
         Ok(answers)
     }
 
-    /// The members of the cluster that are not among the given servers.
-    async fn other_members(&self, given: &[(String, RpcClient)], answers: &Answers) -> Vec<(String, RpcClient)> {
+    /// The members of the cluster that are not among the given servers. `None` if no node lists them.
+    async fn other_members(
+        &self,
+        given: &[(String, RpcClient)],
+        answers: &Answers,
+    ) -> Option<Vec<(String, RpcClient)>> {
         let id = |answer: &Result<Answer, RpcError>| match answer {
-            Ok(Answer::Node(status, _)) => Some(status.id),
+            Ok(Answer::Node(status, ..)) => Some(status.id),
             Ok(Answer::Memory) | Err(_) => None,
         };
         let ids: Vec<_> = answers.iter().filter_map(|(_, answer)| id(answer)).collect();
@@ -106,9 +138,9 @@ impl Status {
                 !ids.contains(&member.id) && !is_given
             };
             let others = list.members.into_iter().filter(is_other).filter_map(|member| member.url);
-            return others.map(|url| (url.clone(), self.endpoints.client(&url).build())).collect();
+            return Some(others.map(|url| (url.clone(), self.endpoints.client(&url).build())).collect());
         }
-        Vec::new()
+        None
     }
 
     fn print(&self, answers: &Answers) -> Result<(), Failure> {
@@ -123,16 +155,17 @@ impl Status {
         }
         for (url, answer) in answers {
             match answer {
-                Ok(Answer::Node(status, versions)) if self.json => {
+                Ok(Answer::Node(status, versions, space)) if self.json => {
                     let mut line = serde_json::to_value(status).map_err(Failure::new)?;
                     line["url"] = json!(url);
                     line["lag"] = json!(lag(status, newest));
                     if let Some(VersionsReply { versions, holds_version, .. }) = versions {
                         (line["versions"], line["holds_version"]) = (json!(versions), json!(holds_version));
                     }
+                    space.iter().for_each(|space| line["space"] = json!(space));
                     print_line(line)?;
                 }
-                Ok(Answer::Node(status, _)) => {
+                Ok(Answer::Node(status, ..)) => {
                     print_line(format_args!("{}{url}{}", row(status, newest, widths), warning(status)))?;
                 }
                 Ok(Answer::Memory) if self.json => print_line(json!({ "url": url, "role": "memory" }))?,
@@ -153,15 +186,37 @@ impl Status {
 /// The nodes that have answered.
 fn nodes(answers: &Answers) -> impl Iterator<Item = &StatusReply> {
     answers.iter().filter_map(|(_, answer)| match answer {
-        Ok(Answer::Node(status, _)) => Some(&**status),
+        Ok(Answer::Node(status, ..)) => Some(&**status),
         Ok(Answer::Memory) | Err(_) => None,
     })
+}
+
+/// The node that leads in the latest term, if it has answered.
+fn leader(answers: &Answers) -> Option<(&StatusReply, Option<&SpaceReply>)> {
+    let leaders = answers.iter().filter_map(|(_, answer)| match answer {
+        Ok(Answer::Node(status, _, space)) if status.leader == Some(status.id) => Some((&**status, space.as_ref())),
+        Ok(Answer::Node(..) | Answer::Memory) | Err(_) => None,
+    });
+    leaders.max_by_key(|(status, _)| status.term)
+}
+
+fn sizes(space: &SpaceReply) -> String {
+    let size = |bytes: Option<u64>| bytes.map_or_else(|| "unknown".to_owned(), |bytes| HumanBytes(bytes).to_string());
+    let quota = space.quota_bytes.map_or_else(|| "no quota".to_owned(), |it| format!("a quota of {}", HumanBytes(it)));
+    format!(
+        "state: {}, with {quota}; free on the leader's disk: {}",
+        HumanBytes(space.state_bytes),
+        size(space.disk_free_bytes)
+    )
 }
 
 async fn ask(client: RpcClient) -> Result<Answer, RpcError> {
     let stub = RsmStub::new(client.clone());
     match stub.status().await {
-        Ok(status) => Ok(Answer::Node(Box::new(status), stub.versions().await.ok())),
+        Ok(status) => {
+            let (versions, space) = tokio::join!(stub.versions(), stub.space());
+            Ok(Answer::Node(Box::new(status), versions.ok(), space.ok()))
+        }
         Err(error) if error.code() == Code::Unimplemented => {
             KvStub::new(client).get(ANY_KEY).await?;
             Ok(Answer::Memory)
@@ -173,7 +228,7 @@ async fn ask(client: RpcClient) -> Result<Answer, RpcError> {
 /// The versions of the cluster, and what keeps it from raising them.
 fn versions(answers: &Answers) -> Option<String> {
     let nodes = answers.iter().filter_map(|(_, answer)| match answer {
-        Ok(Answer::Node(status, versions)) => Some((status, versions.as_ref())),
+        Ok(Answer::Node(status, versions, _)) => Some((status, versions.as_ref())),
         Ok(Answer::Memory) | Err(_) => None,
     });
     let (_, furthest) = nodes.clone().filter(|(_, it)| it.is_some()).max_by_key(|(status, _)| status.applied_index)?;

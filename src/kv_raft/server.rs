@@ -70,7 +70,7 @@ pub type KvMachine = Machine<KvCalls<KvState>>;
 /// # Errors
 /// See [`OpenError`].
 pub fn start(config: &NodeConfig) -> Result<KvNode, OpenError> {
-    let machine = KvMachine::default().with_prefetch(KvState::prefetch);
+    let machine = KvMachine::default().with_prefetch(KvState::prefetch).with_frees_space(KvState::frees_space);
     let node = KvNode::open_machine(&config.clone().schema(SCHEMA.clone()), machine)?;
     tokio::spawn(end_leases(Arc::downgrade(node.node().rsm())));
     Ok(with_watch(node))

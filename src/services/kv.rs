@@ -64,7 +64,7 @@ pub trait Kv {
     ) -> RpcResult<PutReply>;
 
     /// Removes a key if its version is the one given. If it is created again, its versions begin with 1.
-    #[rpc(timeout = "2s")]
+    #[rpc(timeout = "2s", frees_space)]
     fn delete(
         &mut self,
         cx: &ApplyContext,
@@ -102,7 +102,7 @@ pub trait Kv {
     ) -> RpcResult<LeaseReply>;
 
     /// Lets a lease last for its whole time again.
-    #[rpc(name = "lease.renew", timeout = "2s", urgent)]
+    #[rpc(name = "lease.renew", timeout = "2s", urgent, frees_space)]
     fn renew_lease(
         &mut self,
         cx: &ApplyContext,
@@ -113,7 +113,7 @@ pub trait Kv {
     ) -> RpcResult<LeaseReply>;
 
     /// Ends a lease, and removes its keys. Returns whether there was such a lease.
-    #[rpc(name = "lease.revoke", timeout = "2s")]
+    #[rpc(name = "lease.revoke", timeout = "2s", frees_space)]
     fn revoke_lease(
         &mut self,
         cx: &ApplyContext,
@@ -128,7 +128,7 @@ pub trait Kv {
     fn list_leases(&self, cx: &ApplyContext) -> Vec<LeaseInfo>;
 
     /// Ends the leases whose time is over, and returns how many. The nodes do that by themselves.
-    #[rpc(name = "lease.expire", timeout = "2s")]
+    #[rpc(name = "lease.expire", timeout = "2s", frees_space)]
     fn expire_leases(&mut self, cx: &ApplyContext) -> u64;
 }
 

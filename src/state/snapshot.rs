@@ -11,7 +11,7 @@ use traitwire_raft::backup::REVISION_JUMP_MIN;
 use traitwire_raft::rsm::{Digest, Snapshot};
 
 use super::leases::Leases;
-use super::{KvState, record_hash};
+use super::{KEY_OVERHEAD_BYTES, KvState, record_hash};
 use crate::store::{Found, Store};
 
 /// The greatest length of a line. No command is that long.
@@ -74,7 +74,7 @@ impl Snapshot for KvState {
     }
 
     fn snapshot_bytes_estimate(&self) -> Option<u64> {
-        Some(self.store.bytes())
+        Some(self.store.bytes() + (KEY_OVERHEAD_BYTES * self.store.len()) as u64)
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {

@@ -50,6 +50,19 @@ pub(super) fn register<M: RawStateMachine>(parts: &Arc<Parts<M>>, registry: &mut
     gauge("snapshot_fails", "Whether the last snapshot could not be saved, so that the log keeps growing", |parts| {
         truth(parts.rsm.raft().problems().has(Trouble::Snapshot))
     });
+    gauge("has_problem", "Whether anything limits the node; `status` says what", |parts| {
+        truth(parts.rsm.raft().problems().all().is_some())
+    });
+    gauge("state_bytes", "The size of the state, as the quota counts it", |parts| count(parts.rsm.space().state_bytes));
+    gauge("quota_bytes", "How large the state may get", |parts| {
+        parts.rsm.space().quota_bytes.map_or(f64::INFINITY, count)
+    });
+    gauge("disk_free_bytes", "The free space on the disk of the data folder", |parts| {
+        parts.rsm.space().disk_free_bytes.map_or(f64::INFINITY, count)
+    });
+    gauge("refuses_growth", "Whether the quota or the disk allows only commands that free space", |parts| {
+        truth(parts.rsm.space().refuses_growth)
+    });
     gauge("damaged", "Whether a file is damaged, and not replaced yet", |parts| {
         truth(parts.rsm.raft().problems().has(Trouble::Damage))
     });

@@ -14,9 +14,11 @@ use traitwire::log::Excerpt;
 use super::currency::Currency;
 use super::observations::{ContactChange, PeerContact, Quorum, QuorumChange};
 use super::others::Others;
+use crate::core::DiskSpace;
 use crate::rsm::{RawStateMachine, RsmHandle};
 use crate::services::raft::{Index, Membership, NodeId};
 use crate::shared::contacts::reason;
+use crate::shared::problems::Trouble;
 use crate::{Contacted, KnownMembership, ProblemKind, RaftHandle, SenderRejection};
 
 /// How often the monitor looks at the node.
@@ -92,6 +94,8 @@ impl<M: RawStateMachine> Monitor<M> {
             // The start must end even if nobody asks whether the node is ready.
             self.currency.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
             self.observe_peers(now);
+            let full = || "the disk is full, and the log takes no entries: add space".to_owned();
+            self.rsm.raft().problems().set(self.id, Trouble::Disk, (status.disk == DiskSpace::Full).then(full));
             if status.leader.is_some() {
                 self.rsm.raft().problems().resolve(ProblemKind::Refused);
             }

@@ -11,7 +11,7 @@ use crate::core::RaftRole;
 use crate::rsm::{RawStateMachine, RsmHandle};
 use crate::services::rsm::{
     BatchReply, NodeRole, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, SessionReply,
-    StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, VersionsReply,
+    SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, VersionsReply,
 };
 
 /// Serves the state machine and its backups.
@@ -28,10 +28,12 @@ pub(super) struct StatusPage {
     status: StatusReply,
     #[serde(flatten)]
     versions: VersionsReply,
+    #[serde(flatten)]
+    space: SpaceReply,
 }
 
 pub(super) fn status_page<M: RawStateMachine>(rsm: &RsmHandle<M>) -> StatusPage {
-    StatusPage { status: status(rsm), versions: rsm.versions() }
+    StatusPage { status: status(rsm), versions: rsm.versions(), space: rsm.space() }
 }
 
 /// The status of a node.
@@ -96,5 +98,9 @@ impl<M: RawStateMachine> Rsm for NodeService<M> {
 
     async fn versions(&self) -> RpcResult<VersionsReply> {
         Ok(self.rsm.versions())
+    }
+
+    async fn space(&self) -> RpcResult<SpaceReply> {
+        Ok(self.rsm.space())
     }
 }

@@ -94,6 +94,10 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
         }
     }
 
+    fn frees_space(method: &str) -> bool {
+        A::frees_space(method) || B::frees_space(method)
+    }
+
     fn upgrade_service(Both(one, other): &mut Self::State, cx: &ApplyContext, service: &str, to: u32) {
         A::upgrade_service(one, cx, service, to);
         B::upgrade_service(other, cx, service, to);

@@ -18,8 +18,8 @@ use crate::Caller;
 use crate::rsm::RawStateMachine;
 use crate::services::rsm::{
     BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryArgs, QueryBatchArgs, QueryReply,
-    ReadIndexReply, ReplyErr, Rsm, SessionReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, Ticket,
-    VersionsReply,
+    ReadIndexReply, ReplyErr, Rsm, SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
+    Ticket, VersionsReply,
 };
 
 /// How many queries of a batch are answered at the same time.
@@ -162,5 +162,9 @@ impl<R: Replicated, S: Rsm> Rsm for Layered<R, S> {
 
     async fn versions(&self) -> RpcResult<VersionsReply> {
         self.inner.versions().await
+    }
+
+    async fn space(&self) -> RpcResult<SpaceReply> {
+        self.inner.space().await
     }
 }

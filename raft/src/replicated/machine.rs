@@ -17,12 +17,13 @@ use crate::rules;
 pub struct Machine<R: Replicated> {
     state: R::State,
     prefetch: fn(&R::State, &mut dyn Iterator<Item = &str>),
+    frees_space: fn(&R::State, &str, &str) -> bool,
 }
 
 impl<R: Replicated> Machine<R> {
     /// Creates a machine with this initial state.
     pub fn new(state: R::State) -> Self {
-        Self { state, prefetch: |_, _| {} }
+        Self { state, prefetch: |_, _| {}, frees_space: |_, _, _| false }
     }
 
     /// Sets a function that sees the JSON arguments of the next calls before they are checked and run. See
@@ -60,6 +61,13 @@ impl<R: Replicated> Machine<R> {
     #[must_use]
     pub fn with_prefetch(self, prefetch: fn(&R::State, &mut dyn Iterator<Item = &str>)) -> Self {
         Self { prefetch, ..self }
+    }
+
+    /// Sets a function that allows further calls once space is short, beside those of methods with
+    /// `#[rpc(frees_space)]`. It gets the name of the method and its JSON arguments.
+    #[must_use]
+    pub fn with_frees_space(self, frees_space: fn(&R::State, &str, &str) -> bool) -> Self {
+        Self { frees_space, ..self }
     }
 
     /// The state.
@@ -135,6 +143,11 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
         let mut arguments = upcoming.filter_map(first_member).map(|(_, arguments)| arguments);
         // The arguments may be invalid, and a mere hint must not stop the node.
         let _panicked = catch_unwind(AssertUnwindSafe(|| (self.prefetch)(&self.state, &mut arguments)));
+    }
+
+    fn frees_space_raw(&self, command: &str) -> bool {
+        let Ok((name, arguments)) = LoggedCall::parts(command) else { return false };
+        R::method(name).is_some_and(|it| R::frees_space(it.name) || (self.frees_space)(&self.state, it.name, arguments))
     }
 
     fn query_raw(&self, cx: &ApplyContext, query: &str) -> Result<RpcResult<Unwritten>, InvalidInput> {

@@ -136,6 +136,12 @@ pub trait Replicated: Send + 'static {
     fn answer(state: &Self::State, cx: &ApplyContext, method: &str, arguments: &str)
     -> RpcResult<RpcResult<Unwritten>>;
 
+    /// Whether the command with this name has `#[rpc(frees_space)]`.
+    fn frees_space(method: &str) -> bool {
+        let _unread = method;
+        false
+    }
+
     /// Runs the `#[rpc(upgrade)]` method of the service with this [version name](ServiceDescriptor::version_name), if
     /// it has one.
     fn upgrade_service(state: &mut Self::State, cx: &ApplyContext, service: &str, to: u32) {

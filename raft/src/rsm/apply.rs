@@ -318,7 +318,7 @@ impl<M: RawStateMachine> Applier<M> {
         let needs = self.saver.step(&replica, self.progress.snapshot_wanted());
         drop(replica);
         let mut view = self.progress.view.lock();
-        view.needs_state = needs.state;
+        (view.needs_state, view.unsaved_bytes) = (needs.state, self.saver.unsaved_bytes());
         if !std::mem::replace(&mut view.needs_mark, needs.mark) && needs.mark {
             self.progress.urgent.notify_one();
         }

@@ -58,6 +58,8 @@ pub struct NodeConfig {
     pub holds_version: bool,
     /// See [`NodeConfig::accept_changed_replies`].
     pub accepts_changed_replies: bool,
+    /// See [`NodeConfig::quota_bytes`](#method.quota_bytes).
+    pub quota_bytes: Option<u64>,
 }
 
 /// The settings of an [`RsmHandle`](super::RsmHandle).
@@ -100,6 +102,7 @@ impl NodeConfig {
             http: None,
             holds_version: false,
             accepts_changed_replies: false,
+            quota_bytes: None,
         }
     }
 
@@ -178,6 +181,16 @@ impl NodeConfig {
     #[must_use]
     pub fn log_cache_bytes(mut self, bytes: usize) -> Self {
         self.log_cache_bytes = bytes;
+        self
+    }
+
+    /// Sets how large the state may get; 0 means no limit. The lowest quota of all members applies. Beyond it, only
+    /// commands that free space run, and others fail with `resource_exhausted`.
+    ///
+    /// The default is a third of the memory beyond 128 MiB, where limits of the process and of its control group count.
+    #[must_use]
+    pub fn quota_bytes(mut self, bytes: u64) -> Self {
+        self.quota_bytes = Some(bytes);
         self
     }
 

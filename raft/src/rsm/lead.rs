@@ -20,7 +20,7 @@ use super::progress::Progress;
 use super::version::MACHINERY;
 use super::{refused, stopping};
 use crate::core::RaftRole;
-use crate::services::raft::{Index, NodeReport, Term};
+use crate::services::raft::{Index, NodeId, NodeReport, Term};
 use crate::services::rsm::ReplyErr;
 use crate::{RaftHandle, rules};
 
@@ -29,6 +29,9 @@ const BEGIN_WAIT: Duration = Duration::from_millis(300);
 
 /// How often a leader asks the members whether they are ready for a version that its own program has.
 const RAISE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a leader waits for reports that it can do without.
+const REPORT_WAIT: Duration = Duration::from_millis(300);
 
 /// The pause after the log has refused a decision.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -97,6 +100,13 @@ impl Lead {
         }
         self.decide(term, Decision::Begin(versions)).await?;
         if has_begun() { Ok(()) } else { Err(ReplyErr::WrongLeader { leader: None, submitted: false }) }
+    }
+
+    /// The reports of the members that answer at once.
+    pub(super) async fn reports(&self) -> BTreeMap<NodeId, NodeReport> {
+        let mut poll = Poll::begin(&self.raft, &self.progress);
+        let _some_are_silent = timeout(REPORT_WAIT, poll.until_all_have_ended()).await;
+        poll.reports().clone()
     }
 
     /// Raises the versions towards those of this program, as far as all members offer them.

@@ -1,6 +1,7 @@
 //! Opens a data folder and starts a node with it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::apply::Start;
 use super::apply::answers::{Answered, Answers, program_id};
@@ -10,11 +11,14 @@ use super::config::NodeConfig;
 use super::error::OpenError;
 use super::join::Keeper;
 use super::join::identity;
+use super::upkeep::memory::{default_quota, memory_limit};
 use super::upkeep::scrub::Scrub;
+use super::upkeep::space::SpaceKeeper;
 use super::upkeep::start_over::start_over;
 use super::{RawStateMachine, RsmHandle};
 use crate::core::{RaftConfig, Restored};
 use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
+use crate::storage::disk::RESERVE_NAME;
 use crate::storage::folder::SnapshotScan;
 use crate::storage::wal::{Signals, Wal, WalConfig};
 use crate::storage::{Disk, Identity, NodeIdentity, Opened, RealDisk, Standing, StorageError, Unfinished};
@@ -27,6 +31,9 @@ const TRAILING_PER_SNAPSHOT: usize = 4;
 /// A node replays its log before it starts if its program has changed, and also if its snapshot and its log have at
 /// most this size. Otherwise it replays while it already votes.
 const ALWAYS_REHEARSED_BYTES: u64 = 8 << 20;
+
+/// The log cache takes at most this part of the memory: an eighth.
+const MEMORY_PER_LOG_CACHE: u64 = 8;
 
 impl NodeConfig {
     /// Checks the settings, and whether the data folder belongs to this node. Changes nothing.
@@ -46,7 +53,8 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// Opens a data folder and starts a node with `machine`, which is in its initial state. Must be called within a
     /// tokio runtime. Other nodes can reach it once [`RaftHandle::server`] of [`RsmHandle::raft`] is served at its URL.
     ///
-    /// If the program has changed since the last start, this replays the log first, and blocks meanwhile.
+    /// If the program has changed since the last start, this replays the log first, and blocks meanwhile. If the folder
+    /// is damaged, it blocks for up to 10 s while it looks for a leader from which the node can fetch the data.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -55,6 +63,10 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let failed = |error| OpenError::Io { path: config.data.clone(), error };
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(&config.data).map_err(failed)?);
         let (mut config, signals) = (config.clone(), Arc::new(Signals::default()));
+        let memory = memory_limit();
+        let cache_max = memory.and_then(|memory| usize::try_from(memory / MEMORY_PER_LOG_CACHE).ok());
+        config.log_cache_bytes = config.log_cache_bytes.min(cache_max.unwrap_or(usize::MAX));
+        let quota = config.quota_bytes.or(memory.map(default_quota)).filter(|quota| *quota > 0);
         let (found, opened) = match open_folder(&disk, &config, &signals) {
             Err(OpenError::Storage(damage)) if damage.is_damage() => {
                 config.peers = start_over(&disk, &config, damage)?;
@@ -96,11 +108,13 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let (raft, apply_stream) = RaftHandle::start(profile, raft_config, opened, transport).map_err(failed)?;
         tokio::spawn(Keeper::new(raft.clone(), file.clone(), config).run());
         let rsm = Self::start_with(raft.clone(), apply_stream, start, *rsm);
+        let space = SpaceKeeper::new(rsm.clone(), disk.clone(), signals.clone(), quota);
         let scrub = Scrub { rsm: rsm.clone(), disk, identity: file, signals };
         tokio::spawn(async move {
             tokio::select! {
                 _ended = raft.join() => {}
                 () = scrub.run() => {}
+                () = space.run() => {}
             }
         });
         Ok(rsm)
@@ -117,6 +131,7 @@ fn open_folder(
     let found = identity::read(&**disk, config)?;
     let whose = Identity { cluster: config.cluster.clone(), node: config.id };
     let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::default() };
+    signals.has_reserve.store(disk.open(RESERVE_NAME).is_ok(), Ordering::Release);
     let opened = Wal::open_with(disk.clone(), whose, wal_config, signals.clone())?;
     SnapshotScan::all(&**disk)?;
     Ok((found, opened))

@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 use traitwire::sync::Mutex;
 
 use self::applied::Applied;
+use super::budget::{Budget, Measured};
 use super::program::Program;
 use super::version::Versions;
 use crate::services::raft::{Index, MarkDigests, NodeReport};
@@ -25,6 +26,7 @@ pub(super) struct Progress {
     /// Whether a leader may put commands into the log, because the versions of a new cluster are there.
     pub(super) has_begun: AtomicBool,
     pub(super) holds_version: AtomicBool,
+    pub(super) budget: Budget,
     pub(super) view: Mutex<View>,
     /// Wakes the leader for what must not wait for its next look.
     pub(super) urgent: Notify,
@@ -52,6 +54,8 @@ pub(super) struct View {
     pub(super) needs_state: bool,
     pub(super) state_values: Option<u64>,
     pub(super) check: Option<StateCheck>,
+    /// The size of the entries that no saved snapshot contains.
+    pub(super) unsaved_bytes: u64,
 }
 
 impl Progress {
@@ -63,6 +67,7 @@ impl Progress {
             is_rebuilding: AtomicBool::new(false),
             has_begun: AtomicBool::new(false),
             holds_version: AtomicBool::new(false),
+            budget: Budget::new(),
             view: Mutex::default(),
             urgent: Notify::new(),
             snapshot_wanted: AtomicU64::new(0),
@@ -98,7 +103,9 @@ impl Progress {
         let applied = self.applied.index();
         let View { versions, panicked, marked, .. } = self.view();
         let offers = if self.holds_version.load(Ordering::Relaxed) { versions } else { self.program.newest() };
-        NodeReport { applied, offers: offers.into(), panicked, digests: marked.as_deref().cloned() }
+        let Measured { own_quota: quota_bytes, own_room: room_bytes, .. } = *self.budget.measured();
+        let digests = marked.as_deref().cloned();
+        NodeReport { applied, offers: offers.into(), panicked, digests, quota_bytes, room_bytes }
     }
 
     pub(super) fn versions(&self) -> VersionsReply {

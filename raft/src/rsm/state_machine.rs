@@ -92,6 +92,13 @@ pub trait StateMachine: Snapshot {
     fn upgrade_state(&mut self, to: u32) {
         let _unread = to;
     }
+
+    /// Whether a command stays allowed once the state has reached its [quota](super::NodeConfig::quota_bytes), or the
+    /// disk is nearly full. It must not make the state larger. By default no command is.
+    fn frees_space(&self, command: &Self::Command) -> bool {
+        let _unread = command;
+        false
+    }
 }
 
 /// How a state is saved and restored.
@@ -215,6 +222,12 @@ pub trait RawStateMachine: Snapshot {
         let _unread = upcoming;
     }
 
+    /// Like [`StateMachine::frees_space`], for a command that was checked.
+    fn frees_space_raw(&self, command: &str) -> bool {
+        let _unread = command;
+        false
+    }
+
     /// Answers a query. The inner result is that of the query itself, and reaches its sender as it is.
     ///
     /// # Errors
@@ -241,6 +254,10 @@ impl<M: StateMachine> RawStateMachine for M {
         // The command has taken effect on every node. A reply without a JSON form costs its caller the answer, and must
         // not end the nodes.
         Ok(serde_json::to_string(&reply).unwrap_or_default())
+    }
+
+    fn frees_space_raw(&self, command: &str) -> bool {
+        parse("command", command).is_ok_and(|command| self.frees_space(&command))
     }
 
     fn query_raw(&self, _: &ApplyContext, query: &str) -> Result<RpcResult<Unwritten>, InvalidInput> {

@@ -1,6 +1,7 @@
 //! The calls of clients to the nodes of a replicated state machine.
 
 mod batch;
+mod space;
 mod versions;
 
 use schemars::JsonSchema;
@@ -13,6 +14,7 @@ use super::raft::{ClusterId, Incarnation, Index, NodeId, Term};
 pub use batch::{
     BATCH_ITEMS_MAX, BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, SubmitBatchArgs,
 };
+pub use space::SpaceReply;
 pub use versions::{VersionInfo, VersionsReply};
 
 /// A replicated state machine: every node of the cluster applies the commands that the leader accepts, in one order.
@@ -50,6 +52,12 @@ pub trait Rsm: Send + Sync {
     #[rpc(read_only, timeout = "2s")]
     async fn versions(&self) -> RpcResult<VersionsReply> {
         Err(RpcError::unimplemented("this node has no versions"))
+    }
+
+    /// Returns the size of this node's state, and what limits it.
+    #[rpc(read_only, timeout = "2s")]
+    async fn space(&self) -> RpcResult<SpaceReply> {
+        Err(RpcError::unimplemented("this node does not measure its state"))
     }
 }
 

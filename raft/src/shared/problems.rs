@@ -65,12 +65,17 @@ pub(crate) enum Trouble {
     Snapshot,
     /// A file is damaged, and not replaced yet.
     Damage,
+    /// The log has no space for entries.
+    Disk,
+    /// The quota or the disk leaves room only for commands that free space.
+    Space,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Node(ProblemKind),
     Machine(Trouble),
+    Application(&'static str),
 }
 
 /// The current problems of a node. Each is logged when it begins, and when its text changes.
@@ -100,6 +105,15 @@ impl Problems {
         match text {
             Some(text) => self.add(id, Kind::Machine(trouble), text),
             None => drop(self.current.lock().remove(&Kind::Machine(trouble))),
+        }
+    }
+
+    /// Reports a problem of the application under a name of its choice, or that it is over. It shows in the log, the
+    /// status and the metrics.
+    pub fn set_named(&self, id: NodeId, name: &'static str, text: Option<String>) {
+        match text {
+            Some(text) => self.add(id, Kind::Application(name), text),
+            None => drop(self.current.lock().remove(&Kind::Application(name))),
         }
     }
 

@@ -43,6 +43,11 @@ pub trait Disk: Send + Sync {
 
     /// The path of a file, for messages.
     fn path(&self, name: &str) -> PathBuf;
+
+    /// How many bytes can still be written. `None` if that is unknown, which is the default.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Locks a folder for this process until it is dropped.
@@ -88,6 +93,10 @@ pub(super) const TEMPORARY_MARK_NAME: &str = "unfinished.tmp";
 pub(super) const IDENTITY_NAME: &str = "identity.json";
 /// The next version of that file while it is written.
 pub(super) const TEMPORARY_IDENTITY_NAME: &str = "identity.tmp";
+
+/// The space that a node keeps for a full disk, and its name until it is allocated.
+pub(crate) const RESERVE_NAME: &str = "reserve";
+pub(super) const TEMPORARY_RESERVE_NAME: &str = "reserve.tmp";
 
 /// The file with the replies since the last comparison.
 pub(crate) const ANSWERS_NAME: &str = "answers.json";
@@ -218,6 +227,13 @@ impl Disk for RealDisk {
     fn path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
+
+    #[cfg(target_os = "linux")]
+    fn free_bytes(&self) -> Option<u64> {
+        // Some file systems report no blocks at all.
+        let blocks = rustix::fs::statvfs(&self.folder).ok().filter(|blocks| blocks.f_blocks > 0)?;
+        Some(blocks.f_bavail.saturating_mul(blocks.f_frsize))
+    }
 }
 
 /// A locked file. A process that is just being started by this one holds a copy of its descriptor for a moment, and the
@@ -245,6 +261,8 @@ fn is_data(name: &str) -> bool {
         || name == "state.json"
         || name == IDENTITY_NAME
         || name == ANSWERS_NAME
+        || name == RESERVE_NAME
+        || name == TEMPORARY_RESERVE_NAME
         || name == MARK_NAME
         || name == TEMPORARY_MARK_NAME
         || name == TEMPORARY_IDENTITY_NAME

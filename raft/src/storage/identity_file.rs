@@ -147,7 +147,14 @@ impl IdentityFile {
     /// # Errors
     /// If the disk fails.
     pub fn create(disk: Arc<dyn Disk>, identity: NodeIdentity) -> Result<Self, StorageError> {
-        write(&*disk, &identity)?;
+        match write(&*disk, &identity) {
+            // A node must start on a full disk.
+            Err(error) if error.is_full() && Self::read(&*disk)?.as_ref() == Some(&identity) => {
+                let sync = disk.open(IDENTITY_NAME).and_then(|file| file.sync()).and_then(|()| disk.sync_names());
+                sync.map_err(StorageError::io(&*disk, IDENTITY_NAME))?;
+            }
+            written => written?,
+        }
         Ok(Self { disk, saved: Mutex::new(identity), replacing: Mutex::default() })
     }
 

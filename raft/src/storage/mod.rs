@@ -18,6 +18,7 @@ mod snapshot_file;
 mod snapshot_view;
 mod snapshots;
 mod unfinished;
+pub(crate) mod usage;
 pub mod wal;
 
 use std::fmt;

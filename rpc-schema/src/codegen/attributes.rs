@@ -43,6 +43,7 @@ const METHOD_OPTIONS: &[&str] = &[
     "resume",
     "heartbeat",
     "upgrade",
+    "frees_space",
 ];
 
 /// The options of `#[rpc(..)]` on an error type and its variants.

@@ -55,6 +55,8 @@ pub(crate) struct Extensions {
     pub(crate) state: Option<Type>,
     /// The method that runs when the version rises.
     pub(crate) upgrade: Option<Upgrade>,
+    /// The wire names of the commands that stay allowed when space is short.
+    pub(crate) freeing: Vec<String>,
 }
 
 impl Extensions {

@@ -98,13 +98,16 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     };
     let mut upgrade = UpgradeSearch::default();
     let mut methods = Vec::new();
-    let mut broken = Vec::new();
+    let (mut broken, mut freeing) = (Vec::new(), Vec::new());
     for (index, member) in item.items.iter_mut().enumerate() {
         if let TraitItem::Fn(member) = member
             && !upgrade.take(member, style, diagnostics)
         {
             match method::parse(index, member, &item.ident, &attributes.prefix, style, diagnostics) {
-                Some(method) => methods.push(method),
+                Some((method, frees_space)) => {
+                    freeing.extend(frees_space.then(|| method.wire_name.text.clone()));
+                    methods.push(method);
+                }
                 None => broken.push(member.clone()),
             }
         }
@@ -134,7 +137,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
         broken,
     };
     validate(&mut service, diagnostics);
-    Parsed::Service(Box::new(service), Box::new(Extensions { upgrade: upgrade.found, ..extensions }))
+    Parsed::Service(Box::new(service), Box::new(Extensions { upgrade: upgrade.found, freeing, ..extensions }))
 }
 
 /// Reports and removes attributes that do not belong on the trait.

@@ -23,9 +23,13 @@ pub(in crate::cli) struct NodeOptions {
     /// faster, but needs more disk and a longer start.
     #[arg(long, value_name = "N", default_value_t = RsmConfig::default().snapshot_ratio)]
     pub(super) snapshot_ratio: usize,
-    /// Keep this much of the log in memory. Older entries are read from the disk when they are needed.
+    /// Keep this much of the log in memory, and at most an eighth of all memory. Older entries are read from the disk when they are needed.
     #[arg(long, value_name = "BYTES", default_value_t = LOG_CACHE_BYTES)]
     pub(super) log_cache_bytes: usize,
+    /// Refuse writes that would make the store larger than this; deletes still work. Each key counts with 96 bytes more.
+    /// The lowest quota of all nodes applies, and 0 means none. The default is a third of the memory beyond 128 MiB.
+    #[arg(long, value_name = "BYTES")]
+    pub(super) quota_bytes: Option<u64>,
     /// Allow web pages of this origin to use the store, such as https://example.com. By default only the pages of the
     /// node itself are allowed. Can be repeated.
     #[arg(long, value_name = "ORIGIN,…", value_delimiter = ',')]
@@ -72,7 +76,8 @@ impl NodeOptions {
             ("--election-timeout", time(self.election_timeout)),
             ("--heartbeat", time(self.heartbeat)),
         ];
-        let options = options.into_iter().flat_map(|(name, value)| [name.into(), value.into()]);
+        let quota = self.quota_bytes.map(|bytes| ("--quota-bytes", bytes.to_string()));
+        let options = options.into_iter().chain(quota).flat_map(|(name, value)| [name.into(), value.into()]);
         let mut arguments: Vec<OsString> = options.collect();
         arguments.extend(self.hold_version.then(|| "--hold-version".into()));
         arguments.extend(self.log.arguments().into_iter().map(OsString::from));
@@ -91,6 +96,7 @@ impl NodeOptions {
             "snapshot_log_bytes": self.snapshot_log_bytes,
             "snapshot_ratio": self.snapshot_ratio,
             "log_cache_bytes": self.log_cache_bytes,
+            "quota_bytes": self.quota_bytes,
             "election_timeout_ms": self.election_timeout.as_millis(),
             "heartbeat_ms": self.heartbeat.as_millis(),
             "hold_version": self.hold_version,

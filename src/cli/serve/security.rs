@@ -1,12 +1,15 @@
 //! The options of `serve` that decide how callers identify themselves.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use traitwire::http::header::AUTHORIZATION;
 use traitwire::log::LogThrottle;
-use traitwire::{Bytes, Call, ClientCertificate, Code, Layer, Next, RpcError, RpcResult, Tls, TlsError, TlsFiles};
+use traitwire::{
+    Bytes, Call, ClientCertificate, Code, HttpServer, Layer, Next, Probe, RpcError, RpcResult, Tls, TlsError, TlsFiles,
+};
 use traitwire_kv::kv_raft::raft::Caller;
+use traitwire_kv::kv_raft::server::KvNode;
 
 use super::Serve;
 use crate::cli::failure::Failure;
@@ -21,6 +24,28 @@ pub(super) enum ClientAuth {
     Optional,
     /// A call needs a token. Only the certificates of nodes count.
     None,
+}
+
+/// How often a node looks whether its certificate has expired.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Makes an expired certificate a problem of the node, which is not ready then: no new caller can reach it.
+pub(super) fn watch_expiry(server: HttpServer, tls: Option<Tls>, node: Option<KvNode>) -> HttpServer {
+    let Some(tls) = tls else { return server };
+    let check = move || match tls.expires() {
+        Some(time) if time < SystemTime::now() => Err("the certificate of this node has expired: renew it".to_owned()),
+        Some(_) | None => Ok(()),
+    };
+    if let Some(node) = node {
+        let (raft, check) = (node.node().rsm().raft().clone(), check.clone());
+        tokio::spawn(async move {
+            loop {
+                raft.problems().set_named(raft.id(), "certificate", check().err());
+                tokio::time::sleep(EXPIRY_INTERVAL).await;
+            }
+        });
+    }
+    server.health_check(Probe::Ready, "certificate", check)
 }
 
 impl Serve {

@@ -54,6 +54,8 @@ pub(super) struct Saver {
     /// A state that waits for the verdict on this mark.
     frozen: Option<(Index, Frozen)>,
     saving: Option<JoinHandle<()>>,
+    /// The size of the entries that it adds to the snapshot before.
+    saving_bytes: usize,
 }
 
 struct Frozen {
@@ -88,6 +90,7 @@ impl Saver {
             saves_before_stop: false,
             frozen: None,
             saving: None,
+            saving_bytes: 0,
         }
     }
 
@@ -149,6 +152,11 @@ impl Saver {
         !self.saves_before_stop || (!self.is_saving() && (is_late || !self.is_wanted))
     }
 
+    /// The size of the entries that no saved snapshot contains.
+    pub(super) fn unsaved_bytes(&self) -> u64 {
+        (self.log_bytes + if self.is_saving() { self.saving_bytes } else { 0 }) as u64
+    }
+
     pub(super) fn is_saving(&self) -> bool {
         self.saving.is_some()
     }
@@ -205,7 +213,7 @@ impl Saver {
     fn save(&mut self, Frozen { index, log_bytes, obsolete, state }: Frozen) {
         // If this snapshot is not saved, the next attempt comes after the least distance.
         self.snapshot_bytes.store(0, Ordering::Relaxed);
-        self.log_bytes = self.log_bytes.saturating_sub(log_bytes);
+        (self.log_bytes, self.saving_bytes) = (self.log_bytes.saturating_sub(log_bytes), log_bytes);
         (self.newest, self.jitter, self.is_wanted) = (index, fastrand::f64(), false);
         let (state, saving) = (self.measure(state), Saving { check: Some(self.check), is_paced: !self.is_stopping });
         let (raft, bytes, began) = (self.raft.clone(), self.snapshot_bytes.clone(), Instant::now());

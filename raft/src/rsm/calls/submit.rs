@@ -6,6 +6,7 @@ use serde_json::value::RawValue;
 
 use crate::RaftError;
 use crate::core::ProposalResult;
+use crate::rsm::budget::{Admitted, COMMAND_OVERHEAD_BYTES};
 use crate::rsm::entry::{self, Action, RunEntry};
 use crate::rsm::waiters::NoPlace;
 use crate::rsm::{RawStateMachine, RsmHandle, deadline, entry_id, refused, stopping};
@@ -37,6 +38,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
             Some(ticket) => Some(Ticket { session: self.session(ticket.session).await?, ..ticket }),
             None => None,
         };
+        let _admitted = self.admit(&[command], |command| command.get()).await?;
         let id = entry_id();
         let entries = RunEntry::encode(&[RunEntry { id, at: self.now_ms(), ticket, command: command.get() }]);
         only_outcome(self.propose(vec![id], entries).await?)
@@ -55,7 +57,9 @@ impl<M: RawStateMachine> RsmHandle<M> {
                 self.check_every_voter_knows(name).await?;
             }
         }
-        let (session, at) = (self.session(session).await?, self.now_ms());
+        let session = self.session(session).await?;
+        let _admitted = self.admit(&commands, |numbered| numbered.command.get()).await?;
+        let at = self.now_ms();
         let entries = commands.iter().map(|NumberedCommand { number, command }| {
             let ticket = Some(Ticket { session, number: *number, answered_below });
             RunEntry { id: entry_id(), at, ticket, command: command.get() }
@@ -64,6 +68,18 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let (ids, entries) = (entries.iter().map(|entry| entry.id).collect(), RunEntry::encode(&entries));
         drop(commands);
         self.propose(ids, entries).await
+    }
+
+    /// Refuses commands for which the quota or a disk has no room, unless all of them free space.
+    async fn admit<C: Sync>(&self, commands: &[C], text: fn(&C) -> &str) -> Result<Option<Admitted<'_>>, ReplyErr> {
+        let bytes = commands.iter().map(|command| text(command).len() as u64 + COMMAND_OVERHEAD_BYTES).sum();
+        let admitted = self.progress.budget.try_take(bytes);
+        let free_space = |_: &_, machine: &M| commands.iter().all(|command| machine.frees_space_raw(text(command)));
+        // The log of a node that does not lead refuses them, and names the leader.
+        if admitted.is_some() || !self.raft.get_state().1 || self.try_peek(free_space) == Some(true) {
+            return Ok(admitted);
+        }
+        Box::pin(self.progress.budget.take(bytes)).await.map(Some)
     }
 
     /// Carries out an action of the node itself.

@@ -21,6 +21,12 @@ pub struct NodeReport {
     /// Its digests at the last mark in the log, until the leader has judged them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<MarkDigests>,
+    /// The size of the largest state that it can hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_bytes: Option<u64>,
+    /// How many bytes its disk can take, beside the space that it keeps for a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub room_bytes: Option<u64>,
 }
 
 /// The digests of a node at a mark in the log. Each has a sum for each field.

@@ -107,6 +107,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::super::core::{DiskSpace, Op};
+use super::disk::RESERVE_NAME;
 use super::folder::remove;
 use super::log_state::{Change, LogHead};
 use super::snapshots::SnapshotFiles;
@@ -120,6 +121,7 @@ use segments::{ActiveSegment, IDLE_SPARES, NextSegment, SegmentAllocator, Segmen
 #[allow(deprecated)]
 pub use crate::deprecated::WalOptions;
 pub use inspect::{Inspection, Line, Verdict, inspect, owner};
+pub(crate) use open::SEGMENT_BYTES;
 pub use open::WalConfig;
 pub(crate) use salvage::{Remains, remains};
 pub(super) use segments::number as segment_number;
@@ -183,7 +185,7 @@ impl Storage for Wal {
         self.guarded(|wal| {
             wal.flush()?;
             durable();
-            if wal.space != Space::Free || wal.segments.spare(wal.previous_base, 0).is_some() {
+            if wal.space != Space::Free || wal.is_short() || wal.segments.spare(wal.previous_base, 0).is_some() {
                 wal.delete_obsolete_segments(1)?;
             }
             wal.prepare_in_step()
@@ -199,7 +201,7 @@ impl Storage for Wal {
     }
 
     fn has_idle_work(&self) -> bool {
-        self.segments.spare(self.head.base_index, IDLE_SPARES).is_some()
+        self.segments.spare(self.head.base_index, if self.is_short() { 0 } else { IDLE_SPARES }).is_some()
     }
 
     /// Reports a full disk at least once, and then checks it again with each call.
@@ -364,6 +366,11 @@ impl Wal {
     /// Allocates this many bytes of the next segment. A full disk is not an error here, but noted.
     fn prepare(&mut self, bytes: u64) -> Result<(), StorageError> {
         match self.try_to_prepare(bytes) {
+            Err(error) if error.is_full() && self.signals.has_reserve.load(Ordering::Acquire) => {
+                self.next_segment = Some(self.allocator.recycle(RESERVE_NAME, self.active.number + 1)?);
+                self.signals.has_reserve.store(false, Ordering::Release);
+                Ok(())
+            }
             Err(error) if error.is_full() => {
                 self.space = Space::RanOut;
                 Ok(())
@@ -379,7 +386,7 @@ impl Wal {
         if self.next_segment.as_ref().is_none_or(|next_segment| next_segment.prepared < whole)
             && let Some(spare) = self.segments.spare(self.head.base_index, 0)
         {
-            self.next_segment = Some(self.allocator.recycle(spare, number)?);
+            self.next_segment = Some(self.allocator.recycle(&file_name(spare), number)?);
             self.segments.forget_oldest();
         }
         let next_segment = match &mut self.next_segment {
@@ -392,10 +399,17 @@ impl Wal {
         self.allocator.prepare(next_segment, bytes)
     }
 
+    fn is_short(&self) -> bool {
+        self.signals.is_short.load(Ordering::Relaxed)
+    }
+
     /// Deletes up to `count` obsolete segments, and keeps some to recycle. On a full disk it deletes all but one,
     /// because others need the space.
     fn delete_obsolete_segments(&mut self, count: usize) -> Result<(), StorageError> {
-        let (count, kept) = if self.space == Space::Free { (count, IDLE_SPARES) } else { (usize::MAX, 1) };
+        let (count, kept) = match self.space {
+            Space::Free => (count, if self.is_short() { 0 } else { IDLE_SPARES }),
+            Space::RanOut | Space::Full => (usize::MAX, 1),
+        };
         for _ in 0..count {
             let Some(number) = self.segments.spare(self.head.base_index, kept) else { break };
             remove(&*self.disk, &file_name(number))?;

@@ -15,6 +15,9 @@ use super::segments::{ActiveSegment, NextSegment, SegmentAllocator, SegmentIndex
 use super::{Signals, Space, Wal, record};
 use crate::services::raft::SnapshotMeta;
 
+/// The default size of a segment.
+pub(crate) const SEGMENT_BYTES: u64 = 8 << 20;
+
 /// The settings of a [`Wal`].
 #[derive(Clone, Copy, Debug)]
 pub struct WalConfig {
@@ -27,7 +30,7 @@ pub struct WalConfig {
 
 impl Default for WalConfig {
     fn default() -> Self {
-        Self { segment_bytes: 8 << 20, cache_bytes: LOG_CACHE_BYTES }
+        Self { segment_bytes: SEGMENT_BYTES, cache_bytes: LOG_CACHE_BYTES }
     }
 }
 

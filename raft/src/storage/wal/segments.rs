@@ -155,12 +155,12 @@ impl SegmentAllocator {
         Ok(NextSegment { number, file, prepared: 0 })
     }
 
-    /// Gives an obsolete segment the next number. Its old frames stay. Recovery recognizes them by their sequence
+    /// Gives an obsolete segment or the reserve the next number. Its old frames stay. Recovery recognizes them by their sequence
     /// numbers.
-    pub(super) fn recycle(&self, spare: u64, number: u64) -> Result<NextSegment, StorageError> {
+    pub(super) fn recycle(&self, spare: &str, number: u64) -> Result<NextSegment, StorageError> {
         let name = file_name(number);
         let recycle = || {
-            self.disk.rename(&file_name(spare), &name)?;
+            self.disk.rename(spare, &name)?;
             // The old name must be gone before the next segment is recycled, or a gap could appear after a crash.
             // Therefore even a full disk is an error here.
             self.disk.sync_names().map_err(std::io::Error::other)?;

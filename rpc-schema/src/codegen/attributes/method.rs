@@ -24,6 +24,7 @@ pub(crate) struct MethodAttributes {
     pub(crate) retries: Option<u32>,
     pub(crate) hedge_ms: Option<u64>,
     pub(crate) deprecated: Option<LitStr>,
+    pub(crate) frees_space: Option<Ident>,
     read_only: Option<Ident>,
     idempotent: Option<Ident>,
     detach: Option<bool>,
@@ -113,6 +114,7 @@ impl MethodAttributes {
             }
             "detach" => self.detach = setting.switch(diagnostics),
             "urgent" => self.urgent = setting.flag(diagnostics),
+            "frees_space" => self.frees_space = setting.flag(diagnostics),
             "resume" => {
                 self.resume = setting.pair(diagnostics).map(|(argument, item)| ResumeFields { argument, item });
             }

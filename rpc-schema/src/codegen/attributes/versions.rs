@@ -44,7 +44,13 @@ impl VersionAttributes {
         }
         let version = version.unwrap_or(1);
         let oldest = self.oldest.and_then(|(_, oldest)| oldest).unwrap_or(1).min(version);
-        Extensions { version, oldest, state: self.state.and_then(|(_, state)| state), upgrade: None }
+        Extensions {
+            version,
+            oldest,
+            state: self.state.and_then(|(_, state)| state),
+            upgrade: None,
+            freeing: Vec::new(),
+        }
     }
 }
 

@@ -49,6 +49,14 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let version = extensions.version;
     let enter = quote! { cx.enter(&#descriptor, #version); };
     let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, method, &enter));
+    let freeing = &extensions.freeing;
+    let frees_space = (!freeing.is_empty()).then(|| {
+        quote! {
+            fn frees_space(method: &str) -> bool {
+                [#(#freeing),*].contains(&method)
+            }
+        }
+    });
     let result = quote! { ::core::result::Result };
     let (text, error) = (quote! { ::std::string::String }, quote! { #runtime::RpcError });
     let quiet = super::quiet();
@@ -105,6 +113,7 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
                 }
             }
 
+            #frees_space
             #upgrade
         }
     }

@@ -18,7 +18,7 @@ use crate::codegen::model::{Method, ParameterList, WireName};
 use crate::codegen::names;
 
 /// Parses a method and removes what does not belong on the emitted trait. `None` if the signature is invalid. Invalid
-/// attributes are reported and otherwise ignored.
+/// attributes are reported and otherwise ignored. The flag says whether the method has `frees_space`.
 pub(super) fn parse(
     index: usize,
     item: &mut TraitItemFn,
@@ -26,7 +26,7 @@ pub(super) fn parse(
     prefix: &str,
     style: Style,
     diagnostics: &mut Diagnostics,
-) -> Option<Method> {
+) -> Option<(Method, bool)> {
     reject_conditional(&mut item.attrs, diagnostics);
     let attributes = MethodAttributes::parse(&item.attrs, diagnostics);
     item.attrs.retain(|attribute| !is_rpc(attribute));
@@ -61,7 +61,12 @@ pub(super) fn parse(
         diagnostics.report(&resume.argument, message);
         return None;
     }
-    Some(Method {
+    let frees_space = attributes.frees_space.as_ref();
+    if let Some(option) = frees_space.filter(|_| style == Style::Async || !is_command) {
+        diagnostics.report(option, "`frees_space` is for the `&mut self` methods of replicated services: remove it");
+    }
+    let frees_space = frees_space.is_some();
+    let method = Method {
         index: proc_macro2::Literal::usize_unsuffixed(index),
         cfgs: cfgs(&item.attrs),
         docs: docs(&item.attrs),
@@ -81,7 +86,8 @@ pub(super) fn parse(
         stream,
         error,
         is_infallible,
-    })
+    };
+    Some((method, frees_space))
 }
 
 /// Reports parameters of an implementation that are borrowed, which those of the trait never are.

@@ -1,0 +1,136 @@
+//! How many bytes of commands a leader may still accept before a node runs out of memory or disk.
+//!
+//! Measuring takes too long for each command. So each measurement grants a budget, and a command that finds it used up
+//! waits for the next one. A refusal is never in the log, so nodes need not agree on their limits.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout_at;
+
+use super::deadline_within;
+use crate::services::rsm::{ReplyErr, SpaceReply};
+
+/// What a command is taken to add beside its text.
+pub(super) const COMMAND_OVERHEAD_BYTES: u64 = 128;
+
+/// How long a command waits for space that is about to become free.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The result of a measurement.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Measured {
+    pub(super) space: SpaceReply,
+    /// This node's own quota, and how much its disk can take.
+    pub(super) own_quota: Option<u64>,
+    pub(super) own_room: Option<u64>,
+    /// The budget, as if no command were under way.
+    pub(super) budget: u64,
+    /// What limits it.
+    pub(super) limit: String,
+    /// Whether a snapshot is about to raise it.
+    pub(super) is_relieved: bool,
+}
+
+/// The counters only grow.
+pub(super) struct Budget {
+    admitted: AtomicU64,
+    /// The part of `admitted` that is applied, or has failed.
+    ended: AtomicU64,
+    /// How far `admitted` may grow.
+    granted: AtomicU64,
+    /// The size of the last commands that have found no room. The next measurement takes it.
+    pub(super) asked: AtomicU64,
+    pub(super) request: Notify,
+    measured: watch::Sender<Measured>,
+}
+
+/// Commands that count as under way until this is dropped.
+pub(super) struct Admitted<'a>(&'a Budget, u64);
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        self.0.ended.fetch_add(self.1, Ordering::Relaxed);
+    }
+}
+
+impl Budget {
+    /// A budget without a limit, until it is closed.
+    pub(super) fn new() -> Self {
+        let (admitted, ended, asked, request, measured) = Default::default();
+        Self { admitted, ended, granted: AtomicU64::new(u64::MAX), asked, request, measured }
+    }
+
+    /// Lets commands wait for the first measurement.
+    pub(super) fn close(&self) {
+        self.granted.store(0, Ordering::Relaxed);
+    }
+
+    /// Begins a measurement. The commands that end from now on may be missing in it.
+    pub(super) fn begin_measuring(&self) -> impl FnOnce(Measured) {
+        let ended = self.ended.load(Ordering::Relaxed);
+        move |measured| {
+            self.granted.store(ended.saturating_add(measured.budget), Ordering::Relaxed);
+            self.measured.send_replace(measured);
+        }
+    }
+
+    pub(super) fn measured(&self) -> watch::Ref<'_, Measured> {
+        self.measured.borrow()
+    }
+
+    pub(super) fn try_take(&self, bytes: u64) -> Option<Admitted<'_>> {
+        let granted = self.granted.load(Ordering::Relaxed);
+        let add = |admitted: u64| admitted.checked_add(bytes).filter(|admitted| *admitted <= granted);
+        self.admitted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok().map(|_| Admitted(self, bytes))
+    }
+
+    /// Takes bytes, and waits briefly if a measurement or a snapshot may make room for them.
+    pub(super) async fn take(&self, bytes: u64) -> Result<Admitted<'_>, ReplyErr> {
+        let (mut measurements, end) = (self.measured.subscribe(), deadline_within(WAIT_MAX));
+        // The first measurement may have begun before the call.
+        for round in 0.. {
+            self.asked.store(bytes, Ordering::Relaxed);
+            self.request.notify_one();
+            let is_late = timeout_at(end, measurements.changed()).await.is_err();
+            if let Some(admitted) = self.try_take(bytes) {
+                return Ok(admitted);
+            }
+            let measured = self.measured();
+            if measured.budget < bytes
+                && (is_late || (round > 0 && !measured.is_relieved))
+                && !measured.limit.is_empty()
+            {
+                return Err(ReplyErr::Exhausted(measured.limit.clone()));
+            }
+            if is_late {
+                break;
+            }
+        }
+        Err(ReplyErr::Exhausted("the commands under way take the space that is left".into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn commands_under_way_count_against_the_next_measurement() {
+        let budget = Budget::new();
+        let measure =
+            || budget.begin_measuring()(Measured { budget: 100, limit: "full".into(), ..Measured::default() });
+        measure();
+        let first = budget.try_take(70).unwrap();
+        measure();
+        assert!(budget.try_take(31).is_none());
+        let publish = budget.begin_measuring();
+        drop(first);
+        publish(Measured { budget: 100, ..Measured::default() });
+        assert!(budget.try_take(31).is_none(), "that measurement may have missed the first command");
+        measure();
+        assert!(budget.try_take(100).is_some());
+        assert_eq!(budget.take(101).await.err(), Some(ReplyErr::Exhausted("full".into())));
+    }
+}

@@ -1,0 +1,174 @@
+//! Measures the state and the disk of a node, takes snapshots before the space ends, and grants a leader its
+//! [budget](crate::rsm::budget).
+//!
+//! Invariant: growth is refused while the disk still has room for one more snapshot and one more segment. So commands
+//! that free space, and the snapshot after them, find room.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::core::DiskSpace;
+use crate::rsm::budget::{COMMAND_OVERHEAD_BYTES, Measured};
+use crate::rsm::{RawStateMachine, RsmHandle};
+use crate::services::raft::{Index, NodeId, NodeReport};
+use crate::services::rsm::SpaceReply;
+use crate::shared::problems::Trouble;
+use crate::storage::Disk;
+use crate::storage::usage::{Usage, make_reserve};
+use crate::storage::wal::{SEGMENT_BYTES, Signals};
+
+/// The time between two measurements: usually, on a disk with less than [`AMPLE_BYTES`], and at least.
+const INTERVAL: Duration = Duration::from_secs(1);
+const SHORT_INTERVAL: Duration = Duration::from_millis(100);
+const INTERVAL_MIN: Duration = Duration::from_millis(10);
+const AMPLE_BYTES: u64 = 1 << 30;
+
+/// The space that stays free beside that for a snapshot: a segment, and the small files.
+const MARGIN_BYTES: u64 = SEGMENT_BYTES + (2 << 20);
+
+/// A state without an estimate is measured by snapshots. They may write this much in a second for that.
+const MEASURED_BYTES_PER_S: u64 = 20 << 20;
+
+/// How long a snapshot counts as on its way after it was asked for.
+const RELIEF_TIME: Duration = Duration::from_secs(30);
+
+/// How long a refusal counts as a problem, unless there is room again.
+const REFUSAL_TIME: Duration = Duration::from_secs(30);
+
+pub(in crate::rsm) struct SpaceKeeper<M> {
+    rsm: Arc<RsmHandle<M>>,
+    disk: Arc<dyn Disk>,
+    signals: Arc<Signals>,
+    quota: Option<u64>,
+    /// The state machine's last estimate of its size.
+    estimate: Option<u64>,
+    /// The last report of each other member, while this node leads.
+    reports: BTreeMap<NodeId, NodeReport>,
+    /// The last snapshot that was asked for, and when.
+    wanted: Option<(Index, Instant)>,
+    /// The size of the last commands that have found no room, and when.
+    asked: Option<(u64, Instant)>,
+}
+
+impl<M: RawStateMachine> SpaceKeeper<M> {
+    pub(in crate::rsm) fn new(
+        rsm: Arc<RsmHandle<M>>,
+        disk: Arc<dyn Disk>,
+        signals: Arc<Signals>,
+        quota: Option<u64>,
+    ) -> Self {
+        rsm.progress.budget.close();
+        Self { rsm, disk, signals, quota, estimate: None, reports: BTreeMap::new(), wanted: None, asked: None }
+    }
+
+    /// Never returns.
+    pub(in crate::rsm) async fn run(mut self) {
+        let rsm = self.rsm.clone();
+        let budget = &rsm.progress.budget;
+        loop {
+            let publish = budget.begin_measuring();
+            let measured = self.measure().await;
+            let room = measured.own_room.unwrap_or(u64::MAX);
+            publish(measured);
+            if room >= 2 * SEGMENT_BYTES && !self.signals.has_reserve.load(Ordering::Acquire) {
+                let (disk, signals) = (self.disk.clone(), self.signals.clone());
+                if let Ok(Err(error)) = rsm.raft.with_disk(move || make_reserve(&*disk, &signals)).await {
+                    tracing::debug!(%error, "the node has no reserve on its disk yet");
+                }
+            }
+            sleep(INTERVAL_MIN).await;
+            let interval = if room < AMPLE_BYTES { SHORT_INTERVAL } else { INTERVAL };
+            let _nobody_waits = timeout(interval, budget.request.notified()).await;
+        }
+    }
+
+    async fn measure(&mut self) -> Measured {
+        self.ask_members().await;
+        let (rsm, disk) = (self.rsm.clone(), self.disk.clone());
+        let unsaved = rsm.progress.view.lock().unsaved_bytes;
+        let usage =
+            rsm.raft.with_disk(move || Usage::measure(&*disk)).await.ok().and_then(Result::ok).unwrap_or_default();
+        self.estimate = rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate()).unwrap_or(self.estimate);
+        let state_bytes = self.estimate.unwrap_or(usage.snapshot_bytes);
+        // Without an estimate, all of the log may have become state.
+        let state_max = self.estimate.unwrap_or(usage.snapshot_bytes + unsaved);
+        let own_room = usage.free_bytes.map(|free| free.saturating_sub(state_max / 4 * 5 + MARGIN_BYTES));
+        let quota = self.reports.values().filter_map(|report| report.quota_bytes).chain(self.quota).min();
+        let in_quota = quota.map_or(u64::MAX, |quota| quota.saturating_sub(state_max));
+        // A command takes space in the log, and then in a snapshot.
+        let on_disk = own_room.unwrap_or(u64::MAX).min(self.room_of_majority()) / 2;
+        let budget = in_quota.min(on_disk);
+        let needed = self.needed(budget);
+
+        let is_short = own_room.is_some_and(|room| usage.old_log_bytes >= room);
+        self.signals.is_short.store(is_short, Ordering::Relaxed);
+        let frees_log = is_short && usage.old_log_bytes > state_bytes / 16;
+        let pause = Duration::from_secs(state_bytes / MEASURED_BYTES_PER_S) + INTERVAL;
+        let is_rested = self.wanted.is_none_or(|(_, at)| at.elapsed() >= pause);
+        let measures = self.estimate.is_none() && unsaved > 0 && budget < needed && self.asked.is_some();
+        let is_relieved =
+            self.want_snapshot(frees_log || (measures && (is_rested || unsaved > state_bytes / 16)), is_rested);
+
+        let limit = match quota.filter(|_| in_quota <= on_disk) {
+            Some(quota) => format!(
+                "the state has reached its quota of {quota} bytes, so only commands that free space run: delete data, \
+                 or raise `--quota-bytes` on all nodes"
+            ),
+            None => "the disk is full, so only commands that free space run: delete data, or add space".to_owned(),
+        };
+        let refuses_growth = (budget < needed && !is_relieved) || rsm.raft.status().disk == DiskSpace::Full;
+        rsm.raft.problems().set(
+            rsm.raft.id(),
+            Trouble::Space,
+            (budget < needed && !is_relieved).then(|| limit.clone()),
+        );
+        let space = SpaceReply { state_bytes, quota_bytes: quota, disk_free_bytes: usage.free_bytes, refuses_growth };
+        Measured { space, own_quota: self.quota, own_room, budget, limit, is_relieved }
+    }
+
+    /// Members that do not answer keep their last report.
+    async fn ask_members(&mut self) {
+        let raft = &self.rsm.raft;
+        if !raft.get_state().1 {
+            return self.reports.clear();
+        }
+        self.reports.extend(self.rsm.lead.reports().await);
+        let membership = raft.membership();
+        self.reports.retain(|node, _| *node != raft.id() && membership.borrow().membership.has(*node));
+    }
+
+    /// The room that enough other voters have to make a majority with this one.
+    fn room_of_majority(&self) -> u64 {
+        let room = |voter| self.reports.get(voter).and_then(|report| report.room_bytes).unwrap_or(u64::MAX);
+        let mut rooms: Vec<_> = self.rsm.raft.membership().borrow().membership.voters.iter().map(room).collect();
+        rooms.sort_unstable_by(|one, other| other.cmp(one));
+        rooms.get(rooms.len() / 2).copied().unwrap_or(u64::MAX)
+    }
+
+    /// The budget that callers need: that for the commands that were refused lately, or for the smallest one.
+    fn needed(&mut self, budget: u64) -> u64 {
+        let asked = self.rsm.progress.budget.asked.swap(0, Ordering::Relaxed);
+        let asked = (asked > 0).then(|| (asked, Instant::now())).or(self.asked);
+        self.asked = asked.filter(|(bytes, at)| budget < *bytes && at.elapsed() < REFUSAL_TIME);
+        self.asked.map_or(COMMAND_OVERHEAD_BYTES, |(bytes, _)| bytes)
+    }
+
+    /// Asks for a snapshot if one would help, and none is on its way. Returns whether one is now.
+    fn want_snapshot(&mut self, helps: bool, is_rested: bool) -> bool {
+        let (saved, applied) = (self.rsm.raft.status().snapshot_index, self.rsm.applied_index());
+        let fails = self.rsm.raft.problems().has(Trouble::Snapshot);
+        let is_coming = |wanted: Option<(Index, Instant)>| {
+            wanted.is_some_and(|(index, at)| saved < index && at.elapsed() < RELIEF_TIME)
+        };
+        let is_next = if fails { is_rested } else { !is_coming(self.wanted) };
+        if helps && is_next && applied > saved {
+            self.wanted = Some((applied, Instant::now()));
+            self.rsm.progress.want_snapshot(applied);
+        }
+        !fails && is_coming(self.wanted)
+    }
+}

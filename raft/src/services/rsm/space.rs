@@ -1,0 +1,20 @@
+//! The size of a node's state, and what limits it.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The size of a node's state, and what limits it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SpaceReply {
+    /// The estimated size of the state, or else that of its last snapshot.
+    pub state_bytes: u64,
+    /// How large the state may get. A leader reports the lowest quota of all members. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_bytes: Option<u64>,
+    /// The free space on the disk of the node, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_free_bytes: Option<u64>,
+    /// Whether the node, as a leader, accepts only commands that free space.
+    pub refuses_growth: bool,
+}

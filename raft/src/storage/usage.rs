@@ -1,0 +1,51 @@
+//! How much of its disk a node takes, and the reserve that it keeps there.
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use super::Disk;
+use super::disk::{RESERVE_NAME, TEMPORARY_RESERVE_NAME};
+use super::snapshots::is_snapshot;
+use super::wal::{SEGMENT_BYTES, Signals, segment_number};
+
+/// A log always has an active segment and the next one.
+const SEGMENTS_MIN: u64 = 2;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Usage {
+    /// The free space, and that of snapshots that are being written. `None` if the disk does not tell.
+    pub(crate) free_bytes: Option<u64>,
+    pub(crate) snapshot_bytes: u64,
+    /// The segments that a new snapshot would free.
+    pub(crate) old_log_bytes: u64,
+}
+
+impl Usage {
+    pub(crate) fn measure(disk: &dyn Disk) -> io::Result<Self> {
+        let names = disk.list()?;
+        let bytes = |name: &String| disk.open(name).and_then(|file| file.bytes()).unwrap_or(0);
+        let snapshots = names.iter().filter(|name| name.starts_with("snapshot-"));
+        let unfinished: u64 = snapshots.clone().filter(|name| !is_snapshot(name)).map(bytes).sum();
+        let segments = names.iter().filter_map(|name| segment_number(name)).count() as u64;
+        Ok(Self {
+            free_bytes: disk.free_bytes().map(|free| free + unfinished),
+            snapshot_bytes: snapshots.filter(|name| is_snapshot(name)).max().map_or(0, bytes),
+            old_log_bytes: segments.saturating_sub(SEGMENTS_MIN) * SEGMENT_BYTES,
+        })
+    }
+}
+
+/// Sets aside a file of zeros, which becomes the next segment of the log if others fill the disk.
+pub(crate) fn make_reserve(disk: &dyn Disk, signals: &Signals) -> io::Result<()> {
+    let make = || {
+        let file = disk.create(TEMPORARY_RESERVE_NAME)?;
+        if !file.reserve(SEGMENT_BYTES)? {
+            file.write_at(&vec![0; SEGMENT_BYTES as usize], 0)?;
+        }
+        file.sync()?;
+        disk.rename(TEMPORARY_RESERVE_NAME, RESERVE_NAME)
+    };
+    make().inspect_err(|_| drop(disk.remove(TEMPORARY_RESERVE_NAME)))?;
+    signals.has_reserve.store(true, Ordering::Release);
+    Ok(())
+}
