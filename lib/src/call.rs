@@ -1,5 +1,6 @@
 //! One call on its way: what a transport carries, what a layer sees, and what a handler can ask about its caller.
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,6 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, header};
 use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
-use crate::layer::wrapped::WrappedLayers;
 use crate::stream::StreamSlot;
 use crate::sync::Mutex;
 
@@ -214,7 +214,8 @@ pub struct CallContext {
     pub extensions: Arc<Extensions>,
     pub(crate) reply_headers: Option<ReplyHeaders>,
     pub(crate) stream: Option<StreamSlot>,
-    pub(crate) wrapped: Option<Arc<WrappedLayers>>,
+    /// The layers for calls inside this one. Their type depends on this module.
+    pub(crate) wrapped: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl CallContext {
@@ -233,7 +234,7 @@ impl CallContext {
         CURRENT.try_with(|context| context.deadline).ok().flatten()
     }
 
-    pub(crate) fn current_layers() -> Option<Arc<WrappedLayers>> {
+    pub(crate) fn current_layers() -> Option<Arc<dyn Any + Send + Sync>> {
         CURRENT.try_with(|context| context.wrapped.clone()).ok().flatten()
     }
 

@@ -148,7 +148,7 @@ fn dispatch<G: Send + 'static>(
     guard: G,
 ) -> BoxFuture<'static, RpcResult<Bytes>> {
     let (mut context, method, arguments) = call.into_context();
-    context.wrapped = wrapped;
+    context.wrapped = wrapped.map(|layers| layers as _);
     let handler = async move {
         // The call is made inside the block, so that a panic before it returns a future is caught as well.
         let dispatched = async { (*server).try_dispatch(&method, arguments).await };

@@ -36,6 +36,28 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of node {{ $labels.instance }} is full: it accepts no writes"
+      - alert: TraitwireNoSpace
+        expr: traitwire_server_refuses_growth == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "Node {{ $labels.instance }} has room only for writes that free space"
+      - alert: TraitwireNearQuota
+        expr: traitwire_server_state_bytes > 0.9 * traitwire_server_quota_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The state of node {{ $labels.instance }} is near its quota"
+      - alert: TraitwireDamage
+        expr: increase(traitwire_server_damage_found_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.instance }} has found a damaged file: check its disk"
+      - alert: TraitwireProblem
+        expr: traitwire_server_has_problem == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.instance }} has a problem: `traitwire status` says which"
       - alert: TraitwireStatesDiffer
         expr: traitwire_server_states_differ == 1
         for: 1m

@@ -16,8 +16,8 @@ impl ClusterKvClient {
         Ok(self.stub().range(Range::new(KeyRange::only(key))).await?.entries.pop())
     }
 
-    /// Writes a key if its last put has this revision; 0 creates a key that does not exist. Returns the new revision, or
-    /// `None` if the key has changed. The lease and the fence of this client apply.
+    /// Writes a key if its last put has this revision; 0 creates a key that does not exist. Returns the new revision,
+    /// or `None` if the key has changed. The lease and the fence of this client apply.
     ///
     /// # Errors
     /// As the methods of [`stub`](Self::stub).

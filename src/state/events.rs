@@ -18,7 +18,8 @@ use crate::services::kv::KeyRange;
 use crate::services::watch::Change;
 use crate::store::Store;
 
-/// The bytes of all changes that are kept. The oldest ones make room for new ones, and the newest revision always stays.
+/// The bytes of all changes that are kept. The oldest ones make room for new ones, and the newest revision always
+/// stays.
 pub const KEPT_BYTES_MAX: usize = 16 << 20;
 
 /// A larger revision keeps only those previous values that a watcher waits for, so that it displaces little.
@@ -67,7 +68,7 @@ struct Ring {
     complete_after: u64,
     /// The revision of the last change.
     last: u64,
-    /// The bytes of the changes since watchers were last told of progress.
+    /// The bytes of the changes since the last notice of progress.
     untold_bytes: usize,
     watchers: Watchers,
     /// The views of those that want previous values.
@@ -348,9 +349,9 @@ mod tests {
         events.add(&mut removed.chain([put(2)]).collect());
         events.add(&mut vec![put(3)]);
         assert!(small.next_page().unwrap().changes.iter().map(|change| change.revision).eq(1..=3));
-        assert_eq!(all.next_page().unwrap().changes.len(), 10);
+        assert_eq!([(); 2].map(|()| all.next_page().unwrap().changes.len()), [9, 1]);
         assert!(one.next_page().unwrap().changes[0].previous.as_ref() == Some(&old));
-        // A later watcher is told that the values are gone, and not that the keys had none.
+        // A later watcher learns that the values are gone, and not that the keys had none.
         let late = events.watch(with_previous("big/1"), 0).unwrap();
         assert_eq!(late.next_page().unwrap_err().details()[0]["oldest"], 2);
 

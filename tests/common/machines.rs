@@ -41,6 +41,8 @@ pub(crate) enum Program {
     Store(PathBuf),
     /// `traitwire serve`, with at most this number of open descriptors.
     LimitedStore(usize),
+    /// `traitwire serve`, with at most this many bytes of memory.
+    SmallStore(u64),
     /// The example `raft_log`.
     RaftLog,
     /// The example of a replicated service with this name.
@@ -141,7 +143,7 @@ impl Machines {
         let peers = self.ids().into_iter().filter(|to| *to != id || !matches!(self.program, Program::RaftLog));
         let arguments: Vec<_> = match self.program {
             Program::Service(_) => [id.to_string()].into_iter().chain(peers.map(url)).collect(),
-            Program::Store(_) | Program::LimitedStore(_) | Program::RaftLog => {
+            Program::Store(_) | Program::LimitedStore(_) | Program::SmallStore(_) | Program::RaftLog => {
                 let peers = peers.map(|to| format!("--peers={to}={}", url(to)));
                 [format!("--id={id}")].into_iter().chain(peers).collect()
             }
@@ -201,12 +203,14 @@ impl Machines {
     fn command(&self, id: u64, more: Vec<OsString>) -> (PathBuf, Vec<OsString>) {
         let listen = format!("127.0.0.1:{}", self.ports[&id]);
         let place: Vec<OsString> = vec!["--listen".into(), listen.into(), "--data".into(), self.data(id).into()];
+        let limited = |limit: String| {
+            let script = format!("ulimit {limit} && exec \"$0\" serve \"$@\"");
+            ("sh".into(), [vec!["-c".into(), script.into(), traitwire().into()], place.clone()].concat())
+        };
         let (program, first) = match &self.program {
             Program::Store(program) => (program.clone(), [vec!["serve".into()], place].concat()),
-            Program::LimitedStore(descriptors) => {
-                let script = format!("ulimit -n {descriptors} && exec \"$0\" serve \"$@\"");
-                ("sh".into(), [vec!["-c".into(), script.into(), traitwire().into()], place].concat())
-            }
+            Program::LimitedStore(descriptors) => limited(format!("-n {descriptors}")),
+            Program::SmallStore(bytes) => limited(format!("-d {}", bytes / 1_024)),
             Program::RaftLog => (example("raft_log"), place),
             Program::Service(name) => (example(name), vec![self.data(id).into()]),
         };

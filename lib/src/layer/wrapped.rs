@@ -32,7 +32,7 @@ type Describe = fn(&str) -> Option<&'static MethodDescriptor>;
 impl WrappedLayers {
     /// Those of the call that this task serves. `None` if its server has no such layers.
     pub fn current() -> Option<Arc<Self>> {
-        CallContext::current_layers()
+        CallContext::current_layers()?.downcast().ok()
     }
 
     /// The headers that the caller has sent.

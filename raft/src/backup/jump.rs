@@ -1,8 +1,8 @@
 //! Where the log of a restored or recovered cluster begins.
 //!
-//! Revisions are indices of the log, and others remember them as fencing tokens, ids of leases and positions of watches.
-//! The old cluster may have gone on for any time, and the same backup may have been restored before. So the new log
-//! begins at a number taken from the clock, which runs faster than any log.
+//! Revisions are indices of the log, and others remember them as fencing tokens, ids of leases and positions of
+//! watches. The old cluster may have gone on for any time, and the same backup may have been restored before. So the
+//! new log begins at a number taken from the clock, which runs faster than any log.
 
 use std::time::{Duration, SystemTime};
 

@@ -176,8 +176,8 @@ impl<M: StateMachine> LeaderClient<M> {
     }
 }
 
-/// The headers of the current call, if layers will judge it again at the leader. Without certificates, the leader cannot
-/// tell a node from a client.
+/// The headers of the current call, if layers will judge it again at the leader. Without certificates, the leader
+/// cannot tell a node from a client.
 fn headers_for_layers() -> Option<CallOptions> {
     let is_ours = |name: &HeaderName| {
         let prefixes = ["accept", "connect-", "content-", "sec-", "user-agent", "x-traitwire-"];

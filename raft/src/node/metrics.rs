@@ -63,9 +63,6 @@ pub(super) fn register<M: RawStateMachine>(parts: &Arc<Parts<M>>, registry: &mut
     gauge("refuses_growth", "Whether the quota or the disk allows only commands that free space", |parts| {
         truth(parts.rsm.space().refuses_growth)
     });
-    gauge("damaged", "Whether a file is damaged, and not replaced yet", |parts| {
-        truth(parts.rsm.raft().problems().has(Trouble::Damage))
-    });
     gauge("states_differ", "Whether the last comparison has found different replies or states", |parts| {
         truth(parts.rsm.raft().problems().has(Trouble::Comparison))
     });
@@ -80,6 +77,9 @@ pub(super) fn register<M: RawStateMachine>(parts: &Arc<Parts<M>>, registry: &mut
     };
     counter("proposals_committed", "Entries of the log that are known to be committed", |parts| {
         parts.status().commit_index
+    });
+    counter("damage_found", "How often the node has found its snapshot or its log damaged", |parts| {
+        parts.rsm.raft().problems().damage_count()
     });
     counter("proposals_applied", "Entries of the log that are a part of the state", |parts| parts.rsm.applied_index());
 }

@@ -1,7 +1,6 @@
 //! Opens a data folder and starts a node with it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::apply::Start;
 use super::apply::answers::{Answered, Answers, program_id};
@@ -18,7 +17,6 @@ use super::upkeep::start_over::start_over;
 use super::{RawStateMachine, RsmHandle};
 use crate::core::{RaftConfig, Restored};
 use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
-use crate::storage::disk::RESERVE_NAME;
 use crate::storage::folder::SnapshotScan;
 use crate::storage::wal::{Signals, Wal, WalConfig};
 use crate::storage::{Disk, Identity, NodeIdentity, Opened, RealDisk, Standing, StorageError, Unfinished};
@@ -62,7 +60,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         config.check()?;
         let failed = |error| OpenError::Io { path: config.data.clone(), error };
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(&config.data).map_err(failed)?);
-        let (mut config, signals) = (config.clone(), Arc::new(Signals::default()));
+        let (mut config, signals) = (config.clone(), Arc::new(Signals { keeps_reserve: true, ..Signals::default() }));
         let memory = memory_limit();
         let cache_max = memory.and_then(|memory| usize::try_from(memory / MEMORY_PER_LOG_CACHE).ok());
         config.log_cache_bytes = config.log_cache_bytes.min(cache_max.unwrap_or(usize::MAX));
@@ -131,7 +129,6 @@ fn open_folder(
     let found = identity::read(&**disk, config)?;
     let whose = Identity { cluster: config.cluster.clone(), node: config.id };
     let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::default() };
-    signals.has_reserve.store(disk.open(RESERVE_NAME).is_ok(), Ordering::Release);
     let opened = Wal::open_with(disk.clone(), whose, wal_config, signals.clone())?;
     SnapshotScan::all(&**disk)?;
     Ok((found, opened))

@@ -1,7 +1,7 @@
 //! The problems of a node, for the log, the status and the health checks.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use traitwire::sync::Mutex;
@@ -85,6 +85,7 @@ pub struct Problems {
     /// Whether a task repairs damage.
     is_repaired: AtomicBool,
     damage_found: Notify,
+    damage_count: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -121,7 +122,7 @@ impl Problems {
         self.current.lock().contains_key(&Kind::Machine(trouble))
     }
 
-    /// Reports a file that cannot be read. Returns `false` if that is no damage, or if nobody will repair it.
+    /// Reports a file that cannot be read. Returns `false` if the error is not damage, or if nobody will repair it.
     pub(crate) fn note_damage(&self, id: NodeId, error: &StorageError) -> bool {
         if !error.is_damage() || !self.is_repaired.load(Ordering::Relaxed) {
             return false;
@@ -130,9 +131,15 @@ impl Problems {
             StorageError::Damaged { path, offset, .. } => format!("{} is damaged at byte {offset}", path.display()),
             _ => error.to_string(),
         };
+        self.damage_count.fetch_add(u64::from(!self.has(Trouble::Damage)), Ordering::Relaxed);
         self.set(id, Trouble::Damage, Some(format!("{damage}: the node replaces the file; check its disk")));
         self.damage_found.notify_one();
         true
+    }
+
+    /// How many repairs have begun.
+    pub(crate) fn damage_count(&self) -> u64 {
+        self.damage_count.load(Ordering::Relaxed)
     }
 
     /// Waits until there is damage, for the task that repairs it.

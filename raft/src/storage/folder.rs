@@ -3,7 +3,7 @@
 use super::snapshot_file::Reader;
 use super::snapshots::{is_snapshot, newest_in};
 use super::wal::segment_number;
-use super::{Disk, StorageError};
+use super::{Disk, StorageError, remove};
 use crate::services::raft::Index;
 
 /// How much of a snapshot is checked at once.
@@ -60,9 +60,4 @@ pub(crate) fn evict_cold_files(disk: &dyn Disk) {
 /// Removes the snapshot and the log. Whatever a crash leaves of them lacks its beginning, and so counts as damaged.
 pub(crate) fn remove_data(disk: &dyn Disk) -> Result<(), StorageError> {
     data_files(disk)?.iter().try_for_each(|name| remove(disk, name))
-}
-
-/// Removes a file, durably.
-pub(super) fn remove(disk: &dyn Disk, name: &str) -> Result<(), StorageError> {
-    disk.remove(name).and_then(|()| disk.sync_names()).map_err(StorageError::io(disk, name))
 }

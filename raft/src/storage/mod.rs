@@ -380,3 +380,8 @@ fn read_all(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, StorageError> {
     };
     read().map_err(StorageError::io(disk, name))
 }
+
+/// Removes a file, durably.
+fn remove(disk: &dyn Disk, name: &str) -> Result<(), StorageError> {
+    disk.remove(name).and_then(|()| disk.sync_names()).map_err(StorageError::io(disk, name))
+}

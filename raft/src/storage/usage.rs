@@ -1,12 +1,11 @@
 //! How much of its disk a node takes, and the reserve that it keeps there.
 
 use std::io;
-use std::sync::atomic::Ordering;
 
 use super::Disk;
 use super::disk::{RESERVE_NAME, TEMPORARY_RESERVE_NAME};
 use super::snapshots::is_snapshot;
-use super::wal::{SEGMENT_BYTES, Signals, segment_number};
+use super::wal::{SEGMENT_BYTES, segment_number};
 
 /// A log always has an active segment and the next one.
 const SEGMENTS_MIN: u64 = 2;
@@ -18,6 +17,7 @@ pub(crate) struct Usage {
     pub(crate) snapshot_bytes: u64,
     /// The segments that a new snapshot would free.
     pub(crate) old_log_bytes: u64,
+    pub(crate) lacks_reserve: bool,
 }
 
 impl Usage {
@@ -31,12 +31,13 @@ impl Usage {
             free_bytes: disk.free_bytes().map(|free| free + unfinished),
             snapshot_bytes: snapshots.filter(|name| is_snapshot(name)).max().map_or(0, bytes),
             old_log_bytes: segments.saturating_sub(SEGMENTS_MIN) * SEGMENT_BYTES,
+            lacks_reserve: !names.iter().any(|name| name == RESERVE_NAME),
         })
     }
 }
 
 /// Sets aside a file of zeros, which becomes the next segment of the log if others fill the disk.
-pub(crate) fn make_reserve(disk: &dyn Disk, signals: &Signals) -> io::Result<()> {
+pub(crate) fn make_reserve(disk: &dyn Disk) -> io::Result<()> {
     let make = || {
         let file = disk.create(TEMPORARY_RESERVE_NAME)?;
         if !file.reserve(SEGMENT_BYTES)? {
@@ -45,7 +46,5 @@ pub(crate) fn make_reserve(disk: &dyn Disk, signals: &Signals) -> io::Result<()>
         file.sync()?;
         disk.rename(TEMPORARY_RESERVE_NAME, RESERVE_NAME)
     };
-    make().inspect_err(|_| drop(disk.remove(TEMPORARY_RESERVE_NAME)))?;
-    signals.has_reserve.store(true, Ordering::Release);
-    Ok(())
+    make().inspect_err(|_| drop(disk.remove(TEMPORARY_RESERVE_NAME)))
 }

@@ -23,11 +23,13 @@ pub(in crate::cli) struct NodeOptions {
     /// faster, but needs more disk and a longer start.
     #[arg(long, value_name = "N", default_value_t = RsmConfig::default().snapshot_ratio)]
     pub(super) snapshot_ratio: usize,
-    /// Keep this much of the log in memory, and at most an eighth of all memory. Older entries are read from the disk when they are needed.
+    /// Keep this much of the log in memory, and at most an eighth of all memory. Older entries are read from the disk
+    /// when they are needed.
     #[arg(long, value_name = "BYTES", default_value_t = LOG_CACHE_BYTES)]
     pub(super) log_cache_bytes: usize,
-    /// Refuse writes that would make the store larger than this; deletes still work. Each key counts with 96 bytes more.
-    /// The lowest quota of all nodes applies, and 0 means none. The default is a third of the memory beyond 128 MiB.
+    /// Refuse writes that would make the store larger than this; deletes still work. Each key counts with 96 bytes
+    /// more. The lowest quota of all nodes applies, and 0 means none. The default is a third of the memory beyond 128
+    /// MiB.
     #[arg(long, value_name = "BYTES")]
     pub(super) quota_bytes: Option<u64>,
     /// Allow web pages of this origin to use the store, such as https://example.com. By default only the pages of the

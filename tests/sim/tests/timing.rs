@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use traitwire_raft::bugs::health::{self, HealthBug};
 use traitwire_sim::stack::timing::{self, Measured};
 
 #[track_caller]
@@ -20,6 +21,20 @@ fn a_put_succeeds_soon_after_the_leader_is_lost() {
 }
 
 #[test]
+fn a_leader_that_hears_nobody_soon_makes_way() {
+    at_most(1_500, timing::put_after_the_leader_is_deaf);
+}
+
+#[test]
+fn watchers_soon_leave_a_node_that_is_cut_off() {
+    at_most(3_000, timing::watchers_after_a_cut);
+    health::seed(Some(HealthBug::OutdatedStreamsGoOn));
+    let with_bug = timing::watchers_after_a_cut(1);
+    health::seed(None);
+    assert!(with_bug.is_err(), "the seeded bug is not found: {with_bug:?}");
+}
+
+#[test]
 fn a_put_succeeds_soon_after_a_blackout() {
     at_most(1_000, timing::put_after_a_blackout);
 }
@@ -32,6 +47,14 @@ fn nineteen_of_twenty_puts_are_quick_although_half_of_everything_is_lost() {
 #[test]
 fn a_lock_has_its_next_holder_soon_after_the_leader_is_lost() {
     at_most(5_000, timing::lock_after_a_kill);
+}
+
+#[test]
+fn a_crowd_takes_a_lock_at_least_a_quarter_as_often_as_one_client() {
+    for seed in 1..=3 {
+        let [alone, crowd] = [1, 32].map(|clients| timing::lock_turn(seed, clients).unwrap());
+        assert!(crowd <= 4 * alone, "seed {seed}: a turn takes {crowd:?}, and {alone:?} alone");
+    }
 }
 
 #[test]

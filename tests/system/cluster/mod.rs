@@ -6,3 +6,4 @@ mod links;
 mod member;
 pub(crate) mod secure;
 mod synced;
+mod unwell;

@@ -198,6 +198,36 @@ async fn ten_commands_suffice_for_a_secured_cluster() {
 
 /// Each page is tested, and listed. `.ci/package` installs the package, because that needs root.
 #[test]
+fn the_limits_on_their_page_are_those_of_the_program() {
+    let page = include_str!("../../../docs/operating/limits.md").replace(',', "");
+    let limits = traitwire::Limits::default();
+    for (row, limit) in [
+        ("streams", limits.streams),
+        ("connections", limits.connections),
+        ("calls at a time", limits.concurrent_calls),
+        ("request bodies", limits.body_bytes >> 20),
+        ("the log in memory", traitwire_raft::core::LOG_CACHE_BYTES >> 20),
+        ("a command such as a key with its value", traitwire_raft::COMMAND_BYTES_MAX >> 20),
+        ("a key", traitwire_kv::store::KEY_BYTES_MAX),
+        ("a transaction", traitwire_kv::services::kv::TXN_PARTS_MAX),
+        ("the changes that watchers can catch up on", traitwire_kv::state::KEPT_BYTES_MAX >> 20),
+        ("the ranges of a watch", traitwire_kv::services::watch::WATCH_RANGES_MAX),
+    ] {
+        assert!(page.contains(&format!("| {row} | {limit} ")), "{row}: {limit}");
+    }
+}
+
+#[test]
+fn each_failure_of_status_has_its_remedy() {
+    let page = include_str!("../../../docs/operating/problems.md");
+    let help = std::process::Command::new(env!("CARGO_BIN_EXE_traitwire")).args(["status", "--help"]).output().unwrap();
+    let help = String::from_utf8(help.stdout).unwrap();
+    let codes: Vec<_> = help.split('`').skip(1).step_by(2).filter(|quoted| quoted.contains('_')).collect();
+    assert_eq!(codes.len(), 4, "{help}");
+    codes.iter().for_each(|code| assert!(page.contains(&format!("| `{code}` |")), "{code}"));
+}
+
+#[test]
 fn no_page_is_forgotten() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating");
     let index = std::fs::read_to_string(folder.join("README.md")).unwrap();

@@ -1,5 +1,5 @@
-//! Who should lead instead of this node. The log alone does not say: a node that has all of it may still be applying
-//! it, and serves nothing until then.
+//! Finds the node that should lead instead of this one. The log alone does not say: a node that has all of it may still
+//! be applying it, and serves nothing until then.
 
 use std::time::Duration;
 

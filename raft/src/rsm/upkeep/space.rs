@@ -71,12 +71,16 @@ impl<M: RawStateMachine> SpaceKeeper<M> {
         let budget = &rsm.progress.budget;
         loop {
             let publish = budget.begin_measuring();
-            let measured = self.measure().await;
+            self.ask_members().await;
+            let (unsaved, disk) = (rsm.progress.view.lock().unsaved_bytes, self.disk.clone());
+            let usage = rsm.raft.with_disk(move || Usage::measure(&*disk)).await;
+            let usage = usage.ok().and_then(Result::ok).unwrap_or_default();
+            let measured = self.judge(usage, unsaved);
             let room = measured.own_room.unwrap_or(u64::MAX);
             publish(measured);
-            if room >= 2 * SEGMENT_BYTES && !self.signals.has_reserve.load(Ordering::Acquire) {
-                let (disk, signals) = (self.disk.clone(), self.signals.clone());
-                if let Ok(Err(error)) = rsm.raft.with_disk(move || make_reserve(&*disk, &signals)).await {
+            if room >= 2 * SEGMENT_BYTES && usage.lacks_reserve {
+                let disk = self.disk.clone();
+                if let Ok(Err(error)) = rsm.raft.with_disk(move || make_reserve(&*disk)).await {
                     tracing::debug!(%error, "the node has no reserve on its disk yet");
                 }
             }
@@ -86,12 +90,9 @@ impl<M: RawStateMachine> SpaceKeeper<M> {
         }
     }
 
-    async fn measure(&mut self) -> Measured {
-        self.ask_members().await;
-        let (rsm, disk) = (self.rsm.clone(), self.disk.clone());
-        let unsaved = rsm.progress.view.lock().unsaved_bytes;
-        let usage =
-            rsm.raft.with_disk(move || Usage::measure(&*disk)).await.ok().and_then(Result::ok).unwrap_or_default();
+    /// Acts on a measurement. `unsaved` is the size of the entries that no snapshot contains.
+    fn judge(&mut self, usage: Usage, unsaved: u64) -> Measured {
+        let rsm = self.rsm.clone();
         self.estimate = rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate()).unwrap_or(self.estimate);
         let state_bytes = self.estimate.unwrap_or(usage.snapshot_bytes);
         // Without an estimate, all of the log may have become state.

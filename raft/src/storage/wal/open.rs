@@ -4,10 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use super::super::super::core::{LOG_CACHE_BYTES, Op};
-use super::super::folder::remove;
 use super::super::log_state::{LogHead, LogState};
 use super::super::snapshots::{SnapshotFiles, newest_in};
-use super::super::{Disk, DiskFile, Identity, Opened, StorageError, Unfinished, lock};
+use super::super::{Disk, DiskFile, Identity, Opened, StorageError, Unfinished, lock, remove};
 use super::format::{FramePosition, SegmentHeader};
 use super::read::{End, Frame, Tail, Visit, walk};
 use super::salvage::first_sound_segment;

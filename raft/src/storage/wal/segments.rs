@@ -155,8 +155,8 @@ impl SegmentAllocator {
         Ok(NextSegment { number, file, prepared: 0 })
     }
 
-    /// Gives an obsolete segment or the reserve the next number. Its old frames stay. Recovery recognizes them by their sequence
-    /// numbers.
+    /// Gives an obsolete segment or the reserve the next number. Its old frames stay. Recovery recognizes them by their
+    /// sequence numbers.
     pub(super) fn recycle(&self, spare: &str, number: u64) -> Result<NextSegment, StorageError> {
         let name = file_name(number);
         let recycle = || {

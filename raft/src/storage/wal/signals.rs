@@ -8,6 +8,6 @@ pub(crate) struct Signals {
     pub(crate) ends_segment: AtomicBool,
     /// Space is short, so the log should keep no segments for recycling.
     pub(crate) is_short: AtomicBool,
-    /// The folder has a reserve, which the log takes if the disk is full.
-    pub(crate) has_reserve: AtomicBool,
+    /// The folder may have a reserve, which the log takes if the disk is full.
+    pub(crate) keeps_reserve: bool,
 }

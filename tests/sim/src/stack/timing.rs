@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
+use traitwire::stream::StreamExt;
 use traitwire::{CallOptions, KVError, KvClient, RpcClient};
 use traitwire_kv::lock::Lock;
 use traitwire_kv::services::kv::KvStub;
+use traitwire_kv::services::watch::KvWatch as _;
 use traitwire_raft::services::raft::NodeId;
 
 use super::log::RunLog;
@@ -85,6 +87,44 @@ pub fn put_after_a_hang(seed: u64) -> Measured {
     })
 }
 
+/// The next put after the leader has stopped hearing the others, who still hear it. It has 64 KiB to send to them.
+pub fn put_after_the_leader_is_deaf(seed: u64) -> Measured {
+    measure(StackPlan::calm(seed), async |world, leader| {
+        let large = cluster_client(world, CLIENT + 1);
+        written(large.put("large", "", 0).await)?;
+        let deafen = async || {
+            world.cut(|_, to| to == leader);
+            tokio::spawn(async move { large.put("large", &"v".repeat(64 << 10), 1).await });
+        };
+        next_put(cluster_client(world, CLIENT), deafen).await
+    })
+}
+
+/// From the cut of a node until ten watchers, each at a random node, have a change that the others have made.
+pub fn watchers_after_a_cut(seed: u64) -> Measured {
+    measure(StackPlan::calm(seed), async |world, _| {
+        let (kv, mut watching) = (cluster_client(world, CLIENT), JoinSet::new());
+        for _ in 0..10 {
+            let reports = kv.watcher().watch(Vec::new(), None, false, false).await;
+            let mut reports = reports.map_err(|error| Violation::new(Rule::Bar, error.to_string()))?;
+            reports.next().await;
+            watching.spawn(async move {
+                while let Some(Ok(report)) = reports.next().await {
+                    if !report.changes.is_empty() {
+                        return true;
+                    }
+                }
+                false
+            });
+        }
+        world.isolate(seed % 3 + 1);
+        let began = Instant::now();
+        written(kv.put("k", "changed", 1).await)?;
+        ensure(!watching.join_all().await.contains(&false), Rule::Watches, || "a watch has failed".to_owned())?;
+        Ok(began.elapsed())
+    })
+}
+
 /// How long after the end of a blackout of ten seconds a client of one node has the reply to its put.
 pub fn put_after_a_blackout(seed: u64) -> Measured {
     const BLACKOUT: Duration = Duration::from_secs(10);
@@ -127,6 +167,26 @@ pub fn lock_after_a_kill(seed: u64) -> Measured {
         one.release().await;
         other.acquire().await;
         Ok(began.elapsed())
+    })
+}
+
+/// The mean time from one acquisition of a lock to the next, while this many clients want it for three seconds.
+pub fn lock_turn(seed: u64, clients: usize) -> Measured {
+    const TIME: Duration = Duration::from_secs(3);
+    measure(StackPlan::calm(seed), async |world, leader| {
+        let (kv, began) = (Arc::new(single_client(world, CLIENT, leader)), Instant::now());
+        let contenders = (0..clients).map(|_| Lock::new(kv.clone(), "lock")).map(|lock| async move {
+            let mut turns = 0;
+            while began.elapsed() < TIME {
+                lock.acquire().await;
+                turns += u32::from(began.elapsed() < TIME);
+                sleep(Duration::from_millis(2)).await;
+                lock.release().await;
+            }
+            turns
+        });
+        let turns: u32 = contenders.collect::<JoinSet<_>>().join_all().await.into_iter().sum();
+        Ok(TIME / turns.max(1))
     })
 }
 

@@ -183,7 +183,6 @@ async fn backups_under_load_are_one_state_with_everything_acknowledged_before() 
         let found = in_order(node.url(), after).await;
         assert!((before..=after).contains(&found), "{found} keys, {before} before and {after} after");
         assert_eq!(shown["keys"], found);
-        // It goes on from the revision of the backup.
         put_all(node.url(), 0..1).await;
     }
     cluster.finish().await;

@@ -1,0 +1,161 @@
+//! A flipped bit is repaired without an operator, unless no node has the data.
+
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use traitwire::KvClient;
+use traitwire_raft::storage::RealDisk;
+use traitwire_raft::storage::wal::{Line, inspect};
+
+use crate::common::machines::{Machines, PATIENCE};
+use crate::common::wait::{soon, until};
+
+/// So little of the log is in memory that a node reads its segments for others.
+const OPTIONS: [&str; 4] = ["--snapshot-log-bytes", "200000", "--log-cache-bytes", "1"];
+
+#[derive(Clone, Copy, Debug)]
+enum Place {
+    Snapshot,
+    /// The last command, which no snapshot contains.
+    LastEntry,
+    /// The first command, which the snapshot contains.
+    FirstEntry,
+    Identity,
+}
+
+/// The file and the offset. `None` if the folder has no such place yet.
+fn find(folder: &Path, place: Place) -> Option<(PathBuf, u64)> {
+    let mut commands = Vec::new();
+    let mut note = |line: Line| {
+        let file = folder.join(format!("wal-{:016}.log", line.segment));
+        commands.extend((line.kind == "command").then_some((file, line.offset + line.bytes / 2)));
+    };
+    inspect(&RealDisk::view(folder), &mut note).ok()?;
+    let mut files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    match place {
+        Place::Snapshot => files.find(|path| path.extension().is_some_and(|it| it == "snap")).map(|it| (it, 70_000)),
+        Place::LastEntry => commands.iter().rev().nth(2).cloned(),
+        Place::FirstEntry => commands.first().cloned(),
+        Place::Identity => Some((folder.join("identity.json"), 70)),
+    }
+}
+
+fn flip(folder: &Path, place: Place) {
+    let (path, offset) = find(folder, place).unwrap();
+    let (file, mut byte) = (std::fs::File::options().read(true).write(true).open(path).unwrap(), [0]);
+    file.read_exact_at(&mut byte, offset).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], offset).unwrap();
+}
+
+/// Nodes that each have a snapshot, and entries after it.
+async fn cluster(count: u64) -> Machines {
+    let mut machines = Machines::new(count);
+    machines.start_all(&OPTIONS).await;
+    let (ids, kv) = (machines.ids(), machines.client(machines.ids()));
+    machines.write(&ids, "early").await;
+    soon(kv.put("large", &"v".repeat(1 << 20), 0)).await.unwrap();
+    for id in &ids {
+        machines.status_when(*id, "one with a snapshot", |status| status.snapshot_index > 0).await;
+    }
+    machines.write(&ids, "late").await;
+    machines.settled().await;
+    machines
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_finds_damage_at_its_start_fetches_the_data() {
+    let mut machines = cluster(3).await;
+    for (place, is_leader) in [(Place::Snapshot, true), (Place::LastEntry, false), (Place::Identity, true)] {
+        machines.write(&[1, 2, 3], &format!("{place:?}")).await;
+        machines.settled().await;
+        let leader = machines.leader().await;
+        let id = if is_leader { leader } else { leader % 3 + 1 };
+        let before = machines.status_of(id).await.incarnation;
+        machines.kill(id).await;
+        flip(&machines.data(id), place);
+        // Nothing but the folder says who the node and its peers are.
+        machines.start(id, &OPTIONS).await;
+        machines.settled().await;
+        assert_ne!(machines.status_of(id).await.incarnation, before, "{place:?}: it may have lost a promise");
+        // The repaired node is a part of the majority.
+        let other = id % 3 + 1;
+        machines.kill(other).await;
+        machines.check(&machines.ids_running()).await;
+        machines.start(other, &OPTIONS).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_have_all_lost_the_same_entry_stop_and_keep_their_files() {
+    let mut machines = cluster(3).await;
+    machines.kill_all().await;
+    machines.ids().into_iter().for_each(|id| flip(&machines.data(id), Place::LastEntry));
+    let start = |id| machines.fails_to_start(id, &[]);
+    for (code, said) in <[_; 3]>::from(tokio::join!(start(1), start(2), start(3))) {
+        assert!(code == 1 && said.contains("damaged at byte") && said.contains("have no leader"), "{code}: {said}");
+    }
+    assert!(machines.ids().into_iter().all(|id| find(&machines.data(id), Place::Snapshot).is_some()));
+}
+
+/// It has no peers, so its next start shows that the files are whole again.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_node_finds_damage_and_repairs_it_from_memory() {
+    let repaired = async |place| {
+        let mut machines = cluster(1).await;
+        flip(&machines.data(1), place);
+        let said = if matches!(place, Place::Identity) { "is written again" } else { "the damage is repaired" };
+        machines.process(1).logged(&[said]).await;
+        machines.write(&[1], "after").await;
+        machines.settled().await;
+        machines.crash_and_restart(1).await;
+        machines.check(&[1]).await;
+    };
+    tokio::join!(repaired(Place::Snapshot), repaired(Place::LastEntry), repaired(Place::Identity));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_with_damaged_files_brings_a_wiped_follower_back() {
+    for (place, megabytes) in [(Place::Snapshot, 1), (Place::FirstEntry, 0)] {
+        let mut machines = Machines::new(3);
+        machines.start_all(&OPTIONS).await;
+        machines.write(&[1, 2, 3], "early").await;
+        for version in 0..megabytes {
+            soon(machines.client(1..=3).put("large", &"v".repeat(1 << 20), version)).await.unwrap();
+        }
+        machines.settled().await;
+        let leader = machines.leader().await;
+        let folder = machines.data(leader);
+        until(PATIENCE, "the file", async || find(&folder, place)).await;
+        let wiped = leader % 3 + 1;
+        machines.kill(wiped).await;
+        machines.wipe(wiped);
+        flip(&folder, place);
+        machines.start_with_peers(wiped, &machines.peers(1..=3), &OPTIONS).await;
+        machines.process(leader).logged(&["the damage is repaired"]).await;
+        machines.settled().await;
+        machines.kill(leader).await;
+        machines.check(&machines.ids_running()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_in_a_segment_that_nobody_needs_costs_nothing() {
+    let mut machines = cluster(1).await;
+    let kv = machines.client([1]);
+    for version in 1.. {
+        assert!(version < 100, "no snapshot contains the oldest segment");
+        soon(kv.put("large", &"v".repeat(1 << 20), version)).await.unwrap();
+        let mut beginnings = Vec::new();
+        let mut note = |line: Line| beginnings.extend(line.index.filter(|_| line.kind == "segment"));
+        let _being_written = inspect(&RealDisk::view(&machines.data(1)), &mut note);
+        let saved = machines.status_of(1).await.snapshot_index;
+        if beginnings.get(1).is_some_and(|second| *second < saved) {
+            break;
+        }
+    }
+    machines.kill(1).await;
+    flip(&machines.data(1), Place::FirstEntry);
+    machines.start(1, &[]).await;
+    machines.process(1).logged(&["removes damaged segments"]).await;
+    machines.check(&[1]).await;
+}

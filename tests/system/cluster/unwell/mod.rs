@@ -1,0 +1,30 @@
+//! Nodes that are cut off, full, damaged or restored: they say so, do no harm, and get well.
+
+mod damage;
+mod numbers;
+mod space;
+mod watches;
+
+use std::process::Output;
+
+use serde_json::Value;
+use tokio::process::Command;
+
+use crate::common::process::traitwire;
+use crate::common::wait::soon;
+
+/// Runs the program for these endpoints, and returns its exit code and its last line, which is JSON.
+async fn run(endpoints: &str, arguments: &[&str]) -> (i32, Value) {
+    let mut command = Command::new(traitwire());
+    command.args(arguments).arg("--json").env("TRAITWIRE_ENDPOINTS", endpoints).kill_on_drop(true);
+    let Output { status, stdout, stderr } = soon(command.output()).await.unwrap();
+    let (stdout, stderr) = (String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap());
+    let last = stdout.lines().last().unwrap_or_else(|| panic!("{arguments:?} has printed nothing: {stderr}"));
+    (status.code().unwrap(), serde_json::from_str(last).unwrap())
+}
+
+/// The exit code of `status`, and the code of its error.
+async fn status(endpoints: &str, more: &[&str]) -> (i32, Option<String>) {
+    let (code, last) = run(endpoints, &[&["status", "--timeout", "20"], more].concat()).await;
+    (code, last["error"]["code"].as_str().map(str::to_owned))
+}

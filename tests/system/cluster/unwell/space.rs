@@ -1,0 +1,165 @@
+//! Nodes refuse growth before memory or disk run out, and always accept what frees space.
+
+use std::collections::BTreeMap;
+use std::process::Stdio;
+
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::{Child, Command};
+use traitwire::{Code, Executed, RpcClient, RpcError, RpcResult};
+use traitwire_kv::services::kv::KvStub;
+use traitwire_raft::rsm::NodeConfig;
+
+use super::status;
+use crate::common::machines::{Machines, PATIENCE, Program};
+use crate::common::wait::{soon, until};
+
+/// One attempt to create a key. The error is a refusal for lack of space; attempts without an answer are repeated.
+async fn create(machines: &Machines, key: &str, bytes: usize) -> RpcResult<()> {
+    until(PATIENCE, "an answer to a put", async || {
+        let kv = KvStub::new(RpcClient::new(machines.url(machines.leader().await), 0));
+        match kv.put(key, &"v".repeat(bytes), 0, None, None).await {
+            Ok(_) => Some(Ok(())),
+            Err(error) => (error.code() == Code::ResourceExhausted).then_some(Err(error)),
+        }
+    })
+    .await
+}
+
+/// Creates keys until the cluster has no space, and returns their number and the refusal.
+async fn fill(machines: &Machines, bytes: usize, count_max: usize) -> (usize, RpcError) {
+    let mut count = 0;
+    while count < count_max {
+        match create(machines, &format!("k{count}"), bytes).await {
+            Ok(()) => count += 1,
+            Err(error) if status(&machines.urls().join(","), &[]).await == (1, Some("no_space".to_owned())) => {
+                assert_eq!(error.executed(), Executed::No);
+                return (count, error);
+            }
+            Err(_for_now) => {}
+        }
+    }
+    panic!("{count} values of {bytes} bytes were accepted");
+}
+
+/// Fills the cluster, restarts it, and makes room by deletes.
+async fn fills_and_recovers(machines: &mut Machines, bytes: usize, count_max: usize) -> (usize, RpcError) {
+    let (count, refusal) = fill(machines, bytes, count_max).await;
+    assert!(machines.running.values_mut().all(|node| node.is_running()), "a node has ended");
+    let kv = machines.client(machines.ids()).with_timeout(PATIENCE);
+    for key in 0..count {
+        if key == 1 {
+            for id in machines.ids() {
+                machines.crash_and_restart(id).await;
+            }
+        }
+        assert_eq!(kv.stub().delete(&format!("k{key}"), 1, None).await.unwrap().err, None);
+    }
+    kv.try_put("again", &"v".repeat(bytes), 0, PATIENCE).await.unwrap();
+    machines.settled().await;
+    (count, refusal)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lowest_quota_of_all_members_refuses_growth_and_allows_deletes() {
+    let mut machines = Machines::new(3);
+    let quota = |id| vec![format!("--quota-bytes={}", if id == 2 { 1_000_000 } else { 0 }).into()];
+    machines.start_together(&[1, 2, 3], quota).await;
+    machines.settled().await;
+    let (count, refusal) = fills_and_recovers(&mut machines, 90_000, 40).await;
+    assert_eq!(count, 11);
+    assert!(refusal.message().contains("its quota of 1000000 bytes"), "{refusal}");
+    assert_eq!(status(&machines.url(1), &["--strict"]).await, (0, None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux shows the limits of a process")]
+async fn nodes_with_200_mb_of_memory_refuse_before_they_run_out() {
+    let mut machines = Machines::with_room(3, Program::SmallStore(200_000_000)).await;
+    machines.start_all(&[]).await;
+    let (count, refusal) = fills_and_recovers(&mut machines, 2_000_000, 100).await;
+    assert!(count >= 10 && refusal.message().contains("quota"), "{count}: {refusal}");
+}
+
+/// Gives each machine a file system of 64 MiB, which lasts as long as its process.
+async fn small_disks(machines: &Machines) -> Vec<Child> {
+    let mut keepers = Vec::new();
+    for id in machines.ids() {
+        let mount = machines.data(id).with_extension("disk");
+        std::fs::create_dir(&mount).unwrap();
+        let script = r#"mount -t tmpfs -o size=64m tmpfs "$0" && echo mounted && exec cat"#;
+        let mut keeper = Command::new("unshare");
+        keeper.args(["--map-root-user", "--mount", "sh", "-c", script]).arg(&mount);
+        let mut keeper = keeper.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+        let said = soon(BufReader::new(keeper.stdout.take().unwrap()).lines().next_line()).await.unwrap();
+        assert_eq!(said.as_deref(), Some("mounted"));
+        let inside = format!("/proc/{}/root{}", keeper.id().unwrap(), mount.display());
+        std::os::unix::fs::symlink(inside, machines.data(id)).unwrap();
+        keepers.push(keeper);
+    }
+    keepers
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces, to mount small file systems"]
+async fn nodes_on_small_disks_outlive_any_number_of_writes() {
+    let mut machines = Machines::new(3);
+    let _disks = small_disks(&machines).await;
+    machines.start_all(&[]).await;
+    let kv = machines.client(1..=3).with_timeout(PATIENCE);
+    for version in 0..250 {
+        kv.try_put("one", &"v".repeat(500_000), version, PATIENCE).await.unwrap();
+    }
+    let (count, refusal) = fills_and_recovers(&mut machines, 500_000, 130).await;
+    assert!(count >= 10 && refusal.message().contains("the disk is full"), "{count}: {refusal}");
+
+    // Others take all the space that is left.
+    for id in machines.ids() {
+        std::fs::write(machines.data(id).join("other"), vec![0; 64 << 20]).unwrap_err();
+        machines.crash_and_restart(id).await;
+    }
+    assert_eq!(create(&machines, "more", 10).await.unwrap_err().executed(), Executed::No);
+    assert_eq!(kv.stub().delete("one", 250, None).await.unwrap().err, None);
+    machines.ids().into_iter().for_each(|id| std::fs::remove_file(machines.data(id).join("other")).unwrap());
+    kv.try_put("more", "v", 0, PATIENCE).await.unwrap();
+}
+
+#[traitwire::service(prefix = "shelf", replicated)]
+trait Shelf {
+    fn add(&mut self, number: u64, text: String);
+    #[rpc(frees_space)]
+    fn clear(&mut self);
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Texts(BTreeMap<u64, String>);
+
+impl Shelf for Texts {
+    fn add(&mut self, number: u64, text: String) {
+        self.0.insert(number, text);
+    }
+
+    fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+/// Its state has no estimate of its size, so snapshots measure it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_of_a_user_has_a_quota_too() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = NodeConfig::new("shelf", 1, folder.path()).quota_bytes(100_000);
+    let node = ShelfReplica::open(&config, Texts::default()).unwrap();
+    let shelf = ShelfStub::new(RpcClient::in_process(node.services()));
+    let add = async |number| shelf.add(number, "v".repeat(9_000)).await;
+    let is_added = |number| until(PATIENCE, "room for a text", move || async move { add(number).await.ok() });
+    // Overwrites fill the log, and not the state.
+    for number in (0..30).map(|_| 0).chain(1..10) {
+        is_added(number).await;
+    }
+    let refused = [add(10).await, add(11).await].into_iter().find_map(Result::err).unwrap();
+    assert_eq!((refused.code(), refused.executed()), (Code::ResourceExhausted, Executed::No));
+    until(PATIENCE, "the command that frees space", async || shelf.clear().await.ok()).await;
+    is_added(12).await;
+    node.stop().await;
+}
