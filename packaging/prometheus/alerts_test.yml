@@ -96,3 +96,35 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: b }
             exp_annotations: { summary: "Node b cannot save a snapshot: its log keeps growing" }
+  - interval: 1m
+    input_series:
+      - { series: 'traitwire_server_refuses_growth{instance="a"}', values: "0 1x20" }
+      - { series: 'traitwire_server_state_bytes{instance="a"}', values: "95x20" }
+      - { series: 'traitwire_server_quota_bytes{instance="a"}', values: "100x20" }
+      - { series: 'traitwire_server_state_bytes{instance="b"}', values: "85x20" }
+      - { series: 'traitwire_server_quota_bytes{instance="b"}', values: "100x20" }
+      - { series: 'traitwire_server_damage_found_total{instance="a"}', values: "0x3 1x20" }
+      - { series: 'traitwire_server_has_problem{instance="a"}', values: "1x20" }
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: TraitwireNoSpace
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations: { summary: "Node a has room only for writes that free space" }
+      - eval_time: 6m
+        alertname: TraitwireNearQuota
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "The state of node a is near its quota" }
+      - { eval_time: 2m, alertname: TraitwireDamage }
+      - eval_time: 6m
+        alertname: TraitwireDamage
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "Node a has found a damaged file: check its disk" }
+      - { eval_time: 9m, alertname: TraitwireProblem }
+      - eval_time: 11m
+        alertname: TraitwireProblem
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "Node a has a problem: `traitwire status` says which" }

@@ -115,8 +115,7 @@ impl RaftHandle {
         let (inbox, driver_end) = Inbox::new();
         let (apply_stream, applied) = mpsc::channel(APPLY_BATCHES_MAX);
         let reporter = Arc::new(Reporter::new());
-        let problems = Arc::new(Problems::default());
-        let metrics = Arc::new(RaftMetrics::default());
+        let (problems, metrics) = (Arc::new(Problems::default()), Arc::new(RaftMetrics::default()));
         let (driver, status, membership) = Driver::new(Parts {
             core,
             problems: problems.clone(),

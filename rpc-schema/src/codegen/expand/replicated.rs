@@ -49,14 +49,7 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let version = extensions.version;
     let enter = quote! { cx.enter(&#descriptor, #version); };
     let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, method, &enter));
-    let freeing = &extensions.freeing;
-    let frees_space = (!freeing.is_empty()).then(|| {
-        quote! {
-            fn frees_space(method: &str) -> bool {
-                [#(#freeing),*].contains(&method)
-            }
-        }
-    });
+    let frees_space = frees_space(&extensions.freeing);
     let result = quote! { ::core::result::Result };
     let (text, error) = (quote! { ::std::string::String }, quote! { #runtime::RpcError });
     let quiet = super::quiet();
@@ -117,6 +110,16 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
             #upgrade
         }
     }
+}
+
+/// The test for the commands with `#[rpc(frees_space)]`, if there are any.
+fn frees_space(names: &[String]) -> Option<TokenStream> {
+    let test = quote! {
+        fn frees_space(method: &str) -> bool {
+            [#(#names),*].contains(&method)
+        }
+    };
+    (!names.is_empty()).then_some(test)
 }
 
 /// The call of the upgrade method. `enter` tells the context which service is running.
