@@ -265,3 +265,21 @@ async fn an_open_connection_ends_when_its_certificate_is_no_longer_accepted() {
     };
     tokio::time::timeout(PATIENCE, ended).await.expect("the connection ends");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_connection_ends_when_its_certificate_expires() {
+    let authority = Authority::new();
+    let node = Program::new(&authority.pem, &authority.sign("spiffe://test/node/1", |_| {}));
+    let url = node.serve().await;
+    let end = date_time_ymd(1970, 1, 1) + std::time::UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(6);
+    let ada =
+        Program::new(&authority.pem, &authority.sign("spiffe://test/client/ada", |params| params.not_after = end));
+    let client = ada.client();
+    assert!(who(client.clone(), &url).await.is_ok());
+    let ended = async {
+        while who(client.clone(), &url).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(6) + PATIENCE, ended).await.expect("the connection ends");
+}

@@ -8,11 +8,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use traitwire::stream::generate;
 use traitwire::{
-    Code, ConnectInfo, ConnectionInfo, Executed, HttpServer, Limits, Listener, RpcClient, RpcError, RpcResult,
-    RpcStream,
+    CLIENT_ID, Call, CallContext, Code, ConnectInfo, ConnectionInfo, Executed, HttpServer, Limits, Listener, RpcClient,
+    RpcError, RpcResult, RpcStream,
 };
+use traitwire_raft::Caller;
+use traitwire_raft::rsm::NodeConfig;
 
-use crate::common::wait::soon;
+use crate::common::wait::{PATIENCE, soon, until};
 
 #[traitwire::service]
 trait Endless: Send + Sync {
@@ -91,4 +93,51 @@ async fn one_address_cannot_take_all_streams() {
     let _open = greedy.follow().await.unwrap();
     check_refusal(&greedy.follow().await.map(drop).unwrap_err(), "streams");
     let _served = other.follow().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_leave_connections_to_calls() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let held = Arc::new(Semaphore::new(0));
+    let server = HttpServer::new(EndlessServer::new(Holder(held.clone()))).limits(Limits::default().connections(48));
+    tokio::spawn(server.serve(listener, pending()));
+    let client = || EndlessStub::new(RpcClient::builder(&url).http_client(crate::common::http_client()).build());
+    let mut streams = Vec::new();
+    let refused = loop {
+        match soon(client().follow()).await {
+            Ok(stream) => streams.push(stream),
+            Err(error) => break error,
+        }
+    };
+    assert_eq!((streams.len(), refused.code()), (45, Code::ResourceExhausted), "{refused}");
+    let caller = client();
+    tokio::spawn(async move { caller.hold(String::new()).await });
+    soon(held.acquire()).await.unwrap().forget();
+}
+
+/// Otherwise one token could pose as thousands of clients, and end the sessions of all others.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sessions_of_a_known_caller_have_one_owner_whatever_id_it_sends() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = traitwire_kv::kv_raft::server::start(&NodeConfig::new("c", 1, folder.path()).bootstrap()).unwrap();
+    let rsm = node.node().rsm();
+    until(PATIENCE, "a leader", async || rsm.read_index().await.ok()).await;
+    let mut owners = Vec::new();
+    for (name, client_id) in [("ada", 1), ("ada", 2), ("bob", 1)] {
+        let mut call = Call::new("rsm.open_session", "{}");
+        call.set_header(CLIENT_ID.clone(), client_id.into());
+        call.set_extension(Caller::Client(name.to_owned()));
+        let before = rsm.applied_index();
+        CallContext::from(&call).scope(rsm.open_session()).await.unwrap();
+        for index in before + 1..=rsm.raft().status().commit_index {
+            let Some(command) = rsm.raft().get_committed(index).await else { continue };
+            let entry: serde_json::Value = serde_json::from_str(command.json()).unwrap();
+            owners.extend(entry["owner"].as_u64().map(|owner| (index, owner)));
+        }
+    }
+    owners.dedup();
+    let [(_, first), (_, second), (_, other)] = owners[..] else { panic!("{owners:?}") };
+    assert!(first == second && first != other, "{owners:?}");
+    node.stop().await;
 }

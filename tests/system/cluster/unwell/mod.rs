@@ -2,7 +2,9 @@
 
 mod damage;
 mod numbers;
+mod slow;
 mod space;
+mod time;
 mod watches;
 
 use std::process::Output;
