@@ -26,8 +26,9 @@ const LEASE_CHECK: Duration = Duration::from_millis(50);
 const UNNOTED_PART: u32 = 8;
 const UNNOTED_MIN: Duration = Duration::from_millis(250);
 
-/// How long a node tries to reach the state of the leader before the caller had better ask another node.
-const CATCH_UP_TIME: Duration = Duration::from_millis(500);
+/// How long a node tries to reach the state of the leader before the caller had better ask another node. It takes
+/// two round trips, which may be slow.
+const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 /// The fingerprint of this program's services. Nodes compare it, and `schema probe` shows it.
 static SCHEMA: LazyLock<HeaderValue> = LazyLock::new(|| {

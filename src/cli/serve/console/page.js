@@ -70,6 +70,8 @@ async function follow(method, take) {
 // The cluster.
 
 let cluster = null;
+/** What limits this node, as its status says. */
+let problem = null;
 
 const isBehind = (member) => (member.behind ?? 0) > 1000;
 
@@ -78,6 +80,7 @@ function health({ leader, members, joint }) {
   const voters = members.filter(({ role }) => role !== "learner");
   const lost = voters.filter(({ reachable }) => reachable === false);
   if (leader === null) return ["bad", "No leader: reads and writes fail until a majority of the nodes can reach each other"];
+  if (problem !== null) return ["bad", `This node has a problem: ${problem}`];
   if (lost.length > 0) {
     const ids = lost.map(({ id }) => id).join(", ");
     return ["warn", `${lost.length} of ${voters.length} nodes cannot be reached: node ${ids}`];
@@ -147,6 +150,20 @@ function showLive(className, text) {
 }
 
 let ownId = null;
+
+async function followProblem() {
+  for (;;) {
+    const status = await fetch("status", { signal: AbortSignal.timeout(SILENT_MS) }).catch(() => null);
+    // A server without replication has no status.
+    if (status?.status === 404) return;
+    const now = status?.ok ? await status.json().then((it) => it.problem ?? null, () => problem) : problem;
+    if (now !== problem) {
+      problem = now;
+      if (cluster !== null) showCluster(cluster);
+    }
+    await new Promise((resume) => setTimeout(resume, RETRY_MS));
+  }
+}
 
 async function followCluster() {
   for (;;) {
@@ -376,5 +393,6 @@ $("#token-dialog").addEventListener("close", () => {
 $("#token").hidden = !token;
 setUpTheme();
 followCluster();
+followProblem();
 followMetrics();
 list(false);

@@ -49,6 +49,11 @@ async fn cluster(browser: Arc<Browser>) {
     browser.until(&shows("#health", "1 of 3 nodes cannot be reached")).await;
     browser.until(&shows("#events", &format!("Node {follower} cannot be reached"))).await;
     assert_eq!(browser.console().await, Vec::<String>::new());
+
+    let mut full = Machines::new(1);
+    full.start(1, &["--quota-bytes", "1"]).await;
+    browser.open(&full.url(1)).await;
+    browser.until(&shows("#health", "This node has a problem: the state has reached its quota")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
