@@ -4,19 +4,14 @@
 //! waits for the next one. A refusal is never in the log, so nodes need not agree on their limits.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
-use super::deadline_within;
 use crate::services::rsm::{ReplyErr, SpaceReply};
 
 /// What a command is taken to add beside its text.
 pub(super) const COMMAND_OVERHEAD_BYTES: u64 = 128;
-
-/// How long a command waits for space that is about to become free.
-const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The result of a measurement.
 #[derive(Clone, Debug, Default)]
@@ -86,9 +81,9 @@ impl Budget {
         self.admitted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok().map(|_| Admitted(self, bytes))
     }
 
-    /// Takes bytes, and waits briefly if a measurement or a snapshot may make room for them.
-    pub(super) async fn take(&self, bytes: u64) -> Result<Admitted<'_>, ReplyErr> {
-        let (mut measurements, end) = (self.measured.subscribe(), deadline_within(WAIT_MAX));
+    /// Takes bytes, and waits until `end` if a measurement or a snapshot may make room for them.
+    pub(super) async fn take(&self, bytes: u64, end: Instant) -> Result<Admitted<'_>, ReplyErr> {
+        let mut measurements = self.measured.subscribe();
         // The first measurement may have begun before the call.
         for round in 0.. {
             self.asked.store(bytes, Ordering::Relaxed);
@@ -131,6 +126,6 @@ mod tests {
         assert!(budget.try_take(31).is_none(), "that measurement may have missed the first command");
         measure();
         assert!(budget.try_take(100).is_some());
-        assert_eq!(budget.take(101).await.err(), Some(ReplyErr::Exhausted("full".into())));
+        assert_eq!(budget.take(101, Instant::now()).await.err(), Some(ReplyErr::Exhausted("full".into())));
     }
 }

@@ -1,6 +1,7 @@
 //! Commands on their way into the log, and the wait for their replies.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use serde_json::value::RawValue;
 
@@ -9,9 +10,12 @@ use crate::core::ProposalResult;
 use crate::rsm::budget::{Admitted, COMMAND_OVERHEAD_BYTES};
 use crate::rsm::entry::{self, Action, RunEntry};
 use crate::rsm::waiters::NoPlace;
-use crate::rsm::{RawStateMachine, RsmHandle, deadline, entry_id, refused, stopping};
+use crate::rsm::{RawStateMachine, RsmHandle, deadline, deadline_within, entry_id, refused, stopping};
 use crate::services::raft::{Command, Index};
 use crate::services::rsm::{BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
+
+/// How long a command waits for space that is about to become free.
+const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl<M: RawStateMachine> RsmHandle<M> {
     /// Like [`RsmHandle::submit`], with a command and a reply in JSON.
@@ -79,7 +83,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         if admitted.is_some() || !self.raft.get_state().1 || self.try_peek(free_space) == Some(true) {
             return Ok(admitted);
         }
-        Box::pin(self.progress.budget.take(bytes)).await.map(Some)
+        Box::pin(self.progress.budget.take(bytes, deadline_within(SPACE_WAIT_MAX))).await.map(Some)
     }
 
     /// Carries out an action of the node itself.

@@ -2,9 +2,9 @@
 
 use super::super::{Disk, Identity, StorageError, Unfinished, snapshots};
 use super::format::{FRAME_HEADER_BYTES, SegmentHeader};
-use super::open::{Recovery, reconcile};
 use super::read::{End, Frame, Visit, torn_bytes, walk, walk_from};
 use super::record::{self, Kind};
+use super::recovery::{Recovery, reconcile};
 use super::salvage::first_sound_segment;
 
 /// One item of a log.

@@ -97,6 +97,7 @@ mod load;
 mod open;
 mod read;
 mod record;
+mod recovery;
 mod salvage;
 mod segments;
 mod signals;

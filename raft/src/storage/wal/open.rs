@@ -4,15 +4,15 @@ use std::io;
 use std::sync::Arc;
 
 use super::super::super::core::{LOG_CACHE_BYTES, Op};
-use super::super::log_state::{LogHead, LogState};
-use super::super::snapshots::{SnapshotFiles, newest_in};
+use super::super::log_state::LogHead;
+use super::super::snapshots::SnapshotFiles;
 use super::super::{Disk, DiskFile, Identity, Opened, StorageError, Unfinished, lock, remove};
 use super::format::{FramePosition, SegmentHeader};
-use super::read::{End, Frame, Tail, Visit, walk};
+use super::read::{End, Tail, walk};
+use super::recovery::{Recovery, reconcile};
 use super::salvage::first_sound_segment;
-use super::segments::{ActiveSegment, NextSegment, SegmentAllocator, SegmentIndex, damaged, file_name, numbers, scrub};
-use super::{Signals, Space, Wal, record};
-use crate::services::raft::SnapshotMeta;
+use super::segments::{ActiveSegment, NextSegment, SegmentAllocator, file_name, numbers, scrub};
+use super::{Signals, Space, Wal};
 
 /// The default size of a segment.
 pub(crate) const SEGMENT_BYTES: u64 = 8 << 20;
@@ -55,7 +55,7 @@ impl Wal {
     ) -> Result<Opened, StorageError> {
         let guard = lock(&*disk)?;
         let read = || {
-            let mut recovery = Recovery { cache_bytes: options.cache_bytes, ..Recovery::default() };
+            let mut recovery = Recovery::new(options.cache_bytes);
             walk(&*disk, Some(&identity), &mut recovery).map(|end| (recovery, end))
         };
         let (recovery, end) =
@@ -116,70 +116,6 @@ fn remove_unneeded(disk: &dyn Disk, owner: &Identity, damage: StorageError) -> R
     let file = disk.path(&file_name(first));
     tracing::warn!("removes damaged segments that nobody needs: the log begins with {}", file.display());
     numbers(disk)?.into_iter().filter(|it| *it < first).try_for_each(|number| remove(disk, &file_name(number)))
-}
-
-/// Rebuilds the state of the log from the stream.
-#[derive(Default)]
-pub(super) struct Recovery {
-    first: Option<u64>,
-    pub(super) state: LogState,
-    segments: SegmentIndex,
-    /// The most bytes of entries that stay in memory. An inspection needs none.
-    cache_bytes: usize,
-}
-
-impl Visit for Recovery {
-    fn segment(&mut self, header: &SegmentHeader, _: usize) -> Result<(), String> {
-        if self.first.is_none() {
-            self.first = Some(header.number);
-            self.state = LogState::at(header.head.clone());
-        } else if self.state.head != header.head {
-            return Err(format!("the header says {:?}, and the stream {:?}", header.head, self.state.head));
-        }
-        self.segments.begin(header.number, header.head.last_index);
-        Ok(())
-    }
-
-    fn frame(&mut self, frame: &Frame<'_>) -> Result<(), String> {
-        for op in record::decode(frame.body)? {
-            self.state.apply(op)?;
-        }
-        self.state.evict(self.cache_bytes);
-        Ok(())
-    }
-}
-
-impl Recovery {
-    /// Checks that no segments are missing before the first one, unless the snapshot contains their entries.
-    pub(super) fn checked(self, disk: &dyn Disk) -> Result<Self, StorageError> {
-        // The log must still have the last entry of the snapshot, or nothing shows that the next ones continue it.
-        let is_covered = |to| matches!(newest_in(disk), Ok(Some(newest)) if to < newest.meta.last_index);
-        match (self.first, self.state.gap()) {
-            (Some(first), Some((from, to))) if !is_covered(to) => {
-                let what = format!("the segments before this one are missing, with entries {from} to {to}");
-                Err(damaged(disk, first, 0, what))
-            }
-            _ => Ok(self),
-        }
-    }
-}
-
-/// Drops a log that a snapshot has overtaken, and returns the operation that records this in the stream.
-pub(super) fn reconcile(
-    disk: &dyn Disk,
-    state: &mut LogState,
-    end: &End,
-    newest: Option<&SnapshotMeta>,
-) -> Result<Option<Op>, StorageError> {
-    let (number, what) = match (&end.tail, newest) {
-        (None, Some(_)) => (1, "there is a snapshot, and no log".to_owned()),
-        (None, None) => return Ok(None),
-        (Some(tail), newest) => match state.reconcile(newest) {
-            Ok(reconciled) => return Ok(reconciled),
-            Err(index) => (tail.number, format!("the entries up to {index} are compacted, and no snapshot has them")),
-        },
-    };
-    Err(damaged(disk, number, 0, what))
 }
 
 /// Opens the files for writing: the active segment, and the next one if it exists.

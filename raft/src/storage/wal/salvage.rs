@@ -2,9 +2,9 @@
 
 use super::super::{Disk, Identity, StorageError, read_all, snapshots};
 use super::format::{ALIGNMENT, FrameHeader, SegmentHeader, frame_bytes, written_end};
-use super::open::{Recovery, reconcile};
 use super::read::walk_from;
 use super::record::{self, Kind};
+use super::recovery::{Recovery, reconcile};
 use super::segments::{file_name, number};
 use crate::services::raft::{Membership, Payload};
 
