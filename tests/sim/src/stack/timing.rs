@@ -87,14 +87,15 @@ pub fn put_after_a_hang(seed: u64) -> Measured {
     })
 }
 
-/// The next put after the leader has stopped hearing the others, who still hear it. It has 64 KiB to send to them.
-pub fn put_after_the_leader_is_deaf(seed: u64) -> Measured {
+/// The next put after the leader has stopped hearing the others, who still hear it. It has this many bytes to send
+/// to them.
+pub fn put_after_the_leader_is_deaf(seed: u64, bytes: usize) -> Measured {
     measure(StackPlan::calm(seed), async |world, leader| {
         let large = cluster_client(world, CLIENT + 1);
         written(large.put("large", "", 0).await)?;
         let deafen = async || {
             world.cut(|_, to| to == leader);
-            tokio::spawn(async move { large.put("large", &"v".repeat(64 << 10), 1).await });
+            tokio::spawn(async move { large.put("large", &"v".repeat(bytes), 1).await });
         };
         next_put(cluster_client(world, CLIENT), deafen).await
     })

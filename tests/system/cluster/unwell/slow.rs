@@ -1,6 +1,7 @@
-//! A node whose state machine is held up neither leads nor keeps others waiting.
+//! A node that restores a snapshot neither leads nor keeps others waiting.
 
 use std::io::{self, Read};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use traitwire_raft::rsm::{NodeConfig, RsmConfig, Snapshot, StateMachine};
 
 use crate::common::wait::{PATIENCE, until};
 
-/// A state without content, whose commands and restores wait while it is held.
+/// A state without content, whose restores wait while it is held.
 #[derive(Clone, Default)]
 struct Held {
     is_held: Arc<AtomicBool>,
@@ -49,78 +50,74 @@ impl StateMachine for Held {
     type Query = ();
     type Answer = ();
 
-    fn apply(&mut self, (): ()) {
-        self.wait();
-    }
+    fn apply(&mut self, (): ()) {}
 
     fn query(&self, (): ()) {}
 }
 
-/// Each node has threads of its own, so that its Raft goes on while its state machine is held.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_has_the_log_and_has_not_applied_it_does_not_keep_the_leadership() {
-    let folder = tempfile::tempdir().unwrap();
-    let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-    let urls = listeners.each_ref().map(|it| format!("http://{}", it.local_addr().unwrap()));
-    let (states, mut nodes, mut runtimes) = ([(); 3].map(|()| Held::default()), Vec::new(), Vec::new());
-    for ((id, listener), state) in (1..).zip(listeners).zip(&states) {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap();
-        let config = NodeConfig::new("held", id, folder.path().join(id.to_string()));
-        let config = (1..).zip(&urls).fold(config, |config, (id, url)| config.peer(id, url));
-        let entered = runtime.enter();
-        let node = Node::open(&config, state.clone()).unwrap();
-        listener.set_nonblocking(true).unwrap();
-        let listener = tokio::net::TcpListener::from_std(listener).unwrap();
-        runtime.spawn(node.serve(node.server(node.services()), listener, std::future::pending()));
-        drop(entered);
-        nodes.push(node);
-        runtimes.push(runtime);
-    }
-    let leads = |node: usize| nodes[node].rsm().raft().get_state().1;
-    let leader = async || (0..2).find(|node| leads(*node));
-    let submit = async || nodes[0].leader().submit(&()).await.ok();
-    until(PATIENCE, "a command", submit).await;
-    until(PATIENCE, "another leader than the last node", async || {
-        nodes[2].rsm().raft().transfer(Some(1)).await;
-        leader().await
-    })
-    .await;
-    states[2].is_held.store(true, Ordering::SeqCst);
-    until(PATIENCE, "a command", submit).await;
-    states[2].waits().await;
-
-    // The last node has the whole log, and takes over when it is asked to.
-    let mut status = nodes[2].rsm().raft().watch();
-    let has_led = tokio::spawn(async move { status.wait_for(|it| it.leader == Some(3)).await.is_ok() });
-    until(PATIENCE, "the held node to lead", async || {
-        if let Some(leader) = leader().await {
-            nodes[leader].rsm().raft().transfer(Some(3)).await;
-        }
-        has_led.is_finished().then_some(())
-    })
-    .await;
-    until(PATIENCE, "a command after the held node has made way", submit).await;
-    let stopped = until(PATIENCE, "a leader that is ready", leader).await;
-    nodes[stopped].stop().await;
-    until(PATIENCE, "the ready successor", async || leads(1 - stopped).then_some(())).await;
-    states[2].is_held.store(false, Ordering::SeqCst);
-    runtimes.into_iter().for_each(tokio::runtime::Runtime::shutdown_background);
+fn config(id: u64, folder: &Path) -> NodeConfig {
+    let rsm = RsmConfig { snapshot_log_bytes: 1, snapshot_ratio: 0 };
+    NodeConfig::new("held", id, folder.join(id.to_string())).rsm(rsm).bootstrap()
 }
 
-/// The test has a single thread, like a node.
-#[tokio::test]
-async fn a_restore_holds_up_no_reader() {
-    let (folder, state) = (tempfile::tempdir().unwrap(), Held::default());
-    let config = NodeConfig::new("held", 1, folder.path()).rsm(RsmConfig { snapshot_log_bytes: 1, snapshot_ratio: 0 });
-    let node = Node::open(&config.clone().bootstrap(), state.clone()).unwrap();
+/// Stops a node once it has a snapshot, and returns a state that holds its next start in the restore.
+async fn stop_with_snapshot(node: &Node<Held>, config: &NodeConfig) -> Held {
     until(PATIENCE, "a snapshot", async || {
         node.leader().submit(&()).await.ok().filter(|()| node.status().snapshot_index > 0)
     })
     .await;
     node.stop().await;
     // Without this file, the node restores its snapshot after it has opened, as it does a large one.
-    let _absent = std::fs::remove_file(folder.path().join("answers.json"));
-    state.is_held.store(true, Ordering::SeqCst);
+    let _absent = std::fs::remove_file(config.data.join("answers.json"));
+    Held { is_held: Arc::new(true.into()), ..Held::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_the_log_and_has_not_applied_it_does_not_keep_the_leadership() {
+    let folder = tempfile::tempdir().unwrap();
+    let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let url = |node: usize| format!("http://{}", listeners[node].local_addr().unwrap());
+    let config = |node: usize| config(node as u64 + 1, folder.path()).peer(1, url(0)).peer(2, url(1)).peer(3, url(2));
+    let start = |node: usize, state| {
+        listeners[node].set_nonblocking(true).unwrap();
+        let listener = tokio::net::TcpListener::from_std(listeners[node].try_clone().unwrap()).unwrap();
+        let node = Node::open(&config(node), state).unwrap();
+        let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+        let serving = tokio::spawn(node.serve(node.server(node.services()), listener, async { drop(stopped.await) }));
+        (node, stop, serving)
+    };
+    let [first, second, (last, stop, serving)] = [0, 1, 2].map(|node| start(node, Held::default()));
+    let state = stop_with_snapshot(&last, &config(2)).await;
+    drop(stop);
+    serving.await.unwrap().unwrap();
+    let (held, _stop, _serving) = start(2, state.clone());
+    state.waits().await;
+
+    let ready = [&first.0, &second.0];
+    let leader = async || (0..2).find(|node| ready[*node].rsm().raft().get_state().1);
+    let mut status = held.rsm().raft().watch();
+    let has_led = tokio::spawn(async move { status.wait_for(|it| it.leader == Some(3)).await.is_ok() });
+    until(PATIENCE, "the held node to lead", async || {
+        if let Some(leader) = leader().await {
+            ready[leader].rsm().raft().transfer(Some(3)).await;
+        }
+        has_led.is_finished().then_some(())
+    })
+    .await;
+    until(PATIENCE, "a command after the held node has made way", async || ready[0].leader().submit(&()).await.ok())
+        .await;
+    let stopped = until(PATIENCE, "a leader that is ready", leader).await;
+    ready[stopped].stop().await;
+    until(PATIENCE, "a command at the successor", async || ready[1 - stopped].leader().submit(&()).await.ok()).await;
+    state.is_held.store(false, Ordering::SeqCst);
+}
+
+/// The test has a single thread, like a node.
+#[tokio::test]
+async fn a_restore_holds_up_no_reader() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = config(1, folder.path());
+    let state = stop_with_snapshot(&Node::open(&config, Held::default()).unwrap(), &config).await;
     let node = Node::open(&config, state.clone()).unwrap();
     state.waits().await;
     assert_eq!(node.rsm().try_peek(|_, _| ()), None);
