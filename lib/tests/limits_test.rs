@@ -12,7 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, oneshot};
 use traitwire::http::Request;
-use traitwire::{HttpServer, Limits, Network, PEER, RpcResult, Services};
+use traitwire::stream::{ItemSender, StreamExt};
+use traitwire::{HttpServer, Limits, Network, PEER, RpcClient, RpcResult, RpcStream, Services};
 
 /// Replies of any size.
 #[traitwire::service]
@@ -70,6 +71,25 @@ struct Thing {
 enum Kind {
     First,
     Second,
+}
+
+/// Streams of large items.
+#[traitwire::service]
+trait Feeds: Send + Sync {
+    /// One item at once, and then one after a signal.
+    async fn feed(&self, wanted: Wanted) -> RpcResult<RpcStream<String>>;
+}
+
+#[traitwire::async_trait]
+impl Feeds for Arc<Notify> {
+    async fn feed(&self, wanted: Wanted) -> RpcResult<RpcStream<String>> {
+        let go = self.clone();
+        Ok(traitwire::stream::generate(async move |items: ItemSender<String>| {
+            items.send("x".repeat(wanted.letters)).await?;
+            go.notified().await;
+            items.send("x".repeat(wanted.letters)).await
+        }))
+    }
 }
 
 /// A method that is reserved for peers.
@@ -439,6 +459,21 @@ async fn unread_replies_of_all_callers_share_a_limit() {
     let _second = leave_reply_unread(&server.address, 200).await;
     assert_eq!(post(&server.address, "blob", "{\"letters\":50000}").await.0, 200);
     leave_reply_unread(&server.address, 429).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_is_read_outlasts_replies_that_are_not() {
+    let go = Arc::new(Notify::new());
+    let services = Services::new().mount(BlobsServer::new(Held::default())).mount(FeedsServer::new(go.clone()));
+    // One unread reply takes all the room for large ones.
+    let limits = Limits::default().unread_reply_bytes(27_000_000).write_timeout(Duration::from_secs(3600));
+    let server = start_with(|_| HttpServer::new(services).limits(limits)).await;
+    let feeds = FeedsStub::new(RpcClient::new(format!("http://{}", server.address), 1));
+    let mut items = soon(feeds.feed(Wanted { letters: 1_000_000 })).await.unwrap();
+    assert_eq!(soon(items.next()).await.unwrap().unwrap().len(), 1_000_000);
+    let _unread = leave_reply_unread(&server.address, 200).await;
+    go.notify_one();
+    assert_eq!(soon(items.next()).await.unwrap().unwrap().len(), 1_000_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]

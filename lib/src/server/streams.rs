@@ -34,6 +34,9 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// A stream that has sent this much lets the server look for other work.
 const TURN_BYTES: usize = 64 << 10;
 
+/// How often a stream that waits for room among the unread replies looks again.
+const ROOM_PAUSE: Duration = Duration::from_millis(50);
+
 /// Tells nginx and others not to hold back a response until it is complete.
 static ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
@@ -90,6 +93,8 @@ async fn open(
         has_begun: false,
         turn_bytes: 0,
         pause: None,
+        has_large_items: false,
+        lacks_room_since: None,
     })
 }
 
@@ -122,9 +127,33 @@ struct StreamBody {
     /// What was sent since the last pause.
     turn_bytes: usize,
     pause: Option<JoinHandle<()>>,
+    /// Whether a chunk has counted among the unread replies.
+    has_large_items: bool,
+    lacks_room_since: Option<Instant>,
 }
 
 impl StreamBody {
+    /// Waits for the end of a pause, and for room among the unread replies. Returns whether the next chunk has some.
+    ///
+    /// A stream that has had large items waits before it makes the next one, so that callers who never read cannot end
+    /// it. Any other needs room for its first large item, or ends.
+    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<bool> {
+        loop {
+            if let Some(pause) = &mut self.pause {
+                let _shutting_down = ready!(pause.poll_unpin(context));
+                self.pause = None;
+            }
+            if !self.has_large_items || self.state.has_room_for_reply() {
+                self.lacks_room_since = None;
+                return Poll::Ready(self.has_large_items);
+            }
+            if self.lacks_room_since.get_or_insert_with(Instant::now).elapsed() >= self.state.limits().write_timeout {
+                return Poll::Ready(false);
+            }
+            self.pause = Some(tokio::spawn(sleep(ROOM_PAUSE)));
+        }
+    }
+
     /// Writes what is ready to `out`.
     fn poll_write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) {
         if !std::mem::replace(&mut self.has_begun, true) {
@@ -186,10 +215,7 @@ impl hyper::body::Body for StreamBody {
         if self.open.is_none() {
             return Poll::Ready(None);
         }
-        if let Some(pause) = &mut self.pause {
-            let _shutting_down = ready!(pause.poll_unpin(context));
-            self.pause = None;
-        }
+        let has_room = ready!(self.poll_turn(context));
         let mut out = Vec::new();
         self.poll_write(context, &mut out);
         if out.is_empty() {
@@ -203,7 +229,10 @@ impl hyper::body::Body for StreamBody {
         }
         let chunk = if out.len() <= UNCOUNTED_BYTES {
             out.into()
+        } else if has_room && out.len() <= self.state.limits().reply_bytes {
+            self.state.reserve_reply_unchecked(out.len()).attach_to(out.into())
         } else {
+            self.has_large_items = true;
             match self.state.reserve_reply(out.len()) {
                 Ok(reservation) => reservation.attach_to(out.into()),
                 Err(error) => {

@@ -49,6 +49,11 @@ impl Budget {
         self.used.load(Ordering::Relaxed)
     }
 
+    /// Whether the part that large reservations may use is used up, here or in the whole.
+    pub(in crate::server) fn is_full(&self) -> bool {
+        self.used() >= self.limit - self.limit / 4 || self.whole.as_ref().is_some_and(|whole| whole.is_full())
+    }
+
     /// Reserves `bytes`, if there is room for them.
     pub(in crate::server) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
         let mut reservation = Reservation { budget: Arc::clone(self), bytes: 0 };
@@ -56,7 +61,7 @@ impl Budget {
     }
 
     /// Reserves `bytes` even if that exceeds the limit. Only for small replies that must not be withheld, such as
-    /// errors.
+    /// errors, or after a look at [`Budget::is_full`].
     pub(in crate::server) fn reserve_unchecked(self: &Arc<Self>, bytes: usize) -> Reservation {
         self.take_unchecked(bytes);
         Reservation { budget: Arc::clone(self), bytes }

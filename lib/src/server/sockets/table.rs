@@ -15,6 +15,12 @@ use crate::sync::Mutex;
 /// to make room for others.
 const STALL_MAX: Duration = Duration::from_secs(1);
 
+/// The same for a caller that reads, but slowly. The system tells about its progress only in large steps.
+const SLOW_READER_STALL_MAX: Duration = Duration::from_secs(5);
+
+/// A caller that goes on after this time is reading. Quicker progress may be the buffers of the system filling up.
+const READING_AFTER: Duration = Duration::from_millis(250);
+
 /// If there is no room, one connection in this many is closed, and at least one. Looking for candidates takes time in
 /// proportion to all connections, so a flood of new ones must not cause a search for each.
 const EVICTED_PART: usize = 64;
@@ -44,6 +50,8 @@ pub(in crate::server) struct Connection {
     active_us: AtomicU64,
     /// When the caller stopped reading, in microseconds after `since`; 0 while it reads.
     stalled_us: AtomicU64,
+    /// Whether the caller has gone on reading after a stall.
+    is_slow_reader: AtomicBool,
     /// The requests whose responses have not been sent completely.
     requests: AtomicUsize,
     /// Whether a request body is arriving.
@@ -132,8 +140,8 @@ impl Connections {
     /// Closes the connection whose caller has not read its reply for the longest time, if that time is long.
     pub(in crate::server) fn close_most_stalled(&self) {
         let open = self.open();
-        let stalled = open.values().filter(|one| one.stalled_for() >= STALL_MAX);
-        if let Some(one) = stalled.max_by_key(|one| one.stalled_for()) {
+        let stalled = open.values().filter(|one| one.is_stuck());
+        if let Some(one) = stalled.max_by_key(|one| (!one.is_slow_reader.load(Ordering::Relaxed), one.stalled_for())) {
             one.abort();
         }
     }
@@ -203,6 +211,7 @@ impl Connection {
             since,
             active_us: AtomicU64::new(0),
             stalled_us: AtomicU64::new(0),
+            is_slow_reader: AtomicBool::new(false),
             requests: AtomicUsize::new(0),
             is_receiving_body: AtomicBool::new(false),
             has_served: AtomicBool::new(false),
@@ -259,6 +268,9 @@ impl Connection {
 
     /// Notes that the caller has stopped reading, or has started again.
     pub(super) fn set_stalled(&self, is_stalled: bool) {
+        if self.stalled_for() >= READING_AFTER {
+            self.is_slow_reader.store(true, Ordering::Relaxed);
+        }
         self.stalled_us.store(if is_stalled { self.now_us().max(1) } else { 0 }, Ordering::Relaxed);
     }
 
@@ -268,6 +280,12 @@ impl Connection {
             0 => Duration::ZERO,
             since => Duration::from_micros(self.now_us().saturating_sub(since)),
         }
+    }
+
+    /// Whether the caller has not read for so long that it may lose its connection to make room.
+    fn is_stuck(&self) -> bool {
+        self.stalled_for()
+            >= if self.is_slow_reader.load(Ordering::Relaxed) { SLOW_READER_STALL_MAX } else { STALL_MAX }
     }
 
     /// Whether there is no request to answer and no response to read.
@@ -294,8 +312,7 @@ impl Connection {
         let active_us = self.active_us.load(Ordering::Relaxed);
         let stalled_us = self.stalled_us.load(Ordering::Relaxed);
         if stalled_us > 0 {
-            let is_long = self.stalled_for() >= STALL_MAX;
-            return is_long.then_some((Evictable::Stalled, stalled_us));
+            return self.is_stuck().then_some((Evictable::Stalled, stalled_us));
         }
         if self.requests.load(Ordering::Relaxed) > 0 && !self.is_quiet.load(Ordering::Relaxed) {
             let is_long = Duration::from_micros(self.now_us().saturating_sub(active_us)) >= STALL_MAX;
@@ -393,6 +410,19 @@ mod tests {
         quiet.connection.set_quiet(true);
         assert!(all.add(2).is_some() && is_aborted(&quiet) && !is_aborted(&busy));
         assert!(!quiet.connection.is_idle(), "a shutdown still says goodbye");
+    }
+
+    #[test]
+    fn a_slow_reader_outlasts_those_who_never_read() {
+        let since = Instant::now().checked_sub(3 * STALL_MAX).unwrap();
+        let all = Arc::new(Connections { since, ..Arc::into_inner(Connections::new()).unwrap() });
+        let (slow, never) = (all.add(9).unwrap(), all.add(9).unwrap());
+        slow.connection.stalled_us.store(1, Ordering::Relaxed);
+        slow.connection.set_stalled(true);
+        slow.connection.stalled_us.store(1, Ordering::Relaxed);
+        never.connection.stalled_us.store(1_000_000, Ordering::Relaxed);
+        all.close_most_stalled();
+        assert!(is_aborted(&never) && !is_aborted(&slow));
     }
 
     /// A caller that does not read, or sends slowly, loses its connection only after a while.

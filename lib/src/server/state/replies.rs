@@ -51,6 +51,15 @@ impl ServerState {
         })
     }
 
+    /// Whether there is room for one more reply, which may then exceed it. If not, begins to make some.
+    pub(in crate::server) fn has_room_for_reply(&self) -> bool {
+        let is_full = self.unread_replies().is_full();
+        if is_full {
+            self.shared.connections.close_most_stalled();
+        }
+        !is_full
+    }
+
     /// Reserves room for a small reply that must not be withheld.
     pub(in crate::server) fn reserve_reply_unchecked(&self, bytes: usize) -> Reservation {
         self.unread_replies().reserve_unchecked(bytes)
