@@ -37,3 +37,16 @@ impl ServiceBug {
 }
 
 traitwire_raft::seeded_bugs!(ServiceBug);
+
+/// Bugs of locks at nodes that are unwell.
+pub mod health {
+    /// A bug of the lock that has a lease.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    #[non_exhaustive]
+    pub enum LockBug {
+        /// A waiter watches from now on, not from what it has read, and so misses a release in between.
+        WaiterWatchesFromNow,
+    }
+
+    traitwire_raft::seeded_bugs!(LockBug);
+}

@@ -1,5 +1,6 @@
 //! Rules that the clients, the lock and the watches follow. Each holds unless a test has seeded the bug that breaks it.
 
+use crate::bugs::health::{self, LockBug};
 use crate::bugs::{ServiceBug, has};
 
 /// Whether a refused put is `Maybe` if an earlier copy may have been executed: that copy may be why it was refused.
@@ -35,4 +36,9 @@ pub(crate) fn watches_from_initial_read() -> bool {
 /// Whether a node that restarts from a snapshot admits that it lacks the changes before it.
 pub(crate) fn admits_missing_changes() -> bool {
     !has(ServiceBug::RestartHidesChanges)
+}
+
+/// Whether a waiter watches from the revision that it has read. The lock may be free before the watch begins.
+pub(crate) fn waiter_watches_from_its_read() -> bool {
+    !health::has(LockBug::WaiterWatchesFromNow)
 }

@@ -21,8 +21,8 @@ pub use self::events::{Events, KEPT_BYTES_MAX, Page, View, Watcher};
 use self::history::Event;
 use self::leases::Leases;
 use crate::services::kv::{
-    Condition, DeleteReply, Fence, GetReply, KeyEntry, KeyRange, Kv, LeaseInfo, LeaseReply, Operation, OperationResult,
-    PutReply, Range, RangeReply, TXN_READ_BYTES_MAX, Txn, TxnReply, no_lease,
+    Condition, DeleteReply, Fence, GetReply, KeyEntry, KeyRange, Kv, LEASE_KEYS_MAX, LeaseInfo, LeaseReply, Operation,
+    OperationResult, PutReply, Range, RangeReply, TXN_READ_BYTES_MAX, Txn, TxnReply, no_lease,
 };
 use crate::store::{Found, Store};
 
@@ -203,11 +203,16 @@ impl KvState {
         version
     }
 
-    fn check_lease(&self, lease: Option<u64>) -> RpcResult<()> {
-        match lease {
-            Some(lease) if !self.leases.has(lease) => Err(no_lease(lease)),
-            _ => Ok(()),
+    /// Checks that a key may have a lease. A transaction is checked before it runs, so it can pass the limit a little.
+    fn check_lease(&self, cx: &ApplyContext, key: &str, lease: Option<u64>) -> RpcResult<()> {
+        let Some(lease) = lease else { return Ok(()) };
+        let keys = self.leases.key_count(lease).ok_or_else(|| no_lease(lease))?;
+        if cx.version() >= 2 && keys >= LEASE_KEYS_MAX && self.leases.lease_of(key) != Some(lease) {
+            let message =
+                format!("lease {lease} has {keys} keys, and the limit is {LEASE_KEYS_MAX}: use another lease");
+            return Err(RpcError::resource_exhausted(message).not_executed());
         }
+        Ok(())
     }
 
     fn check_fence(&self, fence: Option<Fence>) -> RpcResult<()> {
@@ -220,12 +225,12 @@ impl KvState {
     }
 
     /// Refuses operations of which only a part could be carried out.
-    fn check_operations(&self, operations: &[Operation]) -> RpcResult<()> {
+    fn check_operations(&self, cx: &ApplyContext, operations: &[Operation]) -> RpcResult<()> {
         let mut read_bytes = 0;
         for operation in operations {
             match operation {
                 Operation::Get { key } => read_bytes += self.store.get(key).map_or(0, |(value, _)| value.len()),
-                Operation::Put { lease, .. } => self.check_lease(*lease)?,
+                Operation::Put { key, lease, .. } => self.check_lease(cx, key, *lease)?,
                 Operation::Delete { .. } => {}
             }
         }
@@ -282,7 +287,7 @@ impl Kv for KvState {
     ) -> RpcResult<PutReply> {
         self.command(cx, |state| {
             state.check_fence(fence)?;
-            state.check_lease(lease)?;
+            state.check_lease(cx, key, lease)?;
             Ok(state.write(key, value, version, lease))
         })
     }
@@ -330,7 +335,7 @@ impl Kv for KvState {
             state.check_fence(txn.fence)?;
             let succeeded = txn.conditions.iter().all(|condition| state.is_met(condition));
             let operations = if succeeded { txn.then } else { txn.otherwise };
-            state.check_operations(&operations)?;
+            state.check_operations(cx, &operations)?;
             let results = operations.into_iter().map(|operation| match operation {
                 Operation::Get { key } => OperationResult::Get(Kv::get(state, cx, &key)),
                 Operation::Put { key, value, lease } => {

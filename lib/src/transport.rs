@@ -32,5 +32,7 @@ pub use interface::Transport;
 pub(crate) use interface::with_timer;
 #[cfg(feature = "client")]
 pub use renewing::HttpClientSource;
+#[cfg(all(feature = "client", feature = "tls"))]
+pub(crate) use renewing::ServerCheck;
 #[cfg(feature = "client")]
 pub(crate) use websocket::WebSocketTransport;

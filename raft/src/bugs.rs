@@ -113,12 +113,18 @@ pub mod versions {
 
 /// Bugs of nodes that are unwell.
 pub mod health {
-    /// A bug in what a node does while it is cut off.
+    /// A bug in what a node does while it is cut off or damaged, or after a restore.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     #[non_exhaustive]
     pub enum HealthBug {
         /// A node that cannot vouch for its state keeps its streams open.
         OutdatedStreamsGoOn,
+        /// A restored or recovered cluster continues with the next revision of its data.
+        RevisionsGoOn,
+        /// A node that has dropped its damaged data still counts as the voter that it was.
+        DamagedNodeKeepsItsVote,
+        /// A running node ignores the damage that it finds.
+        DamageStays,
     }
 
     seeded_bugs!(HealthBug);

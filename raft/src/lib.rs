@@ -89,6 +89,8 @@ mod handle;
 mod inbound;
 pub mod node;
 mod outbound;
+#[doc(hidden)]
+pub mod platform;
 pub mod replicated;
 pub mod rsm;
 mod rules;

@@ -71,6 +71,9 @@ use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, SpaceReply, StateCheck, Ticket, VersionsReply};
 use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
 
+#[cfg(feature = "bugs")]
+#[doc(hidden)]
+pub use self::upkeep::start_over::start_over;
 pub(crate) use apply::replay::{check_state, replay, skip_head};
 pub use calls::freeze::Frozen;
 pub use calls::limits::{WAIT_MAX, time_for};

@@ -83,3 +83,18 @@ pub(crate) fn rebuilds_after_a_panic() -> bool {
 pub(crate) fn ends_outdated_streams() -> bool {
     !health::has(HealthBug::OutdatedStreamsGoOn)
 }
+
+/// Whether the revisions of a restored cluster begin far ahead. Others remember those of the old one as tokens.
+pub(crate) fn revisions_jump() -> bool {
+    !health::has(HealthBug::RevisionsGoOn)
+}
+
+/// Whether a node that drops its data becomes a new incarnation. It has lost what the old one has promised.
+pub(crate) fn damage_ends_the_incarnation() -> bool {
+    !health::has(HealthBug::DamagedNodeKeepsItsVote)
+}
+
+/// Whether a running node replaces the damaged files that it finds. Its next start would need the others.
+pub(crate) fn repairs_damage() -> bool {
+    !health::has(HealthBug::DamageStays)
+}

@@ -25,10 +25,13 @@ pub const TTL_MS_MIN: u64 = 100;
 /// The longest time to live of a lease, in milliseconds: a day.
 pub const TTL_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 
+/// The greatest number of keys of one lease, from version 2 on. They all go in one step, which holds up every node.
+pub const LEASE_KEYS_MAX: usize = 20_000;
+
 /// A versioned key-value store: a put names the version it expects, so that nothing is overwritten unseen.
 ///
 /// Each command has a *revision*, a number that only grows and is the same on every node.
-#[traitwire::service(replicated, compat = "backward")]
+#[traitwire::service(replicated, version = 2, compat = "backward")]
 pub trait Kv {
     /// Reads a key.
     #[rpc(timeout = "2s")]

@@ -40,6 +40,11 @@ impl Leases {
         self.by_id.contains_key(&lease)
     }
 
+    /// How many keys a lease has, if it exists.
+    pub(super) fn key_count(&self, lease: u64) -> Option<usize> {
+        self.by_id.get(&lease).map(|lease| lease.keys.len())
+    }
+
     /// Whether there is such a lease, and this owner may use it. Without an owner, every lease may be used.
     pub(super) fn is_of(&self, lease: u64, owner: Option<&str>) -> bool {
         self.by_id.get(&lease).is_some_and(|lease| owner.is_none() || lease.owner.as_deref() == owner)

@@ -11,7 +11,8 @@ use traitwire_raft::rsm::{ApplyContext, Snapshot};
 
 use super::{KvState, View, leading_key};
 use crate::services::kv::{
-    Condition, Fence, KeyRange, Kv, KvStub, Operation, OperationResult, PutReply, Range, RangeReply, Txn,
+    Condition, Fence, KeyRange, Kv, KvStub, LEASE_KEYS_MAX, Operation, OperationResult, PutReply, Range, RangeReply,
+    Txn,
 };
 
 /// A state whose commands come one after the other.
@@ -47,6 +48,21 @@ impl Log {
     fn names(&mut self, keys: KeyRange) -> Vec<String> {
         self.range(Range::new(keys)).entries.into_iter().map(|entry| entry.key).collect()
     }
+}
+
+#[test]
+fn a_lease_has_a_limit_of_keys_from_version_2_on() {
+    let mut log = Log::default();
+    let cx = log.cx().with_version(2);
+    let lease = Some(log.state.grant_lease(&cx, 1_000, None).unwrap().lease);
+    let mut put = |key: usize, version| log.state.put(&cx, &key.to_string(), "", version, lease, None);
+    assert!((0..LEASE_KEYS_MAX).all(|key| put(key, 0).is_ok()));
+    assert_eq!(put(LEASE_KEYS_MAX, 0).unwrap_err().code(), Code::ResourceExhausted);
+    assert_eq!(put(7, 1).unwrap().version, 2, "the key has this lease already");
+    let put = |lease| Operation::Put { key: "new".to_owned(), value: String::new(), lease };
+    let refused = log.state.txn(&cx, Txn { then: vec![put(None), put(lease)], ..Txn::default() }).unwrap_err();
+    assert_eq!((refused.executed(), log.state.store().get("new")), (Executed::No, None));
+    assert_eq!(log.put("new", 0, lease, None).unwrap().version, 1, "old entries of a log have version 1");
 }
 
 #[test]

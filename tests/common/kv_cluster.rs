@@ -2,6 +2,7 @@
 //! clients.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,6 +36,8 @@ const STATUS_EVERY: Duration = Duration::from_millis(20);
 /// A cluster of nodes 1 to n, and the record of its clients.
 pub(crate) struct Cluster {
     pub(crate) machines: Machines,
+    /// What the nodes have got besides their ids and peers.
+    arguments: Vec<OsString>,
     links: BTreeMap<(u64, u64), Proxy>,
     fronts: BTreeMap<u64, Proxy>,
     pub(crate) recorder: Arc<Recorder>,
@@ -56,14 +59,25 @@ impl Cluster {
         in_front: NetworkConfig,
         arguments: &[&str],
     ) -> Self {
-        let mut machines = Machines::with_room(nodes, Program::Store(traitwire())).await;
+        let machines = Machines::with_room(nodes, Program::Store(traitwire())).await;
+        Self::start_on(machines, between, in_front, arguments).await
+    }
+
+    /// The same on these machines.
+    pub(crate) async fn start_on(
+        mut machines: Machines,
+        between: NetworkConfig,
+        in_front: NetworkConfig,
+        arguments: &[&str],
+    ) -> Self {
         let links = machines.link(async |url| Proxy::start(url, between.clone()).await, Proxy::url).await;
         let mut fronts = BTreeMap::new();
         for id in machines.ids() {
             fronts.insert(id, Proxy::start(&machines.url(id), in_front.clone()).await);
         }
         machines.start_all(arguments).await;
-        Self { links, fronts, ..Self::without_networks(machines) }
+        let arguments = arguments.iter().map(Into::into).collect();
+        Self { links, fronts, arguments, ..Self::without_networks(machines) }
     }
 
     /// A cluster without simulated networks: nodes and clients reach each other directly. Each node may have this
@@ -84,8 +98,8 @@ impl Cluster {
     }
 
     fn without_networks(machines: Machines) -> Self {
-        let (links, fronts, clients) = Default::default();
-        Self { machines, links, fronts, recorder: Recorder::new(), clients, connect: None }
+        let (arguments, links, fronts, clients) = Default::default();
+        Self { machines, arguments, links, fronts, recorder: Recorder::new(), clients, connect: None }
     }
 
     /// A new client of all nodes, recorded, behind the networks in front.
@@ -251,6 +265,12 @@ impl Cluster {
     pub(crate) async fn finish(mut self) {
         self.settle().await;
         self.recorder.check();
+    }
+
+    /// Kills all nodes, and starts them with the arguments of their first start.
+    pub(crate) async fn start_all_again(&mut self) {
+        self.machines.kill_all().await;
+        self.machines.start_together(&self.machines.ids(), |_| self.arguments.clone()).await;
     }
 
     /// Kills all nodes at once, and then starts them again.

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::Output;
+use std::process::{Output, Stdio};
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::{Child, Command};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use traitwire::RpcClient;
@@ -21,6 +22,8 @@ use super::wait::{promised, until, within};
 
 /// How long anything may take before a test fails instead of hanging.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(crate) const SMALL_DISK_BYTES: usize = 64 << 20;
 
 /// How long a node may take to say what it is.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,6 +63,8 @@ pub(crate) struct Machines {
     pub(crate) program: Program,
     /// The URLs by which nodes reach each other, if that is not directly.
     routes: BTreeMap<(u64, u64), String>,
+    /// The processes that keep small disks mounted.
+    mounts: Vec<Child>,
     // After the processes, which end first.
     permit: Option<SemaphorePermit<'static>>,
 }
@@ -81,15 +86,32 @@ impl Machines {
         let folder = tempfile::tempdir().unwrap();
         let first = free_ports(u16::try_from(count).unwrap());
         let ports = (1..=count).zip(first..).collect();
-        let (running, acknowledged, routes) = Default::default();
+        let (running, acknowledged, routes, mounts) = Default::default();
         let program = Program::Store(traitwire());
-        Self { ports, folder, running, acknowledged, scheme: "http", program, routes, permit: None }
+        Self { ports, folder, running, acknowledged, scheme: "http", program, routes, mounts, permit: None }
     }
 
     /// Machines for this program, as soon as few enough nodes of other tests run.
     pub(crate) async fn with_room(count: u64, program: Program) -> Self {
         let permit = NODES.acquire_many(u32::try_from(count).unwrap()).await.unwrap();
         Self { program, permit: Some(permit), ..Self::new(count) }
+    }
+
+    /// Gives each machine a file system of [`SMALL_DISK_BYTES`]. This needs user namespaces.
+    pub(crate) async fn mount_small_disks(&mut self) {
+        let script = format!(r#"mount -t tmpfs -o size={SMALL_DISK_BYTES} tmpfs "$0" && echo mounted && exec cat"#);
+        for id in self.ids() {
+            let mount = self.data(id).with_extension("disk");
+            std::fs::create_dir(&mount).unwrap();
+            let mut keeper = Command::new("unshare");
+            keeper.args(["--map-root-user", "--mount", "sh", "-c", &script]).arg(&mount);
+            let mut keeper = keeper.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+            let mut lines = BufReader::new(keeper.stdout.take().unwrap()).lines();
+            assert_eq!(within(PATIENCE, "a mount", lines.next_line()).await.unwrap().as_deref(), Some("mounted"));
+            let inside = format!("/proc/{}/root{}", keeper.id().unwrap(), mount.display());
+            std::os::unix::fs::symlink(inside, self.data(id)).unwrap();
+            self.mounts.push(keeper);
+        }
     }
 
     /// Puts a link from each machine to each other one. `start` makes one that leads to a URL, and `url` says where it

@@ -1,7 +1,7 @@
 //! A soak test of the replicated store: one cluster runs for long, with rounds of work under changing faults.
 //!
 //! ```sh
-//! cargo test --release --test soak -- --minutes 30
+//! cargo test --release --test soak -- --minutes 30 --small-disks
 //! cargo test --release --test soak -- --each 1                # every scenario once
 //! cargo test --release --test soak -- --seed 7 --rounds 1     # one round again
 //! cargo test --release --test soak -- --scenarios loss-half,pause --rounds 20 --json
@@ -28,6 +28,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod illness;
 mod report;
 mod round;
 mod scenario;
@@ -71,6 +72,9 @@ struct Arguments {
     /// How long clients work under faults in each round.
     #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=60))]
     round_seconds: u64,
+    /// Give each node a small file system, so that it can be filled. This needs user namespaces.
+    #[arg(long, required_if_eq("scenarios", "full-disks"))]
+    small_disks: bool,
     /// Print a JSON object for each round, and one for the whole run.
     #[arg(long)]
     json: bool,
@@ -89,6 +93,7 @@ fn main() -> ExitCode {
     }
     if arguments.scenarios.is_empty() {
         arguments.scenarios = Scenario::value_variants().to_vec();
+        arguments.scenarios.retain(|scenario| arguments.small_disks || *scenario != Scenario::FullDisks);
     }
     let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
     let code = runtime.block_on(async {
@@ -111,7 +116,7 @@ async fn soak(arguments: &Arguments) -> u8 {
     let rounds = arguments.round_count();
     let time = arguments.minutes.map(|minutes| Duration::from_secs(60 * minutes));
     let mut report = Report::new(arguments.json, rounds, time);
-    let mut soak = Soak::start().await;
+    let mut soak = if arguments.small_disks { Soak::start_on_small_disks().await } else { Soak::start().await };
     let began = Instant::now();
     for number in 0..rounds {
         if time.is_some_and(|time| began.elapsed() >= time) {
@@ -157,6 +162,9 @@ impl Arguments {
         let profile = if cfg!(debug_assertions) { "" } else { " --release" };
         let mut command = format!("cargo test{profile} --test {NAME} -- --seed {seed} --rounds {rounds}");
         command += &format!(" --round-seconds {}", self.round_seconds);
+        if self.small_disks {
+            command += " --small-disks";
+        }
         if self.scenarios.len() < Scenario::value_variants().len() {
             let names: Vec<_> = self.scenarios.iter().map(|scenario| scenario.name()).collect();
             command += &format!(" --scenarios {}", names.join(","));

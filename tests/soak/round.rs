@@ -23,11 +23,14 @@ use traitwire_kv::kv_single::client::SingleKvClient;
 use traitwire_kv::lock::Lock;
 use traitwire_kv::services::rsm::StatusReply;
 
+use super::illness;
 use super::scenario::Scenario;
 use crate::common::contention::contend;
 use crate::common::history::{RecordedClient, Recorder};
 use crate::common::kv_cluster::{Cluster, drained};
+use crate::common::machines::{Machines, Program};
 use crate::common::network::NetworkConfig;
+use crate::common::process::traitwire;
 use crate::common::wait::promised;
 
 const NODES: u64 = 5;
@@ -55,8 +58,8 @@ const READERS: usize = 16;
 const TIDY_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most bytes that a node keeps on its disk: three segments of the log (the active one, the prepared one, and one
-/// that is about to be removed), and two snapshots of this state.
-const DATA_BYTES_MAX: u64 = 3 * (8 << 20) + 2 * (1 << 20);
+/// that is about to be removed), the reserve, and two snapshots of this state.
+const DATA_BYTES_MAX: u64 = 4 * (8 << 20) + 2 * (1 << 20);
 
 /// The value and version of a key.
 type Held = (String, Version);
@@ -103,13 +106,24 @@ impl Soak {
         Self::start_with(SNAPSHOT_LOG_BYTES).await
     }
 
+    /// The same on disks that can be filled.
+    pub(crate) async fn start_on_small_disks() -> Self {
+        let mut machines = Machines::new(NODES);
+        machines.mount_small_disks().await;
+        Self::start_on(machines, SNAPSHOT_LOG_BYTES).await
+    }
+
     /// The same with another size of the log at which nodes take snapshots.
     pub(crate) async fn start_with(snapshot_log_bytes: &str) -> Self {
+        Self::start_on(Machines::with_room(NODES, Program::Store(traitwire())).await, snapshot_log_bytes).await
+    }
+
+    async fn start_on(machines: Machines, snapshot_log_bytes: &str) -> Self {
         let reliable = NetworkConfig::reliable();
         let arguments =
             ["--snapshot-log-bytes", snapshot_log_bytes, "--snapshot-ratio", "1", "--log-cache-bytes", LOG_CACHE_BYTES];
-        let cluster = Cluster::start_with(NODES, reliable.clone(), reliable, &arguments).await;
-        let clients = (1..=CLIENTS).map(|id| ClusterKvClient::new(cluster.urls(), id)).collect();
+        let cluster = Cluster::start_on(machines, reliable.clone(), reliable, &arguments).await;
+        let clients = clients_of(&cluster);
         let plain = (CLIENTS + 1..).zip(cluster.urls());
         let plain_clients = plain.map(|(id, url)| SingleKvClient::new(RpcClient::new(url, id))).collect();
         let mut soak = Self { cluster, clients, plain_clients, known: BTreeMap::new() };
@@ -164,6 +178,11 @@ impl Soak {
         drained(working, healed).await;
         let lock_cycles: Vec<u64> = drained(contending, healed).await;
 
+        if scenario == Scenario::Recovered {
+            illness::recover(&mut self.cluster).await;
+            // A client stays with the cluster that it has used.
+            self.clients = clients_of(&self.cluster);
+        }
         let history = recorder.history();
         let after = self.cluster.settle().await;
         self.known = self.read_all(&recorder).await;
@@ -269,6 +288,10 @@ impl Measured {
             nodes: Vec::new(),
         })
     }
+}
+
+fn clients_of(cluster: &Cluster) -> Vec<ClusterKvClient> {
+    (1..=CLIENTS).map(|id| ClusterKvClient::new(cluster.urls(), id)).collect()
 }
 
 /// The index of the newest snapshot that any node has.

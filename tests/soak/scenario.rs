@@ -1,10 +1,11 @@
-//! The faults of a round. No node loses its data here: Raft tolerates that only with a change of the membership.
+//! The faults of a round.
 
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use fastrand::Rng;
 
+use super::illness;
 use crate::common::kv_cluster::Cluster;
 use crate::common::network::NetworkConfig;
 
@@ -39,6 +40,14 @@ pub(crate) enum Scenario {
     PauseLeader,
     /// Crashes, partitions, pauses, losses and copies.
     Everything,
+    /// One node after the other is killed, and finds a flipped bit at its start.
+    FlippedBits,
+    /// Some disks or all are full for a while. This needs `--small-disks`.
+    FullDisks,
+    /// A node is removed and keeps running. Later it is added again.
+    Removed,
+    /// After the work, the cluster is recovered from the folder of one node.
+    Recovered,
 }
 
 impl Scenario {
@@ -62,7 +71,11 @@ impl Scenario {
             | Self::CrashAll
             | Self::Away
             | Self::Pause
-            | Self::PauseLeader => NetworkConfig::reliable(),
+            | Self::PauseLeader
+            | Self::FlippedBits
+            | Self::FullDisks
+            | Self::Removed
+            | Self::Recovered => NetworkConfig::reliable(),
         }
     }
 
@@ -70,7 +83,7 @@ impl Scenario {
     pub(crate) async fn disturb(self, cluster: &mut Cluster, random: &mut Rng, end: Instant) {
         while Instant::now() < end {
             match self {
-                Self::Calm | Self::LossTenth | Self::LossHalf | Self::CopiesAndLate => {
+                Self::Calm | Self::LossTenth | Self::LossHalf | Self::CopiesAndLate | Self::Recovered => {
                     tokio::time::sleep_until(end.into()).await;
                 }
                 Self::Partitions => {
@@ -98,6 +111,20 @@ impl Scenario {
                 }
                 Self::Pause => stop(cluster, any(cluster, random), random).await,
                 Self::PauseLeader => stop(cluster, cluster.leader().await, random).await,
+                Self::FlippedBits => {
+                    illness::flip_a_bit(cluster, often_the_leader(cluster, random).await, random).await;
+                }
+                Self::FullDisks => {
+                    let mut ids = cluster.ids();
+                    random.shuffle(&mut ids);
+                    ids.truncate(random.usize(1..=ids.len()));
+                    illness::fill_disks(cluster, &ids, Duration::from_millis(random.u64(500..2_000))).await;
+                    pause(random, 200..900).await;
+                }
+                Self::Removed => {
+                    let time = end.saturating_duration_since(Instant::now());
+                    illness::remove(cluster, often_the_leader(cluster, random).await, time).await;
+                }
                 Self::Everything => {
                     part(cluster, random);
                     if random.bool() {
@@ -120,6 +147,10 @@ fn any(cluster: &Cluster, random: &mut Rng) -> u64 {
     random.choice(cluster.ids()).expect("a cluster has nodes")
 }
 
+async fn often_the_leader(cluster: &Cluster, random: &mut Rng) -> u64 {
+    if random.bool() { cluster.leader().await } else { any(cluster, random) }
+}
+
 /// Partitions up to half of the nodes from the others.
 fn part(cluster: &Cluster, random: &mut Rng) {
     let mut ids = cluster.ids();
@@ -128,7 +159,7 @@ fn part(cluster: &Cluster, random: &mut Rng) {
 }
 
 async fn one_way(cluster: &Cluster, random: &mut Rng) {
-    let node = if random.bool() { cluster.leader().await } else { any(cluster, random) };
+    let node = often_the_leader(cluster, random).await;
     if random.bool() {
         cluster.cut_from(node);
     } else {

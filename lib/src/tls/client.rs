@@ -1,5 +1,6 @@
 //! The settings of clients. They live as long as the client, so they look up the certificates for every connection.
 
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -9,41 +10,55 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_platform_verifier::Verifier;
 
-use super::files::{Tls, provider};
+use super::files::{Tls, provider, uris};
 use crate::sync::Mutex;
-use crate::transport::HttpClientSource;
 use crate::transport::http_client::http_settings;
+use crate::transport::{HttpClientSource, ServerCheck};
 
 impl Tls {
     /// An HTTP client that presents the program's certificate and accepts servers by their authorities, for
     /// [`RpcClientBuilder::http_client`](crate::RpcClientBuilder::http_client).
     pub fn http_client(&self) -> reqwest::Client {
-        let client = http_settings().tls_backend_preconfigured(client_config(Some(self)));
+        self.checking_client(None)
+    }
+
+    fn checking_client(&self, check: Option<ServerCheck>) -> reqwest::Client {
+        let client = http_settings().tls_backend_preconfigured(config(Servers { tls: Some(self.clone()), check }));
         client.build().expect("the settings of the client are constant")
     }
 
     /// The same for programs that run for long: when the files change, later calls use new connections. So they present
     /// a renewed certificate before the old one is refused, and no longer reach a server whose certificate is revoked.
     pub fn renewing_http_client(&self) -> HttpClientSource {
-        let (tls, in_use) = (self.clone(), Mutex::new((self.current(), Arc::new(self.http_client()))));
+        let tls = self.clone();
+        self.renewing(None).with_checks(move |check| tls.renewing(Some(check)))
+    }
+
+    fn renewing(&self, check: Option<ServerCheck>) -> HttpClientSource {
+        let (tls, in_use) = (self.clone(), Mutex::new((self.current(), Arc::new(self.checking_client(check.clone())))));
         HttpClientSource::renewing(move || {
             let (certificates, client) = &mut *in_use.lock();
             let current = tls.current();
             if !Arc::ptr_eq(certificates, &current) {
-                (*certificates, *client) = (current, Arc::new(tls.http_client()));
+                (*certificates, *client) = (current, Arc::new(tls.checking_client(check.clone())));
             }
             Arc::clone(client)
         })
     }
 }
 
-/// The settings of a client. Without certificates of the program's own, it accepts the servers that the system trusts.
-pub(crate) fn client_config(tls: Option<&Tls>) -> ClientConfig {
+/// The settings of a client without certificates of its own. It accepts the servers that the system trusts.
+pub(crate) fn client_config() -> ClientConfig {
+    config(Servers { tls: None, check: None })
+}
+
+fn config(servers: Servers) -> ClientConfig {
+    let tls = servers.tls.clone();
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider has cipher suites for all versions");
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(Servers(tls.cloned())));
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(servers));
     let mut config = match tls {
-        Some(tls) => builder.with_client_cert_resolver(Arc::new(Own(tls.clone()))),
+        Some(tls) => builder.with_client_cert_resolver(Arc::new(Own(tls))),
         None => builder.with_no_client_auth(),
     };
     // A resumed session would not be checked again after the authorities have changed.
@@ -66,14 +81,22 @@ impl ResolvesClientCert for Own {
 }
 
 /// Checks the certificates of servers, by the authorities of the program or else by those of the system.
-#[derive(Debug)]
-struct Servers(Option<Tls>);
+struct Servers {
+    tls: Option<Tls>,
+    check: Option<ServerCheck>,
+}
+
+impl fmt::Debug for Servers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Servers").field("tls", &self.tls).finish_non_exhaustive()
+    }
+}
 
 impl Servers {
     fn verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, Error> {
         // What the system trusts takes a while to read, and most programs never need it.
         static SYSTEM: OnceLock<Result<Arc<Verifier>, Error>> = OnceLock::new();
-        if let Some(own) = self.0.as_ref().and_then(|tls| tls.current().verifier.clone()) {
+        if let Some(own) = self.tls.as_ref().and_then(|tls| tls.current().verifier.clone()) {
             return Ok(own);
         }
         let system = SYSTEM.get_or_init(|| Verifier::new(provider()).map(Arc::new));
@@ -90,7 +113,9 @@ impl ServerCertVerifier for Servers {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verifier()?.verify_server_cert(certificate, intermediates, name, ocsp, now)
+        let verified = self.verifier()?.verify_server_cert(certificate, intermediates, name, ocsp, now)?;
+        self.check.iter().try_for_each(|check| check(&uris(certificate))).map_err(Error::General)?;
+        Ok(verified)
     }
 
     fn verify_tls12_signature(

@@ -206,7 +206,7 @@ pub(crate) fn http_settings() -> ClientBuilder {
 pub(crate) fn http_client_builder() -> ClientBuilder {
     let client = http_settings();
     #[cfg(feature = "tls")]
-    let client = client.tls_backend_preconfigured(crate::tls::client_config(None));
+    let client = client.tls_backend_preconfigured(crate::tls::client_config());
     client
 }
 

@@ -22,7 +22,14 @@ type Connect = Arc<dyn Fn(Client, Arc<HeaderMap>) -> Arc<dyn Transport> + Send +
 /// Provides the HTTP client for [`RpcClientBuilder::http_client`](crate::RpcClientBuilder::http_client). A
 /// [`reqwest::Client`] converts into a source that never changes.
 #[derive(Clone)]
-pub struct HttpClientSource(Source);
+pub struct HttpClientSource {
+    source: Source,
+    /// Makes a source with a further check of servers, if this one knows how.
+    checked: Option<Arc<dyn Fn(ServerCheck) -> HttpClientSource + Send + Sync>>,
+}
+
+/// Judges the URIs in the certificate of a server. The error says why it is refused.
+pub(crate) type ServerCheck = Arc<dyn Fn(&[String]) -> Result<(), String> + Send + Sync>;
 
 #[derive(Clone)]
 enum Source {
@@ -34,12 +41,24 @@ impl HttpClientSource {
     /// A source that asks `latest` before each call. Once that returns another `Arc`, calls use new connections. Calls
     /// and streams that are under way finish on the old ones.
     pub fn renewing(latest: impl Fn() -> Arc<Client> + Send + Sync + 'static) -> Self {
-        Self(Source::Renewing(Arc::new(latest)))
+        Self { source: Source::Renewing(Arc::new(latest)), checked: None }
+    }
+
+    /// A source whose clients also pass the URIs in the certificate of a server to `check`, and send nothing if that
+    /// fails. Only a source from `Tls::renewing_http_client` can do that; any other is returned as it is.
+    #[must_use]
+    pub fn checking_servers(&self, check: impl Fn(&[String]) -> Result<(), String> + Send + Sync + 'static) -> Self {
+        self.checked.as_ref().map_or_else(|| self.clone(), |checked| checked(Arc::new(check)))
+    }
+
+    #[cfg(feature = "tls")]
+    pub(crate) fn with_checks(self, checked: impl Fn(ServerCheck) -> Self + Send + Sync + 'static) -> Self {
+        Self { checked: Some(Arc::new(checked)), ..self }
     }
 
     /// A transport over the clients of this source.
     pub(crate) fn transport(self, headers: Arc<HeaderMap>, connect: Connect) -> Arc<dyn Transport> {
-        match self.0 {
+        match self.source {
             Source::Fixed(client) => connect(client, headers),
             Source::Renewing(latest) => Arc::new(RenewingTransport::new(latest, connect, headers)),
         }
@@ -48,7 +67,7 @@ impl HttpClientSource {
 
 impl From<Client> for HttpClientSource {
     fn from(client: Client) -> Self {
-        Self(Source::Fixed(client))
+        Self { source: Source::Fixed(client), checked: None }
     }
 }
 

@@ -7,13 +7,13 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use super::error::BackupError;
 use super::jump::first_index;
 use super::reader::Reader;
 use crate::SnapshotReader;
 use crate::core::Op;
+use crate::platform;
 use crate::rsm::{RawStateMachine, check_state};
 use crate::services::raft::{ClusterId, Goal, Member, Membership, NodeId, SnapshotMeta};
 use crate::storage::wal::{Wal, WalConfig};
@@ -59,7 +59,7 @@ pub fn restore<M: RawStateMachine>(
         Err(error) if error.kind() == io::ErrorKind::NotFound => true,
         Err(error) => return Err(failed(error).into()),
     };
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(folder).map_err(failed)?);
+    let disk = platform::disk(folder).map_err(failed)?;
     let restored = restore_into::<M>(&disk, backup, node);
     if restored.is_err() && !matches!(restored, Err(BackupError::Storage(StorageError::InUse { .. }))) {
         let _left_marked_as_unfinished = clear(&*disk);
@@ -98,11 +98,11 @@ fn restore_into<M: RawStateMachine>(
         clear_but_mark(&**disk)?;
     }
     let whose = Identity { cluster: node.cluster.clone(), node: node.id };
-    let opened = Wal::open_with(disk.clone(), whose, WalConfig::default(), Arc::default())?;
+    let opened = Wal::open_with(disk.clone(), whose, WalConfig::of(&**disk), Arc::default())?;
     let identity = founder(node.id, node.cluster.clone());
     let header = backup.header();
     // The backup of a new cluster has no term.
-    let (last_index, last_term) = (first_index(header.revision, SystemTime::now()), header.term.max(1));
+    let (last_index, last_term) = (first_index(header.revision, platform::now()), header.term.max(1));
     let snapshot = SnapshotMeta { last_index, last_term, membership: membership(&identity).into() };
     let snapshots = opened.storage.snapshots();
     if let Err(error) = snapshots.save(&snapshot, backup) {

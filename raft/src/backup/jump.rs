@@ -6,6 +6,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use crate::rules;
 use crate::services::raft::Index;
 
 /// The log of a restored or recovered cluster begins at least this far after the last revision of its data.
@@ -24,6 +25,9 @@ const BLIND_JUMP: u64 = 1 << 40;
 
 /// The index of the snapshot with which a new cluster begins, if its data ends at `last`.
 pub(super) fn first_index(last: Index, now: SystemTime) -> Index {
+    if !rules::revisions_jump() {
+        return last + 1;
+    }
     let passed = now.duration_since(SystemTime::UNIX_EPOCH + CLOCK_START).unwrap_or_default();
     let clock = u64::try_from(passed.as_micros() * INDICES_PER_US).map_or(CLOCK_MAX, |clock| clock.min(CLOCK_MAX));
     if clock > last { clock + REVISION_JUMP_MIN } else { last.saturating_add(BLIND_JUMP + clock % BLIND_JUMP) }

@@ -5,16 +5,16 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use super::error::BackupError;
 use super::folder::{begin, cluster_id, founder, membership};
 use super::jump::first_index;
 use crate::core::Op;
+use crate::platform;
 use crate::rsm::{RawStateMachine, check_state, replay, runs_command};
 use crate::services::raft::{ClusterId, Index, NodeId, Payload, SnapshotMeta, Term};
 use crate::storage::wal::{Wal, WalConfig, owner};
-use crate::storage::{Disk, Identity, IdentityFile, RealDisk, StorageError, Unfinished};
+use crate::storage::{Disk, Identity, IdentityFile, StorageError, Unfinished};
 
 /// The result of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub struct Recovered {
 pub fn skip_entry(folder: &Path, index: Index) -> Result<String, BackupError> {
     let (disk, owner) = open_folder(folder)?;
     // The folder stays locked until the storage is dropped.
-    let opened = Wal::open(disk.clone(), owner, WalConfig::default())?;
+    let opened = Wal::open(disk.clone(), owner, WalConfig::of(&*disk))?;
     let entry = opened.entries_from(index).next().transpose()?.filter(|(found, _)| *found == index);
     let command = entry.and_then(|(_, entry)| match entry.payload {
         Payload::Command(command) => Some(command).filter(runs_command),
@@ -73,7 +73,7 @@ pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovere
     if Unfinished::read(&*disk)? == Some(Unfinished::Restore) {
         return Err(BackupError::UnfinishedRestore { path: folder.to_owned() });
     }
-    let opened = Wal::open_with(disk.clone(), owner.clone(), WalConfig::default(), Arc::default())?;
+    let opened = Wal::open_with(disk.clone(), owner.clone(), WalConfig::of(&*disk), Arc::default())?;
     let restored = &opened.restored;
     let snapshots = opened.storage.snapshots();
     let before = restored.snapshot.as_ref();
@@ -87,7 +87,7 @@ pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovere
     // The folder has no snapshot of this index yet. The term need not be new, because the new cluster has no other
     // nodes.
     let snapshot = SnapshotMeta {
-        last_index: first_index(last_index, SystemTime::now()),
+        last_index: first_index(last_index, platform::now()),
         last_term: restored.term.max(1),
         membership: membership(&identity).into(),
     };
@@ -124,11 +124,7 @@ pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovere
 /// Opens a folder that has a log, and returns the node that it belongs to.
 fn open_folder(folder: &Path) -> Result<(Arc<dyn Disk>, Identity), BackupError> {
     let no_log = || BackupError::NoLog { path: folder.to_owned() };
-    if !folder.is_dir() {
-        return Err(no_log());
-    }
-    let owner = owner(&RealDisk::view(folder))?.ok_or_else(no_log)?;
+    let owner = owner(&*platform::view(folder).ok_or_else(no_log)?)?.ok_or_else(no_log)?;
     let failed = |error| StorageError::Io { path: folder.to_owned(), error };
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(folder).map_err(failed)?);
-    Ok((disk, owner))
+    Ok((platform::disk(folder).map_err(failed)?, owner))
 }

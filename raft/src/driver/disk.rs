@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 use crate::core::{DiskSpace, Op, Persist, Position};
+use crate::platform;
 use crate::services::raft::Entry;
 use crate::shared::metrics::RaftMetrics;
 use crate::storage::{Storage, StorageError};
@@ -72,6 +73,8 @@ pub(super) struct Disk {
     sent: u64,
     reports: watch::Receiver<Report>,
     watch: DiskWatch,
+    /// When the last batch was written, or the writer has rested, if the driver does that in place of a thread.
+    worked_at: Option<tokio::time::Instant>,
 }
 
 /// The place in which batches are written.
@@ -97,7 +100,8 @@ impl Disk {
             let thread = std::thread::Builder::new().name("raft-disk".into()).spawn(move || writer.run(&queue))?;
             WriterMode::Thread { jobs, thread }
         };
-        Ok(Self { mode, sent: 0, reports, watch })
+        let worked_at = platform::is_simulated().then(tokio::time::Instant::now);
+        Ok(Self { mode, sent: 0, reports, watch, worked_at })
     }
 
     /// Returns the watch that notices if a write hangs.
@@ -116,6 +120,7 @@ impl Disk {
             WriterMode::Inline(writer) => {
                 let written = writer.write(batch, std::iter::empty());
                 writer.report_failure(written);
+                self.worked_at = self.worked_at.map(|_| tokio::time::Instant::now());
             }
         }
     }
@@ -132,6 +137,15 @@ impl Disk {
 
     /// Waits for a new report.
     pub(super) async fn changed(&mut self) -> Report {
+        while let (WriterMode::Inline(writer), Some(worked_at)) = (&mut self.mode, &mut self.worked_at)
+            && !self.reports.has_changed().unwrap_or(true)
+            && let Some(idle_at) = worked_at.checked_add(writer.patience())
+        {
+            tokio::time::sleep_until(idle_at).await;
+            let rested = writer.rest();
+            writer.report_failure(rested);
+            *worked_at = tokio::time::Instant::now();
+        }
         let has_ended = self.reports.changed().await.is_err();
         let mut report = self.reports.borrow_and_update().clone();
         if has_ended && report.failed.is_none() {

@@ -1,6 +1,6 @@
 //! The `backup` methods of a node. `backups.rs` keeps the backups that they read.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::time::Instant;
 use traitwire::RpcResult;
@@ -9,6 +9,7 @@ use super::backups::log;
 use super::leader::Leader;
 use super::service::NodeService;
 use crate::backup::ReadBack;
+use crate::platform;
 use crate::rsm::{Frozen, RawStateMachine, check_state};
 use crate::services::backup::{Backup, BackupHeader, BackupPiece, BackupReply, EndBackupArgs, ReadBackupArgs};
 use crate::services::raft::Index;
@@ -25,7 +26,7 @@ impl<M: RawStateMachine> Backup for NodeService<M> {
         // alone.
         let index = self.leader.call(0, read_index).await?;
         let Frozen { meta, state, bytes_estimate } = self.rsm.freeze(index, Instant::now() + CATCH_UP_MAX).await?;
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since_epoch = platform::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let header = BackupHeader {
             cluster: self.rsm.raft().cluster().to_owned(),
             revision: meta.last_index,

@@ -118,7 +118,7 @@ impl Backups {
         running.touch();
         let mut stream = running.stream.clone().lock_owned().await;
         let read = raft.with_disk(move || {
-            let began = std::time::Instant::now();
+            let began = Instant::now();
             (stream.piece(offset), began.elapsed())
         });
         let (piece, took) = read.await.map_err(|error| RpcError::internal(error.to_string()))?;

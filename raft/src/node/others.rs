@@ -8,8 +8,9 @@ use traitwire::{CallOptions, HttpClientSource, RpcClient, RpcResult};
 
 use crate::SenderRejection;
 use crate::access::cluster_header;
-use crate::outbound::node_client;
 use crate::outbound::own_urls::OwnUrls;
+use crate::outbound::{node_client, only_to};
+use crate::rsm::NodeConfig;
 use crate::services::member::MembersStub;
 use crate::services::raft::{ClusterId, Membership, NodeId};
 use crate::services::rsm::{Rsm as _, RsmStub};
@@ -21,6 +22,8 @@ use crate::storage::IdentityFile;
 /// them.
 pub(super) struct Others {
     id: NodeId,
+    /// The name of the cluster.
+    cluster: String,
     http: Option<HttpClientSource>,
     identity: Option<Arc<IdentityFile>>,
     /// URLs from the command line, which take precedence over those in the membership.
@@ -35,17 +38,31 @@ struct Other {
 }
 
 impl Others {
-    /// The nodes at these URLs. The list may include node `id` itself.
-    pub(super) fn with_urls(id: NodeId, urls: &BTreeMap<NodeId, String>, http: Option<HttpClientSource>) -> Self {
-        let others = urls.iter().filter(|(peer, _)| **peer != id);
-        let nodes = others.map(|(peer, url)| (*peer, connect(http.as_ref(), id, url))).collect();
-        Self { id, http, identity: None, own_urls: Mutex::new(OwnUrls::new(urls)), nodes: RwLock::new(nodes) }
+    /// The peers of a node.
+    pub(super) fn of(NodeConfig { id, cluster, peers, http, .. }: &NodeConfig) -> Self {
+        let own_urls = Mutex::new(OwnUrls::new(peers));
+        let others = Self { cluster: cluster.clone(), http: http.clone(), own_urls, ..Self::with_clients(*id, []) };
+        let urls = peers.iter().filter(|(peer, _)| *peer != id);
+        others.nodes.write().extend(urls.map(|(peer, url)| (*peer, others.connect(*peer, url))));
+        others
+    }
+
+    fn connect(&self, to: NodeId, url: &str) -> Other {
+        let http = only_to(self.http.as_ref(), &self.cluster, to);
+        Other { url: Some(url.to_owned()), client: node_client(http.as_ref(), self.id, url).build() }
     }
 
     /// The nodes that these clients reach.
     pub(super) fn with_clients(id: NodeId, clients: impl IntoIterator<Item = (NodeId, RpcClient)>) -> Self {
         let nodes = clients.into_iter().map(|(peer, client)| (peer, Other { url: None, client })).collect();
-        Self { id, http: None, identity: None, own_urls: Mutex::default(), nodes: RwLock::new(nodes) }
+        Self {
+            id,
+            cluster: String::new(),
+            http: None,
+            identity: None,
+            own_urls: Mutex::default(),
+            nodes: RwLock::new(nodes),
+        }
     }
 
     /// Keeps the calls to the cluster that this identity names.
@@ -65,7 +82,7 @@ impl Others {
             match nodes.get(&member.id) {
                 Some(other) if other.url.as_ref().is_none_or(|known| *known == *url) => {}
                 Some(_) | None => {
-                    nodes.insert(member.id, connect(self.http.as_ref(), self.id, url));
+                    nodes.insert(member.id, self.connect(member.id, url));
                 }
             }
         }
@@ -122,10 +139,6 @@ impl Others {
     }
 }
 
-fn connect(http: Option<&HttpClientSource>, from: NodeId, url: &str) -> Other {
-    Other { url: Some(url.to_owned()), client: node_client(http, from, url).build() }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -137,8 +150,7 @@ mod tests {
 
     #[test]
     fn other_nodes_follow_the_membership_and_urls_of_the_command_line_take_precedence() {
-        let urls = [(1, "http://a:1"), (2, "http://b:1")].map(|(id, url)| (id, url.to_owned()));
-        let others = Others::with_urls(1, &BTreeMap::from(urls), None);
+        let others = Others::of(&NodeConfig::new("test", 1, "data").peer(1, "http://a:1").peer(2, "http://b:1"));
         others.follow(&Membership::from_voters([1, 2, 3]));
         assert_eq!(others.urls().len(), 2, "a membership without URLs changes nothing");
 

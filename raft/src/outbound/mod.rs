@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use traitwire::http::{HeaderName, HeaderValue};
+use traitwire::log::Excerpt;
 use traitwire::sync::{Mutex, RwLock};
 use traitwire::{CoalesceLimits, HttpClientSource, PEER, Retry, RpcClient, RpcClientBuilder, RpcError, RpcResult};
 
@@ -17,6 +18,8 @@ use self::own_urls::OwnUrls;
 use self::protocol::{Protocols, Spoken};
 use super::core::{Reply, Request};
 use super::{KnownMembership, Profile};
+use crate::access::caller::Caller;
+use crate::platform;
 use crate::services::raft::{
     ClusterId, Entry, Incarnation, Index, Member, NodeId, NodeReport, Raft as _, RaftStub, Sender, Term,
 };
@@ -110,7 +113,7 @@ impl RpcTransport {
     /// have identities.
     pub fn new(profile: impl Into<Profile>, from: NodeId, urls: &BTreeMap<NodeId, String>) -> Self {
         let profile = profile.into();
-        let peers = urls.iter().map(|(id, url)| (*id, Arc::new(Peer::connect(&profile, from, url)))).collect();
+        let peers = urls.iter().map(|(id, url)| (*id, Arc::new(Peer::connect(&profile, (from, *id), url)))).collect();
         let own_urls = Mutex::new(OwnUrls::new(urls));
         Self { profile, from, own_urls, ids: RwLock::default(), peers: RwLock::new(peers) }
     }
@@ -158,17 +161,29 @@ impl RpcTransport {
 /// The settings of the clients with which the node `from` calls others. Its callers decide which calls to repeat.
 pub(crate) fn node_client(http: Option<&HttpClientSource>, from: NodeId, url: &str) -> RpcClientBuilder {
     let client_id = usize::try_from(from).unwrap_or(usize::MAX);
-    let client = RpcClient::builder(url).client_id(client_id).retry(Retry::only_declared());
+    let client = platform::client(from, url).client_id(client_id).retry(Retry::only_declared());
     match http {
         Some(http) => client.http_client(http.clone()),
         None => client,
     }
 }
 
+/// HTTP clients that reach only the node `to`: they refuse a server whose certificate names another caller.
+pub(crate) fn only_to(http: Option<&HttpClientSource>, cluster: &str, to: NodeId) -> Option<HttpClientSource> {
+    let wanted = Caller::Node(to).uri(cluster);
+    Some(http?.checking_servers(move |uris| match uris.iter().find(|uri| Caller::from_uri(uri).is_some()) {
+        Some(other) if !uris.contains(&wanted) => {
+            Err(format!("its certificate is that of {}, not {wanted}; check the URLs of the peers", Excerpt(other)))
+        }
+        Some(_) | None => Ok(()),
+    }))
+}
+
 impl Peer {
-    fn connect(profile: &Profile, from: NodeId, url: &str) -> Self {
+    fn connect(profile: &Profile, (from, to): (NodeId, NodeId), url: &str) -> Self {
+        let http = only_to(profile.http.as_ref(), &profile.cluster, to);
         let builder = || {
-            let client = node_client(profile.http.as_ref(), from, url);
+            let client = node_client(http.as_ref(), from, url);
             let client = client.header(PEER.clone(), HeaderValue::from_static("1"));
             match &profile.schema {
                 Some(schema) => client.header(SCHEMA.clone(), schema.clone()),
@@ -239,7 +254,7 @@ impl PeerTransport for RpcTransport {
             match peers.get(&member.id) {
                 Some(peer) if peer.url.as_ref().is_none_or(|known| *known == *url) => {}
                 Some(_) | None => {
-                    peers.insert(member.id, Arc::new(Peer::connect(&self.profile, self.from, url)));
+                    peers.insert(member.id, Arc::new(Peer::connect(&self.profile, (self.from, member.id), url)));
                 }
             }
         }

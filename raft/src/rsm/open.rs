@@ -13,14 +13,14 @@ use super::join::identity;
 use super::upkeep::memory::{default_quota, memory_limit};
 use super::upkeep::scrub::Scrub;
 use super::upkeep::space::SpaceKeeper;
-use super::upkeep::start_over::start_over;
+use super::upkeep::start_over::{block_on, start_over};
 use super::{RawStateMachine, RsmHandle};
 use crate::core::{RaftConfig, Restored};
 use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
 use crate::storage::folder::SnapshotScan;
 use crate::storage::wal::{Signals, Wal, WalConfig};
 use crate::storage::{Disk, Identity, NodeIdentity, Opened, RealDisk, Standing, StorageError, Unfinished};
-use crate::{Profile, RaftHandle, RpcTransport};
+use crate::{Profile, RaftHandle, RpcTransport, platform};
 
 /// The greatest size of the entries that stay in the log after a snapshot, as a multiple of
 /// [`RsmConfig::snapshot_log_bytes`](super::RsmConfig::snapshot_log_bytes).
@@ -59,15 +59,15 @@ impl<M: RawStateMachine> RsmHandle<M> {
     pub fn open(config: &NodeConfig, machine: M) -> Result<Arc<Self>, OpenError> {
         config.check()?;
         let failed = |error| OpenError::Io { path: config.data.clone(), error };
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(&config.data).map_err(failed)?);
+        let disk = platform::disk(&config.data).map_err(failed)?;
         let (mut config, signals) = (config.clone(), Arc::new(Signals { keeps_reserve: true, ..Signals::default() }));
         let memory = memory_limit();
         let cache_max = memory.and_then(|memory| usize::try_from(memory / MEMORY_PER_LOG_CACHE).ok());
         config.log_cache_bytes = config.log_cache_bytes.min(cache_max.unwrap_or(usize::MAX));
         let quota = config.quota_bytes.or(memory.map(default_quota)).filter(|quota| *quota > 0);
         let (found, opened) = match open_folder(&disk, &config, &signals) {
-            Err(OpenError::Storage(damage)) if damage.is_damage() => {
-                config.peers = start_over(&disk, &config, damage)?;
+            Err(OpenError::Storage(damage)) if damage.is_damage() && !platform::is_simulated() => {
+                config.peers = block_on(start_over(&disk, &config, damage)).map_err(failed)??;
                 open_folder(&disk, &config, &signals)?
             }
             opened => opened?,
@@ -128,7 +128,7 @@ fn open_folder(
     Unfinished::refuse(&**disk)?;
     let found = identity::read(&**disk, config)?;
     let whose = Identity { cluster: config.cluster.clone(), node: config.id };
-    let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::default() };
+    let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::of(&**disk) };
     let opened = Wal::open_with(disk.clone(), whose, wal_config, signals.clone())?;
     SnapshotScan::all(&**disk)?;
     Ok((found, opened))

@@ -17,6 +17,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use traitwire::{RpcError, RpcResult};
 
+#[cfg(feature = "bugs")]
+pub(crate) use self::random_id::draw_ids_from_seed;
 pub use command::Command;
 pub use identify::IdentifyReply;
 pub use membership::{Goal, Member, Membership};

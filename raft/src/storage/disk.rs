@@ -48,7 +48,20 @@ pub trait Disk: Send + Sync {
     fn free_bytes(&self) -> Option<u64> {
         None
     }
+
+    /// Whether no operation takes time, so that a node needs no threads for this disk. False by default.
+    fn is_immediate(&self) -> bool {
+        false
+    }
+
+    /// The size of the segments that a node's log has on this disk.
+    fn segment_bytes(&self) -> u64 {
+        SEGMENT_BYTES
+    }
 }
+
+/// The default size of a segment of the log.
+pub(super) const SEGMENT_BYTES: u64 = 8 << 20;
 
 /// Locks a folder for this process until it is dropped.
 pub type DiskLock = Box<dyn Any + Send>;

@@ -44,6 +44,12 @@ pub(crate) fn check(json: &[u8], newest: u32) -> Result<(), FormatError> {
     }
 }
 
+/// Whether one flipped bit turns the digit of the format `known` into that of `found`. The checksums of format 1 do not
+/// cover that digit, so a file whose checksum is right for format 1 is damaged then. Later formats must cover it.
+pub(crate) fn is_flipped(found: u32, known: u32) -> bool {
+    found < 10 && (found ^ known).is_power_of_two()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::disk::{IDENTITY_NAME, TEMPORARY_IDENTITY_NAME};
-use super::{Disk, StorageError};
+use super::{Disk, StorageError, format};
 use crate::services::raft::{ClusterId, Incarnation, Index, NodeId};
 
 const FORMAT: u32 = 1;
@@ -125,10 +125,13 @@ impl IdentityFile {
             Ok(parsed) => parsed,
             Err(error) => return Err(newer(disk, &text).unwrap_or_else(|| damaged(disk, error.to_string()))),
         };
+        let crc32 = crc32fast::hash(parsed.identity.get().as_bytes());
+        if crc32 == parsed.crc32 && format::is_flipped(parsed.format, FORMAT) {
+            return Err(damaged(disk, format!("it has format {FORMAT}, not {} as it says", parsed.format)));
+        }
         if parsed.format != FORMAT {
             return Err(foreign(disk, parsed.format));
         }
-        let crc32 = crc32fast::hash(parsed.identity.get().as_bytes());
         if crc32 != parsed.crc32 {
             return Err(damaged(disk, format!("its checksum is {crc32}, not {} as it says", parsed.crc32)));
         }

@@ -5,7 +5,7 @@ use std::io;
 use super::Disk;
 use super::disk::{RESERVE_NAME, TEMPORARY_RESERVE_NAME};
 use super::snapshots::is_snapshot;
-use super::wal::{SEGMENT_BYTES, segment_number};
+use super::wal::segment_number;
 
 /// A log always has an active segment and the next one.
 const SEGMENTS_MIN: u64 = 2;
@@ -30,7 +30,7 @@ impl Usage {
         Ok(Self {
             free_bytes: disk.free_bytes().map(|free| free + unfinished),
             snapshot_bytes: snapshots.filter(|name| is_snapshot(name)).max().map_or(0, bytes),
-            old_log_bytes: segments.saturating_sub(SEGMENTS_MIN) * SEGMENT_BYTES,
+            old_log_bytes: segments.saturating_sub(SEGMENTS_MIN) * disk.segment_bytes(),
             lacks_reserve: !names.iter().any(|name| name == RESERVE_NAME),
         })
     }
@@ -40,8 +40,8 @@ impl Usage {
 pub(crate) fn make_reserve(disk: &dyn Disk) -> io::Result<()> {
     let make = || {
         let file = disk.create(TEMPORARY_RESERVE_NAME)?;
-        if !file.reserve(SEGMENT_BYTES)? {
-            file.write_at(&vec![0; SEGMENT_BYTES as usize], 0)?;
+        if !file.reserve(disk.segment_bytes())? {
+            file.write_at(&vec![0; disk.segment_bytes() as usize], 0)?;
         }
         file.sync()?;
         disk.rename(TEMPORARY_RESERVE_NAME, RESERVE_NAME)

@@ -7,6 +7,7 @@
 //! cargo run --release -p traitwire-sim -- bugs                 the bank of bugs: each must be found
 //! cargo run --release -p traitwire-sim -- stack --seeds 1000   whole nodes with their clients, in virtual time
 //! cargo run --release -p traitwire-sim -- stack --scenario lock      one scenario of them; --show prints what happened
+//! cargo run --release -p traitwire-sim -- stack --scenario unwell    damage, full disks, removals and restores
 //! ```
 //!
 //! A seed determines everything: the number of nodes, the network, the faults, the load and every random choice. So a
@@ -28,6 +29,9 @@ use traitwire_sim::stack::{self, SCENARIOS, Scenario, StackPlan};
 
 /// How many lines of the trace `run` prints for a run that broke a rule.
 const LINES_SHOWN: usize = 60;
+
+/// The name under which `stack` runs nodes that are unwell.
+const UNWELL: &str = "unwell";
 
 /// Simulates Raft clusters with faults, and checks every step.
 #[derive(Parser)]
@@ -72,7 +76,8 @@ enum Command {
         /// The first seed.
         #[arg(long, default_value_t = 1)]
         start: u64,
-        /// Runs this scenario instead of a random plan; `all` for all scenarios.
+        /// Runs this scenario instead of a random plan; `all` for all scenarios; `unwell` for random plans with damage,
+        /// full disks, removals and restores.
         #[arg(long)]
         scenario: Option<String>,
         /// Prints the trace.
@@ -158,13 +163,14 @@ fn run(start: u64, seeds: u64, changes: Changes, json: bool) -> bool {
 
 /// Runs whole nodes: a random plan for each seed, or one scenario, or all of them.
 fn run_stack(seeds: &std::ops::Range<u64>, scenario: Option<&str>, show: bool, json: bool) -> bool {
+    let is_unwell = scenario == Some(UNWELL);
     let scenarios: Vec<Option<&Scenario>> = match scenario {
-        None => vec![None],
+        None | Some(UNWELL) => vec![None],
         Some("all") => SCENARIOS.iter().map(Some).collect(),
         Some(name) => SCENARIOS.iter().filter(|scenario| scenario.name == name).map(Some).collect(),
     };
     if scenarios.is_empty() {
-        let names: Vec<_> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
+        let names: Vec<_> = SCENARIOS.iter().map(|scenario| scenario.name).chain([UNWELL]).collect();
         eprintln!("there is no such scenario; there are: {}", names.join(", "));
         return false;
     }
@@ -173,11 +179,12 @@ fn run_stack(seeds: &std::ops::Range<u64>, scenario: Option<&str>, show: bool, j
     for scenario in scenarios {
         for seed in seeds.clone() {
             let plan = scenario.map_or_else(|| StackPlan::draw(seed), |scenario| scenario.plan(seed));
-            let outcome = stack::run_plan(&plan, show);
+            let outcome = if is_unwell { stack::unwell::run(seed, None, show) } else { stack::run_plan(&plan, show) };
             outcome.lines.iter().for_each(|line| println!("{line}"));
             total.add(&outcome);
             if let Some(violation) = &outcome.violation {
-                let of = scenario.map(|scenario| format!(" --scenario '{}'", scenario.name)).unwrap_or_default();
+                let name = scenario.map(|scenario| scenario.name).or(is_unwell.then_some(UNWELL));
+                let of = name.map(|name| format!(" --scenario '{name}'")).unwrap_or_default();
                 println!("seed {seed}: {violation}");
                 println!("to see it: traitwire-sim stack --seeds 1 --start {seed} --show{of}");
             }

@@ -9,6 +9,7 @@ mod seeds;
 mod simulate;
 mod stack;
 mod timing;
+mod unwell;
 mod upgrades;
 
 /// The releases of the example.

@@ -1,6 +1,8 @@
 //! The soak test itself: what it reports as a violation, and that its rounds meet their preconditions.
 #![allow(dead_code, reason = "the command line of the soak uses the rest")]
 
+#[path = "../../soak/illness.rs"]
+mod illness;
 #[path = "../../soak/report.rs"]
 mod report;
 #[path = "../../soak/round.rs"]

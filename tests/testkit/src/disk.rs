@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -60,6 +61,8 @@ struct Inner {
     counts: Counts,
     /// Whether no file may grow. A write that does not fit writes nothing.
     full: bool,
+    /// How many bytes all files may have together.
+    capacity: Option<u64>,
     /// Whether the next sync of a file fails.
     fail_sync: bool,
     /// Decides what a failed sync has saved.
@@ -81,6 +84,9 @@ struct File {
     durable: Vec<u8>,
     /// What was written since the last sync.
     pending: Vec<(usize, Vec<u8>)>,
+    has_flipped: bool,
+    /// Where the last two writes of anything but zeros were.
+    last_writes: [Range<usize>; 2],
 }
 
 impl Default for FaultyDisk {
@@ -105,6 +111,7 @@ impl FaultyDisk {
             plan: Plan::default(),
             counts: Counts::default(),
             full: false,
+            capacity: None,
             fail_sync: false,
             random: fastrand::Rng::with_seed(seed),
             changes_left: None,
@@ -135,6 +142,38 @@ impl FaultyDisk {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.inner().full
+    }
+
+    /// Leaves this many bytes free, as if other programs had taken the rest. `None` removes the limit.
+    pub fn leave_free(&self, bytes: Option<u64>) {
+        let mut inner = self.inner();
+        inner.capacity = bytes.map(|bytes| inner.used_bytes() + bytes);
+    }
+
+    /// Flips a bit of a file, also for those who have it open.
+    ///
+    /// # Panics
+    /// If there is no such file, or it is shorter.
+    pub fn flip(&self, name: &str, offset: usize, bit: u8) {
+        let mut inner = self.inner();
+        let file = inner.find(name).and_then(|id| inner.file(id)).expect("the file is there");
+        file.has_flipped = true;
+        file.bytes[offset] ^= 1 << bit;
+        file.durable.get_mut(offset).into_iter().for_each(|byte| *byte ^= 1 << bit);
+    }
+
+    /// Whether there is a file of this name in which a bit has flipped.
+    #[must_use]
+    pub fn is_flipped(&self, name: &str) -> bool {
+        let inner = self.inner();
+        inner.find(name).is_ok_and(|id| inner.files[&id].has_flipped)
+    }
+
+    /// Whether a byte belongs to one of the last two writes to a file. Writes of zeros do not count.
+    #[must_use]
+    pub fn is_recent(&self, name: &str, offset: usize) -> bool {
+        let inner = self.inner();
+        inner.find(name).is_ok_and(|id| inner.files[&id].last_writes.iter().any(|place| place.contains(&offset)))
     }
 
     /// Makes the next sync of a file fail.
@@ -201,7 +240,7 @@ impl FaultyDisk {
         let mut inner = self.inner();
         inner.files_made += 1;
         let id = inner.files_made;
-        inner.files.insert(id, File { durable: bytes.clone(), bytes, pending: Vec::new() });
+        inner.files.insert(id, File { durable: bytes.clone(), bytes, ..File::default() });
         inner.names.insert(name.to_owned(), id);
         inner.durable_names.insert(name.to_owned(), id);
     }
@@ -251,6 +290,14 @@ impl Inner {
         self.plan.full_at.is_some_and(|full_at| self.counts.operations >= full_at)
     }
 
+    fn used_bytes(&self) -> u64 {
+        self.names.values().map(|id| self.files[id].bytes.len() as u64).sum()
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.capacity.map(|capacity| capacity.saturating_sub(self.used_bytes()))
+    }
+
     fn find(&self, name: &str) -> io::Result<u64> {
         self.names.get(name).copied().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -286,6 +333,10 @@ impl File {
     fn write(&mut self, bytes: &[u8], offset: usize) {
         write_into(&mut self.bytes, bytes, offset);
         self.pending.push((offset, bytes.to_vec()));
+        let place = offset..offset + bytes.len();
+        if place != self.last_writes[1] && bytes.iter().any(|byte| *byte != 0) {
+            self.last_writes = [self.last_writes[1].clone(), place];
+        }
     }
 
     fn sync(&mut self) {
@@ -390,6 +441,10 @@ impl Disk for FaultyDisk {
     fn path(&self, name: &str) -> PathBuf {
         PathBuf::from("disk").join(name)
     }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.inner().free_bytes()
+    }
 }
 
 /// Holds the lock of the folder.
@@ -433,7 +488,8 @@ impl DiskFile for FaultyFile {
         }
         let length = inner.file(self.id)?.bytes.len();
         let grows = offset + bytes.len() > length;
-        if grows && inner.full {
+        if grows && (inner.full || inner.free_bytes().is_some_and(|free| (offset + bytes.len() - length) as u64 > free))
+        {
             return Err(io::ErrorKind::StorageFull.into());
         }
         if grows && inner.is_planned_full() {

@@ -73,10 +73,13 @@ impl Answered {
         let mut bytes = vec![0; FILE_BYTES_MAX];
         let Ok(length) = disk.open(ANSWERS_NAME).and_then(|file| file.read_at(&mut bytes, 0)) else { return Ok(None) };
         let line = bytes[..length].split(|byte| *byte == b'\n').next().unwrap_or_default();
-        format::check(line, FORMAT)
-            .map_err(|error| StorageError::Foreign { path: disk.path(ANSWERS_NAME), what: error.to_string() })?;
         let is_intact = |it: &Envelope| crc32fast::hash(it.answered.get().as_bytes()) == it.crc32;
         let envelope = serde_json::from_slice(line).ok().filter(is_intact);
+        if envelope.as_ref().is_some_and(|it| format::is_flipped(it.format, FORMAT)) {
+            return Ok(None);
+        }
+        format::check(line, FORMAT)
+            .map_err(|error| StorageError::Foreign { path: disk.path(ANSWERS_NAME), what: error.to_string() })?;
         let answered = envelope.and_then(|it| serde_json::from_str::<Self>(it.answered.get()).ok());
         Ok(answered.filter(|it| it.incarnation == incarnation && it.is_in(log)))
     }
@@ -186,7 +189,9 @@ impl Answers {
 async fn write_each(disk: Arc<dyn Disk>, mut to_write: watch::Receiver<Option<Answered>>) {
     while to_write.changed().await.is_ok() {
         let (disk, Some(answered)) = (disk.clone(), to_write.borrow_and_update().clone()) else { continue };
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || answered.write(&*disk)).await {
+        let (is_immediate, write) = (disk.is_immediate(), move || answered.write(&*disk));
+        let written = if is_immediate { Ok(write()) } else { tokio::task::spawn_blocking(write).await };
+        if let Ok(Err(error)) = written {
             tracing::debug!(%error, "the replies since the last comparison are not noted");
         }
     }

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::core::{Core, EntrySpan};
 use crate::rsm::{RawStateMachine, RsmHandle};
+use crate::rules;
 use crate::services::raft::Index;
 use crate::shared::problems::Trouble;
 use crate::storage::folder::{SnapshotScan, evict_cold_files};
@@ -45,7 +46,7 @@ impl<M: RawStateMachine> Scrub<M> {
                 () = problems.damage() => self.repair().await,
                 checked = async { sleep(pause).await; self.check().await } => {
                     pause = PAUSE_MAX.min(2 * pause);
-                    if let Err(error) = checked && !problems.note_damage(self.rsm.raft.id(), &error) {
+                    if let Err(error) = checked && rules::repairs_damage() && !problems.note_damage(self.rsm.raft.id(), &error) {
                         tracing::debug!(%error, "the files could not be checked");
                     }
                 }

@@ -19,16 +19,13 @@ use crate::services::rsm::SpaceReply;
 use crate::shared::problems::Trouble;
 use crate::storage::Disk;
 use crate::storage::usage::{Usage, make_reserve};
-use crate::storage::wal::{SEGMENT_BYTES, Signals};
+use crate::storage::wal::Signals;
 
 /// The time between two measurements: usually, on a disk with less than [`AMPLE_BYTES`], and at least.
 const INTERVAL: Duration = Duration::from_secs(1);
 const SHORT_INTERVAL: Duration = Duration::from_millis(100);
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const AMPLE_BYTES: u64 = 1 << 30;
-
-/// The space that stays free beside that for a snapshot: a segment, and the small files.
-const MARGIN_BYTES: u64 = SEGMENT_BYTES + (2 << 20);
 
 /// A state without an estimate is measured by snapshots. They may write this much in a second for that.
 const MEASURED_BYTES_PER_S: u64 = 20 << 20;
@@ -78,7 +75,7 @@ impl<M: RawStateMachine> SpaceKeeper<M> {
             let measured = self.judge(usage, unsaved);
             let room = measured.own_room.unwrap_or(u64::MAX);
             publish(measured);
-            if room >= 2 * SEGMENT_BYTES && usage.lacks_reserve {
+            if room >= 2 * self.disk.segment_bytes() && usage.lacks_reserve {
                 let disk = self.disk.clone();
                 if let Ok(Err(error)) = rsm.raft.with_disk(move || make_reserve(&*disk)).await {
                     tracing::debug!(%error, "the node has no reserve on its disk yet");
@@ -97,7 +94,9 @@ impl<M: RawStateMachine> SpaceKeeper<M> {
         let state_bytes = self.estimate.unwrap_or(usage.snapshot_bytes);
         // Without an estimate, all of the log may have become state.
         let state_max = self.estimate.unwrap_or(usage.snapshot_bytes + unsaved);
-        let own_room = usage.free_bytes.map(|free| free.saturating_sub(state_max / 4 * 5 + MARGIN_BYTES));
+        // A snapshot, a segment, and a quarter more for growth and for the small files.
+        let kept_free = (state_max + self.disk.segment_bytes()) / 4 * 5;
+        let own_room = usage.free_bytes.map(|free| free.saturating_sub(kept_free));
         let quota = self.reports.values().filter_map(|report| report.quota_bytes).chain(self.quota).min();
         let in_quota = quota.map_or(u64::MAX, |quota| quota.saturating_sub(state_max));
         // A command takes space in the log, and then in a snapshot.

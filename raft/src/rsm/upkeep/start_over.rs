@@ -5,8 +5,10 @@
 //! has everything that was ever committed.
 
 use std::collections::BTreeMap;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, thread};
 
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
@@ -14,6 +16,7 @@ use traitwire::RpcClient;
 
 use crate::outbound::node_client;
 use crate::rsm::config::NodeConfig;
+use crate::rules;
 use crate::services::member::{Members as _, MembersStub};
 use crate::services::raft::{ClusterId, NodeId};
 use crate::services::rsm::{Rsm as _, RsmStub};
@@ -27,39 +30,45 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(200);
 
 type Urls = BTreeMap<NodeId, String>;
 
-/// Empties the folder, and returns the URLs of the members. This blocks.
+/// Empties the folder, and returns the URLs of the members. Any error but damage is returned as it is.
 ///
 /// # Errors
 /// `damage`, if the other nodes cannot make up for it. The folder is unchanged then.
-pub(in crate::rsm) fn start_over(
+#[cfg_attr(not(feature = "bugs"), expect(unreachable_pub, reason = "simulators call it"))]
+pub async fn start_over(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
     mut damage: StorageError,
 ) -> Result<Urls, StorageError> {
+    if !damage.is_damage() {
+        return Err(damage);
+    }
     let _lock = lock(&**disk)?;
     let identity = IdentityFile::read(&**disk).ok().flatten();
     let Remains { owner, membership } = remains(&**disk);
-    let is_own = identity.is_some() || owner.is_some_and(|it| it.node == config.id && it.cluster == config.cluster);
+    let is_own = identity.is_some() || owner.is_none_or(|it| it.node == config.id && it.cluster == config.cluster);
     let cluster_id =
         identity.as_ref().and_then(|it| it.cluster_id).or(membership.as_ref().and_then(|it| it.cluster_id));
     let mut urls: Urls = membership.into_iter().flat_map(|it| it.members).map(|it| (it.id, it.url)).collect();
     urls.extend(config.peers.clone());
-    let Some(cluster_id) = cluster_id.filter(|_| is_own && urls.keys().any(|id| *id != config.id)) else {
+    if !is_own || urls.keys().all(|id| *id == config.id) {
         return Err(damage);
-    };
+    }
     tracing::error!(id = config.id, "the data folder is damaged, so the node asks the others for theirs: {damage}");
-    let Some(urls) = on_other_thread(search(config, cluster_id, urls)) else {
+    let Ok((cluster_id, urls)) = timeout(SEARCH_TIME, search(config, cluster_id, urls)).await else {
         if let StorageError::Damaged { what, .. } = &mut damage {
             *what += ", and the other nodes have no leader from which this one could fetch the data";
         }
         return Err(damage);
     };
-    let new = NodeIdentity {
+    let old = identity.as_ref().map(|it| it.incarnation).filter(|_| !rules::damage_ends_the_incarnation());
+    let mut new = NodeIdentity {
         cluster_id: Some(cluster_id),
         standing: Standing::LogLost,
         skipped: identity.map(|it| it.skipped).unwrap_or_default(),
         ..NodeIdentity::new(config.id, config.cluster.clone())
     };
+    new.incarnation = old.unwrap_or(new.incarnation);
     // First, so that no part of the old log is ever taken for all that the old incarnation has promised.
     IdentityFile::create(disk.clone(), new)?;
     remove_data(&**disk)?;
@@ -68,39 +77,43 @@ pub(in crate::rsm) fn start_over(
 }
 
 /// The caller may be on a thread of a runtime, which cannot wait for a future.
-fn on_other_thread(search: impl Future<Output = Urls> + Send) -> Option<Urls> {
+pub(in crate::rsm) fn block_on<T: Send>(work: impl Future<Output = T> + Send) -> io::Result<T> {
     let run = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-        let found = runtime.block_on(async { timeout(SEARCH_TIME, search).await.ok() });
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let result = runtime.block_on(work);
         runtime.shutdown_background();
-        found
+        Ok(result)
     };
-    std::thread::scope(|scope| std::thread::Builder::new().spawn_scoped(scope, run).ok()?.join().ok()?)
+    thread::scope(|scope| {
+        thread::Builder::new().spawn_scoped(scope, run)?.join().unwrap_or_else(|it| resume_unwind(it))
+    })
 }
 
-/// Waits until a leader of the cluster has confirmed its majority. Returns the URLs of the members.
-async fn search(config: &NodeConfig, cluster_id: ClusterId, mut urls: Urls) -> Urls {
+/// Waits until a leader of the cluster has confirmed its majority. Returns its cluster and the URLs of the members.
+async fn search(config: &NodeConfig, cluster_id: Option<ClusterId>, mut urls: Urls) -> (ClusterId, Urls) {
     loop {
         let others = urls.iter().filter(|(id, _)| **id != config.id);
         let clients = others.map(|(_, url)| node_client(config.http.as_ref(), config.id, url).build());
-        let answers = join_all(clients.map(|client| ask(client, config.id, cluster_id))).await;
-        let mut has_leader = false;
+        let answers = join_all(clients.map(|client| ask(client, config, cluster_id))).await;
+        let mut led = None;
         for (members, leads) in answers.into_iter().flatten() {
-            has_leader |= leads;
+            led = led.or(leads);
             urls.extend(members.into_iter().filter(|(id, _)| !config.peers.contains_key(id)));
         }
-        if has_leader {
-            return urls;
+        if let Some(cluster_id) = led {
+            return (cluster_id, urls);
         }
         sleep(SEARCH_PAUSE).await;
     }
 }
 
-/// The members that a node of the cluster knows, and whether it leads a majority right now.
-async fn ask(client: RpcClient, own: NodeId, cluster_id: ClusterId) -> Option<(Urls, bool)> {
-    let rsm = RsmStub::new(client.clone());
-    rsm.status().await.ok().filter(|status| status.cluster_id == Some(cluster_id) && status.id != own)?;
-    let members = MembersStub::new(client).list().await.ok()?.members;
-    let urls = members.into_iter().filter_map(|member| Some((member.id, member.url?))).collect();
-    Some((urls, rsm.read_index().await.is_ok()))
+/// The members that a node of the cluster knows, and the id of the cluster if that node leads a majority right now.
+///
+/// A folder that no longer names its cluster is like an empty one: a cluster of the right name must know this node.
+async fn ask(client: RpcClient, own: &NodeConfig, cluster_id: Option<ClusterId>) -> Option<(Urls, Option<ClusterId>)> {
+    let list = MembersStub::new(client.clone()).list().await.ok().filter(|list| list.node != own.id)?;
+    let knows_this_node = list.cluster == own.cluster && list.members.iter().any(|member| member.id == own.id);
+    let found = list.cluster_id.filter(|found| cluster_id.or(own.join).map_or(knows_this_node, |it| it == *found))?;
+    let urls = list.members.into_iter().filter_map(|member| Some((member.id, member.url?))).collect();
+    Some((urls, RsmStub::new(client).read_index().await.is_ok().then_some(found)))
 }

@@ -91,9 +91,24 @@ random_id! {
     RunId
 }
 
+#[cfg(feature = "bugs")]
+thread_local! {
+    static IS_SEEDED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+/// Lets the seed of this thread's `fastrand` decide the ids, so that a simulation can be repeated.
+#[cfg(feature = "bugs")]
+pub(crate) fn draw_ids_from_seed(is_seeded: bool) {
+    IS_SEEDED.set(is_seeded);
+}
+
 /// 128 random bits. `fastrand` has 64 bits of state, which it seeds from a clock: nodes that are started together
 /// could draw the same ids.
 fn random_bits() -> u128 {
+    #[cfg(feature = "bugs")]
+    if IS_SEEDED.get() {
+        return fastrand::u128(..);
+    }
     let half = || u128::from(RandomState::new().hash_one(std::process::id()));
     half() << 64 | half()
 }

@@ -121,7 +121,6 @@ use segments::{ActiveSegment, IDLE_SPARES, NextSegment, SegmentAllocator, Segmen
 #[allow(deprecated)]
 pub use crate::deprecated::WalOptions;
 pub use inspect::{Inspection, Line, Verdict, inspect, owner};
-pub(crate) use open::SEGMENT_BYTES;
 pub use open::WalConfig;
 pub(crate) use salvage::{Remains, remains};
 pub(super) use segments::number as segment_number;
@@ -215,6 +214,10 @@ impl Storage for Wal {
             }
         }
         if self.space == Space::Free { DiskSpace::Free } else { DiskSpace::Full }
+    }
+
+    fn is_immediate(&self) -> bool {
+        self.disk.is_immediate()
     }
 
     fn snapshots(&self) -> Arc<dyn Snapshots> {

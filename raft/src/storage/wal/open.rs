@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::super::super::core::{LOG_CACHE_BYTES, Op};
+use super::super::disk::SEGMENT_BYTES;
 use super::super::log_state::LogHead;
 use super::super::snapshots::SnapshotFiles;
 use super::super::{Disk, DiskFile, Identity, Opened, StorageError, Unfinished, lock, remove};
@@ -13,9 +14,6 @@ use super::recovery::{Recovery, reconcile};
 use super::salvage::first_sound_segment;
 use super::segments::{ActiveSegment, NextSegment, SegmentAllocator, file_name, numbers, scrub};
 use super::{Signals, Space, Wal};
-
-/// The default size of a segment.
-pub(crate) const SEGMENT_BYTES: u64 = 8 << 20;
 
 /// The settings of a [`Wal`].
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +28,13 @@ pub struct WalConfig {
 impl Default for WalConfig {
     fn default() -> Self {
         Self { segment_bytes: SEGMENT_BYTES, cache_bytes: LOG_CACHE_BYTES }
+    }
+}
+
+impl WalConfig {
+    /// The settings of a node on this disk.
+    pub(crate) fn of(disk: &dyn Disk) -> Self {
+        Self { segment_bytes: disk.segment_bytes(), ..Self::default() }
     }
 }
 

@@ -11,9 +11,9 @@ use super::format::{FRAME_BYTES_MIN, SegmentHeader, written_end};
 use crate::services::raft::{Index, NodeId};
 
 /// How to deal with a damaged folder.
-const ADVICE: &str = "Bring back the bytes that were written here, or leave this node out: the cluster goes on while \
-    most of its nodes do. An older copy of the folder, or an empty one, may break what this node has promised to the \
-    others. `traitwire debug wal` shows what is there";
+const ADVICE: &str = "Start the node while the others have a leader: it then fetches their data. Or bring back the \
+    bytes that were written here. An older copy of the folder may break what this node has promised to the others. \
+    `traitwire debug wal` shows what is there";
 
 /// A new segment is written in this many steps, each with a sync, so that none of them delays the log for long.
 const STEPS: u64 = 8;

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Notify;
 use traitwire::{HttpServer, InProcessTransport};
-use traitwire_raft::core::{DiskSpace, Op, RaftConfig};
-use traitwire_raft::rsm::RsmConfig;
+use traitwire_raft::core::RaftConfig;
+use traitwire_raft::rsm::{OpenError, RsmConfig};
 use traitwire_raft::services::raft::{Membership, NodeId};
+use traitwire_raft::storage::Identity;
 use traitwire_raft::storage::disk::{Disk, DiskFile, DiskLock};
 use traitwire_raft::storage::wal::{Wal, WalConfig};
-use traitwire_raft::storage::{EntryReader, Identity, Opened, Snapshots, Storage, StorageError};
 use traitwire_raft::{RaftHandle, RpcTransport};
 
 use super::plan::StackPlan;
@@ -22,7 +22,7 @@ use crate::machine::mix;
 use traitwire_testkit::disk::{FaultyDisk, Lies};
 
 /// The name of the cluster.
-const CLUSTER: &str = "simulated";
+pub(super) const CLUSTER: &str = "simulated";
 
 /// The bytes of a segment of the log: few, so that there are many segments.
 const SEGMENT_BYTES: u64 = 16 << 10;
@@ -36,32 +36,28 @@ pub(super) struct Host {
     pub(super) lives: u64,
     /// Whether its disk was made to fail, so that the node may stop by itself.
     pub(super) may_fail: bool,
-}
-
-/// A node that is up.
-pub(super) struct Life {
-    pub(super) node: Arc<dyn Node>,
+    /// Whether a bit has flipped on its disk.
+    pub(super) is_damaged: bool,
+    /// Whether its node is being removed from the cluster, or has been.
+    pub(super) is_removed: bool,
+    /// Whether its newest process still runs.
     is_alive: Arc<AtomicBool>,
-    gone: Arc<Notify>,
 }
 
-impl Host {
-    pub(super) fn new(id: NodeId, seed: u64) -> Self {
-        let disk = FaultyDisk::new(Lies::default(), mix(seed, id));
-        Self { id, disk, life: None, lives: 0, may_fail: false }
-    }
+/// A way to start the node of a machine with what is on its disk.
+pub(super) trait Boot {
+    /// The node may stay down although this succeeds. It is then tried again.
+    fn start(&self, host: &mut Host, plan: &StackPlan, net: &Arc<Net>) -> Result<(), OpenError>;
+}
 
-    /// Starts the node with what is on the disk.
-    pub(super) fn start(&mut self, plan: &StackPlan, program: &Program, net: &Arc<Net>) -> Result<(), StorageError> {
-        self.lives += 1;
-        self.may_fail = false;
-        let (id, number) = (self.id, self.lives);
-        let is_alive = Arc::new(AtomicBool::new(true));
-        let disk = Fenced { disk: self.disk.clone(), is_alive: is_alive.clone() };
+/// Puts a node together from its parts. Its members are fixed, and it has no folder besides its log.
+impl Boot for Program {
+    fn start(&self, host: &mut Host, plan: &StackPlan, net: &Arc<Net>) -> Result<(), OpenError> {
+        let disk = Arc::new(host.next_life());
+        let (id, number) = (host.id, host.lives);
         let identity = Identity { cluster: CLUSTER.to_owned(), node: id };
         let wal_config = WalConfig { segment_bytes: SEGMENT_BYTES, cache_bytes: plan.log_cache_bytes };
-        let Opened { storage, restored } = Wal::open(Arc::new(disk), identity, wal_config)?;
-        let opened = Opened { storage: Box::new(Immediate(storage)), restored };
+        let opened = Wal::open(disk, identity, wal_config)?;
         let mut options = RaftConfig::new(id, Membership::from_voters(1..=plan.nodes), mix(mix(plan.seed, id), number));
         options.trailing_entries = plan.trailing_entries;
         options.log_cache_bytes = plan.log_cache_bytes;
@@ -73,21 +69,55 @@ impl Host {
         let (raft, apply_stream) =
             RaftHandle::start(CLUSTER, options, opened, transport).expect("no thread is needed for this disk");
         let config = RsmConfig { snapshot_log_bytes: plan.snapshot_log_bytes, snapshot_ratio: 1 };
-        let node = program(Start { id, life: number, raft, apply_stream, config, others: others().collect() });
+        host.serve(self(Start { id, life: number, raft, apply_stream, config, others: others().collect() }), plan, net);
+        Ok(())
+    }
+}
+
+/// A node that is up.
+pub(super) struct Life {
+    pub(super) node: Arc<dyn Node>,
+    gone: Arc<Notify>,
+}
+
+impl Host {
+    pub(super) fn new(id: NodeId, seed: u64) -> Self {
+        let disk = FaultyDisk::new(Lies::default(), mix(seed, id));
+        Self {
+            id,
+            disk,
+            life: None,
+            lives: 0,
+            may_fail: false,
+            is_damaged: false,
+            is_removed: false,
+            is_alive: Arc::default(),
+        }
+    }
+
+    /// Begins another process, and returns the disk as it sees it.
+    pub(super) fn next_life(&mut self) -> Fenced {
+        self.lives += 1;
+        self.may_fail = false;
+        self.is_alive = Arc::new(AtomicBool::new(true));
+        Fenced { disk: self.disk.clone(), is_alive: self.is_alive.clone() }
+    }
+
+    /// Puts the node of that process on the network.
+    pub(super) fn serve(&mut self, node: Arc<dyn Node>, plan: &StackPlan, net: &Net) {
         let gone = Arc::new(Notify::new());
         let server = Arc::new(InProcessTransport::new(Arc::new(node.services())));
         // It takes a while to make one.
         let http = plan.clients_share.then(|| HttpServer::new(node.services()).into_network());
-        net.serve(id, Served { server, http, life: number, gone: gone.clone() });
-        self.life = Some(Life { node, is_alive, gone });
-        Ok(())
+        net.serve(self.id, Served { server, http, life: self.lives, gone: gone.clone() });
+        self.life = Some(Life { node, gone });
     }
 
     /// Stops the node as if its process were killed: it sends nothing more, and writes nothing more to its disk.
     pub(super) fn kill(&mut self, net: &Net) {
         let Some(life) = self.life.take() else { return };
         net.remove(self.id);
-        life.is_alive.store(false, Ordering::Relaxed);
+        self.is_alive.store(false, Ordering::Relaxed);
         life.gone.notify_waiters();
         self.disk.kill();
         // Its tasks end, too.
@@ -110,12 +140,17 @@ impl Host {
 }
 
 /// The disk as one life of a node sees it. When that life ends, it loses access.
-struct Fenced {
+#[derive(Clone)]
+pub(super) struct Fenced {
     disk: FaultyDisk,
     is_alive: Arc<AtomicBool>,
 }
 
 impl Fenced {
+    pub(super) fn is_alive(&self) -> bool {
+        self.disk().is_ok()
+    }
+
     fn disk(&self) -> io::Result<&FaultyDisk> {
         alive(&self.is_alive).map(|()| &self.disk)
     }
@@ -161,6 +196,18 @@ impl Disk for Fenced {
     fn path(&self, name: &str) -> PathBuf {
         self.disk.path(name)
     }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.disk.free_bytes()
+    }
+
+    fn is_immediate(&self) -> bool {
+        true
+    }
+
+    fn segment_bytes(&self) -> u64 {
+        SEGMENT_BYTES
+    }
 }
 
 struct FencedFile {
@@ -192,38 +239,5 @@ impl DiskFile for FencedFile {
     fn reserve(&self, bytes: u64) -> io::Result<bool> {
         alive(&self.is_alive)?;
         self.file.reserve(bytes)
-    }
-}
-
-/// A storage whose disk takes no time, so that it needs no thread.
-struct Immediate(Box<dyn Storage>);
-
-impl Storage for Immediate {
-    fn append(&mut self, ops: &[Op]) -> Result<(), StorageError> {
-        self.0.append(ops)
-    }
-
-    fn sync(&mut self) -> Result<(), StorageError> {
-        self.0.sync()
-    }
-
-    fn idle(&mut self) -> Result<(), StorageError> {
-        self.0.idle()
-    }
-
-    fn space(&mut self) -> DiskSpace {
-        self.0.space()
-    }
-
-    fn is_immediate(&self) -> bool {
-        true
-    }
-
-    fn snapshots(&self) -> Arc<dyn Snapshots> {
-        self.0.snapshots()
-    }
-
-    fn entry_reader(&self) -> Option<Arc<dyn EntryReader>> {
-        self.0.entry_reader()
     }
 }

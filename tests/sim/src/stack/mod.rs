@@ -11,6 +11,7 @@
 //! - `run.rs` runs a plan of the key-value store and its lock, and checks the results. `load.rs` contains their
 //!   clients, and `history.rs` records the calls. `watchers.rs` contains clients that watch.
 //! - [`timing`] measures how long callers wait while a cluster fails and recovers.
+//! - [`unwell`] opens nodes from their folders, and damages, fills, removes and restores them.
 //! - `simulate.rs` does the same for any replicated service. `witness.rs` records what its nodes and clients see,
 //!   which `watched.rs` reports to it. `saved.rs` compares states, and `alike.rs` the replies of two programs.
 //!
@@ -29,6 +30,7 @@ mod saved;
 pub mod scripts;
 mod simulate;
 pub mod timing;
+pub mod unwell;
 mod watched;
 mod watchers;
 mod wire;

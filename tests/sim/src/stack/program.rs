@@ -70,8 +70,12 @@ pub(super) fn nodes_with<R: Replicated>(
 ) -> Program {
     Arc::new(move |Start { id, raft, apply_stream, config, others, .. }| {
         let rsm = RsmHandle::start(raft, apply_stream, Machine::<R>::new(first(id)), config);
-        Arc::new(Running { replica: add(Replica::with_clients(rsm.clone(), others)), rsm })
+        running(add(Replica::with_clients(rsm, others)))
     })
+}
+
+pub(super) fn running<R: Replicated>(replica: Replica<R>) -> Arc<dyn Node> {
+    Arc::new(Running { rsm: replica.node().rsm().clone(), replica })
 }
 
 struct Running<R: Replicated> {

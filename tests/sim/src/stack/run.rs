@@ -174,9 +174,15 @@ async fn run(world: &mut World, history: &Arc<RunHistory>, contest: &Arc<Contest
 }
 
 /// Lets a cluster with clients go through its faults and recover from them.
-pub(super) async fn live(world: &mut World, mut working: JoinSet<()>) -> Result<(), Violation> {
+pub(super) async fn live(world: &mut World, working: JoinSet<()>) -> Result<(), Violation> {
     world.go_wrong().await?;
     world.calm_down().await?;
+    drain(working).await?;
+    converge(world).await
+}
+
+/// Waits until all clients have ended their last calls.
+pub(super) async fn drain(mut working: JoinSet<()>) -> Result<(), Violation> {
     let drained = tokio::time::timeout(DRAIN_MAX, async {
         while let Some(ended) = working.join_next().await {
             ended.map_err(|panic| Violation::new(Rule::NoPanic, panic.to_string()))?;
@@ -184,12 +190,11 @@ pub(super) async fn live(world: &mut World, mut working: JoinSet<()>) -> Result<
         Ok(())
     });
     let late = |_| Err(Violation::new(Rule::Liveness, format!("a client still waits after {DRAIN_MAX:?}")));
-    drained.await.unwrap_or_else(late)?;
-    converge(world).await
+    drained.await.unwrap_or_else(late)
 }
 
 /// Lets all clients work.
-fn begin_work(world: &World, history: &Arc<RunHistory>, contest: &Arc<Contest>) -> JoinSet<()> {
+pub(super) fn begin_work(world: &World, history: &Arc<RunHistory>, contest: &Arc<Contest>) -> JoinSet<()> {
     let StackPlan { nodes, clients, clients_share, single_clients, lock_clients, seed, .. } = world.plan;
     let work = work(world);
     let mut random = fastrand::Rng::with_seed(!seed);
@@ -221,13 +226,13 @@ fn begin_work(world: &World, history: &Arc<RunHistory>, contest: &Arc<Contest>) 
 }
 
 /// What clients do from now on.
-fn work(world: &World) -> Work {
+pub(super) fn work(world: &World) -> Work {
     let StackPlan { keys, think_us, busy_us, .. } = world.plan;
     Work { keys, think_us, end: Instant::now() + Duration::from_micros(busy_us) }
 }
 
 /// The client that checks the results.
-fn last_client(world: &World) -> u64 {
+pub(super) fn last_client(world: &World) -> u64 {
     world.plan.nodes + world.plan.all_clients()
 }
 
@@ -263,7 +268,7 @@ pub(super) async fn converge(world: &World) -> Result<(), Violation> {
 }
 
 /// Reads all keys once more: acknowledged values are still there.
-async fn read_all(world: &World, history: &Arc<RunHistory>) {
+pub(super) async fn read_all(world: &World, history: &Arc<RunHistory>) {
     let id = last_client(world);
     let client = Client { id, store: StoreClient::Cluster(cluster_client(world, id)), history: history.clone() };
     for place in 0..world.plan.keys {

@@ -84,6 +84,11 @@ impl Net {
         RpcClient::with_transport(Arc::new(wire)).client_id(id).retry(Retry::only_declared()).build()
     }
 
+    /// The link from one end to a node.
+    pub(super) fn transport(self: &Arc<Self>, from: End, to: NodeId) -> Arc<dyn Transport> {
+        Arc::new(Wire { net: self.clone(), from, life: None, to })
+    }
+
     /// Clients for all nodes, from the end of a client.
     pub(super) fn clients(self: &Arc<Self>, from: End) -> impl Iterator<Item = RpcClient> {
         (1..=self.nodes).map(move |node| self.client(from, None, node))

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use traitwire_raft::core::RaftRole;
 use traitwire_raft::services::raft::NodeId;
 
-use super::host::Host;
+use super::host::{Boot, Host};
 use super::log::RunLog;
 use super::plan::StackPlan;
 use super::program::{Node, Program};
@@ -94,7 +94,7 @@ pub struct World {
     pub(super) plan: StackPlan,
     pub(super) net: Arc<Net>,
     pub(super) log: Arc<RunLog>,
-    program: Program,
+    boot: Arc<dyn Boot>,
     hosts: Vec<Host>,
     queue: Queue<Event>,
     random: fastrand::Rng,
@@ -113,28 +113,41 @@ impl World {
     /// # Errors
     /// If one cannot start.
     pub(super) fn new(plan: StackPlan, program: Program, log: Arc<RunLog>) -> Result<Self, Violation> {
+        Ok(Self::booting(plan, log, |_| Arc::new(program))?.0)
+    }
+
+    /// The same with any way to start nodes, which is returned too.
+    pub(super) fn booting<B: Boot + 'static>(
+        plan: StackPlan,
+        log: Arc<RunLog>,
+        boot: impl FnOnce(&Arc<Net>) -> Arc<B>,
+    ) -> Result<(Self, Arc<B>), Violation> {
         let mut random = fastrand::Rng::with_seed(plan.seed);
         log.line(|| format!("{plan:?}"));
         let net = Net::new(&plan, log.clone(), random.fork());
         let hosts = (1..=plan.nodes).map(|id| Host::new(id, plan.seed)).collect();
-        let mut world = Self { plan, net, log, program, hosts, queue: Queue::new(), random, began: Instant::now() };
+        let (boot, queue, began) = (boot(&net), Queue::new(), Instant::now());
+        let mut world = Self { plan, net, log, boot: boot.clone(), hosts, queue, random, began };
         for id in 1..=world.plan.nodes {
             world.start(id)?;
         }
-        Ok(world)
+        Ok((world, boot))
     }
 
-    fn host(&mut self, id: NodeId) -> &mut Host {
+    pub(super) fn host(&mut self, id: NodeId) -> &mut Host {
         &mut self.hosts[at(id)]
     }
 
     fn start(&mut self, id: NodeId) -> Result<(), Violation> {
-        let (plan, program, net) = (self.plan.clone(), self.program.clone(), self.net.clone());
+        let (plan, boot, net) = (self.plan.clone(), self.boot.clone(), self.net.clone());
         let host = self.host(id);
         if host.life.is_some() {
             return Ok(());
         }
-        let started = host.start(&plan, &program, &net);
+        let started = boot.start(host, &plan, &net);
+        if host.life.is_none() {
+            self.start_again(id);
+        }
         self.log.line(|| format!("n{id} starts"));
         started.map_err(|error| Violation::new(Rule::Storage, format!("node {id} cannot start: {error}")))
     }
@@ -144,9 +157,14 @@ impl World {
         self.hosts[at(id)].life.as_ref().map(|life| &life.node)
     }
 
-    /// The nodes that are up.
+    /// The nodes that nobody has removed.
+    pub(super) fn members(&self) -> Vec<NodeId> {
+        self.hosts.iter().filter(|host| !host.is_removed).map(|host| host.id).collect()
+    }
+
+    /// The members that are up.
     pub(super) fn nodes(&self) -> impl Iterator<Item = &Arc<dyn Node>> {
-        self.hosts.iter().filter_map(|host| Some(&host.life.as_ref()?.node))
+        self.hosts.iter().filter(|host| !host.is_removed).filter_map(|host| Some(&host.life.as_ref()?.node))
     }
 
     /// The leader of the latest term, unless it is among these nodes.
@@ -188,23 +206,33 @@ impl World {
 
     /// Injects faults for as long as the plan says.
     pub(super) async fn go_wrong(&mut self) -> Result<(), Violation> {
+        self.begin_faults();
+        self.pass(self.plan.busy_us).await
+    }
+
+    pub(super) fn begin_faults(&mut self) {
         if !self.plan.faults.is_empty() {
             self.add_next_fault();
         }
-        let end_us = self.now_us() + self.plan.busy_us;
+    }
+
+    /// Lets everything happen that is due in this time.
+    pub(super) async fn pass(&mut self, time_us: u64) -> Result<(), Violation> {
+        let end_us = self.now_us() + time_us;
         while let Some((at_us, event)) = self.queue.next_until(end_us) {
             sleep_until(self.began + Duration::from_micros(at_us)).await;
             self.handle(event).await?;
             self.check_alive().await?;
         }
         sleep_until(self.began + Duration::from_micros(end_us)).await;
-        Ok(())
+        if self.hosts.iter().any(|host| host.is_damaged) { self.check_alive().await } else { Ok(()) }
     }
 
     /// Ends all faults: all links work, and all nodes run.
     pub(super) async fn calm_down(&mut self) -> Result<(), Violation> {
         self.log.line(|| "-- calm".to_owned());
         self.net.calm_down();
+        self.queue = Queue::new();
         for id in 1..=self.plan.nodes {
             if self.host(id).may_fail {
                 self.lose_power(id);
@@ -302,6 +330,17 @@ impl World {
         self.start_again(id);
     }
 
+    /// Kills all nodes, and replaces all machines but one by empty ones.
+    pub(super) async fn lose_all_but(&mut self, kept: Option<NodeId>) {
+        for host in &mut self.hosts {
+            host.kill(&self.net);
+            if Some(host.id) != kept {
+                *host = Host::new(host.id, self.plan.seed);
+            }
+        }
+        sleep(STOP_MAX).await;
+    }
+
     fn lose_power(&mut self, id: NodeId) {
         let (net, mut random) = (self.net.clone(), self.random.fork());
         self.host(id).lose_power(&net, &mut random);
@@ -354,20 +393,25 @@ impl World {
         self.add(after_us, Event::Heal);
     }
 
-    /// Checks that nodes stop only if they are made to.
+    /// Checks that nodes stop only if they are made to. One that cannot apply damaged entries exits, and is started
+    /// again.
     pub(super) async fn check_alive(&mut self) -> Result<(), Violation> {
         // Let nodes that have stopped report that first.
         tokio::task::yield_now().await;
+        let mut exited = Vec::new();
         for host in self.hosts.iter().filter(|host| !host.may_fail) {
             let Some(life) = &host.life else { continue };
             tokio::select! {
                 biased;
                 why = life.node.ended() => {
-                    return Err(Violation::new(Rule::StaysUp, format!("node {} has ended: {why}", host.id)));
+                    let is_excused = host.is_damaged && why.contains("damaged at byte");
+                    ensure(is_excused, Rule::StaysUp, || format!("node {} has ended: {why}", host.id))?;
+                    exited.push(host.id);
                 }
                 () = std::future::ready(()) => {}
             }
         }
+        exited.into_iter().for_each(|id| self.kill(id));
         Ok(())
     }
 }

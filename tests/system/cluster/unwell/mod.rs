@@ -4,6 +4,7 @@ mod damage;
 mod numbers;
 mod slow;
 mod space;
+mod status;
 mod time;
 mod watches;
 

@@ -1,18 +1,15 @@
 //! Nodes refuse growth before memory or disk run out, and always accept what frees space.
 
 use std::collections::BTreeMap;
-use std::process::Stdio;
 
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
 use traitwire::{Code, Executed, RpcClient, RpcError, RpcResult};
 use traitwire_kv::services::kv::KvStub;
 use traitwire_raft::rsm::NodeConfig;
 
 use super::status;
-use crate::common::machines::{Machines, PATIENCE, Program};
-use crate::common::wait::{soon, until};
+use crate::common::machines::{Machines, PATIENCE, Program, SMALL_DISK_BYTES};
+use crate::common::wait::until;
 
 /// One attempt to create a key. The error is a refusal for lack of space; attempts without an answer are repeated.
 async fn create(machines: &Machines, key: &str, bytes: usize) -> RpcResult<()> {
@@ -81,30 +78,11 @@ async fn nodes_with_200_mb_of_memory_refuse_before_they_run_out() {
     assert!(count >= 10 && refusal.message().contains("quota"), "{count}: {refusal}");
 }
 
-/// Gives each machine a file system of 64 MiB, which lasts as long as its process.
-async fn small_disks(machines: &Machines) -> Vec<Child> {
-    let mut keepers = Vec::new();
-    for id in machines.ids() {
-        let mount = machines.data(id).with_extension("disk");
-        std::fs::create_dir(&mount).unwrap();
-        let script = r#"mount -t tmpfs -o size=64m tmpfs "$0" && echo mounted && exec cat"#;
-        let mut keeper = Command::new("unshare");
-        keeper.args(["--map-root-user", "--mount", "sh", "-c", script]).arg(&mount);
-        let mut keeper = keeper.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
-        let said = soon(BufReader::new(keeper.stdout.take().unwrap()).lines().next_line()).await.unwrap();
-        assert_eq!(said.as_deref(), Some("mounted"));
-        let inside = format!("/proc/{}/root{}", keeper.id().unwrap(), mount.display());
-        std::os::unix::fs::symlink(inside, machines.data(id)).unwrap();
-        keepers.push(keeper);
-    }
-    keepers
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs user namespaces, to mount small file systems"]
 async fn nodes_on_small_disks_outlive_any_number_of_writes() {
     let mut machines = Machines::new(3);
-    let _disks = small_disks(&machines).await;
+    machines.mount_small_disks().await;
     machines.start_all(&[]).await;
     let kv = machines.client(1..=3).with_timeout(PATIENCE);
     for version in 0..250 {
@@ -115,7 +93,7 @@ async fn nodes_on_small_disks_outlive_any_number_of_writes() {
 
     // Others take all the space that is left.
     for id in machines.ids() {
-        std::fs::write(machines.data(id).join("other"), vec![0; 64 << 20]).unwrap_err();
+        std::fs::write(machines.data(id).join("other"), vec![0; SMALL_DISK_BYTES]).unwrap_err();
         machines.crash_and_restart(id).await;
     }
     assert_eq!(create(&machines, "more", 10).await.unwrap_err().executed(), Executed::No);

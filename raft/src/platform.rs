@@ -1,0 +1,76 @@
+//! What a node takes from its machine: the disk, the network, the calendar and random ids. With the feature `bugs`, a
+//! simulator can replace them for its thread, and so run nodes that are opened as real ones are.
+
+#[cfg(feature = "bugs")]
+use std::cell::RefCell;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use traitwire::{RpcClient, RpcClientBuilder, Transport};
+
+use crate::services::raft::NodeId;
+use crate::storage::{Disk, RealDisk};
+
+/// Simulated machines.
+pub trait Simulator {
+    /// The disk that stands for a folder.
+    fn disk(&self, folder: &Path) -> Arc<dyn Disk>;
+
+    /// The link from a node to a URL.
+    fn transport(&self, from: NodeId, url: &str) -> Arc<dyn Transport>;
+
+    /// The date and time.
+    fn now(&self) -> SystemTime;
+}
+
+#[cfg(feature = "bugs")]
+thread_local! {
+    static SIMULATOR: RefCell<Option<Arc<dyn Simulator>>> = const { RefCell::new(None) };
+}
+
+/// Puts a simulator in the place of this thread's machine, or removes it.
+///
+/// A simulated node cannot block, so it fails to open a damaged folder. The simulator then runs `rsm::start_over`.
+#[cfg(feature = "bugs")]
+pub fn simulate(simulator: Option<Arc<dyn Simulator>>) {
+    crate::services::raft::draw_ids_from_seed(simulator.is_some());
+    SIMULATOR.set(simulator);
+}
+
+#[cfg(feature = "bugs")]
+fn simulator() -> Option<Arc<dyn Simulator>> {
+    SIMULATOR.with_borrow(Clone::clone)
+}
+
+#[cfg(not(feature = "bugs"))]
+const fn simulator() -> Option<Arc<dyn Simulator>> {
+    None
+}
+
+pub(crate) fn is_simulated() -> bool {
+    simulator().is_some()
+}
+
+/// Opens a folder, and creates it if it does not exist.
+pub(crate) fn disk(folder: &Path) -> io::Result<Arc<dyn Disk>> {
+    match simulator() {
+        Some(simulator) => Ok(simulator.disk(folder)),
+        None => Ok(Arc::new(RealDisk::new(folder)?)),
+    }
+}
+
+/// Opens a folder for reading, if it exists.
+pub(crate) fn view(folder: &Path) -> Option<Arc<dyn Disk>> {
+    let real = || folder.is_dir().then(|| Arc::new(RealDisk::view(folder)) as Arc<dyn Disk>);
+    simulator().map(|simulator| simulator.disk(folder)).or_else(real)
+}
+
+pub(crate) fn client(from: NodeId, url: &str) -> RpcClientBuilder {
+    simulator().map_or_else(|| RpcClient::builder(url), |it| RpcClient::with_transport(it.transport(from, url)))
+}
+
+pub(crate) fn now() -> SystemTime {
+    simulator().map_or_else(SystemTime::now, |simulator| simulator.now())
+}

@@ -1,0 +1,34 @@
+//! `status` does not pass a cluster of which it has seen only a follower.
+
+use tokio::net::TcpListener;
+use traitwire::{Bytes, Call, HttpServer, Layer, Next, RpcError, RpcResult};
+use traitwire_kv::kv_raft::rsm::NodeConfig;
+use traitwire_kv::kv_raft::server;
+
+use super::status;
+use crate::common::machines::Machines;
+
+/// Stands for a leader without a free connection, which a follower asks for the members in vain.
+struct NoMembers;
+
+#[traitwire::async_trait]
+impl Layer for NoMembers {
+    async fn call(&self, call: Call, next: Next<'_>) -> RpcResult<Bytes> {
+        if &*call.method == "member.list" { Err(RpcError::unavailable("reset")) } else { next.run(call).await }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_lists_no_members_does_not_vouch_for_its_cluster() {
+    let mut machines = Machines::new(3);
+    machines.start_together(&[1, 2], |_| Vec::new()).await;
+    let config = NodeConfig::new("traitwire", 3, machines.data(3)).election_timeout(std::time::Duration::from_secs(60));
+    let node = server::start(&(1..=3).fold(config, |config, id| config.peer(id, machines.url(id)))).unwrap();
+    let listener = TcpListener::bind(machines.url(3).trim_start_matches("http://")).await.unwrap();
+    let http: HttpServer = node.server().layer(NoMembers);
+    tokio::spawn(node.node().serve(http, listener, std::future::pending()));
+    machines.status_when(3, "one with a leader", |status| status.leader.is_some()).await;
+    let (code, error) = status(&machines.url(3), &[]).await;
+    // Between two leaders, it knows none.
+    assert!(code == 1 && matches!(error.as_deref(), Some("leader_unreachable" | "no_leader")), "{code}: {error:?}");
+}
