@@ -46,6 +46,8 @@ pub struct KvState {
     leases: Leases,
     /// The wrapping sum of [`record_hash`] over all keys. Nodes compare it in place of the keys.
     sum: u64,
+    /// How much longer the keys and values are as JSON, as a snapshot has them.
+    escape_bytes: u64,
     /// The revision of the last command.
     revision: u64,
     /// Not a part of the state: what this node reports to watchers, and what the current command adds to it.
@@ -176,11 +178,13 @@ impl KvState {
     }
 
     fn write(&mut self, key: &str, value: &str, version: Version, lease: Option<u64>) -> PutReply {
-        let Self { store, changes, revision, sum, .. } = self;
+        let Self { store, changes, revision, sum, escape_bytes, .. } = self;
         let (version, result) = store.put_at(*revision, key, value, version, |previous| {
             changes.push(Event::new(*revision, key, version + 1, [Some(value), previous]));
             let before = previous.map_or(0, |previous| record_hash(key, previous, version));
             *sum = sum.wrapping_sub(before).wrapping_add(record_hash(key, value, version + 1));
+            *escape_bytes += escapes(value) + if previous.is_none() { escapes(key) } else { 0 };
+            *escape_bytes -= previous.map_or(0, escapes);
         });
         if result.is_ok() {
             if version == 1 {
@@ -196,6 +200,7 @@ impl KvState {
         let Some((value, version)) = self.store.get(key) else { return 0 };
         self.changes.push(Event::new(self.revision, key, 0, [None, Some(value)]));
         self.sum = self.sum.wrapping_sub(record_hash(key, value, version));
+        self.escape_bytes -= escapes(key) + escapes(value);
         let (_, removed) = self.store.remove(key, version);
         debug_assert_eq!(removed, Ok(()), "the key has this version");
         self.names.remove(key);
@@ -383,6 +388,21 @@ impl Kv for KvState {
 /// The hash of a key for comparisons. It leaves out the revision, which old snapshots lack.
 fn record_hash(key: &str, value: &str, version: Version) -> u64 {
     Digest::hash(Digest::hash(version, key.as_bytes()), value.as_bytes())
+}
+
+fn has_escapes(text: &str) -> bool {
+    // Without an early return, the compiler checks many bytes at once.
+    text.bytes().fold(false, |any, byte| any | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
+}
+
+/// About how many bytes JSON adds to a text.
+fn escapes(text: &str) -> u64 {
+    let added = |byte| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        ..b' ' => 5,
+        _ => 0,
+    };
+    if has_escapes(text) { text.bytes().map(added).sum() } else { 0 }
 }
 
 /// The key in the arguments of a call, if it is short and comes first, as our clients write it. Escapes are not

@@ -130,6 +130,7 @@ impl LockGuard {
             }
         };
         tokio::select! {
+            biased;
             freed = freed => freed,
             // If no answer has arrived by then, the lock is no longer held anyway.
             () = self.lost() => Released::Lost,

@@ -54,8 +54,9 @@ impl Lease {
         loop {
             let until = *valid_until.borrow_and_update();
             tokio::select! {
-                () = sleep_until(until.checked_sub(reserve).unwrap_or(until)) => return,
+                biased;
                 Ok(()) = valid_until.changed() => {}
+                () = sleep_until(until.checked_sub(reserve).unwrap_or(until)) => return,
             }
         }
     }

@@ -117,6 +117,7 @@ impl LeasedLock {
         let mut stopped = std::pin::pin!(stopped);
         let kv = self.kv.stub().with(CallOptions::new().timeout(ANSWER_TIME));
         let lease = tokio::select! {
+            biased;
             lease = Lease::grant(&kv, self.ttl) => lease.map_err(given_up)?,
             // If it was granted all the same, nobody renews it.
             error = &mut stopped => return Err(error),
@@ -125,6 +126,7 @@ impl LeasedLock {
         let held = Held { kv, name: self.name.clone(), value };
         let waiter = Waiter { kv: &self.kv, held: &held, lease: lease.id(), began, time };
         let taken = tokio::select! {
+            biased;
             taken = Box::pin(waiter.take()) => taken,
             error = stopped => Err(error),
             () = lease.ends_within(Duration::ZERO) => Err(LockError::NoAnswer),

@@ -11,7 +11,7 @@ use traitwire_raft::backup::REVISION_JUMP_MIN;
 use traitwire_raft::rsm::{Digest, Snapshot};
 
 use super::leases::Leases;
-use super::{KEY_OVERHEAD_BYTES, KvState, record_hash};
+use super::{KEY_OVERHEAD_BYTES, KvState, escapes, has_escapes, record_hash};
 use crate::store::{Found, Store};
 
 /// The greatest length of a line. No command is that long.
@@ -74,18 +74,19 @@ impl Snapshot for KvState {
     }
 
     fn snapshot_bytes_estimate(&self) -> Option<u64> {
-        Some(self.store.bytes() + (KEY_OVERHEAD_BYTES * self.store.len()) as u64)
+        Some(self.store.bytes() + self.escape_bytes + (KEY_OVERHEAD_BYTES * self.store.len()) as u64)
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
         let (mut store, mut leases, mut names, mut revision) = (Store::new(), Leases::default(), Vec::new(), 0);
-        let mut sum = 0_u64;
+        let (mut sum, mut escape_bytes) = (0_u64, 0);
         for_each_line(snapshot, |line| match line {
             // Version 0 marks a missing key, which must stay out of `names`.
             Line::Key(KeyLine(_, _, 0, _)) => {}
             Line::Key(KeyLine(key, value, version, revision)) => {
                 store.insert(&key, Found { value: &value, version, revision });
                 sum = sum.wrapping_add(record_hash(&key, &value, version));
+                escape_bytes += escapes(&key) + escapes(&value);
                 names.push(key.into_boxed_str());
             }
             Line::Other(OtherLine::Revision(last)) => revision = last,
@@ -96,7 +97,8 @@ impl Snapshot for KvState {
         let events = Arc::clone(&self.events);
         events.restart(revision);
         // A set that is made of all keys at once is sorted first, which is faster than inserting them one by one.
-        *self = Self { store, names: BTreeSet::from_iter(names), leases, sum, revision, events, changes: Vec::new() };
+        let names = BTreeSet::from_iter(names);
+        *self = Self { store, names, leases, sum, escape_bytes, revision, events, changes: Vec::new() };
         Ok(())
     }
 
@@ -119,9 +121,6 @@ impl Snapshot for KvState {
 
 /// Writes a [`KeyLine`]. Texts without escapes are copied, whereas serde would look up each byte.
 fn write_key(lines: &mut Vec<u8>, key: &str, Found { value, version, revision }: Found<'_>) {
-    // Without an early return, the compiler checks many bytes at once.
-    let is_escaped = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
-    let has_escapes = |text: &str| text.bytes().fold(false, |any, byte| any | is_escaped(byte));
     if has_escapes(key) || has_escapes(value) {
         return write_line(lines, &(key, value, version, revision));
     }

@@ -66,6 +66,22 @@ fn a_lease_has_a_limit_of_keys_from_version_2_on() {
 }
 
 #[test]
+fn the_estimate_of_a_snapshot_counts_escapes() {
+    let mut log = Log::default();
+    for (version, value) in (0..).zip(["\u{1}", "\"", "\n", "plain"].map(|text| text.repeat(10_000))) {
+        let cx = log.cx();
+        log.state.put(&cx, "k\u{2}", &value, version, None, None).unwrap();
+        let bytes = std::io::copy(&mut log.state.snapshot(), &mut std::io::sink()).unwrap();
+        let mut restored = KvState::default();
+        restored.restore(&mut log.state.snapshot()).unwrap();
+        assert_eq!(restored.snapshot_bytes_estimate(), log.state.snapshot_bytes_estimate());
+        assert!((bytes..bytes + 100).contains(&restored.snapshot_bytes_estimate().unwrap()), "{bytes}");
+    }
+    log.txn(Txn { then: vec![Operation::Delete { key: "k\u{2}".to_owned() }], ..Txn::default() });
+    assert_eq!(log.state.snapshot_bytes_estimate(), Some(0));
+}
+
+#[test]
 fn ranges_are_in_order_and_come_in_pages() {
     let mut log = Log::default();
     for key in ["b/2", "a", "b/10", "b", "c", "b/1"] {

@@ -94,7 +94,7 @@ async fn open(
         turn_bytes: 0,
         pause: None,
         has_large_items: false,
-        lacks_room_since: None,
+        lacks_room: None,
     })
 }
 
@@ -129,38 +129,36 @@ struct StreamBody {
     pause: Option<JoinHandle<()>>,
     /// Whether a chunk has counted among the unread replies.
     has_large_items: bool,
-    lacks_room_since: Option<Instant>,
+    /// Since when it waits for room, and when it looks again.
+    lacks_room: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
 impl StreamBody {
-    /// Waits for the end of a pause, and for room among the unread replies. Returns whether the next chunk has some.
+    /// Waits for room among the unread replies, at most for the time that a caller has to read. Returns whether the
+    /// next chunk has some.
     ///
     /// A stream that has had large items waits before it makes the next one, so that callers who never read cannot end
     /// it. Any other needs room for its first large item, or ends.
-    fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<bool> {
-        loop {
-            if let Some(pause) = &mut self.pause {
-                let _shutting_down = ready!(pause.poll_unpin(context));
-                self.pause = None;
-            }
-            if !self.has_large_items || self.state.has_room_for_reply() {
-                self.lacks_room_since = None;
-                return Poll::Ready(self.has_large_items);
-            }
-            if self.lacks_room_since.get_or_insert_with(Instant::now).elapsed() >= self.state.limits().write_timeout {
+    fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<bool> {
+        while self.has_large_items && !self.state.has_room_for_reply() {
+            let (since, pause) = self.lacks_room.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(ROOM_PAUSE))));
+            if since.elapsed() >= self.state.limits().write_timeout {
                 return Poll::Ready(false);
             }
-            self.pause = Some(tokio::spawn(sleep(ROOM_PAUSE)));
+            ready!(pause.as_mut().poll(context));
+            pause.as_mut().reset(Instant::now() + ROOM_PAUSE);
         }
+        self.lacks_room = None;
+        Poll::Ready(self.has_large_items)
     }
 
-    /// Writes what is ready to `out`.
-    fn poll_write(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) {
+    /// Writes what is ready to `out`. Heartbeats and the end need no room.
+    fn poll_write(&mut self, context: &mut Context<'_>, takes_items: bool, out: &mut Vec<u8>) {
         if !std::mem::replace(&mut self.has_begun, true) {
             // The first byte leaves at once, so that the caller sees that the stream has begun.
             self.encoding.write_heartbeat(out);
         }
-        while let Some((items, _)) = &mut self.open {
+        while let Some((items, _)) = self.open.as_mut().filter(|_| takes_items) {
             match items.as_mut().poll_next(context) {
                 Poll::Ready(Some(Ok(mut item))) => {
                     if let Some(connect) = &self.connect {
@@ -215,9 +213,13 @@ impl hyper::body::Body for StreamBody {
         if self.open.is_none() {
             return Poll::Ready(None);
         }
-        let has_room = ready!(self.poll_turn(context));
+        if let Some(pause) = &mut self.pause {
+            let _shutting_down = ready!(pause.poll_unpin(context));
+            self.pause = None;
+        }
+        let room = self.poll_room(context);
         let mut out = Vec::new();
-        self.poll_write(context, &mut out);
+        self.poll_write(context, room.is_ready(), &mut out);
         if out.is_empty() {
             return Poll::Pending;
         }
@@ -229,7 +231,7 @@ impl hyper::body::Body for StreamBody {
         }
         let chunk = if out.len() <= UNCOUNTED_BYTES {
             out.into()
-        } else if has_room && out.len() <= self.state.limits().reply_bytes {
+        } else if room == Poll::Ready(true) && out.len() <= self.state.limits().reply_bytes {
             self.state.reserve_reply_unchecked(out.len()).attach_to(out.into())
         } else {
             self.has_large_items = true;

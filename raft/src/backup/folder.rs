@@ -98,7 +98,7 @@ fn restore_into<M: RawStateMachine>(
         clear_but_mark(&**disk)?;
     }
     let whose = Identity { cluster: node.cluster.clone(), node: node.id };
-    let opened = Wal::open_with(disk.clone(), whose, WalConfig::of(&**disk), Arc::default())?;
+    let opened = Wal::open_with(disk.clone(), whose, WalConfig::for_disk(&**disk), Arc::default())?;
     let identity = founder(node.id, node.cluster.clone());
     let header = backup.header();
     // The backup of a new cluster has no term.

@@ -47,7 +47,7 @@ pub struct Recovered {
 pub fn skip_entry(folder: &Path, index: Index) -> Result<String, BackupError> {
     let (disk, owner) = open_folder(folder)?;
     // The folder stays locked until the storage is dropped.
-    let opened = Wal::open(disk.clone(), owner, WalConfig::of(&*disk))?;
+    let opened = Wal::open(disk.clone(), owner, WalConfig::for_disk(&*disk))?;
     let entry = opened.entries_from(index).next().transpose()?.filter(|(found, _)| *found == index);
     let command = entry.and_then(|(_, entry)| match entry.payload {
         Payload::Command(command) => Some(command).filter(runs_command),
@@ -73,7 +73,7 @@ pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovere
     if Unfinished::read(&*disk)? == Some(Unfinished::Restore) {
         return Err(BackupError::UnfinishedRestore { path: folder.to_owned() });
     }
-    let opened = Wal::open_with(disk.clone(), owner.clone(), WalConfig::of(&*disk), Arc::default())?;
+    let opened = Wal::open_with(disk.clone(), owner.clone(), WalConfig::for_disk(&*disk), Arc::default())?;
     let restored = &opened.restored;
     let snapshots = opened.storage.snapshots();
     let before = restored.snapshot.as_ref();

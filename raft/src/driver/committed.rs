@@ -62,7 +62,11 @@ impl Driver {
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
-            let entries = reader.read(span).await;
+            let entries = match consumer {
+                // The node could not go on without them. The next check of its files finds the damage.
+                Consumer::StateMachine => reader.read_past_damage(span).await,
+                Consumer::Node(_) => reader.read(span).await,
+            };
             // The driver may have stopped.
             if let Some(inbox) = inbox.upgrade() {
                 let _ended = inbox.send(Inbound::Loaded { consumer, span, entries }).await;

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::observations::Lag;
@@ -23,7 +23,7 @@ pub(super) struct Currency {
     /// Whether the node had been without a leader for too long at the last look.
     is_leaderless: AtomicBool,
     /// Wakes those who wait until the node is outdated.
-    alarm: watch::Sender<()>,
+    alarm: Notify,
 }
 
 impl Currency {
@@ -37,23 +37,23 @@ impl Currency {
         let patience = LEADERLESS_TIMEOUTS_MAX * rsm.raft().election_timeout();
         self.is_leaderless.store(leaderless >= patience, Ordering::Relaxed);
         if self.check(rsm).is_err() {
-            self.alarm.send_replace(());
+            self.alarm.notify_waiters();
         }
     }
 
     pub(super) fn begin_to_stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
-        self.alarm.send_replace(());
+        self.alarm.notify_waiters();
     }
 
     /// Waits until the node cannot vouch for its state, and returns the reason.
     pub(super) async fn outdated<M: RawStateMachine>(&self, rsm: &RsmHandle<M>) -> String {
-        let mut alarm = self.alarm.subscribe();
         loop {
+            let alarm = self.alarm.notified();
             if let Err(reason) = self.check(rsm) {
                 return reason;
             }
-            let _the_sender_is_here = alarm.changed().await;
+            alarm.await;
         }
     }
 

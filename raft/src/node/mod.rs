@@ -123,7 +123,7 @@ impl<M: RawStateMachine> Node<M> {
     /// See [`OpenError`].
     pub fn open(config: &NodeConfig, machine: M) -> Result<Self, OpenError> {
         let rsm = RsmHandle::open(config, machine)?;
-        Ok(Self::new(rsm, Others::of(config)))
+        Ok(Self::new(rsm, Others::with_config(config)))
     }
 
     /// Returns a node over a state machine that already runs. It reaches the other nodes through these clients. Must be

@@ -79,6 +79,7 @@ impl<M: RawStateMachine> Monitor<M> {
         self.follow(&known.membership);
         loop {
             tokio::select! {
+                biased;
                 _ = ticks.tick() => {}
                 Ok(()) = membership.changed() => {
                     let known = membership.borrow_and_update().clone();

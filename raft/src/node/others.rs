@@ -39,7 +39,7 @@ struct Other {
 
 impl Others {
     /// The peers of a node.
-    pub(super) fn of(NodeConfig { id, cluster, peers, http, .. }: &NodeConfig) -> Self {
+    pub(super) fn with_config(NodeConfig { id, cluster, peers, http, .. }: &NodeConfig) -> Self {
         let own_urls = Mutex::new(OwnUrls::new(peers));
         let others = Self { cluster: cluster.clone(), http: http.clone(), own_urls, ..Self::with_clients(*id, []) };
         let urls = peers.iter().filter(|(peer, _)| *peer != id);
@@ -150,7 +150,8 @@ mod tests {
 
     #[test]
     fn other_nodes_follow_the_membership_and_urls_of_the_command_line_take_precedence() {
-        let others = Others::of(&NodeConfig::new("test", 1, "data").peer(1, "http://a:1").peer(2, "http://b:1"));
+        let others =
+            Others::with_config(&NodeConfig::new("test", 1, "data").peer(1, "http://a:1").peer(2, "http://b:1"));
         others.follow(&Membership::from_voters([1, 2, 3]));
         assert_eq!(others.urls().len(), 2, "a membership without URLs changes nothing");
 

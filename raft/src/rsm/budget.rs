@@ -3,10 +3,12 @@
 //! Measuring takes too long for each command. So each measurement grants a budget, and a command that finds it used up
 //! waits for the next one. A refusal is never in the log, so nodes need not agree on their limits.
 
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
+use traitwire::sync::Mutex;
 
 use crate::services::rsm::{ReplyErr, SpaceReply};
 
@@ -38,7 +40,9 @@ pub(super) struct Budget {
     /// The size of the last commands that have found no room. The next measurement takes it.
     pub(super) asked: AtomicU64,
     pub(super) request: Notify,
-    measured: watch::Sender<Measured>,
+    measured: Mutex<Measured>,
+    /// Wakes commands in the order in which they came.
+    published: Notify,
 }
 
 /// Commands that count as under way until this is dropped.
@@ -53,8 +57,8 @@ impl Drop for Admitted<'_> {
 impl Budget {
     /// A budget without a limit, until it is closed.
     pub(super) fn new() -> Self {
-        let (admitted, ended, asked, request, measured) = Default::default();
-        Self { admitted, ended, granted: AtomicU64::new(u64::MAX), asked, request, measured }
+        let (admitted, ended, asked, request, measured, published) = Default::default();
+        Self { admitted, ended, granted: AtomicU64::new(u64::MAX), asked, request, measured, published }
     }
 
     /// Lets commands wait for the first measurement.
@@ -67,12 +71,13 @@ impl Budget {
         let ended = self.ended.load(Ordering::Relaxed);
         move |measured| {
             self.granted.store(ended.saturating_add(measured.budget), Ordering::Relaxed);
-            self.measured.send_replace(measured);
+            *self.measured.lock() = measured;
+            self.published.notify_waiters();
         }
     }
 
-    pub(super) fn measured(&self) -> watch::Ref<'_, Measured> {
-        self.measured.borrow()
+    pub(super) fn measured(&self) -> MutexGuard<'_, Measured> {
+        self.measured.lock()
     }
 
     pub(super) fn try_take(&self, bytes: u64) -> Option<Admitted<'_>> {
@@ -83,12 +88,12 @@ impl Budget {
 
     /// Takes bytes, and waits until `end` if a measurement or a snapshot may make room for them.
     pub(super) async fn take(&self, bytes: u64, end: Instant) -> Result<Admitted<'_>, ReplyErr> {
-        let mut measurements = self.measured.subscribe();
         // The first measurement may have begun before the call.
         for round in 0.. {
+            let published = self.published.notified();
             self.asked.store(bytes, Ordering::Relaxed);
             self.request.notify_one();
-            let is_late = timeout_at(end, measurements.changed()).await.is_err();
+            let is_late = timeout_at(end, published).await.is_err();
             if let Some(admitted) = self.try_take(bytes) {
                 return Ok(admitted);
             }

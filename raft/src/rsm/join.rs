@@ -43,8 +43,8 @@ pub(super) struct Keeper {
     config: NodeConfig,
     /// The URL of this node, if it is known.
     url: Option<String>,
-    /// When the node was started.
-    since: Instant,
+    /// For how many election timeouts the node has listened for a cluster that knows it.
+    listened: u32,
     /// When this node has founded a cluster of its own that nobody has asked for.
     founded_alone: Option<Instant>,
     asker: Asker,
@@ -64,7 +64,7 @@ impl Keeper {
             id: config.id,
             config: config.clone(),
             url: config.peers.get(&config.id).or(config.url.as_ref()).cloned(),
-            since: Instant::now(),
+            listened: 0,
             founded_alone: None,
             asker: Asker::new(config.id, config.http.clone()),
             pause: PAUSE_MIN,
@@ -78,6 +78,7 @@ impl Keeper {
     pub(super) async fn run(mut self) {
         let raft = self.raft.clone();
         tokio::select! {
+            biased;
             _ended = raft.join() => {}
             () = self.keep() => {}
         }

@@ -110,6 +110,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let scrub = Scrub { rsm: rsm.clone(), disk, identity: file, signals };
         tokio::spawn(async move {
             tokio::select! {
+                biased;
                 _ended = raft.join() => {}
                 () = scrub.run() => {}
                 () = space.run() => {}
@@ -128,7 +129,7 @@ fn open_folder(
     Unfinished::refuse(&**disk)?;
     let found = identity::read(&**disk, config)?;
     let whose = Identity { cluster: config.cluster.clone(), node: config.id };
-    let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::of(&**disk) };
+    let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::for_disk(&**disk) };
     let opened = Wal::open_with(disk.clone(), whose, wal_config, signals.clone())?;
     SnapshotScan::all(&**disk)?;
     Ok((found, opened))

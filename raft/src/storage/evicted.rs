@@ -14,6 +14,13 @@ pub trait EntryReader: Send + Sync {
     /// # Errors
     /// If the disk fails or is damaged. It may also fail for an entry that was compacted or truncated.
     fn read(&self, span: EntrySpan) -> Result<Vec<Entry>, StorageError>;
+
+    /// The same after [`EntryReader::read`] has found damage: the first entries of the span, if they are intact
+    /// themselves. By default there are none.
+    fn salvage(&self, span: EntrySpan) -> Vec<Entry> {
+        let _ = span;
+        Vec::new()
+    }
 }
 
 /// Gives the tasks of a node access to its evicted entries.
@@ -35,11 +42,29 @@ impl EntryAccess {
 
     /// [`EntryReader::read`], in a thread that may block.
     pub(crate) async fn read(&self, span: EntrySpan) -> Result<Vec<Entry>, StorageError> {
+        self.run(move |access| access.read_now(span)).await
+    }
+
+    /// The same, but damage to other entries does not count.
+    pub(crate) async fn read_past_damage(&self, span: EntrySpan) -> Result<Vec<Entry>, StorageError> {
+        self.run(move |access| {
+            access.read_now(span).or_else(|error| {
+                let salvaged = access.reader.as_ref().filter(|_| error.is_damage()).map(|reader| reader.salvage(span));
+                salvaged.filter(|entries| !entries.is_empty()).ok_or(error)
+            })
+        })
+        .await
+    }
+
+    async fn run(
+        &self,
+        read: impl FnOnce(&Self) -> Result<Vec<Entry>, StorageError> + Send + 'static,
+    ) -> Result<Vec<Entry>, StorageError> {
         if self.is_immediate {
-            return self.read_now(span);
+            return read(self);
         }
         let access = self.clone();
-        let read = tokio::task::spawn_blocking(move || access.read_now(span)).await;
+        let read = tokio::task::spawn_blocking(move || read(&access)).await;
         read.unwrap_or_else(|error| Err(unreadable(io::Error::other(error))))
     }
 

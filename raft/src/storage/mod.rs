@@ -381,7 +381,8 @@ fn read_all(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, StorageError> {
     read().map_err(StorageError::io(disk, name))
 }
 
-/// Removes a file, durably.
+/// Removes a file durably, unless it is gone already.
 fn remove(disk: &dyn Disk, name: &str) -> Result<(), StorageError> {
-    disk.remove(name).and_then(|()| disk.sync_names()).map_err(StorageError::io(disk, name))
+    let removed = disk.remove(name).or_else(|it| if it.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(it) });
+    removed.and_then(|()| disk.sync_names()).map_err(StorageError::io(disk, name))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use traitwire::RpcResult;
+use traitwire::log::Excerpt;
 use traitwire::stream::StreamExt;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{KeyEntry, KeyRange, RANGE_KEYS_MAX, Range};
@@ -57,10 +58,12 @@ impl List {
             }
         };
         if first != last {
-            let whole = if bytes > HELD_BYTES_MAX { None } else { at_one_revision(&kv, keys).await.map_err(failed)? };
+            let whole = if bytes > HELD_BYTES_MAX { Ok(None) } else { at_one_revision(&kv, keys).await };
+            let mixes = format!("this list may mix the revisions {first} to {last}");
             match whole {
-                Some(whole) => held = self.entries(&kv, whole, &held).await.map_err(failed)?,
-                None => note(format_args!("this list mixes the revisions {first} to {last}: it is too long for one")),
+                Ok(Some(whole)) => held = self.entries(&kv, whole, &held).await.map_err(failed)?,
+                Ok(None) => note(format_args!("{mixes}: its keys and values are too large for one")),
+                Err(error) => note(format_args!("{mixes}: {}", Excerpt(&error.to_string()))),
             }
         }
         self.print(&held).map(|()| 0)

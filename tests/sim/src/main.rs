@@ -25,7 +25,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 use traitwire_sim::bank::{self, BugResult, SEEDS_MAX};
 use traitwire_sim::plan::{Changes, SeededBug};
 use traitwire_sim::run::{self, Outcome, run_brief};
-use traitwire_sim::stack::{self, SCENARIOS, Scenario, StackPlan};
+use traitwire_sim::stack::{self, SCENARIOS, Scenario, StackPlan, unwell};
 
 /// How many lines of the trace `run` prints for a run that broke a rule.
 const LINES_SHOWN: usize = 60;
@@ -80,6 +80,9 @@ enum Command {
         /// full disks, removals and restores.
         #[arg(long)]
         scenario: Option<String>,
+        /// A bug of `tests/unwell.rs` for the scenario `unwell`.
+        #[arg(long, requires = "scenario", value_parser = unwell_bug)]
+        bug: Option<unwell::Bug>,
         /// Prints the trace.
         #[arg(long)]
         show: bool,
@@ -110,8 +113,8 @@ fn main() -> ExitCode {
     let succeeded = match command {
         Command::Run { seeds, start, changes, json } => run(start, seeds, changes, json),
         Command::Replay { seed, changes, bug } => replay(seed, changes, bug.as_deref()),
-        Command::Stack { seeds, start, scenario, show, json } => {
-            run_stack(&(start..start.saturating_add(seeds)), scenario.as_deref(), show, json)
+        Command::Stack { seeds, start, scenario, bug, show, json } => {
+            run_stack(&(start..start.saturating_add(seeds)), (scenario.as_deref(), bug), show, json)
         }
         Command::Bugs { json, write, only } => bugs(json, write, only.as_deref()),
     };
@@ -162,7 +165,12 @@ fn run(start: u64, seeds: u64, changes: Changes, json: bool) -> bool {
 }
 
 /// Runs whole nodes: a random plan for each seed, or one scenario, or all of them.
-fn run_stack(seeds: &std::ops::Range<u64>, scenario: Option<&str>, show: bool, json: bool) -> bool {
+fn run_stack(
+    seeds: &std::ops::Range<u64>,
+    (scenario, bug): (Option<&str>, Option<unwell::Bug>),
+    show: bool,
+    json: bool,
+) -> bool {
     let is_unwell = scenario == Some(UNWELL);
     let scenarios: Vec<Option<&Scenario>> = match scenario {
         None | Some(UNWELL) => vec![None],
@@ -179,7 +187,7 @@ fn run_stack(seeds: &std::ops::Range<u64>, scenario: Option<&str>, show: bool, j
     for scenario in scenarios {
         for seed in seeds.clone() {
             let plan = scenario.map_or_else(|| StackPlan::draw(seed), |scenario| scenario.plan(seed));
-            let outcome = if is_unwell { stack::unwell::run(seed, None, show) } else { stack::run_plan(&plan, show) };
+            let outcome = if is_unwell { unwell::run(seed, bug, show) } else { stack::run_plan(&plan, show) };
             outcome.lines.iter().for_each(|line| println!("{line}"));
             total.add(&outcome);
             if let Some(violation) = &outcome.violation {
@@ -196,6 +204,11 @@ fn run_stack(seeds: &std::ops::Range<u64>, scenario: Option<&str>, show: bool, j
         println!("{}", total.json(seconds));
     }
     total.violations == 0
+}
+
+fn unwell_bug(name: &str) -> Result<unwell::Bug, String> {
+    let is_named = |bug: &unwell::Bug| format!("{bug:?}").ends_with(&format!("({name})"));
+    unwell::Bug::ALL.iter().copied().find(is_named).ok_or_else(|| format!("there are {:?}", unwell::Bug::ALL))
 }
 
 fn replay(seed: u64, changes: Changes, bug: Option<&str>) -> bool {

@@ -7,10 +7,10 @@ use traitwire_sim::violation::Rule;
 
 /// Each bug, a seed that finds it, and the rule that it breaks.
 const BUGS: [(Bug, u64, Rule); 5] = [
-    (Bug::Node(HealthBug::OutdatedStreamsGoOn), 1, Rule::Watches),
-    (Bug::Lock(LockBug::WaiterWatchesFromNow), 1, Rule::Liveness),
-    (Bug::Node(HealthBug::RevisionsGoOn), 1, Rule::MutualExclusion),
-    (Bug::Node(HealthBug::DamageStays), 1, Rule::Storage),
+    (Bug::Node(HealthBug::OutdatedStreamsGoOn), 6, Rule::Watches),
+    (Bug::Lock(LockBug::WaiterWatchesFromNow), 2, Rule::Liveness),
+    (Bug::Node(HealthBug::RevisionsGoOn), 32, Rule::MutualExclusion),
+    (Bug::Node(HealthBug::DamageStays), 65, Rule::Storage),
     (Bug::Node(HealthBug::DamagedNodeKeepsItsVote), 1, Rule::Liveness),
 ];
 
@@ -30,7 +30,8 @@ fn all_rules_hold_for_nodes_that_are_unwell() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    let [first, second] = [(); 2].map(|()| run(2, None, false));
+    let [first, second] = [(); 2].map(|()| run(2, None, true));
+    first.lines.iter().zip(&second.lines).for_each(|(first, second)| assert_eq!(first, second));
     assert_eq!((first.trace, first.rpcs), (second.trace, second.rpcs));
 }
 

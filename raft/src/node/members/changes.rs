@@ -19,7 +19,7 @@ use crate::services::raft::{Goal, IdentifyReply, Member, Membership, NodeId, Raf
 use crate::url::ServerUrl;
 
 /// How long a node may take to identify itself.
-const IDENTIFY_TIME: Duration = Duration::from_secs(2);
+const IDENTIFY_TIME: Duration = Duration::from_secs(5);
 /// The longest wait for the leader to notice that a node has died.
 const NOTICE_TIME_MAX: Duration = Duration::from_secs(10);
 

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::ledger::Standing;
 use super::state::Replica;
 use crate::core::Restored;
+use crate::platform;
 use crate::rsm::Digest;
 use crate::rsm::digest::{DIGEST_FORMAT, Sums};
 use crate::services::raft::{Incarnation, Index, Term};
@@ -59,6 +60,9 @@ pub(in crate::rsm) struct Answered {
 
 /// Tells the executable that runs now, with its state machine, from others.
 pub(in crate::rsm) fn program_id<M>() -> u64 {
+    if platform::is_simulated() {
+        return 0;
+    }
     let file = std::env::current_exe().and_then(std::fs::metadata).map(|file| (file.len(), file.modified().ok()));
     Digest::hash(0, format!("{file:?} {}", std::any::type_name::<M>()).as_bytes())
 }

@@ -242,6 +242,10 @@ impl Sessions {
         owned.into_iter().for_each(|id| self.place(id));
     }
 
+    pub(super) fn has_reply(&self, ticket: &Ticket) -> bool {
+        self.by_id.get(&ticket.session).is_some_and(|session| session.replies.contains_key(&ticket.number))
+    }
+
     /// Decides about the command of `ticket`, in the entry at `index`.
     pub(in crate::rsm) fn check(&mut self, ticket: &Ticket, index: Index, command: &str) -> Verdict {
         let id = ticket.session;

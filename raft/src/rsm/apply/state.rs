@@ -22,6 +22,7 @@ use crate::rsm::version::{MACHINERY, Versions};
 use crate::rsm::{ApplyContext, Digest, RawStateMachine};
 use crate::rules;
 use crate::services::raft::{self, Command, Index, Payload, Term};
+use crate::services::rsm::Ticket;
 
 /// The contribution of a skipped entry to digests. Nodes that disagree about skipping it have different states.
 const SKIPPED: &str = "\0skipped";
@@ -69,6 +70,11 @@ pub(in crate::rsm) struct Known {
 }
 
 impl<M: RawStateMachine> Replica<M> {
+    /// Whether the command of a ticket has run, and its reply is kept.
+    pub(in crate::rsm) fn has_reply(&self, ticket: &Ticket) -> bool {
+        self.sessions.has_reply(ticket)
+    }
+
     /// Creates the initial state. The entries in `skipped` are not applied.
     pub(in crate::rsm) fn new(machine: M, skipped: BTreeSet<Index>) -> Self {
         Self {

@@ -91,7 +91,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         }
     }
 
-    fn whole(&self) -> Option<MutexGuard<'_, Replica<M>>> {
+    pub(super) fn whole(&self) -> Option<MutexGuard<'_, Replica<M>>> {
         let is_whole = || !self.progress.is_rebuilding();
         // Another thread holds the lock for as long as it restores a snapshot.
         is_whole().then(|| locked(&self.replica)).filter(|_| is_whole())

@@ -42,7 +42,11 @@ impl<M: RawStateMachine> RsmHandle<M> {
             Some(ticket) => Some(Ticket { session: self.session(ticket.session).await?, ..ticket }),
             None => None,
         };
-        let _admitted = self.admit(&[command], |command| command.get()).await?;
+        let _admitted = match self.admit(&[command], |command| command.get()).await {
+            // The first copy has taken the room, and this one only fetches its reply.
+            Err(_) if ticket.is_some_and(|it| self.whole().is_some_and(|replica| replica.has_reply(&it))) => None,
+            admitted => admitted?,
+        };
         let id = entry_id();
         let entries = RunEntry::encode(&[RunEntry { id, at: self.now_ms(), ticket, command: command.get() }]);
         only_outcome(self.propose(vec![id], entries).await?)

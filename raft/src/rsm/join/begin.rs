@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::{Keeper, waits_to_be_added};
 use crate::outbound::protocol::Protocols;
@@ -34,8 +34,10 @@ impl Keeper {
             return;
         }
         let listens_for = ELECTION_TIMEOUTS_BEFORE_FOUNDING * self.config.election_timeout;
-        if self.begins_unasked() {
-            sleep_until(self.since + listens_for).await;
+        // In steps, so that the time in which a busy node hears nothing counts as one at most.
+        while self.begins_unasked() && self.listened < ELECTION_TIMEOUTS_BEFORE_FOUNDING {
+            sleep(self.config.election_timeout).await;
+            self.listened += 1;
         }
         let own_url = self.url.clone().unwrap_or_default();
         let mut own = Own {

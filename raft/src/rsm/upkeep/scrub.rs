@@ -1,8 +1,10 @@
 //! Reads the files of a running node now and then, and replaces damaged ones.
 //!
-//! The node has its whole state in memory. So it needs nobody else: a new snapshot replaces the old one and all of the
-//! log.
+//! The node has its whole state in memory. So it needs no data of others: a new snapshot replaces the old one and all
+//! of the log. It does need a leader, for an entry that begins another segment and for the verdict on its state.
 
+use std::io::ErrorKind::NotFound;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -43,10 +45,13 @@ impl<M: RawStateMachine> Scrub<M> {
         let mut pause = PAUSE_FIRST;
         loop {
             tokio::select! {
+                biased;
                 () = problems.damage() => self.repair().await,
                 checked = async { sleep(pause).await; self.check().await } => {
                     pause = PAUSE_MAX.min(2 * pause);
-                    if let Err(error) = checked && rules::repairs_damage() && !problems.note_damage(self.rsm.raft.id(), &error) {
+                    if let Some(error) = checked.err().filter(|_| rules::repairs_damage())
+                        && !problems.note_damage(self.rsm.raft.id(), &error)
+                    {
                         tracing::debug!(%error, "the files could not be checked");
                     }
                 }
@@ -56,11 +61,15 @@ impl<M: RawStateMachine> Scrub<M> {
 
     async fn check(&self) -> Result<(), StorageError> {
         let (disk, identity) = (self.disk.clone(), self.identity.clone());
+        let has_snapshot = self.rsm.raft.newest_snapshot().is_some();
         let mut scan = self
             .blocking(move || {
                 identity.repair()?;
                 evict_cold_files(&*disk);
-                SnapshotScan::begin(&*disk)
+                match SnapshotScan::begin(&*disk)? {
+                    None if has_snapshot => Err(missing(disk.path("snapshot-*.snap"))),
+                    scan => Ok(scan),
+                }
             })
             .await?;
         // The open file would keep the space of a snapshot that was replaced.
@@ -92,8 +101,9 @@ impl<M: RawStateMachine> Scrub<M> {
         while let Some(span) = from(first).await.flatten() {
             match raft.entries.read(span).await {
                 Ok(entries) => first = span.first + entries.len() as u64,
-                Err(error) if from(span.first).await.flatten() == Some(span) => return Err(error),
-                Err(_compacted) => {}
+                Err(_compacted) if from(span.first).await.flatten() != Some(span) => {}
+                Err(StorageError::Io { path, error }) if error.kind() == NotFound => return Err(missing(path)),
+                Err(error) => return Err(error),
             }
             sleep(SEGMENT_PAUSE).await;
         }
@@ -103,6 +113,8 @@ impl<M: RawStateMachine> Scrub<M> {
     /// Moves the log to another segment, and takes a snapshot that contains all entries of the earlier ones.
     async fn repair(&self) {
         let (rsm, raft) = (&self.rsm, &self.rsm.raft);
+        // The next entry may depend on a node that needs a whole snapshot first.
+        rsm.progress.want_snapshot(rsm.applied_index());
         self.signals.ends_segment.store(true, Ordering::Release);
         while self.signals.ends_segment.load(Ordering::Acquire) {
             self.ask_for_an_entry().await;
@@ -129,4 +141,8 @@ impl<M: RawStateMachine> Scrub<M> {
         }
         sleep(REPAIR_PAUSE).await;
     }
+}
+
+fn missing(path: PathBuf) -> StorageError {
+    StorageError::Damaged { path, offset: 0, what: "the file is gone".to_owned(), advice: "Remove no file of a node" }
 }

@@ -36,6 +36,9 @@ const RELIEF_TIME: Duration = Duration::from_secs(30);
 /// How long a refusal counts as a problem, unless there is room again.
 const REFUSAL_TIME: Duration = Duration::from_secs(30);
 
+/// A refusal is a problem of the node only if the state can grow by less than this part: a quarter.
+const LAST_PART: u64 = 4;
+
 pub(in crate::rsm) struct SpaceKeeper<M> {
     rsm: Arc<RsmHandle<M>>,
     disk: Arc<dyn Disk>,
@@ -110,22 +113,24 @@ impl<M: RawStateMachine> SpaceKeeper<M> {
         let pause = Duration::from_secs(state_bytes / MEASURED_BYTES_PER_S) + INTERVAL;
         let is_rested = self.wanted.is_none_or(|(_, at)| at.elapsed() >= pause);
         let measures = self.estimate.is_none() && unsaved > 0 && budget < needed && self.asked.is_some();
-        let is_relieved =
-            self.want_snapshot(frees_log || (measures && (is_rested || unsaved > state_bytes / 16)), is_rested);
+        let has_shrunk = is_rested && own_room.is_some_and(|room| usage.snapshot_bytes > state_max / 4 * 5 + room);
+        let helps = frees_log || has_shrunk || (measures && (is_rested || unsaved > state_bytes / 16));
+        let is_relieved = self.want_snapshot(helps, is_rested);
+        let has_room = budget >= COMMAND_OVERHEAD_BYTES.max(state_max / LAST_PART);
 
         let limit = match quota.filter(|_| in_quota <= on_disk) {
+            _ if has_room => {
+                format!("the quota or the disk leaves room for {budget} bytes, and this command is larger")
+            }
             Some(quota) => format!(
                 "the state has reached its quota of {quota} bytes, so only commands that free space run: delete data, \
                  or raise `--quota-bytes` on all nodes"
             ),
             None => "the disk is full, so only commands that free space run: delete data, or add space".to_owned(),
         };
-        let refuses_growth = (budget < needed && !is_relieved) || rsm.raft.status().disk == DiskSpace::Full;
-        rsm.raft.problems().set(
-            rsm.raft.id(),
-            Trouble::Space,
-            (budget < needed && !is_relieved).then(|| limit.clone()),
-        );
+        let is_full = budget < needed && !is_relieved && !has_room;
+        let refuses_growth = is_full || rsm.raft.status().disk == DiskSpace::Full;
+        rsm.raft.problems().set(rsm.raft.id(), Trouble::Space, is_full.then(|| limit.clone()));
         let space = SpaceReply { state_bytes, quota_bytes: quota, disk_free_bytes: usage.free_bytes, refuses_growth };
         Measured { space, own_quota: self.quota, own_room, budget, limit, is_relieved }
     }

@@ -6,6 +6,7 @@ use super::super::{Disk, EntryReader, StorageError, read_all};
 use super::format::SegmentHeader;
 use super::read::{Frame, Visit, frames, header};
 use super::record;
+use super::salvage::bodies;
 use super::segments::{SegmentIndex, damaged, file_name};
 use crate::core::EntrySpan;
 use crate::services::raft::Entry;
@@ -41,6 +42,18 @@ impl EntryReader for SegmentReader {
         let (number, offset) = end;
         Err(damaged(disk, number, offset, format!("entry {} of term {} is missing", span.first, span.term)))
     }
+
+    /// An index and a term name one entry, wherever its frame is.
+    fn salvage(&self, span: EntrySpan) -> Vec<Entry> {
+        let mut found = Found { span, entries: Vec::new() };
+        for number in self.segments.candidates(span.first) {
+            let bytes = read_all(&*self.disk, &file_name(number)).unwrap_or_default();
+            if bodies(&bytes).try_for_each(|body| found.take(body)).is_err() || !found.entries.is_empty() {
+                break;
+            }
+        }
+        found.entries
+    }
 }
 
 /// Collects the first entries of a span.
@@ -55,8 +68,13 @@ impl Visit for Found {
     }
 
     fn frame(&mut self, frame: &Frame<'_>) -> Result<(), String> {
+        self.take(frame.body)
+    }
+}
+
+impl Found {
+    fn take(&mut self, mut body: &[u8]) -> Result<(), String> {
         let EntrySpan { first, last, term } = self.span;
-        let mut body = frame.body;
         while let Some(record) = record::first(body) {
             let next = first + self.entries.len() as u64;
             if record.kind.is_entry() && (record.index, record.term) == (next, term) && next <= last {

@@ -33,7 +33,7 @@ impl Default for WalConfig {
 
 impl WalConfig {
     /// The settings of a node on this disk.
-    pub(crate) fn of(disk: &dyn Disk) -> Self {
+    pub(crate) fn for_disk(disk: &dyn Disk) -> Self {
         Self { segment_bytes: disk.segment_bytes(), ..Self::default() }
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn remains(disk: &dyn Disk) -> Remains {
 }
 
 /// The bodies of the intact frames in a segment.
-fn bodies(segment: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn bodies(segment: &[u8]) -> impl Iterator<Item = &[u8]> {
     let (mut place, end) = (0, written_end(segment, 0));
     std::iter::from_fn(move || {
         while place < end {

@@ -1,5 +1,6 @@
 //! When a log allocates its next segment, and when it gives up old ones.
 
+use std::io::ErrorKind::NotFound;
 use std::sync::atomic::Ordering;
 
 use super::super::disk::RESERVE_NAME;
@@ -41,7 +42,10 @@ impl Wal {
         if self.next_segment.as_ref().is_none_or(|next_segment| next_segment.prepared < whole)
             && let Some(spare) = self.segments.spare(self.head.base_index, 0)
         {
-            self.next_segment = Some(self.allocator.recycle(&file_name(spare), number)?);
+            match self.allocator.recycle(&file_name(spare), number) {
+                Err(StorageError::Io { error, .. }) if error.kind() == NotFound => {}
+                recycled => self.next_segment = Some(recycled?),
+            }
             self.segments.forget_oldest();
         }
         let next_segment = match &mut self.next_segment {

@@ -50,6 +50,17 @@ pub enum Bug {
     Lock(LockBug),
 }
 
+impl Bug {
+    /// All of them.
+    pub const ALL: &[Self] = &[
+        Self::Node(HealthBug::OutdatedStreamsGoOn),
+        Self::Lock(LockBug::WaiterWatchesFromNow),
+        Self::Node(HealthBug::RevisionsGoOn),
+        Self::Node(HealthBug::DamageStays),
+        Self::Node(HealthBug::DamagedNodeKeepsItsVote),
+    ];
+}
+
 /// Runs a seed, and keeps the last lines of its trace if they are requested.
 pub fn run(seed: u64, bug: Option<Bug>, with_lines: bool) -> Outcome {
     match bug {

@@ -132,7 +132,8 @@ async fn the_sessions_of_a_known_caller_have_one_owner_whatever_id_it_sends() {
         CallContext::from(&call).scope(rsm.open_session()).await.unwrap();
         for index in before + 1..=rsm.raft().status().commit_index {
             let Some(command) = rsm.raft().get_committed(index).await else { continue };
-            let entry: serde_json::Value = serde_json::from_str(command.json()).unwrap();
+            // The leader's own decisions have a number that no program can read.
+            let entry: serde_json::Value = serde_json::from_str(command.json()).unwrap_or_default();
             owners.extend(entry["owner"].as_u64().map(|owner| (index, owner)));
         }
     }

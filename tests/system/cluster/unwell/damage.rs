@@ -114,6 +114,19 @@ async fn a_running_node_finds_damage_and_repairs_it_from_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_running_node_replaces_files_that_were_removed() {
+    let repaired = async |prefix| {
+        let mut machines = cluster(1).await;
+        machines.remove_files(1, prefix);
+        machines.process(1).logged(&["the damage is repaired"]).await;
+        machines.write(&[1], "after").await;
+        machines.crash_and_restart(1).await;
+        machines.check(&[1]).await;
+    };
+    tokio::join!(repaired("snapshot-0"), repaired("wal-0000000000000001"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_damaged_files_brings_a_wiped_follower_back() {
     for (place, megabytes) in [(Place::Snapshot, 1), (Place::FirstEntry, 0)] {
         let mut machines = Machines::new(3);

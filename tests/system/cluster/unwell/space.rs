@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::to_raw_value;
 use traitwire::{Code, Executed, RpcClient, RpcError, RpcResult};
 use traitwire_kv::services::kv::KvStub;
 use traitwire_raft::rsm::NodeConfig;
+use traitwire_raft::services::rsm::{Rsm as _, RsmStub, SubmitArgs, Ticket};
 
 use super::status;
 use crate::common::machines::{Machines, PATIENCE, Program, SMALL_DISK_BYTES};
@@ -70,6 +73,24 @@ async fn the_lowest_quota_of_all_members_refuses_growth_and_allows_deletes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_command_above_the_quota_fails_alone_and_a_repeated_one_gets_its_reply() {
+    let mut machines = Machines::new(1);
+    machines.start(1, &["--quota-bytes", "100000"]).await;
+    let refusal = create(&machines, "huge", 120_000).await.unwrap_err();
+    assert!(refusal.message().contains("this command is larger"), "{refusal}");
+    assert_eq!(status(&machines.url(1), &["--strict"]).await, (0, None));
+
+    let rsm = RsmStub::new(RpcClient::new(machines.url(1), 0));
+    let session = until(PATIENCE, "a session", async || rsm.open_session().await.ok()).await.session;
+    let command = to_raw_value(&json!({ "put": { "key": "k", "value": "v".repeat(60_000), "version": 0 } })).unwrap();
+    let args = SubmitArgs { ticket: Some(Ticket { session, number: 1, answered_below: 1 }), command };
+    for _ in 0..2 {
+        let reply = until(PATIENCE, "the reply", async || rsm.submit(args.clone()).await.ok()).await.reply;
+        assert!(reply.get().contains(r#""version":1"#) && !reply.get().contains("Version"), "{reply}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(target_os = "linux"), ignore = "only Linux shows the limits of a process")]
 async fn nodes_with_200_mb_of_memory_refuse_before_they_run_out() {
     let mut machines = Machines::with_room(3, Program::SmallStore(200_000_000)).await;
@@ -99,6 +120,30 @@ async fn nodes_on_small_disks_outlive_any_number_of_writes() {
     assert_eq!(create(&machines, "more", 10).await.unwrap_err().executed(), Executed::No);
     assert_eq!(kv.stub().delete("one", 250, None).await.unwrap().err, None);
     machines.ids().into_iter().for_each(|id| std::fs::remove_file(machines.data(id).join("other")).unwrap());
+    kv.try_put("more", "v", 0, PATIENCE).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces, to mount small file systems"]
+async fn deletes_free_the_space_of_the_last_snapshot() {
+    let mut machines = Machines::new(1);
+    machines.mount_small_disks().await;
+    machines.start(1, &[]).await;
+    let kv = machines.client([1]).with_timeout(PATIENCE);
+    for key in 0..6 {
+        kv.try_put(&key.to_string(), &"v".repeat(2_000_000), 0, PATIENCE).await.unwrap();
+    }
+    machines.process(1).signal("TERM").await;
+    machines.ended(1).await;
+    let other = machines.data(1).join("other");
+    std::fs::write(&other, vec![0; SMALL_DISK_BYTES]).unwrap_err();
+    let other = std::fs::File::options().write(true).open(other).unwrap();
+    other.set_len(other.metadata().unwrap().len().saturating_sub(3_000_000)).unwrap();
+    machines.start(1, &[]).await;
+    create(&machines, "more", 10).await.unwrap_err();
+    for key in 0..6 {
+        assert_eq!(kv.stub().delete(&key.to_string(), 1, None).await.unwrap().err, None);
+    }
     kv.try_put("more", "v", 0, PATIENCE).await.unwrap();
 }
 
