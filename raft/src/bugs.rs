@@ -121,8 +121,8 @@ pub mod health {
         OutdatedStreamsGoOn,
         /// A restored or recovered cluster continues with the next revision of its data.
         RevisionsGoOn,
-        /// A node that has dropped its damaged data still counts as the voter that it was.
-        DamagedNodeKeepsItsVote,
+        /// A node cuts its log at a damaged frame, as if the power had failed there.
+        DamageCutsTheLog,
         /// A running node ignores the damage that it finds.
         DamageStays,
     }

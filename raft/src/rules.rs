@@ -89,9 +89,9 @@ pub(crate) fn revisions_jump() -> bool {
     !health::has(HealthBug::RevisionsGoOn)
 }
 
-/// Whether a node that drops its data becomes a new incarnation. It has lost what the old one has promised.
-pub(crate) fn damage_ends_the_incarnation() -> bool {
-    !health::has(HealthBug::DamagedNodeKeepsItsVote)
+/// Whether a log that is broken before its end counts as damaged. What follows that place was acknowledged.
+pub(crate) fn damage_is_no_torn_write() -> bool {
+    !health::has(HealthBug::DamageCutsTheLog)
 }
 
 /// Whether a running node replaces the damaged files that it finds. Its next start would need the others.

@@ -11,7 +11,7 @@ const BUGS: [(Bug, u64, Rule); 5] = [
     (Bug::Lock(LockBug::WaiterWatchesFromNow), 2, Rule::Liveness),
     (Bug::Node(HealthBug::RevisionsGoOn), 32, Rule::MutualExclusion),
     (Bug::Node(HealthBug::DamageStays), 65, Rule::Storage),
-    (Bug::Node(HealthBug::DamagedNodeKeepsItsVote), 1, Rule::Liveness),
+    (Bug::Node(HealthBug::DamageCutsTheLog), 1, Rule::Liveness),
 ];
 
 #[test]

@@ -16,7 +16,6 @@ use traitwire::RpcClient;
 
 use crate::outbound::node_client;
 use crate::rsm::config::NodeConfig;
-use crate::rules;
 use crate::services::member::{Members as _, MembersStub};
 use crate::services::raft::{ClusterId, NodeId};
 use crate::services::rsm::{Rsm as _, RsmStub};
@@ -61,14 +60,12 @@ pub async fn start_over(
         }
         return Err(damage);
     };
-    let old = identity.as_ref().map(|it| it.incarnation).filter(|_| !rules::damage_ends_the_incarnation());
-    let mut new = NodeIdentity {
+    let new = NodeIdentity {
         cluster_id: Some(cluster_id),
         standing: Standing::LogLost,
         skipped: identity.map(|it| it.skipped).unwrap_or_default(),
         ..NodeIdentity::new(config.id, config.cluster.clone())
     };
-    new.incarnation = old.unwrap_or(new.incarnation);
     // First, so that no part of the old log is ever taken for all that the old incarnation has promised.
     IdentityFile::create(disk.clone(), new)?;
     remove_data(&**disk)?;

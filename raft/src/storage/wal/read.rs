@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::super::{Disk, Identity, StorageError, read_all};
 use super::format::{ALIGNMENT, FrameHeader, FramePosition, NoHeader, SegmentHeader, frame_bytes, written_end};
 use super::segments::{damaged, file_name, numbers};
+use crate::rules;
 
 /// Receives the stream while it is read. An error says what does not fit, and becomes [`StorageError::Damaged`].
 pub(super) trait Visit {
@@ -72,7 +73,9 @@ pub(super) fn walk_from(
     }
     let (number, offset, position) =
         tail.as_ref().map_or((first, 0, FramePosition::START), |tail| (tail.number, tail.offset, tail.position));
-    if let Some((segment, place)) = proof(disk, tail.as_ref(), &unread, position)? {
+    if let Some((segment, place)) = proof(disk, tail.as_ref(), &unread, position)?
+        && rules::damage_is_no_torn_write()
+    {
         let path = disk.path(&file_name(segment));
         let what = format!(
             "frame {} is not whole, and what is in {} at byte {place} was written after it had been synced",

@@ -57,7 +57,7 @@ impl Bug {
         Self::Lock(LockBug::WaiterWatchesFromNow),
         Self::Node(HealthBug::RevisionsGoOn),
         Self::Node(HealthBug::DamageStays),
-        Self::Node(HealthBug::DamagedNodeKeepsItsVote),
+        Self::Node(HealthBug::DamageCutsTheLog),
     ];
 }
 
