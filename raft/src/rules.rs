@@ -90,7 +90,7 @@ pub(crate) fn revisions_jump() -> bool {
 }
 
 /// Whether a log that is broken before its end counts as damaged. What follows that place was acknowledged.
-pub(crate) fn damage_is_no_torn_write() -> bool {
+pub(crate) fn tells_damage_from_torn_writes() -> bool {
     !health::has(HealthBug::DamageCutsTheLog)
 }
 

@@ -84,6 +84,9 @@ impl<M: RawStateMachine> RsmHandle<M> {
             .election_timeout(config.election_timeout)
             .heartbeat(config.heartbeat);
         raft_config.log_cache_bytes = config.log_cache_bytes;
+        // A log has a segment of room left when it finds its disk full. The entries on their way to it must fit there.
+        let segment_bytes = usize::try_from(disk.segment_bytes()).unwrap_or(usize::MAX);
+        (raft_config.inflight_bytes_max, raft_config.append_bytes_max) = (segment_bytes / 2, segment_bytes / 8);
         if rsm.snapshot_log_bytes > 0 {
             // Followers that are behind need some old entries. Their size depends on how large the log gets between
             // snapshots.

@@ -74,7 +74,7 @@ pub(super) fn walk_from(
     let (number, offset, position) =
         tail.as_ref().map_or((first, 0, FramePosition::START), |tail| (tail.number, tail.offset, tail.position));
     if let Some((segment, place)) = proof(disk, tail.as_ref(), &unread, position)?
-        && rules::damage_is_no_torn_write()
+        && rules::tells_damage_from_torn_writes()
     {
         let path = disk.path(&file_name(segment));
         let what = format!(
