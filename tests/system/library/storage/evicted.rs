@@ -134,8 +134,19 @@ async fn a_node_applies_and_returns_evicted_commands() {
 async fn a_node_that_cannot_read_its_log_stops() {
     let disk = filled();
     let opened = open(&disk, 0);
-    flip_a_bit(&disk, 20);
+    flip_a_bit(&disk, 200);
     let (raft, _applied) = start(opened);
     let Err(FatalError::Disk(error)) = soon(raft.join()).await else { panic!("the disk was not blamed") };
-    assert!(error.to_string().contains(&format!("{FIRST_SEGMENT}: damaged at byte 0: entry 1 ")), "{error}");
+    let error = error.to_string();
+    assert!(error.contains(&format!("{FIRST_SEGMENT}: damaged at byte ")) && error.contains(": entry 1 "), "{error}");
+}
+
+#[tokio::test]
+async fn a_node_applies_intact_entries_behind_a_damaged_header() {
+    let disk = filled();
+    let opened = open(&disk, 0);
+    flip_a_bit(&disk, 20);
+    let (_raft, mut applied) = start(opened);
+    let Some(Committed::Entries { first: 1, entries }) = soon(applied.next()).await else { panic!("no entries") };
+    assert_eq!(entries[0].payload, Payload::Command(command(1)));
 }
