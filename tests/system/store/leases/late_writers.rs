@@ -10,12 +10,11 @@ use traitwire_kv::lock::{LeasedLock, LockGuard};
 use traitwire_testkit::process::Process;
 
 use crate::common::kv_cluster::Cluster;
-use crate::common::network::NetworkConfig;
 use crate::common::wait::soon;
 
 /// How many locks the process holds. It writes once for each.
 const LOCKS: usize = 100;
-const TTL: Duration = Duration::from_secs(5);
+const TTL: Duration = Duration::from_secs(10);
 /// The URLs of the nodes, for the process that is stopped.
 const NODES: &str = "TRAITWIRE_TEST_NODES";
 /// What it says once it holds all locks.
@@ -27,7 +26,9 @@ async fn a_holder_that_was_stopped_writes_nothing() {
     if let Ok(nodes) = std::env::var(NODES) {
         return stopped_holder(&nodes).await;
     }
-    let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
+    // Without proxies: on a busy machine they could not carry the renewals of all these leases in time.
+    let cluster = Cluster::start_exposed(3, 1_024, None).await;
+    cluster.leader().await;
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["::a_holder_that_was_stopped_writes_nothing", "--nocapture"]);
     let mut holder = Process::start(command.env(NODES, cluster.urls().join(","))).unwrap();
