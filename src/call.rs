@@ -15,6 +15,9 @@ use traitwire_raft::client::attempts::{Deadline, GivenUp, Pause, within};
 use self::put::PutAttempts;
 use crate::services::kv::{Fence, GetReply, KvStub};
 
+/// The pause before a denied call without a deadline is made again.
+const DENIED_PAUSE: Duration = Duration::from_secs(1);
+
 /// Why a call with a deadline failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum CallError {
@@ -68,15 +71,12 @@ impl From<Failure<Infallible>> for KVError {
             Failure::Kv(error) => error,
             Failure::OtherVersion(_) => Self::Version,
             Failure::Invalid(error) => {
-                if matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated) {
-                    log_denial(&error);
-                }
                 match error.code() {
                     // An earlier copy of the put has had no answer.
                     _ if error.executed() == Executed::Unknown => Self::Maybe,
                     // The lease has ended, or the lock is lost: somebody else has been at work.
                     Code::NotFound | Code::FailedPrecondition => Self::Version,
-                    // The key is invalid, or hidden from this caller.
+                    // The key is invalid.
                     _ => Self::NoKey,
                 }
             }
@@ -85,11 +85,26 @@ impl From<Failure<Infallible>> for KVError {
     }
 }
 
-/// [`KVError`] has no variant for a denied call, so only the log can show the reason.
-fn log_denial(error: &RpcError) {
+/// Repeats a call of [`KvClient`](traitwire::KvClient) while it is denied. [`KVError`] has no variant for that, and a
+/// caller would take any other for a fact about the key. So only the log can show the reason.
+pub(crate) async fn until_allowed<T, F>(call: impl Fn() -> F) -> Result<T, KVError>
+where
+    F: Future<Output = Result<T, Failure<Infallible>>>,
+{
     static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(10));
-    if let Some(suppressed) = THROTTLE.permit() {
-        tracing::warn!(suppressed, %error, "`KvClient` cannot report this denial: use `try_get` or `try_put`");
+    loop {
+        match call().await {
+            Err(Failure::Invalid(error))
+                if matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated)
+                    && error.executed() != Executed::Unknown =>
+            {
+                if let Some(suppressed) = THROTTLE.permit() {
+                    tracing::warn!(suppressed, %error, "a denied call waits: `try_get` and `try_put` would report it");
+                }
+                Box::pin(tokio::time::sleep(DENIED_PAUSE)).await;
+            }
+            ended => return Ok(ended?),
+        }
     }
 }
 
@@ -223,11 +238,11 @@ macro_rules! kv_methods {
         #[traitwire::async_trait]
         impl traitwire::KvClient for $client {
             async fn get(&self, key: &str) -> Result<(String, traitwire::Version), traitwire::KVError> {
-                Ok(self.calls.get(key, crate::call::Never).await?)
+                crate::call::until_allowed(|| self.calls.get(key, crate::call::Never)).await
             }
 
             async fn put(&self, key: &str, value: &str, version: traitwire::Version) -> Result<(), traitwire::KVError> {
-                Ok(self.calls.put(key, value, version, crate::call::Never).await?)
+                crate::call::until_allowed(|| self.calls.put(key, value, version, crate::call::Never)).await
             }
         }
     };

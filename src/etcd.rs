@@ -65,7 +65,7 @@ impl EtcdTransport {
     /// password of a user, as in `http://ada:secret@127.0.0.1:2379`. `http` replaces the default HTTP client.
     pub fn new(urls: impl IntoIterator<Item = String>, http: Option<&reqwest::Client>) -> Self {
         let gateway = Arc::new(Gateway::new(urls, http));
-        let watch = InProcessTransport::new(Arc::new(KvWatchServer::new(watch::Watching(gateway.clone()))));
+        let watch = InProcessTransport::new(Arc::new(KvWatchServer::new(watch::Watching::new(gateway.clone()))));
         Self { gateway, watch }
     }
 
@@ -185,7 +185,7 @@ impl Etcd<'_> {
         }
         let limit = Int(limit.into());
         let mut request = RangeRequest { span, limit, keys_only, serializable, ..RangeRequest::default() };
-        let mut page: FoundKeys = self.call("kv/range", &request).await?;
+        let mut page = self.gateway.page(&request, self.terms).await?;
         request.revision = page.header.revision;
         loop {
             let entries: Vec<_> = page.kvs.iter().filter_map(|found| found.entry(keys_only)).collect();
@@ -194,7 +194,7 @@ impl Etcd<'_> {
                 return Ok(RangeReply { revision: request.revision.0, entries, more: page.more });
             };
             request.span.key = next;
-            page = self.call("kv/range", &request).await?;
+            page = self.gateway.page(&request, self.terms).await?;
         }
     }
 
@@ -239,7 +239,7 @@ impl Etcd<'_> {
             StreamMessage::Result(messages::LeaseReply { ttl: Int(0), .. }) => Err(no_lease(lease)),
             StreamMessage::Result(renewed) => Ok(LeaseReply { lease, ttl_ms: renewed.ttl.0 * 1_000 }),
             StreamMessage::Error(error) => {
-                Err(gateway::error_from(&error).unwrap_or_else(|| RpcError::internal(error.to_string())))
+                Err(gateway::replies::error_from(&error).unwrap_or_else(|| RpcError::internal(error.to_string())))
             }
         }
     }

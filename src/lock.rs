@@ -17,6 +17,7 @@ mod attempt;
 mod guard;
 mod lease;
 mod leased;
+mod list;
 mod waiter;
 
 use std::fmt;
@@ -30,6 +31,7 @@ use self::attempt::{Attempt, HELD_MARKER, RETRY_PAUSE, Step};
 pub use self::guard::LockGuard;
 pub use self::lease::Lease;
 pub use self::leased::LeasedLock;
+pub use self::list::{LockInfo, list_locks};
 use crate::rules;
 use crate::store::KEY_BYTES_MAX;
 

@@ -43,6 +43,8 @@ pub mod fetch;
 pub mod http;
 #[doc(hidden)]
 pub mod output;
+#[doc(hidden)]
+pub mod quantities;
 mod schema;
 
 use std::fmt::Display;

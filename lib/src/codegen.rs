@@ -3,6 +3,7 @@
 mod bounds;
 mod in_place;
 mod respond;
+mod screen;
 mod status;
 mod streams;
 
@@ -16,6 +17,7 @@ pub use traitwire_schema::{
 };
 
 pub use crate::dispatch::{to_wire, unknown_method};
+pub use crate::json::decode::UnknownFields;
 pub use crate::json::text;
 pub use crate::layer::wrapped::WrappedLayers;
 pub use bounds::{

@@ -101,6 +101,7 @@
 #![cfg_attr(not(all(feature = "client", feature = "server")), allow(dead_code, unused_imports))]
 
 mod backoff;
+mod base64_bytes;
 mod call;
 #[cfg(feature = "cli")]
 pub mod cli;
@@ -143,6 +144,7 @@ pub use async_trait::async_trait;
 #[cfg(feature = "server")]
 pub use axum::extract::ConnectInfo;
 pub use backoff::Backoff;
+pub use base64_bytes::Base64;
 pub use bytes::Bytes;
 pub use call::{CLIENT_ID, Call, CallContext, PEER, TIMEOUT_MS, TRACEPARENT};
 pub use client::{KVError, KvClient, Version};

@@ -74,7 +74,8 @@ pub(crate) fn brief(text: impl fmt::Display) -> String {
 
 /// Whether a terminal shows the character as itself. Besides control characters, this excludes line and paragraph
 /// separators and the characters that change the direction of text (Unicode Standard Annex 9, section 2).
-fn is_plain(letter: char) -> bool {
+#[doc(hidden)]
+pub fn is_plain(letter: char) -> bool {
     !letter.is_control()
         && !matches!(letter, '\u{2028}' | '\u{2029}' | '\u{200e}' | '\u{200f}' | '\u{061c}')
         && !matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

@@ -17,6 +17,8 @@ pub(crate) mod receive;
 #[cfg(feature = "client")]
 mod renewing;
 #[cfg(feature = "client")]
+mod several;
+#[cfg(feature = "client")]
 mod table;
 #[cfg(feature = "client")]
 mod websocket;
@@ -34,5 +36,7 @@ pub(crate) use interface::with_timer;
 pub use renewing::HttpClientSource;
 #[cfg(all(feature = "client", feature = "tls"))]
 pub(crate) use renewing::ServerCheck;
+#[cfg(feature = "client")]
+pub(crate) use several::Several;
 #[cfg(feature = "client")]
 pub(crate) use websocket::WebSocketTransport;

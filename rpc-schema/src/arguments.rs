@@ -1,9 +1,11 @@
 //! The fields of a method's arguments.
 
 use schemars::generate::SchemaSettings;
+use serde_json::Value;
 
-use crate::schema::{Definitions, Schema, Type};
-use crate::{MethodDescriptor, Parameters};
+use crate::check::check_definition;
+use crate::schema::{Definitions, ROOT, Schema, Type};
+use crate::{MethodDescriptor, Parameters, ViolationKind};
 
 /// The names of the fields of a method's message, in the order of declaration. `None` if the message is not an object
 /// with named fields but, for example, an enum, a map or a number; a call by position gives such a message as its only
@@ -16,11 +18,41 @@ pub fn argument_fields(method: &MethodDescriptor) -> Option<Vec<String>> {
     if let Parameters::Fields(names) = method.parameters {
         return Some(names.iter().map(ToString::to_string).collect());
     }
-    let mut generator = SchemaSettings::draft2020_12().for_deserialize().into_generator();
-    let schema = Schema::parse((method.arguments)(&mut generator).as_value());
-    let definitions = generator.take_definitions(false);
-    let definitions = definitions.iter().map(|(name, schema)| (name.clone(), Schema::parse(schema))).collect();
-    Some(Fields::new(&schema, &definitions)?.names())
+    let ArgumentRules(definitions) = ArgumentRules::new(method);
+    Some(Fields::new(&definitions[ROOT], &definitions)?.names())
+}
+
+/// The schema of a method's arguments, as a server needs it to check them.
+#[derive(Debug)]
+pub struct ArgumentRules(Definitions);
+
+impl ArgumentRules {
+    /// Derives the schema.
+    pub fn new(method: &MethodDescriptor) -> Self {
+        let mut generator = SchemaSettings::draft2020_12().for_deserialize().into_generator();
+        let schema = Schema::parse((method.arguments)(&mut generator).as_value());
+        let definitions = generator.take_definitions(false);
+        let definitions = definitions.iter().map(|(name, schema)| (name.clone(), Schema::parse(schema)));
+        Self(definitions.chain([(ROOT.to_owned(), schema)]).collect())
+    }
+
+    /// The first rule that the arguments break.
+    pub fn violation(&self, arguments: &Value) -> Option<String> {
+        match check_definition(ROOT, &self.0, arguments) {
+            Ok(found) => found.iter().find(|it| it.kind == ViolationKind::Invalid).map(ToString::to_string),
+            Err(_) => Some("they are too large or too deep to be checked".to_owned()),
+        }
+    }
+
+    /// Whether the field `list` is a list of objects with the field `name`.
+    pub fn items_have(&self, list: &str, name: &str) -> bool {
+        let items = self.field(&self.0[ROOT], list).and_then(|list| list.array.items.as_deref());
+        items.is_some_and(|items| self.field(items, name).is_some())
+    }
+
+    fn field<'a>(&'a self, object: &'a Schema, name: &str) -> Option<&'a Schema> {
+        object.parts(&self.0).into_iter().find_map(|part| part.object.property(name))
+    }
 }
 
 /// The named fields of a message that is an object.

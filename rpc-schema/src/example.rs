@@ -17,7 +17,8 @@ const ERROR_FIELDS: [&str; 3] = ["err", "error", "refusal"];
 /// The schema's own proposals come first: `const`, the first of `examples`, a `default` other than null, the first of
 /// `enum`. Otherwise the value is made from types, bounds, lengths and formats.
 ///
-/// - Optional fields are shown, except where a type contains itself or the nesting is deep.
+/// - Optional fields are shown, except where a type contains itself or the nesting is deep, or their
+///   example is null.
 /// - A field for errors, such as `err`, is null if it may be: the example of a reply is one that succeeds.
 /// - A schema that allows nothing, or everything, gives null.
 /// - A `pattern` is ignored. Give such a type an example of its own, `#[schemars(example = &"...")]`.
@@ -219,7 +220,8 @@ impl<'a> Examples<'a> {
     fn object(&mut self, schema: &Schema) -> Value {
         let mut object = Map::new();
         for (name, property) in &schema.object.properties {
-            let is_shown = schema.object.is_required(name) || !self.is_minimal();
+            let is_left_out = self.is_minimal() || property.examples.first().is_some_and(Value::is_null);
+            let is_shown = schema.object.is_required(name) || !is_left_out;
             if is_shown && is_error_field(name, property) {
                 object.insert(name.clone(), proposed(property).cloned().unwrap_or_default());
             } else if is_shown && self.has_value(property) {

@@ -61,7 +61,11 @@ mod schema;
 mod service_index;
 #[cfg(feature = "documents")]
 pub mod testing;
+#[doc(hidden)]
+pub mod text;
 
+#[doc(hidden)]
+pub use arguments::ArgumentRules;
 pub use arguments::argument_fields;
 #[cfg(feature = "documents")]
 pub use catalogue::{Catalogue, DocumentInfo, FieldNumbers, Message, Messages};
@@ -82,4 +86,6 @@ pub use error::{NameConflict, SchemaError};
 pub use example::example;
 pub use extensions::ServiceExtensions;
 pub use nearest::nearest;
+#[doc(hidden)]
+pub use nearest::resembles;
 pub use service_index::{assert_distinct_names, join_services};

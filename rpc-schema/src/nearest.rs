@@ -31,6 +31,19 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .map(|(_, candidate)| candidate)
 }
 
+/// Whether `name` is probably a misspelling of `known`: they are the same but for case, underscores and hyphens, begin
+/// with the same four letters, or are within two edits. For short names, of which too many are, one edit counts.
+pub fn resembles(name: &str, known: &str) -> bool {
+    const SHARED_LETTERS: usize = 4;
+    let letters = |name: &str| {
+        let letters = compared(name)?.into_iter().filter(|letter| !matches!(letter, '_' | '-'));
+        Some(letters.map(|letter| letter.to_ascii_lowercase()).collect::<Vec<_>>())
+    };
+    let (Some(name), Some(known)) = (letters(name), letters(known)) else { return false };
+    let edits_max = if name.len().min(known.len()) < SHARED_LETTERS { 1 } else { 2 };
+    name.get(..SHARED_LETTERS).is_some_and(|first| known.starts_with(first)) || distance(&name, &known) <= edits_max
+}
+
 /// The letters of a name, unless it is too long.
 fn compared(name: &str) -> Option<Vec<char>> {
     let letters: Vec<char> = name.chars().take(COMPARED_CHARS_MAX + 1).collect();
@@ -58,6 +71,18 @@ fn distance(from: &[char], to: &[char]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn misspellings_resemble_their_names_and_other_words_do_not() {
+        for (name, known) in
+            [("fense", "fence"), ("Fence", "fence"), ("keysOnly", "keys_only"), ("lease_id", "lease"), ("ned", "end")]
+        {
+            assert!(super::resembles(name, known), "{name}");
+        }
+        for (name, known) in [("id", "end"), ("trace", "fence"), ("ttl", "lease"), ("note", "after"), ("", "key")] {
+            assert!(!super::resembles(name, known), "{name}");
+        }
+    }
+
     use super::nearest;
 
     #[test]

@@ -86,14 +86,14 @@ pub fn assert_contract_is_kept(services: impl TryInto<Catalogue, Error: Display>
 #[track_caller]
 fn read_lock(path: &Path) -> ContractLock {
     let name = path.display();
-    let text = match fs::read(path) {
+    let text = match crate::text::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => {
             panic!("there is no lock {name}: create it with `{COMMAND} bless --lock {name}`")
         }
         Err(error) => panic!("cannot read {name}: {error}"),
     };
-    let document = serde_json::from_slice(&text).unwrap_or_else(|error| panic!("{name} is not JSON: {error}"));
+    let document = serde_json::from_str(&text).unwrap_or_else(|error| panic!("{name} is not JSON: {error}"));
     ContractLock::from_json(&document).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 

@@ -7,7 +7,7 @@ use clap::Args;
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use tokio::time::Instant;
-pub(super) use traitwire::cli::arguments::seconds;
+pub(super) use traitwire::cli::quantities::{List, ListOf, bytes, items, seconds, seconds_or_zero};
 use traitwire::{RpcClient, RpcClientBuilder};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::LEASED_NAME_BYTES_MAX;
@@ -36,14 +36,14 @@ pub(super) struct Endpoints {
     /// The URLs of one or more nodes, separated by commas. `kv`, `lease` and `lock` also work with etcd, at
     /// etcd://HOST:PORT or etcd://USER:PASSWORD@HOST:PORT.
     #[arg(
+        id = "urls",
         long = "endpoints",
         value_name = "URL,…",
-        value_delimiter = ',',
         env = "TRAITWIRE_ENDPOINTS",
         default_value = "http://127.0.0.1:7101",
-        value_parser = EndpointParser
+        value_parser = ListOf(EndpointParser)
     )]
-    urls: Vec<String>,
+    lists: Vec<List<String>>,
     #[command(flatten)]
     http: HttpClient,
     /// The cluster to which all calls belong, once it is known.
@@ -52,9 +52,13 @@ pub(super) struct Endpoints {
 }
 
 impl Endpoints {
+    fn urls(&self) -> impl Iterator<Item = &String> {
+        items(&self.lists)
+    }
+
     /// Refuses members of etcd for a command that needs nodes. Their URLs may contain a password, so none is shown.
     pub(super) fn refuse_etcd(&self) -> Result<(), Failure> {
-        if self.urls.iter().any(|url| url.starts_with(ETCD_SCHEME)) {
+        if self.urls().any(|url| url.starts_with(ETCD_SCHEME)) {
             return Err(Failure::usage("--endpoints: only `kv`, `lease` and `lock` work with etcd: use `etcdctl`"));
         }
         Ok(())
@@ -64,11 +68,11 @@ impl Endpoints {
     /// calls.
     pub(super) async fn in_one_cluster(&self) -> Result<Self, Failure> {
         self.refuse_etcd()?;
-        if self.urls.len() == 1 {
+        if self.urls().count() == 1 {
             return Ok(self.clone());
         }
         let http = self.http.clone();
-        let nodes = ClusterTransport::connecting(self.urls.iter().cloned(), move |url| http.client(url).build());
+        let nodes = ClusterTransport::connecting(self.urls().cloned(), move |url| http.client(url).build());
         let cluster_id = nodes.cluster_id().await.map_err(|error| Failure::rpc(&error))?;
         Ok(Self { cluster_id, ..self.clone() })
     }
@@ -77,7 +81,7 @@ impl Endpoints {
     pub(super) fn clients(&self, deadline: Option<Instant>) -> impl Iterator<Item = (String, RpcClient)> {
         // The id tells a proxy which calls belong to one command.
         let id = std::process::id() as usize;
-        self.urls.iter().map(move |url| {
+        self.urls().map(move |url| {
             let left = deadline.map_or(UNBOUNDED, |deadline| deadline.saturating_duration_since(Instant::now()));
             (url.clone(), self.client(url).client_id(id).timeout(left).build())
         })
@@ -85,13 +89,13 @@ impl Endpoints {
 
     /// Returns a client of the store that these nodes serve.
     pub(super) fn kv(&self) -> ClusterKvClient {
-        if self.urls.iter().any(|url| url.starts_with(ETCD_SCHEME)) {
+        if self.urls().any(|url| url.starts_with(ETCD_SCHEME)) {
             let http = self.http.certified();
-            return ClusterKvClient::etcd_through(self.urls.iter().map(|url| etcd_url(url, http.is_some())), http);
+            return ClusterKvClient::etcd_through(self.urls().map(|url| etcd_url(url, http.is_some())), http);
         }
         let (id, http) = (std::process::id() as usize, self.http.clone());
         let connect = move |url: &str| http.apply(ClusterTransport::node_client(url)).client_id(id).build();
-        ClusterKvClient::connecting(self.urls.iter().cloned(), connect)
+        ClusterKvClient::connecting(self.urls().cloned(), connect)
     }
 
     /// The HTTP client that fetches documents.

@@ -1,5 +1,6 @@
 //! `traitwire call METHOD [JSON]`: calls any method of a running server. Checks the arguments first.
 
+use std::cell::Cell;
 use std::io::Read;
 use std::time::Duration;
 
@@ -7,8 +8,8 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 use traitwire::stream::{RpcStream, StreamExt};
-use traitwire::{Code, Executed, RpcError};
-use traitwire_schema::{check, nearest};
+use traitwire::{Code, Executed, Idempotency, RpcError};
+use traitwire_schema::{check, nearest, text};
 
 use super::arguments::{Endpoints, seconds};
 use super::failure::Failure;
@@ -33,7 +34,7 @@ const STANDARD_INPUT: &str = "-";
 /// The nodes of --endpoints are tried one after the other until one can be reached.
 ///
 /// Exit codes: 0 the reply is on standard output; 1 the call failed; 2 the call was not sent because the method does
-/// not exist, the arguments are invalid, or the usage is wrong.
+/// not exist, the arguments are invalid, or the usage is wrong; 5 the call may or may not have changed something.
 #[derive(clap::Args)]
 pub(super) struct Call {
     /// The name of the method on the wire, such as `get`.
@@ -54,7 +55,7 @@ pub(super) struct Call {
 /// What a server says about a call.
 enum Checked {
     /// It may be sent.
-    Good { is_stream: bool },
+    Good(Kind),
     /// The server does not answer.
     Unreachable(String),
 }
@@ -62,7 +63,14 @@ enum Checked {
 /// What a server publishes about a method.
 struct Published {
     arguments: Result<Value, NoDocument>,
+    kind: Kind,
+}
+
+/// The kind of a method, as far as it is known.
+#[derive(Clone, Copy, Default)]
+struct Kind {
     is_stream: bool,
+    is_read_only: bool,
 }
 
 enum Reply {
@@ -75,9 +83,12 @@ impl Call {
         let arguments = self.arguments()?;
         // A deadline that is too far away to be represented counts as no deadline.
         let deadline = Instant::now().checked_add(self.timeout);
-        let called = self.call(&arguments, deadline);
+        let may_change = Cell::new(false);
+        let called = self.call(&arguments, deadline, &may_change);
         let reply = match deadline {
-            Some(deadline) => tokio::time::timeout_at(deadline, called).await.unwrap_or_else(|_| Err(self.late())),
+            Some(deadline) => {
+                tokio::time::timeout_at(deadline, called).await.unwrap_or_else(|_| Err(self.late(may_change.get())))
+            }
             None => called.await,
         };
         match reply? {
@@ -92,21 +103,29 @@ impl Call {
     }
 
     /// The failure of a call whose time is over.
-    fn late(&self) -> Failure {
+    fn late(&self, may_change: bool) -> Failure {
         let error = RpcError::deadline_exceeded(format!("no reply within {:?}", self.timeout));
-        Failure::rpc(&error)
+        if may_change { Failure::write(&error) } else { Failure::rpc(&error.not_executed()) }
     }
 
-    async fn call(&self, arguments: &RawValue, deadline: Option<Instant>) -> Result<Reply, Failure> {
+    /// `may_change` is set while a call is under way that may change something.
+    async fn call(
+        &self,
+        arguments: &RawValue,
+        deadline: Option<Instant>,
+        may_change: &Cell<bool>,
+    ) -> Result<Reply, Failure> {
         let mut reasons = Vec::new();
         for (url, client) in self.endpoints.in_one_cluster().await?.clients(deadline) {
-            let is_stream = match self.check(&url, arguments).await? {
-                Checked::Good { is_stream } => is_stream,
+            may_change.set(false);
+            let Kind { is_stream, is_read_only } = match self.check(&url, arguments).await? {
+                Checked::Good(kind) => kind,
                 Checked::Unreachable(why) => {
                     reasons.push(why);
                     continue;
                 }
             };
+            may_change.set(!is_read_only);
             let replied = if is_stream {
                 client.stream(&self.method, arguments).await.map(Reply::Stream)
             } else {
@@ -118,7 +137,8 @@ impl Call {
                 Err(error) if error.code() == Code::Unavailable && error.executed() == Executed::No => {
                     reasons.push(error.to_string());
                 }
-                Err(error) => return Err(Failure::rpc(&error)),
+                Err(error) if is_read_only => return Err(Failure::rpc(&error)),
+                Err(error) => return Err(Failure::write(&error)),
             }
         }
         Err(Failure::new(reasons.join("\n")).with("code", Code::Unavailable.as_str()))
@@ -126,30 +146,29 @@ impl Call {
 
     /// The arguments as text: parsing and printing them could change numbers between the check and the call.
     fn arguments(&self) -> Result<Box<RawValue>, Failure> {
-        let mut input = String::new();
+        let mut input = Vec::new();
         let json = if self.json == STANDARD_INPUT {
-            let read = std::io::stdin().read_to_string(&mut input);
-            read.map_err(|error| not_sent(format!("cannot read the arguments: {error}")))?;
-            &input
+            let read = std::io::stdin().read_to_end(&mut input).and_then(|_| text::decode(&input));
+            read.map_err(|error| not_sent(format!("cannot read the arguments: {error}")))?
         } else {
-            &self.json
+            self.json.as_str().into()
         };
-        serde_json::from_str(json).map_err(|error| not_sent(format!("the arguments are not JSON: {error}")))
+        serde_json::from_str(&json).map_err(|error| not_sent(format!("the arguments are not JSON: {error}")))
     }
 
     /// Checks the call against the schemas of the server at `url`.
     async fn check(&self, url: &str, arguments: &RawValue) -> Result<Checked, Failure> {
         let published = self.published(url.trim_end_matches('/')).await;
         if self.no_check {
-            return Ok(Checked::Good { is_stream: published.is_ok_and(|method| method.is_stream) });
+            return Ok(Checked::Good(published.map(|method| method.kind).unwrap_or_default()));
         }
-        let Published { arguments: document, is_stream } = published?;
+        let Published { arguments: document, kind } = published?;
         let document = match document {
             Ok(document) => document,
             Err(NoDocument::NoAnswer(why)) => return Ok(Checked::Unreachable(why)),
             Err(NoDocument::Other(why)) => {
                 note(format_args!("traitwire: the arguments are not checked: {why}"));
-                return Ok(Checked::Good { is_stream });
+                return Ok(Checked::Good(kind));
             }
         };
         let value: Value = serde_json::from_str(arguments.get())
@@ -163,12 +182,12 @@ impl Call {
             }
             Err(why) => note(format_args!("traitwire: the arguments are not checked: {why}")),
         }
-        Ok(Checked::Good { is_stream })
+        Ok(Checked::Good(kind))
     }
 
     /// What the server publishes about the method. Fails if the method does not exist.
     async fn published(&self, url: &str) -> Result<Published, Failure> {
-        let nothing = |why| Ok(Published { arguments: Err(why), is_stream: false });
+        let nothing = |why| Ok(Published { arguments: Err(why), kind: Kind::default() });
         let document_time = DOCUMENT_TIME_MIN.max(self.timeout / 3);
         let index = match fetch(self.endpoints.http(), &format!("{url}/_schema"), document_time).await {
             Ok(index) => index,
@@ -191,7 +210,8 @@ impl Call {
             Some(href) if !self.no_check => fetch(self.endpoints.http(), &format!("{url}/{href}"), document_time).await,
             _ => Err(NoDocument::Other(format!("{url} publishes no schema of `{}`", self.method))),
         };
-        Ok(Published { arguments, is_stream: method["stream"].is_object() })
+        let is_read_only = method["idempotency"] == Idempotency::ReadOnly.as_str();
+        Ok(Published { arguments, kind: Kind { is_stream: method["stream"].is_object(), is_read_only } })
     }
 
     fn unknown_method(&self, url: &str, methods: &[Value]) -> String {

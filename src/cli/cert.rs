@@ -17,7 +17,7 @@ use serde_json::json;
 use traitwire_kv::kv_raft::raft::Caller;
 
 use self::authority::Authority;
-use super::arguments::DEFAULT_CLUSTER;
+use super::arguments::{DEFAULT_CLUSTER, List, ListOf, items};
 use super::failure::Failure;
 use super::files::{cannot_write, replace};
 use super::output::print_line;
@@ -29,6 +29,9 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long an authority is valid by default, and everything that it signs.
 pub(super) const AUTHORITY_DAYS: u32 = 3_650;
 pub(super) const DAYS: u32 = 365;
+
+/// The name of an authority is this, followed by that of its cluster.
+const AUTHORITY_PREFIX: &str = "traitwire cluster ";
 
 /// The longest name of a client, in bytes.
 const NAME_BYTES_MAX: usize = 64;
@@ -74,8 +77,8 @@ pub(super) struct Node {
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     id: u64,
     /// The host names and IP addresses at which the node is called, as they are in its URLs.
-    #[arg(long, value_name = "HOST,…", required = true, value_delimiter = ',', value_parser = host)]
-    host: Vec<String>,
+    #[arg(long, value_name = "HOST,…", required = true, value_parser = ListOf(host))]
+    host: Vec<List<String>>,
     #[command(flatten)]
     common: Common,
     /// How long the certificate is valid.
@@ -124,28 +127,38 @@ struct Common {
     /// The folder with the authority, and for new files.
     #[arg(long, value_name = "DIR", default_value = "./traitwire-certs")]
     dir: PathBuf,
-    /// The name of the cluster: letters, digits, `.`, `_` and `-`. Its nodes take it from their certificates.
-    #[arg(long, default_value = DEFAULT_CLUSTER, value_parser = name)]
-    cluster: String,
+    /// The name of the cluster: letters, digits, `.`, `_` and `-`. Its nodes take it from their certificates. The
+    /// default is the cluster of the authority, or `traitwire`.
+    #[arg(long, value_parser = name)]
+    cluster: Option<String>,
     /// Print the paths of the files as a JSON object.
     #[arg(long)]
     json: bool,
+}
+
+impl Common {
+    /// The cluster for which a certificate is meant.
+    fn cluster(&self) -> Result<String, Failure> {
+        let of_authority = Authority::read(&self.dir)?.cluster;
+        Ok(self.cluster.clone().or(of_authority).unwrap_or_else(|| DEFAULT_CLUSTER.to_owned()))
+    }
 }
 
 impl Cert {
     pub(super) fn run(self) -> Result<u8, Failure> {
         let (common, files) = match self {
             Self::Ca(Ca { common, days }) => {
-                let files = create_authority(&common.dir, &common.cluster, days)?;
+                let files = create_authority(&common.dir, common.cluster.as_deref().unwrap_or(DEFAULT_CLUSTER), days)?;
                 (common, files)
             }
             Self::Node(Node { id, host, common, days }) => {
-                let files = create(&common.dir, &common.cluster, &Caller::Node(id), &host, days)?;
+                let hosts: Vec<_> = items(&host).cloned().collect();
+                let files = create(&common.dir, &common.cluster()?, &Caller::Node(id), &hosts, days)?;
                 (common, files)
             }
             Self::Client(Client { name, admin, common, days }) => {
                 let caller = if admin { Caller::Admin(name) } else { Caller::Client(name) };
-                let files = create(&common.dir, &common.cluster, &caller, &[], days)?;
+                let files = create(&common.dir, &common.cluster()?, &caller, &[], days)?;
                 (common, files)
             }
             Self::Revoke(Revoke { certificate, common }) => {
@@ -205,7 +218,7 @@ pub(super) fn create_authority(folder: &Path, cluster: &str, days: u32) -> Resul
         }
     }
     DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| cannot_write(folder, &error))?;
-    let mut params = params(format!("traitwire cluster {cluster}"), days);
+    let mut params = params(format!("{AUTHORITY_PREFIX}{cluster}"), days);
     // A list of revoked certificates applies to all authorities with the name of its issuer. If a successor had the
     // same name, all its certificates would be refused, because it has not signed the list.
     params.distinguished_name.push(DnType::OrganizationalUnitName, format!("{:016x}", fastrand::u64(..)));
@@ -225,7 +238,7 @@ pub(super) fn create(
     hosts: &[String],
     days: u32,
 ) -> Result<Files, Failure> {
-    let issuer = Authority::read(folder)?.issuer;
+    let authority = Authority::read(folder)?;
     let mut params = params(caller.to_string(), days);
     let uri = caller.uri(cluster).try_into().map_err(Failure::new)?;
     params.subject_alt_names.push(SanType::URI(uri));
@@ -242,7 +255,8 @@ pub(super) fn create(
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
     }
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(Failure::new)?;
-    let certificate = params.signed_by(&key, &issuer).map_err(Failure::new)?;
+    let certificate = params.signed_by(&key, &authority.issuer).map_err(Failure::new)?;
+    authority.check_issued(certificate.der())?;
     let files = Files::for_caller(folder, caller);
     write(&files, &certificate.pem(), &key)?;
     Ok(files)

@@ -54,7 +54,7 @@ impl Credentials {
 
     /// How to use the node at `url`. The text may end up in a log, so it names only the file of the token.
     pub(super) fn instructions(&self, url: &str) -> String {
-        let token = quoted(&self.folder.join(ADMIN_TOKEN));
+        let token = quoted(self.folder.join(ADMIN_TOKEN));
         [
             "Every call needs a certificate or a token. In a shell with the exports, you are an admin:",
             "  traitwire kv put colour blue",
@@ -73,9 +73,9 @@ impl Credentials {
     }
 }
 
-/// Quotes a path as a single shell word.
-fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
+/// Quotes a path or a name as a single shell word.
+pub(super) fn quoted(word: impl AsRef<Path>) -> String {
+    let text = word.as_ref().display().to_string();
     let is_plain = |character: char| character.is_ascii_alphanumeric() || "/._-".contains(character);
     if text.chars().all(is_plain) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

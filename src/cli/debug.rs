@@ -7,7 +7,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 
 use traitwire::log::Excerpt;
-use traitwire_kv::kv_raft::raft::storage::wal::{Inspection, Line, Verdict, inspect};
+use traitwire_kv::kv_raft::raft::storage::wal::{Inspection, Line, Verdict, inspect_to_last_entry};
 use traitwire_kv::kv_raft::raft::storage::{IdentityFile, NodeIdentity, RealDisk, StorageError};
 
 use super::failure::Failure;
@@ -22,7 +22,7 @@ use super::output::write_failure;
 pub(super) enum Debug {
     /// Print the log of a node, and what the node would do about damage when it starts.
     ///
-    /// Prints the identity of the node, one line per record, and a verdict. Changes nothing, and also works while the
+    /// Prints the identity of the node, one line per record, the last entry and a verdict. Changes nothing, and also works while the
     /// node is running; the end of the log may look damaged then.
     ///
     /// Exit codes: 0 the node would start; 1 it would not, or its log cannot be read; 2 wrong usage.
@@ -54,13 +54,13 @@ impl Debug {
             written =
                 if json { writeln!(out, "{}", identity_json(identity)) } else { print_identity(&mut out, identity) };
         }
-        let inspected = inspect(&disk, &mut |line| {
+        let inspected = inspect_to_last_entry(&disk, &mut |line| {
             lines += 1;
             if written.is_ok() {
                 written = if json { writeln!(out, "{}", line_json(&line)) } else { print_line(&mut out, &line) };
             }
         });
-        let mut inspection = inspected.map_err(Failure::new)?;
+        let (mut inspection, last) = inspected.map_err(Failure::new)?;
         if let Err(error) = identity {
             inspection.verdict = Verdict::Refused(error);
         }
@@ -69,7 +69,11 @@ impl Debug {
         }
         let written = written
             .and_then(|()| {
-                if json { writeln!(out, "{}", verdict_json(&inspection)) } else { print_verdict(&mut out, &inspection) }
+                if json {
+                    writeln!(out, "{}", verdict_json(&inspection, last))
+                } else {
+                    print_verdict(&mut out, &inspection, last)
+                }
             })
             .and_then(|()| out.flush());
         written.map_err(|error| write_failure(&error))?;
@@ -109,7 +113,10 @@ fn line_json(line: &Line) -> serde_json::Value {
     })
 }
 
-fn print_verdict(out: &mut dyn Write, inspection: &Inspection) -> io::Result<()> {
+fn print_verdict(out: &mut dyn Write, inspection: &Inspection, last: Option<(u64, u64)>) -> io::Result<()> {
+    if let Some((index, term)) = last {
+        writeln!(out, "last entry: term {term}, index {index}")?;
+    }
     match &inspection.verdict {
         Verdict::Sound => writeln!(out, "intact: the node would start with the whole log")?,
         Verdict::Cut { segment, offset, bytes } => writeln!(
@@ -125,7 +132,7 @@ fn print_verdict(out: &mut dyn Write, inspection: &Inspection) -> io::Result<()>
     Ok(())
 }
 
-fn verdict_json(inspection: &Inspection) -> serde_json::Value {
+fn verdict_json(inspection: &Inspection, last: Option<(u64, u64)>) -> serde_json::Value {
     let mut verdict = match &inspection.verdict {
         Verdict::Sound => serde_json::json!({"verdict": "sound"}),
         Verdict::Cut { segment, offset, bytes } => {
@@ -136,6 +143,9 @@ fn verdict_json(inspection: &Inspection) -> serde_json::Value {
     if let Verdict::Refused(StorageError::Damaged { path, offset, .. }) = &inspection.verdict {
         verdict["file"] = path.display().to_string().into();
         verdict["offset"] = (*offset).into();
+    }
+    if let Some((index, term)) = last {
+        (verdict["last_index"], verdict["last_term"]) = (index.into(), term.into());
     }
     verdict["unproven"] = inspection.needs_sentinel.into();
     verdict

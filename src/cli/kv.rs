@@ -1,12 +1,16 @@
 //! `traitwire kv`: reads, writes, lists and watches keys.
 
+mod delete;
+mod export;
+mod import;
 mod keys;
 mod lease;
 mod list;
+mod put;
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
@@ -16,11 +20,15 @@ use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_raft::raft::COMMAND_BYTES_MAX;
 use traitwire_kv::services::kv::Fence;
 
-use self::keys::{Delete, Transaction, Watch, changed_since, failed};
+use self::delete::Delete;
+use self::export::Export;
+use self::import::Import;
+use self::keys::{Transaction, Watch, failed};
 pub(super) use self::lease::Lease;
 use self::list::List;
+use self::put::Put;
 use super::arguments::{Endpoints, key, seconds};
-use super::failure::{Failure, USAGE};
+use super::failure::{Failure, MAYBE, USAGE};
 use super::output::{note, print_line, print_text};
 
 /// Stands for standard input in place of a value.
@@ -33,13 +41,13 @@ const TEXT_BYTES_MAX: usize = COMMAND_BYTES_MAX - 128;
 /// Keys and values are UTF-8 text. The nodes of --endpoints need not include the leader.
 ///
 /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 the key does not exist; 4 the key has another version; 5 the
-/// put may or may not have been applied. With --json, a failure is an object `{"error":{"code","message"}}` on standard
+/// change may or may not have been applied. With --json, a failure is an object `{"error":{"code","message"}}` on standard
 /// output.
 #[derive(clap::Subcommand)]
 pub(super) enum Kv {
     /// Print the value of a key.
     ///
-    /// The value goes to standard output exactly as it is stored; a line break is added only on a terminal. The version
+    /// The value goes to standard output exactly as it is stored; only on a terminal, control characters are escaped and a line break is added. The version
     /// goes to standard error.
     ///
     /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 the key does not exist. With --json, the output is
@@ -74,36 +82,8 @@ pub(super) enum Kv {
     Delete(Delete),
     Watch(Watch),
     Txn(Transaction),
-}
-
-#[derive(clap::Args)]
-pub(super) struct Put {
-    /// The key.
-    #[arg(value_parser = key)]
-    key: Option<String>,
-    /// The new value, or `-` to read it from standard input.
-    value: Option<String>,
-    /// Read the new value from a file.
-    #[arg(long, value_name = "FILE")]
-    file: Option<PathBuf>,
-    /// The current version of the key; 0 to create it.
-    #[arg(long, default_value_t = 0)]
-    version: u64,
-    /// The revision of its last put, in place of --version. That never fits a key that was deleted and created again.
-    /// The output is the new revision, and the exit code is 4 if the key has changed.
-    #[arg(long, conflicts_with = "version")]
-    revision: Option<u64>,
-    /// The lease with which the key disappears, from `traitwire lease grant`.
-    #[arg(long)]
-    lease: Option<u64>,
-    /// Change the key only while this lock is held with this token, such as backup=$TRAITWIRE_LOCK_TOKEN.
-    #[arg(long, value_name = "LOCK=TOKEN", value_parser = lock_and_token)]
-    fence: Option<Fence>,
-    #[command(flatten)]
-    options: Options,
-    /// The new value, or the key and the new value, taken literally.
-    #[arg(last = true, num_args = 0..=2, hide = true)]
-    literal: Vec<String>,
+    Export(Export),
+    Import(Import),
 }
 
 #[derive(clap::Args)]
@@ -134,6 +114,8 @@ impl Kv {
             Self::Delete(delete) => return delete.run().await,
             Self::Watch(watch) => return watch.run().await,
             Self::Txn(txn) => return txn.run().await,
+            Self::Export(export) => return export.run().await,
+            Self::Import(import) => return import.run().await,
         }
         Ok(0)
     }
@@ -152,60 +134,14 @@ async fn get(key: &str, with_revision: bool, options: &Options) -> Result<(), Fa
         revision.iter().for_each(|revision| line["revision"] = json!(revision));
         return print_line(line);
     }
-    let line_break = if io::stdout().is_terminal() { "\n" } else { "" };
-    print_text(format_args!("{value}{line_break}"))?;
+    if io::stdout().is_terminal() {
+        print_line(value)?
+    } else {
+        print_text(value)?
+    }
     let revision = revision.map_or_else(String::new, |revision| format!(", revision {revision}"));
     note(format_args!("version {version}{revision}"));
     Ok(())
-}
-
-impl Put {
-    async fn run(self) -> Result<(), Failure> {
-        let Self { version, ref options, .. } = self;
-        let (key, value) = self.key_and_value()?;
-        let kv = if self.revision.is_some() { options.kv() } else { options.endpoints.kv() };
-        let kv = self.lease.map_or(kv.clone(), |lease| kv.with_lease(lease));
-        let kv = self.fence.clone().map_or(kv.clone(), |fence| kv.with_fence(fence));
-        let (name, number) = if let Some(revision) = self.revision {
-            let written = kv.put_if_revision(&key, &value, revision).await.map_err(failed)?;
-            ("revision", written.ok_or_else(|| changed_since(revision))?)
-        } else {
-            kv.try_put(&key, &value, version, options.timeout).await.map_err(failure)?;
-            ("version", version + 1)
-        };
-        if options.json {
-            print_line(json!({ name: number }))?;
-        } else {
-            note(format_args!("{name} {number}"));
-        }
-        Ok(())
-    }
-
-    fn key_and_value(&self) -> Result<(String, String), Failure> {
-        let mut literal = self.literal.iter();
-        let key = match &self.key {
-            Some(key) => key.clone(),
-            None => {
-                let text = literal.next().ok_or_else(|| Failure::usage("the key is missing"))?;
-                key(text).map_err(Failure::usage)?
-            }
-        };
-        let literal: Vec<_> = literal.collect();
-        let value = match (&self.value, &self.file, literal.as_slice()) {
-            (Some(value), None, []) if value == STANDARD_INPUT => read_text("standard input", io::stdin().lock())?,
-            (None, Some(path), []) => read_file(path)?,
-            (Some(value), None, []) => value.clone(),
-            (None, None, [value]) => (*value).clone(),
-            (None, None, []) => {
-                return Err(Failure::usage("the value is missing: use VALUE, `-` or --file"));
-            }
-            _ => {
-                return Err(Failure::usage("there are several values: use only one of VALUE, `-` and --file"));
-            }
-        };
-        check_size(&key, &value)?;
-        Ok((key, value))
-    }
 }
 
 /// The failure of a call of the store, with the exit codes of `kv`.
@@ -213,7 +149,7 @@ pub(super) fn failure(error: CallError) -> Failure {
     let (code, name) = match &error {
         CallError::Kv(KVError::NoKey) => (3, "no_key"),
         CallError::Kv(KVError::Version) | CallError::OtherVersion { .. } => (4, "version"),
-        CallError::Kv(KVError::Maybe) => (5, "maybe"),
+        CallError::Kv(KVError::Maybe) => (MAYBE, "maybe"),
         CallError::Rpc(error) if error.code() == Code::InvalidArgument => {
             return Failure::rpc(error).with_exit_code(USAGE);
         }
@@ -233,24 +169,21 @@ fn lock_and_token(text: &str) -> Result<Fence, String> {
     Ok(Fence { lock: key(lock)?, token })
 }
 
-fn read_file(path: &Path) -> Result<String, Failure> {
+fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
     let name = path.display().to_string();
     let file = File::open(path).map_err(|error| Failure::new(format!("cannot read {name}: {error}")))?;
-    read_text(&name, file)
+    read_bounded(&name, file)
 }
 
-/// Reads a text, but not more than a server accepts.
-fn read_text(name: &str, from: impl Read) -> Result<String, Failure> {
+/// Reads no more than a server accepts.
+fn read_bounded(name: &str, from: impl Read) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     let read = from.take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
     read.map_err(|error| Failure::new(format!("cannot read {name}: {error}")))?;
     if bytes.len() > TEXT_BYTES_MAX {
         return Err(Failure::usage(format!("{name} has more than {TEXT_BYTES_MAX} bytes, the limit for a call")));
     }
-    String::from_utf8(bytes).map_err(|error| {
-        let offset = error.utf8_error().valid_up_to();
-        Failure::usage(format!("{name} is not UTF-8 at byte {offset}: encode binary data, for example as base64"))
-    })
+    Ok(bytes)
 }
 
 /// Checks that key and value fit into a call. Control characters count as their escape sequences in JSON.

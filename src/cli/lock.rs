@@ -1,21 +1,25 @@
 //! `traitwire lock NAME -- COMMAND…`: runs a command while holding a lock.
 
 mod command;
+mod list;
 mod signals;
+mod terminal;
 
 use std::ffi::OsString;
 use std::time::Duration;
 
+use signal_hook::consts::SIGTSTP;
 use tokio::time::{Instant, timeout, timeout_at};
 use traitwire::log::Excerpt;
 use traitwire_kv::call::CallError;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::{Broken, LeasedLock, LockError, LockGuard, NotALock, Released};
 
-use self::command::{GRACE, OWN_FAILURE, Running, own_failure};
+use self::command::{Event, GRACE, OWN_FAILURE, Running, own_failure};
 use self::signals::Signals;
-use super::arguments::{Endpoints, lock_name, seconds};
-use super::failure::Failure;
+use self::terminal::from_background;
+use super::arguments::{Endpoints, lock_name, seconds, seconds_or_zero};
+use super::failure::{Failure, MAYBE};
 use super::output::note;
 
 /// The exit code if the lock was lost or could no longer be confirmed (`EX_TEMPFAIL` in sysexits.h).
@@ -31,7 +35,8 @@ const HASTY_RELEASE_TIME: Duration = Duration::from_secs(5);
 
 /// Run a command while holding a lock.
 ///
-/// Waits until the lock is free, runs the command, and releases the lock when the command has ended.
+/// Waits until the lock is free, runs the command, and releases the lock when all its processes have ended: those
+/// of its process group, which a process leaves with `setsid`.
 ///
 /// The lock is the key NAME of the store, which exists while somebody holds it. A key with a value of your own is
 /// refused, even if the value is empty.
@@ -47,17 +52,24 @@ const HASTY_RELEASE_TIME: Duration = Duration::from_secs(5);
 ///
 /// Signals: HUP, INT, QUIT and TERM are forwarded to the command. `lock` waits until the command has ended, releases
 /// the lock and exits with 128 + n for signal n. A signal during the wait for the lock ends the wait. USR1, USR2 and
-/// ALRM are only forwarded. HUP is ignored under nohup. The command runs in its own process group, unless `lock` runs
-/// in the foreground of a terminal.
+/// ALRM are only forwarded. HUP is ignored under nohup. Ctrl-Z suspends `lock` and the command, and the lock is not
+/// renewed meanwhile; the command continues only if it is still held.
 ///
 /// Exit codes: the code of the command, or 128 + n if signal n has ended the command or was sent to `lock`; 2 wrong
-/// usage; 75 the lock was lost or could not be confirmed; 125 `lock` itself failed; 126 the command cannot be executed;
+/// usage; 5 --break may or may not have freed the lock; 75 the lock was lost or could not be confirmed; 125 `lock` itself failed; 126 the command cannot be executed;
 /// 127 the command was not found.
 #[derive(clap::Args)]
 pub(super) struct LockCommand {
     /// The name of the lock: a key of 1 to 65,500 bytes.
-    #[arg(value_parser = lock_name)]
-    name: String,
+    #[arg(value_parser = lock_name, required_unless_present = "list")]
+    name: Option<String>,
+    /// List the locks whose names begin with NAME, or all. Each line has a name, the token and the lease of the holder,
+    /// and the leases of the waiters in their order.
+    #[arg(long, conflicts_with_all = ["break_it", "command"])]
+    list: bool,
+    /// With --list: print a JSON object for each lock.
+    #[arg(long, conflicts_with_all = ["break_it", "command"])]
+    json: bool,
     /// Free the lock without running a command. If somebody holds it, their command is stopped, but the next holder's
     /// command may start before that.
     #[arg(long = "break", conflicts_with = "command")]
@@ -72,12 +84,19 @@ pub(super) struct LockCommand {
     #[command(flatten)]
     endpoints: Endpoints,
     /// The command to run, and its arguments.
-    #[arg(last = true, required_unless_present = "break_it")]
+    #[arg(last = true, required_unless_present_any = ["break_it", "list"])]
     command: Vec<OsString>,
 }
 
 impl LockCommand {
+    fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or_default()
+    }
+
     pub(super) async fn run(self) -> Result<u8, Failure> {
+        if self.list {
+            return list::print(&self.endpoints.kv_within(REACH_TIME), self.name(), self.json).await;
+        }
         // This comes first, so that no signal ends this process while it may hold the lock.
         let mut signals = Signals::listen().map_err(|error| own_failure(format!("cannot receive signals: {error}")))?;
         let began = Instant::now();
@@ -86,7 +105,7 @@ impl LockCommand {
             reached = self.reach(&client) => reached?,
             signal = signals.ending() => return Ok(signals::exit_code(signal)),
         }
-        let lock = LeasedLock::new(client, self.name.as_str(), self.ttl);
+        let lock = LeasedLock::new(client, self.name(), self.ttl);
         if self.break_it {
             return self.break_it(&lock).await;
         }
@@ -94,7 +113,7 @@ impl LockCommand {
             Ok(guard) => guard,
             Err(signal) => return Ok(signals::exit_code(signal)),
         };
-        let running = match Running::start(&self.command, guard.token()) {
+        let running = match Running::start(&self.command, guard.token(), &signals) {
             Ok(running) => running,
             Err(failure) => {
                 self.release(guard, &mut signals, None, HASTY_RELEASE_TIME).await;
@@ -107,7 +126,7 @@ impl LockCommand {
     /// Checks that the store answers. Waiting for the lock may take long, and would hide that it does not.
     async fn reach(&self, client: &ClusterKvClient) -> Result<(), Failure> {
         let time = self.break_time().map_or(REACH_TIME, |time| time.min(REACH_TIME));
-        match client.try_get(&self.name, time).await {
+        match client.try_get(self.name(), time).await {
             Ok(_) | Err(CallError::Kv(_) | CallError::OtherVersion { .. }) => Ok(()),
             Err(CallError::Rpc(error)) => Err(own_failure(error)),
         }
@@ -129,7 +148,7 @@ impl LockCommand {
         let cancelled = async { signalled = Some(signals.ending().await) };
         let time = self.timeout.map_or(Duration::MAX, |time| time.saturating_sub(began.elapsed()));
         let acquired = lock.acquire_within_or_until(time, cancelled).await;
-        let name = Excerpt(&self.name);
+        let name = Excerpt(self.name());
         match (acquired, signalled) {
             (Ok(guard), _) => Ok(Ok(guard)),
             (Err(LockError::Unsettled), signal) => {
@@ -155,34 +174,24 @@ impl LockCommand {
     /// Waits until the command has ended, or stops it if the lock is lost. Then releases the lock.
     async fn hold(&self, guard: LockGuard, mut running: Running, signals: &mut Signals) -> Result<u8, Failure> {
         let mut signalled = None;
-        let ended = {
-            let mut lost = std::pin::pin!(lost(&guard));
-            loop {
-                tokio::select! {
-                    // Signals come first: one that has also reached the command may be the reason for its end.
-                    biased;
-                    signal = signals.next() => running.forward(signal, &mut signalled),
-                    ended = running.ended() => break Ok(ended),
-                    loss = &mut lost => break Err(loss),
-                }
-            }
-        };
-        let name = Excerpt(&self.name);
+        let ended = supervise(&guard, &mut running, signals, &mut signalled).await;
+        let name = Excerpt(self.name());
         let (code, time) = match ended {
             Ok(code) => (code, if signalled.is_some() { HASTY_RELEASE_TIME } else { UNCONFIRMED_MAX }),
             Err(loss) => {
-                note(format_args!("traitwire: {}: stopping the command", loss.text(&name)));
+                from_background(|| note(format_args!("traitwire: {}: stopping the command", loss.text(&name))));
                 running.stop(signals, &mut signalled).await;
                 if matches!(loss, Loss::Taken) {
+                    let _cleaned_up = timeout(HASTY_RELEASE_TIME, guard.release()).await;
                     return Ok(signalled.map_or(LOST, signals::exit_code));
                 }
-                (Ok(LOST), HASTY_RELEASE_TIME)
+                (LOST, HASTY_RELEASE_TIME)
             }
         };
         let released = self.release(guard, signals, signalled, time).await;
         match (released.signalled, released.is_certain) {
             (Some(signal), _) => Ok(signals::exit_code(signal)),
-            (None, true) => code,
+            (None, true) => Ok(code),
             (None, false) => Ok(LOST),
         }
     }
@@ -195,7 +204,7 @@ impl LockCommand {
         signalled: Option<i32>,
         time: Duration,
     ) -> Release {
-        let name = Excerpt(&self.name);
+        let name = Excerpt(self.name());
         let mut released = std::pin::pin!(timeout(time, guard.release()));
         let mut signalled_now = None;
         let outcome = tokio::select! {
@@ -219,7 +228,7 @@ impl LockCommand {
     }
 
     async fn break_it(&self, lock: &LeasedLock) -> Result<u8, Failure> {
-        let name = Excerpt(&self.name);
+        let name = Excerpt(self.name());
         let time = self.break_time().unwrap_or(UNCONFIRMED_MAX);
         match timeout(time, lock.break_lock()).await {
             Ok(Ok(Broken::WasHeld)) => note(format_args!("the lock `{name}` was held and is now free")),
@@ -227,7 +236,10 @@ impl LockCommand {
             Ok(Err(LockError::NotALock(error))) => return Err(own_failure(hint(&error))),
             Ok(Err(error)) => return Err(own_failure(error)),
             Err(_) => {
-                return Err(own_failure(format!("the lock `{name}` could not be freed within {time:?}")));
+                return Err(Failure::with_code(
+                    MAYBE,
+                    format!("no answer within {time:?}: the lock `{name}` may or may not be free"),
+                ));
             }
         }
         Ok(0)
@@ -256,6 +268,40 @@ impl Loss {
     }
 }
 
+/// Forwards signals until the command has ended, and returns its exit code. Fails once the lock is lost.
+async fn supervise(
+    guard: &LockGuard,
+    running: &mut Running,
+    signals: &mut Signals,
+    signalled: &mut Option<i32>,
+) -> Result<u8, Loss> {
+    let mut lost = std::pin::pin!(lost(guard));
+    loop {
+        let whole_job = tokio::select! {
+            // Signals come first: one that has also reached the command may be the reason for its end.
+            biased;
+            signal = signals.next() => {
+                running.forward(signal, signalled);
+                if signal != SIGTSTP {
+                    continue;
+                }
+                false
+            }
+            event = running.next() => match event {
+                Event::Ended(code) => return Ok(code),
+                Event::Suspended => true,
+            },
+            loss = &mut lost => return Err(loss),
+        };
+        running.suspend(whole_job);
+        tokio::select! {
+            biased;
+            loss = &mut lost => return Err(loss),
+            is_held = guard.confirm() => if is_held { running.resume() } else { return Err(Loss::Taken) },
+        }
+    }
+}
+
 /// Waits until the lock is lost, or could be lost before the command can be stopped.
 async fn lost(guard: &LockGuard) -> Loss {
     tokio::select! {
@@ -276,12 +322,6 @@ async fn unconfirmed(confirm: impl AsyncFn() -> bool) -> Loss {
             Err(_) => return Loss::Unconfirmed,
         }
     }
-}
-
-/// Parses `--timeout`, which may be 0 unlike other times.
-fn seconds_or_zero(text: &str) -> Result<Duration, String> {
-    let number = text.strip_suffix("ms").or_else(|| text.strip_suffix(['s', 'm'])).unwrap_or(text);
-    if number.parse::<f64>() == Ok(0.0) { Ok(Duration::ZERO) } else { seconds(text) }
 }
 
 /// Checks `--ttl`: the command needs time to end before the lock does.

@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use tracing_subscriber::EnvFilter;
 use traitwire::log::Excerpt;
 
+use super::output::escaped;
+
 /// The filter without `RUST_LOG`: the lines that an operator should see. The name of the program stands for all of its
 /// crates.
 const DEFAULT_FILTER: &str = "warn,traitwire=info";
@@ -84,13 +86,9 @@ struct Events<W>(W);
 
 impl<W: Write> Write for Events<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let text = event.strip_suffix(b"\n").unwrap_or(event);
-        if text.contains(&b'\n') {
-            self.0.write_all(&text.split(|byte| *byte == b'\n').collect::<Vec<_>>().join(&b"\\n"[..]))?;
-            self.0.write_all(&event[text.len()..])?;
-        } else {
-            self.0.write_all(event)?;
-        }
+        let text = String::from_utf8_lossy(event);
+        let (line, end) = text.strip_suffix('\n').map_or((&*text, ""), |line| (line, "\n"));
+        self.0.write_all((escaped(line).replace('\n', "\\n") + end).as_bytes())?;
         Ok(event.len())
     }
 

@@ -9,11 +9,11 @@ use serde_json::json;
 use traitwire::log::Excerpt;
 use traitwire_kv::services::member::{
     AddMemberArgs, ChangeStep, MemberChange, MemberErr, MemberIdArgs, MemberInfo, MemberList, MemberRole, Members as _,
-    MembersStub, ReplaceMemberArgs,
+    MembersStub, ReplaceMemberArgs, TransferReply,
 };
 use traitwire_kv::services::raft::{Goal, NodeId};
 
-use self::calls::{Calls, failure};
+use self::calls::{Calls, REFUSED, failure};
 use self::wait::{Awaited, Wait};
 use super::arguments::{Endpoints, seconds, server_url};
 use super::failure::Failure;
@@ -109,6 +109,18 @@ pub(super) enum Member {
         #[command(flatten)]
         options: Options,
     },
+    /// Hand the leadership to another voter, as before work on the leader's machine.
+    ///
+    /// Exit codes: 0 the node leads; 1 no answer; 2 wrong usage; 3 another node leads; 5 the answer was lost: see
+    /// `member list`. With --json, the output is `{"leader"}`.
+    #[command(after_help = "Examples:\n  traitwire member transfer\n  traitwire member transfer 2")]
+    Transfer {
+        /// The id of the new leader. By default, the leader chooses one that is up to date.
+        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+        id: Option<NodeId>,
+        #[command(flatten)]
+        options: Options,
+    },
 }
 
 #[derive(clap::Args)]
@@ -141,6 +153,7 @@ impl Member {
                 options.change(promote, Awaited::Voter).await
             }
             Self::Remove { id, options } => options.remove(id).await,
+            Self::Transfer { id, options } => options.transfer(id).await,
             Self::Replace { id, url, options } => {
                 let args = ReplaceMemberArgs { id, url };
                 let replace = |stub: MembersStub| {
@@ -208,6 +221,22 @@ impl Options {
             print_line(json!({ "id": id, "removed": true, "index": index }))?;
         } else {
             print_line(format_args!("node {id} has left the cluster: stop it and delete its data folder"))?;
+        }
+        Ok(0)
+    }
+
+    async fn transfer(&self, id: Option<NodeId>) -> Result<u8, Failure> {
+        let mut calls = self.calls().await?;
+        let TransferReply { leader, refusal, .. } =
+            calls.call(|stub| async move { stub.transfer(id).await }).await.map_err(failure)?;
+        if let Some(refusal) = refusal {
+            let refused = Failure::with_code(REFUSED, format_args!("node {leader} leads: {refusal}"));
+            return Err(refused.with("code", "not_transferred").with("leader", leader));
+        }
+        if self.json {
+            print_line(json!({ "leader": leader }))?;
+        } else {
+            print_line(format_args!("node {leader} leads"))?;
         }
         Ok(0)
     }

@@ -40,6 +40,8 @@ use self::failure::Failure;
 /// of `kv put`. Commands share only TRAITWIRE_ENDPOINTS, TRAITWIRE_CA, TRAITWIRE_CERT, TRAITWIRE_KEY,
 /// TRAITWIRE_TOKEN_FILE and TRAITWIRE_TOKENS. An option on the command line overrides its variable, and an empty
 /// variable is an error. Flags take true or false.
+///
+/// --endpoints, --ca, --cert, --key and --token-file may also stand before the command.
 #[derive(Parser)]
 #[command(name = "traitwire", version)]
 struct Cli {
@@ -96,6 +98,10 @@ pub(crate) fn run() -> ExitCode {
         Command::Cluster(command) => command.node.log,
         _ => logging::LogOptions::default(),
     });
+    let is_node = matches!(cli.command, Command::Serve(_));
+    for unknown in variables::unknown().iter().filter(|unknown| is_node || unknown.meant.is_some()) {
+        tracing::warn!("{unknown}");
+    }
     // A single thread is faster: a call takes less time than waking another thread for it (see `bench rpc`).
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,

@@ -5,12 +5,12 @@ use std::io::{self, BufReader, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
-use traitwire::log::Excerpt;
 use traitwire_kv::kv_raft::backup::{NewNode, Reader, RestoredNode, restore};
 use traitwire_kv::kv_raft::server::KvMachine;
 
 use super::arguments::DEFAULT_CLUSTER;
 use super::backup::{STANDARD, progress};
+use super::credentials::quoted;
 use super::failure::Failure;
 use super::output::print_line;
 
@@ -83,9 +83,9 @@ impl Restore {
                 "from_cluster_id": header.membership.cluster_id,
             }))?;
         } else {
-            let mut command = format!("traitwire serve --id {} --data {}", self.id, self.data.display());
+            let mut command = format!("traitwire serve --id {} --data {}", self.id, quoted(&self.data));
             if cluster != DEFAULT_CLUSTER {
-                command += &format!(" --cluster {}", Excerpt(&cluster));
+                command += &format!(" --cluster {}", quoted(&cluster));
             }
             print_line(format_args!(
                 "restored revision {} to {} as node {} of the new cluster {cluster_id}\nstart the node with: {command}",

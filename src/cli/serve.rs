@@ -3,6 +3,7 @@
 mod console;
 mod join;
 mod metrics;
+mod mistakes;
 mod options;
 mod security;
 mod settings;
@@ -32,16 +33,19 @@ use traitwire_kv::watch::ReadState;
 use self::join::Joining;
 pub(super) use self::options::NodeOptions;
 use self::options::{listen_address, peer};
-use self::security::{ClientAuth, RequireToken};
+use self::security::{ClientAuth, RequireToken, refuse_token};
 use self::settings::check_writable;
 use self::stop::stop_requested;
 use self::tokens::{RecognizeTokens, TokenFile};
 use self::traces::Traces;
-use super::arguments::DEFAULT_CLUSTER;
+use super::arguments::{DEFAULT_CLUSTER, List, ListOf, items};
 use super::failure::Failure;
 use super::http::{CertificateFiles, HttpClient};
 use super::output::print_line;
 use super::signals::{Signals, stdin_closed};
+
+/// The data folder, unless the operator names one.
+const DEFAULT_DATA: &str = "./traitwire-data";
 
 /// The number of connections that can wait to be accepted.
 const BACKLOG: u32 = 1024;
@@ -75,8 +79,8 @@ pub(super) struct Serve {
     /// All nodes of a new cluster, including this one. The nodes found the cluster once all of them can be reached.
     /// Without this option, the node founds a cluster of its own. Later starts need it only for nodes that have moved
     /// to another URL, because the data folder contains the members.
-    #[arg(long, value_name = "1=URL,2=URL,…", value_delimiter = ',', value_parser = peer)]
-    peers: Vec<(u64, ServerUrl)>,
+    #[arg(long, value_name = "1=URL,2=URL,…", value_parser = ListOf(peer))]
+    peers: Vec<List<(u64, ServerUrl)>>,
     /// Found the cluster as soon as a majority of --peers is reachable and empty. The other nodes become members when
     /// they appear. A node with data ignores this option. Remove it after the first start: if a majority of the data
     /// folders is lost later, it founds a new, empty cluster. Without --peers, it founds a cluster of its own even if
@@ -84,7 +88,7 @@ pub(super) struct Serve {
     #[arg(long)]
     bootstrap: bool,
     /// The data folder of the node.
-    #[arg(long, value_name = "DIR", default_value = "./traitwire-data")]
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA)]
     data: PathBuf,
     /// Join the cluster of the node at this URL. The new node gets the name of the cluster and a free id, and then
     /// waits for `traitwire member add` or `replace`. A node with data ignores this option.
@@ -171,10 +175,13 @@ impl Serve {
         let server = console::add(self.options.allow(server));
         let server = security::watch_expiry(server, tls.clone(), node.clone());
         let mut server = server.metrics(|registry| metrics::register(registry, tls.clone()));
-        if let Some(tokens) = tokens {
-            let info = DocumentInfo::new().version(env!("CARGO_PKG_VERSION")).bearer_security();
-            server = server.outer_layer(RecognizeTokens { tokens, state }).document_info(info);
-        }
+        let info = DocumentInfo::new().title("Traitwire").version(env!("CARGO_PKG_VERSION"));
+        let info = info.description("A replicated key-value store and lock. The console of this node is at `/`.");
+        server = match tokens {
+            Some(tokens) => server.outer_layer(RecognizeTokens { tokens, state }).document_info(info.bearer_security()),
+            None if tls.is_some() => server.check_requests(refuse_token).document_info(info),
+            None => server.document_info(info),
+        };
         if self.client_auth() == ClientAuth::None {
             server = server.outer_layer(RequireToken);
         }
@@ -200,14 +207,14 @@ impl Serve {
     /// The settings of the node. Fails if the arguments contradict each other.
     async fn config(&self, tls: Option<&Tls>) -> Result<NodeConfig, Failure> {
         let mut peers = BTreeMap::new();
-        for (id, url) in &self.peers {
+        for (id, url) in items(&self.peers) {
             if let Some(first) = peers.insert(*id, url.to_string()) {
                 let message = format!("--peers lists node {id} twice: as {first} and as {url}");
                 return Err(Failure::with_code(2, message));
             }
         }
         if let Some((id, url)) =
-            self.peers.iter().find(|(_, url)| tls.is_some() && !url.to_string().starts_with("https"))
+            items(&self.peers).find(|(_, url)| tls.is_some() && !url.to_string().starts_with("https"))
         {
             let message =
                 format!("--peers: node {id} is at {url}: the nodes of a cluster with certificates have https URLs");
@@ -268,6 +275,9 @@ impl Serve {
         {
             return Ok(identity(id, cluster));
         }
+        if !self.memory {
+            self.refuse_mistakes()?;
+        }
         let Some(url) = &self.join else {
             let (id, cluster) = certified.unwrap_or_else(|| (1, DEFAULT_CLUSTER.to_owned()));
             return Ok(identity(id, cluster));
@@ -301,7 +311,7 @@ impl Serve {
         // The node serves even if nobody reads this line.
         let _unread = print_line(event);
         // Nobody waits for this unless systemd has started the node.
-        let _unsupervised = sd_notify::notify(false, &[sd_notify::NotifyState::Ready]);
+        let _unsupervised = stop::notify_ready();
         self.log_start(address, config);
         Ok((listener, stop_requested(signals, closed)))
     }
@@ -312,7 +322,7 @@ impl Serve {
             tracing::info!(version, listen = %address, "started");
             return;
         }
-        let peers: Vec<_> = self.peers.iter().map(|(id, url)| format!("{id}={url}")).collect();
+        let peers: Vec<_> = items(&self.peers).map(|(id, url)| format!("{id}={url}")).collect();
         let (peers, data) = (peers.join(","), self.data.display());
         let (id, cluster) = (config.id, &config.cluster);
         tracing::info!(version, id, cluster, listen = %address, %data, peers, "started");

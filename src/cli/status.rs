@@ -24,7 +24,7 @@ const ANY_KEY: &str = "status";
 ///
 /// Shows the nodes of --endpoints and all other members of their cluster. A message behind the URL of a node means that
 /// it needs attention. A server that keeps its keys in memory belongs to no cluster and has the role `memory`. The last
-/// lines, on standard error, have the version of each service and the size of the state. See also `traitwire member
+/// lines, on standard error, have the release, the version of each service, the size of the state and the free disk. See also `traitwire member
 /// list`.
 ///
 /// Exit codes: 0 all nodes answer, and the cluster serves; 1 a node does not answer, there is no leader within reach,
@@ -160,7 +160,8 @@ impl Status {
                     let mut line = serde_json::to_value(status).map_err(Failure::new)?;
                     line["url"] = json!(url);
                     line["lag"] = json!(lag(status, newest));
-                    if let Some(VersionsReply { versions, holds_version, .. }) = versions {
+                    if let Some(VersionsReply { versions, holds_version, release, .. }) = versions {
+                        line["release"] = json!(release);
                         (line["versions"], line["holds_version"]) = (json!(versions), json!(holds_version));
                     }
                     space.iter().for_each(|space| line["space"] = json!(space));
@@ -246,7 +247,10 @@ fn versions(answers: &Answers) -> Option<String> {
             (false, false) => format!("{name} {version} (nodes that know the next: {ready}; held by: {holding})"),
         }
     };
-    Some(format!("versions: {}", furthest?.versions.iter().map(describe).collect::<Vec<_>>().join(", ")))
+    let releases: BTreeSet<_> = nodes.clone().map(|(_, it)| it.map_or("", |it| it.release.as_str())).collect();
+    let releases: Vec<_> = releases.into_iter().map(|it| if it.is_empty() { "an earlier one" } else { it }).collect();
+    let versions: Vec<_> = furthest?.versions.iter().map(describe).collect();
+    Some(format!("release: {}\nversions: {}", releases.join(" and "), versions.join(", ")))
 }
 
 /// The number of entries that some node has and this one has yet to apply.

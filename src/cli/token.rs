@@ -15,10 +15,10 @@ use traitwire_kv::rights::Rights;
 use super::cert::name;
 use super::failure::Failure;
 use super::files::replace;
-use super::output::print_line;
+use super::output::{cell, note, print_line};
 
 /// What tokens begin with, so that one in the wrong place can be recognized.
-const PREFIX: &str = "tw_";
+pub(super) const PREFIX: &str = "tw_";
 /// The random bytes of a token.
 const SECRET_BYTES: usize = 32;
 
@@ -187,7 +187,7 @@ impl Tokens {
 
     fn read(path: &Path) -> Result<Self, Failure> {
         let unusable = |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(|error| unusable(&error))?;
+        let text = traitwire_schema::text::read(path).map_err(|error| unusable(&error))?;
         Self::parse(&text).map_err(|error| unusable(&error))
     }
 
@@ -215,7 +215,7 @@ impl Token {
                         let Entry { name, admin, read, write, .. } = entry;
                         print_line(json!({ "name": name, "admin": admin, "read": read, "write": write }))?;
                     } else {
-                        print_line(format_args!("{}\t{}", entry.name, entry.summary()))?;
+                        print_line(format_args!("{}\t{}", cell(&entry.name), entry.summary()))?;
                     }
                 }
             }
@@ -241,6 +241,12 @@ impl Add {
             let path = file.path.display();
             return Err(Failure::new(format!("{path} has a token for `{name}`: remove it first")));
         }
+        for prefix in read.iter().chain(&write).filter(|prefix| prefix.contains([',', '*'])) {
+            note(format_args!(
+                "warning: {prefix:?} is one prefix, and `,` and `*` stand for themselves in it; repeat the option for \
+                 several prefixes"
+            ));
+        }
         let token = generate()?;
         tokens.tokens.push(Entry { name: name.clone(), sha256: to_hex(&hash(&token)), admin, read, write });
         tokens.write(&file.path)?;
@@ -252,7 +258,7 @@ impl Add {
 pub(super) fn ensure_admin(file: &Path, name: &str, secret: &Path) -> Result<(), Failure> {
     let mut tokens = Tokens::read_or_default(file)?;
     let is_known = |token: String| tokens.tokens.iter().any(|entry| entry.sha256 == to_hex(&hash(token.trim())));
-    if std::fs::read_to_string(secret).is_ok_and(is_known) {
+    if traitwire_schema::text::read(secret).is_ok_and(is_known) {
         return Ok(());
     }
     let token = generate()?;

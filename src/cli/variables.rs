@@ -1,8 +1,10 @@
-//! The environment variables of options.
+//! The environment variables of options, and the parsing of the command line with them.
 //!
 //! A variable has the name of its command and its option, such as `TRAITWIRE_KV_PUT_TIMEOUT`, so it affects no other
 //! command. Those of `serve` leave out the command. An option that means the same everywhere, such as `--ca`, declares
 //! a shared variable itself.
+
+mod unknown;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -11,11 +13,15 @@ use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgAction, Command, CommandFactory, FromArgMatches};
 use traitwire::cli::arguments::{print_usage, wants_json};
 
+pub(super) use self::unknown::unknown;
 use super::Cli;
 use super::failure::Failure;
 use super::output::{note, report};
 
 const PREFIX: &str = "TRAITWIRE";
+
+/// The options that say how to reach the nodes. They may stand before the command, so that an alias can hold them.
+const CONNECTION_OPTIONS: [&str; 5] = ["--endpoints", "--ca", "--cert", "--key", "--token-file"];
 
 /// The values with which a variable leaves a flag off. They are those of [`BoolishValueParser`].
 const OFF: [&str; 6] = ["false", "0", "no", "off", "n", "f"];
@@ -29,8 +35,10 @@ pub(super) fn command() -> Command {
 /// a usage error was printed instead, returns the exit code.
 pub(super) fn parse(arguments: &[OsString]) -> Result<(Cli, bool), ExitCode> {
     let mut command = ignore_disabled_flags(command());
+    let arguments = &with_leading_options_moved(&command, arguments);
     let in_effect = in_effect(&command, arguments);
     let json = wants_json(arguments) || in_effect.iter().any(|(option, _)| option == "--json");
+    refuse_line_ends(&in_effect).map_err(|failure| report(failure, json))?;
     let matches = command.try_get_matches_from_mut(arguments);
     match matches.and_then(|matches| Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))) {
         Ok(cli) => refuse_empty(&in_effect).map(|()| (cli, json)).map_err(|failure| report(failure, json)),
@@ -53,6 +61,8 @@ fn add_variables(command: Command, parent: &str) -> Command {
 }
 
 fn add_variable(option: Arg, prefix: &str) -> Arg {
+    let has_choices = option.get_action().takes_values() && !option.get_possible_values().is_empty();
+    let option = option.ignore_case(has_choices);
     let Some(long) = option.get_long() else { return option };
     let variable = option.get_env().map_or_else(|| join(prefix, long).into(), ToOwned::to_owned);
     // A value may contain a password.
@@ -87,6 +97,34 @@ fn refuse_empty(in_effect: &[(String, OsString)]) -> Result<(), Failure> {
         }
         None => Ok(()),
     }
+}
+
+/// Refuses a variable that a shell has read from a file with the line ends of Windows.
+fn refuse_line_ends(in_effect: &[(String, OsString)]) -> Result<(), Failure> {
+    let has_one =
+        |variable: &&OsString| std::env::var_os(variable).is_some_and(|it| it.as_encoded_bytes().ends_with(b"\r"));
+    in_effect.iter().map(|(_, variable)| variable).find(has_one).map_or(Ok(()), |variable| {
+        let variable = variable.display();
+        Err(Failure::usage(format!("{variable} ends with a carriage return: save its file with LF line ends")))
+    })
+}
+
+/// Moves the [`CONNECTION_OPTIONS`] that stand before the names of a command behind them.
+fn with_leading_options_moved(mut command: &Command, arguments: &[OsString]) -> Vec<OsString> {
+    let mut rest = arguments.iter();
+    let (mut names, mut options): (Vec<_>, _) = (rest.next().into_iter().collect(), Vec::new());
+    while let Some(word) = rest.as_slice().first().filter(|_| command.has_subcommands()) {
+        let text = word.to_string_lossy();
+        if let Some(inner) = command.find_subcommand(word) {
+            command = inner;
+            names.extend(rest.next());
+        } else if text.split('=').next().is_some_and(|name| CONNECTION_OPTIONS.contains(&name)) {
+            options.extend(rest.by_ref().take(if text.contains('=') { 1 } else { 2 }));
+        } else {
+            return arguments.to_vec();
+        }
+    }
+    names.into_iter().chain(options).chain(rest).cloned().collect()
 }
 
 /// The options of the selected command that have their values from the environment, each with its variable.

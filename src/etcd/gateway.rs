@@ -1,7 +1,9 @@
 //! HTTP requests to the members of an etcd cluster.
 
+pub(super) mod replies;
+
 use std::fmt;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -14,10 +16,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-use traitwire::log::Excerpt;
 use traitwire::{Code, Executed, RpcError, RpcResult};
 
-use super::messages::Int;
+use self::replies::{is_too_large, read, refusal, unreachable};
+use super::messages::{Int, RangeReply, RangeRequest};
+use crate::services::kv::RANGE_KEYS_MAX;
 
 /// How long it may take to open a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,8 +29,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEPALIVE: Duration = Duration::from_secs(10);
 /// The number of those probes.
 const KEEPALIVE_PROBES: u32 = 2;
-/// The greatest size of a reply. etcd itself limits values to 1.5 MiB.
-const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Lets etcd end a watch whose member has had no leader for some time, and would miss changes.
 const NEEDS_LEADER: (&str, &str) = ("grpc-metadata-hasleader", "true");
 
@@ -38,6 +39,8 @@ const TRY_TIME: Duration = Duration::from_secs(1);
 const DOUBLED_MAX: u32 = 5;
 /// The pause after the first failed attempt, which also doubles.
 const PAUSE: Duration = Duration::from_millis(20);
+/// A page that was too large is asked for again with this many times fewer keys. Each such attempt may cost 64 MiB.
+const PAGE_SHRINK: u64 = 8;
 /// Stands for the member to ask while it is unknown which ones answer.
 const UNKNOWN: usize = usize::MAX;
 
@@ -51,13 +54,15 @@ pub(super) struct Gateway {
     preferred: AtomicUsize,
     /// Held by a call that looks for such a member, so that others wait for its result.
     finding: Mutex<()>,
+    /// The most keys of a page. etcd limits pages by their keys and replies by their size, so large values need fewer.
+    page_keys: AtomicU64,
 }
 
 /// A user of etcd.
 struct User {
     name: String,
     password: String,
-    /// The temporary token that etcd has issued to the user.
+    /// The temporary token that etcd has issued to the user. Empty if etcd has no users.
     token: traitwire::sync::Mutex<Option<String>>,
 }
 
@@ -89,14 +94,6 @@ struct Status {
     leader: Option<Int>,
 }
 
-/// An error as the gateway reports it.
-#[derive(Deserialize)]
-struct ErrorReply {
-    #[serde(alias = "grpc_code")]
-    code: u8,
-    message: String,
-}
-
 impl Gateway {
     /// # Panics
     /// Panics if the list of URLs is empty.
@@ -117,7 +114,14 @@ impl Gateway {
         let client = http.cloned().map_or_else(default, Ok);
         let client = client.map_err(|error| RpcError::internal(format!("cannot set up an HTTP client: {error}")));
         let preferred = AtomicUsize::new(if urls.len() == 1 { 0 } else { UNKNOWN });
-        Self { client, urls, user, preferred, finding: Mutex::new(()) }
+        Self {
+            client,
+            urls,
+            user,
+            preferred,
+            finding: Mutex::new(()),
+            page_keys: AtomicU64::new(RANGE_KEYS_MAX.into()),
+        }
     }
 
     /// Sends a request and reads the reply.
@@ -129,6 +133,30 @@ impl Gateway {
     ) -> RpcResult<T> {
         let (response, _) = self.open(path, request, terms).await?;
         read(response).await
+    }
+
+    /// Reads a page of keys. It has fewer than the request allows if their values are large.
+    pub(super) async fn page(&self, request: &RangeRequest, terms: Terms) -> RpcResult<RangeReply> {
+        loop {
+            let allowed = self.page_keys.load(Ordering::Relaxed);
+            let limit = request.limit.0.min(allowed);
+            match self.call("kv/range", &RangeRequest { limit: Int(limit), ..request.clone() }, terms).await {
+                Err(error) if is_too_large(&error) && limit > 1 => {
+                    self.page_keys.fetch_min(limit.div_ceil(PAGE_SHRINK), Ordering::Relaxed);
+                }
+                page => {
+                    if limit == allowed {
+                        self.page_keys.store((allowed + allowed / 4 + 1).min(RANGE_KEYS_MAX.into()), Ordering::Relaxed);
+                    }
+                    return page;
+                }
+            }
+        }
+    }
+
+    /// Lets the next request log in again. Returns whether there is a user who can.
+    pub(super) fn forget_token(&self) -> bool {
+        self.user.as_ref().map(|user| user.token.lock().take()).is_some()
     }
 
     /// Sends a request, and returns the beginning of the response and the index of the member that has sent it. Repeats
@@ -187,7 +215,11 @@ impl Gateway {
         }
         let log_in = json!({ "name": user.name, "password": user.password }).to_string().into_bytes();
         let logged_in = async { read(self.post_as(None, place, "auth/authenticate", log_in).await?).await };
-        let LoggedIn { token } = logged_in.await.map_err(RpcError::not_executed)?;
+        let token = match logged_in.await {
+            Ok(LoggedIn { token }) => token,
+            Err(error) if error.message().contains("authentication is not enabled") => String::new(),
+            Err(error) => return Err(error.not_executed()),
+        };
         *user.token.lock() = Some(token.clone());
         self.post_as(Some(&token), place, path, body).await
     }
@@ -196,7 +228,7 @@ impl Gateway {
         let client = self.client.as_ref().map_err(Clone::clone)?;
         let url = format!("{}/v3/{path}", self.urls[place].trim_end_matches('/'));
         let mut request = client.post(url).header(NEEDS_LEADER.0, NEEDS_LEADER.1).body(body);
-        if let Some(token) = token {
+        if let Some(token) = token.filter(|token| !token.is_empty()) {
             request = request.header(AUTHORIZATION, token);
         }
         match request.send().await {
@@ -211,9 +243,12 @@ impl Gateway {
     pub(super) async fn check(&self, place: usize) -> RpcResult<usize> {
         let asked = async { read(self.post(place, "maintenance/status", b"{}".to_vec()).await?).await };
         let late = |_| Err(RpcError::unavailable(format!("{} does not answer", self.urls[place])));
-        match timeout(TRY_TIME, asked).await.unwrap_or_else(late)? {
-            Status { leader: Some(_) } => Ok(place),
-            Status { leader: None } => Err(RpcError::unavailable("the member has no leader")),
+        match timeout(TRY_TIME, asked).await.unwrap_or_else(late) {
+            Ok(Status { leader: Some(_) }) => Ok(place),
+            Ok(Status { leader: None }) => Err(RpcError::unavailable("the member has no leader")),
+            // Some releases tell their status only to root. A member without a leader would have said that first.
+            Err(error) if error.code() == Code::PermissionDenied => Ok(place),
+            Err(error) => Err(error),
         }
     }
 
@@ -234,9 +269,10 @@ impl Gateway {
     }
 }
 
-/// Whether etcd has forgotten a token, or has changed its users since it gave it.
+/// Whether etcd has forgotten a token, or has got or changed its users since it gave it.
 fn is_outdated_token(error: &RpcError) -> bool {
-    error.code() == Code::Unauthenticated || error.message().contains("revision of auth store is old")
+    let is_about_users = ["revision of auth store is old", "user name is empty"].map(|it| error.message().contains(it));
+    error.code() == Code::Unauthenticated || is_about_users.contains(&true)
 }
 
 /// Takes the user out of a URL. The last one counts.
@@ -267,110 +303,5 @@ impl Drop for Attempt<'_> {
         if !self.is_good && urls.len() > 1 {
             let _moved = preferred.compare_exchange(self.place, UNKNOWN, Ordering::Relaxed, Ordering::Relaxed);
         }
-    }
-}
-
-async fn read<T: DeserializeOwned>(mut response: Response) -> RpcResult<T> {
-    let mut body = Vec::new();
-    while let Some(chunk) = next_chunk(&mut response).await? {
-        append(&mut body, &chunk)?;
-    }
-    serde_json::from_slice(&body).map_err(|error| unreadable(&error))
-}
-
-pub(super) async fn next_chunk(response: &mut Response) -> RpcResult<Option<Vec<u8>>> {
-    response.chunk().await.map(|chunk| chunk.map(|chunk| chunk.to_vec())).map_err(|error| unreachable(&error))
-}
-
-/// Adds a chunk to what has been read of a message.
-pub(super) fn append(read: &mut Vec<u8>, chunk: &[u8]) -> RpcResult<()> {
-    if read.len() + chunk.len() > REPLY_BYTES_MAX {
-        let message = format!("a reply of etcd has more than {REPLY_BYTES_MAX} bytes: ask for less");
-        return Err(RpcError::new(Code::ResourceExhausted, message));
-    }
-    read.extend_from_slice(chunk);
-    Ok(())
-}
-
-pub(super) fn unreadable(error: &serde_json::Error) -> RpcError {
-    RpcError::internal(format!("etcd's reply cannot be read: {error}"))
-}
-
-fn unreachable(error: &reqwest::Error) -> RpcError {
-    let mut text = error.to_string();
-    let mut cause = std::error::Error::source(error);
-    while let Some(next) = cause {
-        text.push_str(&format!(": {next}"));
-        cause = next.source();
-    }
-    RpcError::unavailable(text)
-}
-
-async fn refusal(mut response: Response) -> RpcError {
-    let status = response.status();
-    let mut body = Vec::new();
-    while let Ok(Some(chunk)) = next_chunk(&mut response).await {
-        if append(&mut body, &chunk).is_err() {
-            break;
-        }
-    }
-    let described = serde_json::from_slice(&body).ok().and_then(|body| error_from(&body));
-    // Some other server, or a proxy in front of it.
-    described.unwrap_or_else(|| match status.as_u16() {
-        429 | 502 | 503 | 504 => RpcError::unavailable(format!("the server answered HTTP {status}")),
-        _ => {
-            let text = String::from_utf8_lossy(&body);
-            let text = Excerpt(text.trim());
-            RpcError::internal(format!("this is not the JSON gateway of etcd: it answered HTTP {status} ({text})"))
-        }
-    })
-}
-
-/// The error in a reply, with the codes of gRPC (`google/rpc/code.proto`).
-pub(super) fn error_from(reply: &serde_json::Value) -> Option<RpcError> {
-    let ErrorReply { code, message } = ErrorReply::deserialize(reply).ok()?;
-    let (code, is_refused) = match code {
-        // Unlike other exhausted resources, this error does not go away with time.
-        8 if message.contains("larger than max") => (Code::InvalidArgument, true),
-        1 => (Code::Canceled, false),
-        3 => (Code::InvalidArgument, true),
-        4 => (Code::DeadlineExceeded, false),
-        5 => (Code::NotFound, true),
-        6 => (Code::AlreadyExists, true),
-        7 => (Code::PermissionDenied, true),
-        8 => (Code::ResourceExhausted, true),
-        9 => (Code::FailedPrecondition, true),
-        10 => (Code::Aborted, false),
-        11 => (Code::OutOfRange, true),
-        12 => (Code::Unimplemented, true),
-        13 => (Code::Internal, false),
-        14 => (Code::Unavailable, false),
-        15 => (Code::DataLoss, false),
-        16 => (Code::Unauthenticated, true),
-        _ => (Code::Unknown, false),
-    };
-    let error = RpcError::new(code, message);
-    Some(if is_refused { error.not_executed() } else { error.maybe_executed() })
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn errors_say_whether_a_request_was_executed() {
-        for (code, expected, executed) in [
-            (5, Code::NotFound, Executed::No),
-            (8, Code::ResourceExhausted, Executed::No),
-            (14, Code::Unavailable, Executed::Unknown),
-            (2, Code::Unknown, Executed::Unknown),
-            (4, Code::DeadlineExceeded, Executed::Unknown),
-        ] {
-            let error = error_from(&json!({ "error": "x", "code": code, "message": "x" })).unwrap();
-            assert_eq!((error.code(), error.executed()), (expected, executed));
-        }
-        assert!(error_from(&json!({ "message": "no code" })).is_none());
     }
 }

@@ -58,6 +58,7 @@ impl From<&str> for Bytes {
 pub(super) struct Header {
     /// The revision of the store when it replied.
     pub(super) revision: Int,
+    pub(super) cluster_id: Int,
 }
 
 /// A key and what belongs to it.
@@ -348,6 +349,8 @@ pub(super) enum StreamMessage<T> {
 pub(super) struct WatchReply {
     pub(super) header: Header,
     pub(super) canceled: bool,
+    /// Whether the last revision of this report continues in the next one.
+    pub(super) fragment: bool,
     pub(super) cancel_reason: String,
     /// The oldest revision that etcd still has, if the watch began before it.
     pub(super) compact_revision: Int,

@@ -7,21 +7,55 @@ use reqwest::Response;
 use serde_json::json;
 use tokio::time::sleep;
 use traitwire::stream::{self, ItemSender, RpcStream};
+use traitwire::sync::Mutex;
 use traitwire::{Code, RpcError, RpcResult};
 
-use super::gateway::{Gateway, Terms, append, error_from, next_chunk, unreadable};
-use super::messages::{Int, RangeReply, RangeRequest, Span, StreamMessage, WatchEvent, WatchReply};
+use super::gateway::replies::{REPLY_BYTES_MAX, append, error_from, next_chunk, unreadable};
+use super::gateway::{Gateway, Terms};
+use super::messages::{Header, Int, RangeReply, RangeRequest, Span, StreamMessage, WatchEvent, WatchReply};
 use crate::services::kv::{KeyRange, RANGE_KEYS_MAX};
 use crate::services::watch::{Change, ChangeKind, Changes, KvWatch, check_ranges, future_revision};
 
 /// After this time without a report, the member is asked whether it is still there.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
+/// How etcd says, in a reply with the status 200, that it refuses the caller or its token.
+const DENIALS: [&str; 4] = ["permission denied", "invalid auth token", "user name is empty", "auth store is old"];
+
 /// Watching again has no effect. The client ends the wait at its deadline.
 const TERMS: Terms = Terms { is_repeatable: true, deadline: None };
 
 /// Watches keys of etcd.
-pub(super) struct Watching(pub(super) Arc<Gateway>);
+pub(super) struct Watching {
+    gateway: Arc<Gateway>,
+    lineage: Arc<Mutex<Lineage>>,
+}
+
+impl Watching {
+    pub(super) fn new(gateway: Arc<Gateway>) -> Self {
+        Self { gateway, lineage: Arc::default() }
+    }
+}
+
+/// Notices when another cluster has taken the place of the one that was watched, as after a restore. Its revisions
+/// stand for other changes.
+#[derive(Default)]
+struct Lineage {
+    cluster: Int,
+    /// The highest revision that any cluster has reported.
+    highest: u64,
+    /// Revisions up to this one may be those of an earlier cluster.
+    doubtful_until: Option<u64>,
+}
+
+impl Lineage {
+    fn note(&mut self, header: Header) {
+        if header.cluster_id != Int(0) && std::mem::replace(&mut self.cluster, header.cluster_id) != header.cluster_id {
+            self.doubtful_until = Some(self.highest).filter(|highest| *highest > 0);
+        }
+        self.highest = self.highest.max(header.revision.0);
+    }
+}
 
 #[traitwire::service]
 impl KvWatch for Watching {
@@ -33,11 +67,18 @@ impl KvWatch for Watching {
         previous: bool,
     ) -> RpcResult<RpcStream<Changes>> {
         check_ranges(&ranges)?;
-        let watch = Watch { gateway: self.0.clone(), span: Span::around(&ranges), ranges, previous };
+        let watch = Watch {
+            gateway: self.gateway.clone(),
+            lineage: self.lineage.clone(),
+            span: Span::around(&ranges),
+            ranges,
+            previous,
+        };
         if initial && after.is_none() {
             let limit = Int(RANGE_KEYS_MAX.into());
             let mut request = RangeRequest { span: watch.span.clone(), limit, ..RangeRequest::default() };
-            let first: RangeReply = watch.gateway.call("kv/range", &request, TERMS).await?;
+            let first = watch.gateway.page(&request, TERMS).await?;
+            self.lineage.lock().note(first.header);
             // Everything else follows from here, however late the caller reads.
             request.revision = first.header.revision;
             return Ok(stream::generate(async move |items| {
@@ -47,6 +88,10 @@ impl KvWatch for Watching {
             }));
         }
         let (mut reports, current) = watch.begin(after).await?;
+        if after.is_some() && after <= self.lineage.lock().doubtful_until {
+            let message = "another etcd cluster has taken the place of the one that was watched: begin with `initial`";
+            return Err(RpcError::new(Code::OutOfRange, message));
+        }
         if let Some(after) = after.filter(|after| *after > current) {
             // The member may only be behind. A linearizable read has the revision of the cluster.
             let first_key = Span { key: watch.span.key.clone(), ..Span::default() };
@@ -69,6 +114,7 @@ impl KvWatch for Watching {
 
 struct Watch {
     gateway: Arc<Gateway>,
+    lineage: Arc<Mutex<Lineage>>,
     ranges: Vec<KeyRange>,
     /// Covers all ranges. If each had a watch of its own, their changes would not come in order.
     span: Span,
@@ -104,7 +150,7 @@ impl Watch {
             let Some(next) = next else { return Ok(request.revision.0) };
             restart = false;
             request.span.key = next;
-            page = self.gateway.call("kv/range", &request, TERMS).await?;
+            page = self.gateway.page(&request, TERMS).await?;
         }
     }
 
@@ -114,17 +160,28 @@ impl Watch {
         let Span { key, range_end } = &self.span;
         let request = json!({
             "key": key, "range_end": range_end, "start_revision": start_revision, "progress_notify": true,
-            "prev_kv": self.previous,
+            "prev_kv": self.previous, "fragment": true,
         });
-        let (response, member) = self.gateway.open("watch", &json!({ "create_request": request }), TERMS).await?;
-        let mut reports = Reports { response, member, read: Vec::new() };
-        let created = reports.next().await?;
-        Ok((reports, created.header.revision.0))
+        let request = json!({ "create_request": request });
+        let create = || async {
+            let (response, member) = self.gateway.open("watch", &request, TERMS).await?;
+            let mut reports = Reports { response, member, read: Vec::new() };
+            let created = reports.next().await?;
+            self.lineage.lock().note(created.header);
+            RpcResult::Ok((reports, created.header.revision.0))
+        };
+        match create().await {
+            // Older releases give this answer also for a token that they have forgotten.
+            Err(error) if error.code() == Code::PermissionDenied && self.gateway.forget_token() => create().await,
+            created => created,
+        }
     }
 
     async fn report(&self, reports: &mut Reports, items: &ItemSender<Changes>) -> RpcResult<()> {
+        // The changes so far of a revision that continues in the next report.
+        let mut changes: Vec<Change> = Vec::new();
         loop {
-            let WatchReply { header, events, .. } = tokio::select! {
+            let WatchReply { header, events, fragment, .. } = tokio::select! {
                 report = reports.next() => report?,
                 () = sleep(SILENCE_MAX) => {
                     // If it is gone, the caller goes on at another one.
@@ -132,9 +189,10 @@ impl Watch {
                     continue;
                 }
             };
-            // A report without events only says how far the member has come. Otherwise it consists of whole revisions.
-            let revision = events.last().map_or(header.revision.0, |last| last.kv.mod_revision.0);
-            let mut changes = Vec::new();
+            self.lineage.lock().note(header);
+            // A report without events only says how far the member has come.
+            let last = events.last().map_or(header.revision.0, |last| last.kv.mod_revision.0);
+            let revision = last.saturating_sub(fragment.into());
             let is_progress = events.is_empty();
             for WatchEvent { kind, kv, prev_kv } in events {
                 if let Some(key) = kv.listed_key().filter(|key| self.has(key)) {
@@ -144,8 +202,15 @@ impl Watch {
                     changes.push(Change { revision: kv.mod_revision.0, kind, key, value, version, previous });
                 }
             }
-            if is_progress || !changes.is_empty() {
-                items.send(Changes { revision: Some(revision), restart: false, changes: changes.into() }).await?;
+            let whole: Vec<_> = changes.drain(..changes.partition_point(|it| it.revision <= revision)).collect();
+            if is_progress || !whole.is_empty() {
+                items.send(Changes { revision: Some(revision), restart: false, changes: whole.into() }).await?;
+            }
+            let bytes =
+                |it: &Change| it.key.len() + it.value.iter().chain(&it.previous).map(String::len).sum::<usize>();
+            if changes.iter().map(bytes).sum::<usize>() > REPLY_BYTES_MAX {
+                let message = format!("revision {last} has more than {REPLY_BYTES_MAX} bytes: begin with `initial`");
+                return Err(RpcError::new(Code::OutOfRange, message));
             }
         }
     }
@@ -185,7 +250,9 @@ impl Reports {
                 Err(RpcError::new(Code::OutOfRange, message))
             }
             WatchReply { canceled: true, cancel_reason, .. } => {
-                Err(RpcError::unavailable(format!("etcd has ended the watch: {cancel_reason}")))
+                let is_denied = DENIALS.iter().any(|denial| cancel_reason.contains(denial));
+                let code = if is_denied { Code::PermissionDenied } else { Code::Unavailable };
+                Err(RpcError::new(code, format!("etcd has ended the watch: {cancel_reason}")))
             }
             report => Ok(report),
         }

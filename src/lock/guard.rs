@@ -52,12 +52,12 @@ impl Held {
         })
     }
 
-    /// Whether the key is as this acquisition has written it. Waits for the answer.
-    async fn is_kept(&self) -> bool {
+    /// Reads the key of the lock, and waits for the answer.
+    async fn read_patiently(&self) -> Seen {
         let mut has_warned = false;
         loop {
             match self.read().await {
-                Ok(found) => return found.value == self.value,
+                Ok(found) => return found,
                 // The rights may come back in time. If not, this is the only hint why the lock was lost.
                 Err(error) if !has_warned && matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated) => {
                     tracing::warn!(%error, "cannot confirm a lock");
@@ -105,7 +105,12 @@ impl LockGuard {
 
     /// Asks the store whether this guard still holds the lock. Waits for the answer without a time limit.
     pub async fn confirm(&self) -> bool {
-        self.held.is_kept().await
+        self.is_own(&self.held.read_patiently().await)
+    }
+
+    /// Whether the key is as this acquisition has written it. Any other put makes the token void.
+    fn is_own(&self, seen: &Seen) -> bool {
+        seen.value == self.held.value && seen.revision == self.fence.token
     }
 
     /// Frees the lock.
@@ -113,7 +118,12 @@ impl LockGuard {
         let freed = async {
             // The revocation cannot replace this read. The lease outlives a lock that was broken, and a store that has
             // lost its keys may have given the number of the lease to somebody else.
-            if !self.held.is_kept().await {
+            let seen = self.held.read_patiently().await;
+            if !self.is_own(&seen) {
+                // Somebody has put the same value again, perhaps without the lease, and nobody else would remove it.
+                if seen.value == self.held.value {
+                    let _gone = Box::pin(self.kv.delete_if_revision(&self.held.name, seen.revision)).await;
+                }
                 return Released::Lost;
             }
             // The key of the lock disappears with the lease.

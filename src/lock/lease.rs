@@ -38,9 +38,23 @@ impl Lease {
         let sent = Instant::now();
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         let id = kv.grant_lease(ttl_ms, None).await?.lease;
+        Ok(Self::renewed_from(sent, kv, id, ttl))
+    }
+
+    /// Renews a lease that exists already, now and from now on.
+    ///
+    /// # Errors
+    /// If the store does not answer, or the lease has ended.
+    pub async fn keep_alive(kv: &KvStub, id: u64) -> RpcResult<Self> {
+        let sent = Instant::now();
+        let ttl_ms = kv.renew_lease(id, None).await?.ttl_ms;
+        Ok(Self::renewed_from(sent, kv, id, Duration::from_millis(ttl_ms)))
+    }
+
+    fn renewed_from(sent: Instant, kv: &KvStub, id: u64, ttl: Duration) -> Self {
         let (valid, valid_until) = watch::channel(sent + ttl.mul_f64(RELIED_ON));
         let renewal = tokio::spawn(renew(kv.clone(), id, ttl, sent, valid)).abort_handle();
-        Ok(Self { id, kv: kv.clone(), valid_until, renewal })
+        Self { id, kv: kv.clone(), valid_until, renewal }
     }
 
     /// The id, for puts.

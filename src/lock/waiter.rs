@@ -11,11 +11,20 @@ use super::guard::{Held, Seen};
 use super::{FencingToken, KeyState, LockError, NotALock};
 use crate::kv_raft::client::ClusterKvClient;
 use crate::rules;
-use crate::services::kv::{Condition, KeyRange, Operation, RANGE_KEYS_MAX, Range, Txn};
+use crate::services::kv::{Condition, KeyEntry, KeyRange, Operation, RANGE_KEYS_MAX, Range, Txn};
 use crate::services::watch::{Change, KvWatch as _};
 
 /// How often a waiter reads the key that it watches.
 const READ_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// The key of a waiter is the name of the lock, this, and the number of its lease.
+const LINE: &str = "/waiting/";
+
+/// The lock for which a key waits, if it is that of a waiter. Others are somebody's data, or locks with longer names.
+pub(super) fn waited_for(entry: &KeyEntry) -> Option<&str> {
+    let name = entry.key.strip_suffix(&entry.lease?.to_string())?.strip_suffix(LINE)?;
+    entry.value.as_deref().is_some_and(str::is_empty).then_some(name)
+}
 
 /// One attempt to take a lock.
 pub(super) struct Waiter<'a> {
@@ -29,7 +38,7 @@ pub(super) struct Waiter<'a> {
 
 impl Waiter<'_> {
     pub(super) async fn take(&self) -> Result<FencingToken, LockError> {
-        let line = format!("{}/waiting/", self.held.name);
+        let line = format!("{}{LINE}", self.held.name);
         let place = format!("{line}{}", self.lease);
         self.join(&place).await.map_err(given_up)?;
         let mut changed = match self.wait_in_line(&line, &place).await {
@@ -57,7 +66,7 @@ impl Waiter<'_> {
                 Ok(Some(token)) => return Ok(token),
                 Ok(None) => {}
                 // The next look shows whether it was carried out.
-                Err(error) if error.executed() == Executed::Unknown => {}
+                Err(error) if is_unanswered(&error) => {}
                 Err(error) => return Err(given_up(error)),
             }
         }
@@ -106,7 +115,7 @@ impl Waiter<'_> {
         let join = Txn { conditions: vec![absent], then: vec![wait], ..Txn::default() };
         loop {
             match self.held.kv.txn(join.clone()).await {
-                Err(error) if error.executed() == Executed::Unknown => tokio::time::sleep(RETRY_PAUSE).await,
+                Err(error) if is_unanswered(&error) => tokio::time::sleep(RETRY_PAUSE).await,
                 joined => return joined.map(drop),
             }
         }
@@ -115,14 +124,14 @@ impl Waiter<'_> {
     /// The waiter directly ahead of this one, and a revision at which it was still waiting.
     async fn last_before(&self, line: &str, place: &str) -> Result<Option<(String, u64)>, LockError> {
         let all = KeyRange::with_prefix(line);
-        let mut range = Range { keys_only: true, limit: RANGE_KEYS_MAX, ..Range::new(all) };
+        // With values, which are empty: etcd 3.7 leaves out the leases otherwise.
+        let mut range = Range { limit: RANGE_KEYS_MAX, ..Range::new(all) };
         let (mut waiting, mut revision) = (Vec::new(), u64::MAX);
         loop {
             let page = self.held.kv.range(range.clone()).await.map_err(given_up)?;
             revision = revision.min(page.revision);
             range.after = page.entries.last().map(|last| last.key.clone());
-            // A key without a lease is somebody's data, and would never leave.
-            let in_line = page.entries.into_iter().filter(|entry| entry.lease.is_some());
+            let in_line = page.entries.into_iter().filter(|entry| waited_for(entry) == Some(&self.held.name));
             waiting.extend(in_line.map(|entry| (entry.revision, entry.key)));
             if !page.more {
                 // The key is gone if the lease has ended.
@@ -186,8 +195,13 @@ impl Waiter<'_> {
 /// What the failure of a call means for an attempt.
 pub(super) fn given_up(error: RpcError) -> LockError {
     // A missing lease means that the store has not heard from this attempt for too long.
-    let is_over = is_silence(&error) || error.code() == Code::NotFound;
+    let is_over = matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::NotFound);
     if is_over { LockError::NoAnswer } else { LockError::Refused(error) }
+}
+
+/// Whether a write may have been applied, and is worth another look. A full store would give the same answer again.
+fn is_unanswered(error: &RpcError) -> bool {
+    error.executed() == Executed::Unknown && error.code() != Code::ResourceExhausted
 }
 
 /// Whether the store may answer the next call.

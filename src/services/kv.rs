@@ -31,7 +31,7 @@ pub const LEASE_KEYS_MAX: usize = 20_000;
 /// A versioned key-value store: a put names the version it expects, so that nothing is overwritten unseen.
 ///
 /// Each command has a *revision*, a number that only grows and is the same on every node.
-#[traitwire::service(replicated, version = 2, compat = "backward")]
+#[traitwire::service(replicated, version = 2, compat = "backward", unknown_fields = "typos")]
 pub trait Kv {
     /// Reads a key.
     #[rpc(timeout = "2s")]
@@ -60,9 +60,11 @@ pub trait Kv {
         version: Version,
         /// The lease with which the key disappears. Without one, the key stays.
         #[rpc(default)]
+        #[schemars(example = None::<u64>)]
         lease: Option<u64>,
         /// A lock that the writer must still hold.
         #[rpc(default)]
+        #[schemars(example = None::<Fence>)]
         fence: Option<Fence>,
     ) -> RpcResult<PutReply>;
 
@@ -76,9 +78,11 @@ pub trait Kv {
         #[schemars(length(min = 1, max = 65_536), extend("x-length-unit" = "bytes"), example = &"colour")]
         key: &str,
         /// The version that the key must have.
+        #[schemars(example = 1)]
         version: Version,
         /// A lock that the writer must still hold.
         #[rpc(default)]
+        #[schemars(example = None::<Fence>)]
         fence: Option<Fence>,
     ) -> RpcResult<DeleteReply>;
 
@@ -101,6 +105,7 @@ pub trait Kv {
         ttl_ms: u64,
         /// Whose lease it is. A server sets this for callers with limited rights, who can renew and end only their own.
         #[rpc(default)]
+        #[schemars(example = None::<String>)]
         owner: Option<String>,
     ) -> RpcResult<LeaseReply>;
 
@@ -112,6 +117,7 @@ pub trait Kv {
         lease: u64,
         /// Renews the lease only if it is of this owner.
         #[rpc(default)]
+        #[schemars(example = None::<String>)]
         owner: Option<String>,
     ) -> RpcResult<LeaseReply>;
 
@@ -123,6 +129,7 @@ pub trait Kv {
         lease: u64,
         /// Ends the lease only if it is of this owner.
         #[rpc(default)]
+        #[schemars(example = None::<String>)]
         owner: Option<String>,
     ) -> bool;
 

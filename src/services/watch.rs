@@ -11,7 +11,7 @@ use super::kv::KeyRange;
 pub const WATCH_RANGES_MAX: usize = 128;
 
 /// Reports changes of keys. Any node of a cluster answers.
-#[traitwire::service(compat = "backward")]
+#[traitwire::service(compat = "backward", unknown_fields = "typos")]
 pub trait KvWatch: Send + Sync {
     /// Reports the changes after a revision, or from now on.
     ///
@@ -26,6 +26,7 @@ pub trait KvWatch: Send + Sync {
         ranges: Vec<KeyRange>,
         /// Begins after this revision.
         #[rpc(default)]
+        #[schemars(example = None::<u64>)]
         after: Option<u64>,
         /// Begins with the current keys, unless there is an `after`.
         #[rpc(default)]

@@ -1,8 +1,7 @@
-//! The parsing of command lines, and the parsers for values that several commands take.
+//! The parsing of command lines, and the parser for the URL of a server.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::Parser;
 use reqwest::Url;
@@ -45,34 +44,6 @@ pub(super) fn server_url(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses a time. Without a unit it is in seconds.
-pub fn seconds(text: &str) -> Result<Duration, String> {
-    let not_valid = || {
-        format!(
-            "`{}` is not a valid time: write seconds, such as 5 or 0.5, or add a unit, as in 500ms or 2m",
-            Excerpt(text)
-        )
-    };
-    let (number, unit_s) = if let Some(number) = text.strip_suffix("ms") {
-        (number, 0.001)
-    } else if let Some(number) = text.strip_suffix('m') {
-        (number, 60.0)
-    } else {
-        (text.strip_suffix('s').unwrap_or(text), 1.0)
-    };
-    if !number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
-        return Err(not_valid());
-    }
-    let seconds = number.parse::<f64>().map_err(|_| not_valid())? * unit_s;
-    match Duration::try_from_secs_f64(seconds) {
-        Ok(Duration::ZERO) => Err("the time must be greater than 0".to_owned()),
-        Ok(time) => Ok(time),
-        // A duration that is too long to represent counts as unlimited.
-        Err(_) if seconds >= 0.0 => Ok(Duration::MAX),
-        Err(_) => Err(not_valid()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -88,20 +59,6 @@ mod tests {
                 error.starts_with(&format!("`{text}` is not")) && error.contains("http://127.0.0.1:7101"),
                 "{error}"
             );
-        }
-    }
-
-    #[test]
-    fn times_have_units() {
-        let ms = Duration::from_millis;
-        for (text, time) in
-            [("5", ms(5_000)), ("0.5", ms(500)), ("7s", ms(7_000)), ("20ms", ms(20)), ("2m", ms(120_000))]
-        {
-            assert_eq!(seconds(text), Ok(time), "{text}");
-        }
-        assert_eq!(seconds(&"9".repeat(400)), Ok(Duration::MAX));
-        for text in ["", "0", "0ms", "-1", "+1", "1h", "s", "ms", "1e3", "inf", "NaN", "1.2.3", " 1"] {
-            assert!(seconds(text).is_err(), "{text}");
         }
     }
 }

@@ -11,11 +11,12 @@ use traitwire_schema::diff::{Finding, History, Report, Style, compare};
 use traitwire_schema::{Allowance, BlessError, Contract, ContractLock};
 
 use super::application::{Application, sibling};
-use super::arguments::{seconds, server_url};
+use super::arguments::server_url;
 use super::failure::{Failure, USAGE};
 use super::fetch::fetch_blocking;
 use super::http::HttpClient;
-use super::output::{note, print_line, print_text};
+use super::output::{escaped, note, print_line, print_text};
+use super::quantities::seconds;
 
 /// The exit code for a broken promise.
 const BREAKING: u8 = 1;
@@ -201,14 +202,14 @@ fn bless(own: Contract, lock: &LockFile, allowances: &[Allowance], release: &str
             std::fs::write(&lock.path, known.to_text())
                 .map_err(|error| Failure::new(format!("cannot write {path}: {error}")))?;
             if !findings.is_empty() {
-                print_text(Report::new(&findings).text(style()))?;
+                print_findings(&findings)?;
             }
             print_line(format_args!("recorded the contract of release {release} in {path}"))?;
             Ok(0)
         }
         Err(refusal) => {
             if let BlessError::Breaking(findings) = &refusal {
-                print_text(Report::new(findings).text(style()))?;
+                print_findings(findings)?;
             }
             let code = if matches!(refusal, BlessError::Breaking(_)) { BREAKING } else { UNREADABLE };
             Err(Failure::with_code(code, refusal))
@@ -216,10 +217,18 @@ fn bless(own: Contract, lock: &LockFile, allowances: &[Allowance], release: &str
     }
 }
 
+/// The names and prefixes of the services that `traitwire-raft` adds to a replicated one.
+const NODE_SERVICES: [(&str, &str); 4] =
+    [("Members", "member"), ("Backup", "backup"), ("Raft", "raft"), ("Rsm", "rsm")];
+
 fn probe(application: &Application<'_>, url: &str, fetch: &Fetch, output: &Output) -> Result<u8, Failure> {
     let (theirs, own) = (Contract::from_json(&fetch.contract(url)?), application.contract());
-    let theirs = theirs.map_err(|error| unreadable(format!("{url}: {error}")))?;
-    if theirs.fingerprint == own.fingerprint {
+    let mut theirs = theirs.map_err(|error| unreadable(format!("{url}: {error}")))?;
+    let services = theirs.services.len();
+    // Every node has these beside the services of its author, who does not list them.
+    theirs.services.retain(|it| own.service(&it.name).is_some() || !NODE_SERVICES.contains(&(&it.name, &it.prefix)));
+    let findings = compare(&theirs, &own, &History::default());
+    if theirs.fingerprint == own.fingerprint || (theirs.services.len() < services && findings.is_empty()) {
         match output.format {
             Format::Text => {
                 print_line(format_args!("{url} has the same schema as this program: {}", own.fingerprint))?;
@@ -232,7 +241,7 @@ fn probe(application: &Application<'_>, url: &str, fetch: &Fetch, output: &Outpu
     if matches!(output.format, Format::Text) {
         print_line(format_args!("{url} has schema {}, this program has {}\n", theirs.fingerprint, own.fingerprint))?;
     }
-    output.print(&compare(&theirs, &own, &History::default()), application)
+    output.print(&findings, application)
 }
 
 /// Attaches the reasons to the allowed changes.
@@ -294,12 +303,23 @@ impl Output {
     fn print(&self, findings: &[Finding], application: &Application<'_>) -> Result<u8, Failure> {
         let report = Report::new(findings);
         match self.format {
-            Format::Text => print_text(report.text(style()))?,
+            Format::Text => print_findings(findings)?,
             Format::Json => print_line(format_args!("{:#}", report.json()))?,
-            Format::Line => print_text(report.lines(|service| application.place(service)))?,
+            Format::Line => print_text(escaped(&report.lines(|service| application.place(service))))?,
         }
         Ok(if report.is_compatible() { 0 } else { BREAKING })
     }
+}
+
+/// Prints the report for people. The texts of a contract are escaped first, because the colours are not.
+fn print_findings(findings: &[Finding]) -> Result<(), Failure> {
+    let mut findings = findings.to_vec();
+    for Finding { service, path, message, old, new, .. } in &mut findings {
+        for text in [service, path, message].into_iter().chain(old).chain(new) {
+            *text = escaped(text).into_owned();
+        }
+    }
+    print_text(Report::new(&findings).text(style()))
 }
 
 /// Uses colours on a terminal, unless the user has disabled them (no-color.org).
@@ -314,8 +334,9 @@ fn unreadable(message: impl std::fmt::Display) -> Failure {
 
 fn read_file(path: &Path) -> Result<Value, Failure> {
     let name = path.display();
-    let text = std::fs::read(path).map_err(|error| unreadable(format!("cannot read {name}: {error}")))?;
-    serde_json::from_slice(&text).map_err(|error| unreadable(format!("{name} is not JSON: {error}")))
+    let text =
+        traitwire_schema::text::read(path).map_err(|error| unreadable(format!("cannot read {name}: {error}")))?;
+    serde_json::from_str(&text).map_err(|error| unreadable(format!("{name} is not JSON: {error}")))
 }
 
 impl Fetch {

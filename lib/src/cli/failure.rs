@@ -4,10 +4,12 @@ use std::fmt::Display;
 
 use serde_json::{Map, Value, json};
 
-use crate::RpcError;
+use crate::{Executed, RpcError};
 
 /// The exit code for wrong usage.
 pub const USAGE: u8 = 2;
+/// The exit code for a change that may or may not have been applied.
+pub const MAYBE: u8 = 5;
 /// The exit code for failures without one of their own.
 const FAILED: u8 = 1;
 
@@ -71,6 +73,18 @@ impl Failure {
         let executed = serde_json::to_value(error.executed()).unwrap_or_default();
         let failure = Self::new(error).with("code", error.code().as_str()).with("message", error.message());
         failure.with("executed", executed)
+    }
+
+    /// A call that failed, and was to change something. If it may have done so, the failure says that.
+    pub fn write(error: &RpcError) -> Self {
+        // An error that the method has chosen is an answer.
+        let is_in_doubt = error.executed() == Executed::Unknown && error.typed_error().is_none();
+        let mut failure = Self::rpc(error);
+        if let Some(report) = failure.report.as_mut().filter(|_| is_in_doubt) {
+            report.message += "; the change may or may not have been applied";
+            failure.code = MAYBE;
+        }
+        failure
     }
 
     /// The exit code, and what is to be reported.

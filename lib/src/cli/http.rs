@@ -52,12 +52,21 @@ impl TokenFile {
     fn header(&self) -> Result<Option<HeaderValue>, String> {
         let Some(path) = &self.path else { return Ok(None) };
         let shown = path.display();
-        let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
-        let header = HeaderValue::try_from(format!("Bearer {}", text.trim()));
+        let text = traitwire_schema::text::read(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
+        let token = token(&text).ok_or_else(|| format!("{shown} is empty: it must contain a token"))?;
+        let header = HeaderValue::try_from(format!("Bearer {token}"));
         let mut header = header.map_err(|_| format!("{shown} must contain a token and nothing else"))?;
         header.set_sensitive(true);
         Ok(Some(header))
     }
+}
+
+/// The token in a file: alone, as the value of a header, or as `token add --json` prints it.
+fn token(text: &str) -> Option<String> {
+    let printed = serde_json::from_str::<serde_json::Value>(text).ok();
+    let token = printed.as_ref().and_then(|printed| printed.get("token")?.as_str()).unwrap_or(text).trim();
+    let after_scheme = token.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    Some(after_scheme.map_or(token, |(_, token)| token.trim()).to_owned()).filter(|token| !token.is_empty())
 }
 
 /// The HTTP client with which a command calls servers. Unusable files are reported as a usage error.

@@ -1,7 +1,8 @@
 //! Writes to standard output and standard error. `println!` and its siblings panic if the reader of a pipe has gone or
 //! the disk is full. The commands use these functions instead; clippy enforces that.
 
-use std::fmt::{Display, Write as _};
+use std::borrow::Cow;
+use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::process::ExitCode;
@@ -9,16 +10,37 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use super::failure::Failure;
+use crate::log::is_plain;
 
 /// The exit code for a closed pipe, the same that a shell reports for a program that SIGPIPE has ended.
 const CLOSED_PIPE: u8 = 128 + 13;
 
-/// Writes a line to standard output.
+/// Writes a line to standard output, [`escaped`].
 pub fn print_line(line: impl Display) -> Result<(), Failure> {
-    print_text(format_args!("{line}\n"))
+    print_text(escaped(&format!("{line}\n")))
 }
 
-/// Writes text to standard output without adding a line break.
+/// A text that no terminal takes for a command. Control characters other than tabs and line feeds are written as JSON
+/// writes them, so JSON keeps its meaning.
+pub fn escaped(text: &str) -> Cow<'_, str> {
+    let is_kept = |letter: char| is_plain(letter) || matches!(letter, '\n' | '\t');
+    if text.chars().all(is_kept) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        if is_kept(letter) { escaped.push(letter) } else { escaped += &format!("\\u{:04x}", u32::from(letter)) }
+    }
+    Cow::Owned(escaped)
+}
+
+/// A text for a table with tabs: as it is, or as JSON if it has special characters.
+pub fn cell(text: &str) -> String {
+    let is_bare = !text.is_empty() && text.chars().all(|letter| is_plain(letter) && letter != '"');
+    if is_bare { text.to_owned() } else { json!(text).to_string() }
+}
+
+/// Writes text to standard output as it is.
 pub fn print_text(text: impl Display) -> Result<(), Failure> {
     // Formatting first makes this a single write, and keeps the lock short.
     print_bytes(text.to_string().as_bytes())
@@ -39,11 +61,9 @@ pub fn write_failure(error: &io::Error) -> Failure {
     }
 }
 
-/// Writes a line to standard error. If that fails, the line is lost.
+/// Writes a line to standard error, [`escaped`]. If that fails, the line is lost.
 pub fn note(line: impl Display) {
-    let mut text = String::new();
-    let _formatted = writeln!(text, "{line}");
-    let _lost = io::stderr().lock().write_all(text.as_bytes());
+    let _lost = io::stderr().lock().write_all(escaped(&format!("{line}\n")).as_bytes());
 }
 
 /// Reports a failure, as a JSON object on standard output or as text on standard error, and returns the exit code.

@@ -16,6 +16,7 @@ use traitwire_schema::{MethodDescriptor, schema_of};
 use super::respond::{ReplyFuture, respond, respond_typed, typed_error};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
+use crate::json::decode::UnknownFields;
 use crate::rpc::{RpcClient, decode_typed_error};
 
 /// What an `async` method of a trait returns when it is called through `dyn`.
@@ -29,6 +30,10 @@ pub trait Method<const INDEX: usize> {
     type Reply: DeserializeOwned + Serialize + Described + Send + 'static;
     /// What a failed call returns; [`RpcError`] if the method has no error type of its own.
     type Error: DeserializeOwned + Serialize + Described + FromFailedCall + Send + 'static;
+    /// The option `unknown_fields` of the service.
+    const UNKNOWN_FIELDS: UnknownFields = UnknownFields::Ignore;
+    /// The option `validate` of the service.
+    const VALIDATES: bool = false;
 }
 
 /// An error type that can be made from the error of a failed call.
@@ -113,7 +118,7 @@ pub fn answer<'a, M: Method<INDEX, Error = RpcError>, const INDEX: usize>(
     arguments: &str,
     call: impl FnOnce(M::Arguments) -> ReplyFuture<'a, M::Reply, RpcError>,
 ) -> impl Future<Output = RpcResult<String>> {
-    respond(method, arguments, call)
+    respond::<M, INDEX>(method, arguments, call)
 }
 
 /// The same, for a method with an error type of its own.
@@ -123,7 +128,7 @@ pub fn answer_typed<'a, M: Method<INDEX>, const INDEX: usize>(
     status: Status<M::Error>,
     call: impl FnOnce(M::Arguments) -> ReplyFuture<'a, M::Reply, M::Error>,
 ) -> impl Future<Output = RpcResult<String>> {
-    respond_typed(method, arguments, status, call)
+    respond_typed::<M, INDEX>(method, arguments, status, call)
 }
 
 /// What a mock returns for a method that it has no closure for.

@@ -11,6 +11,7 @@ use traitwire_schema::MethodDescriptor;
 
 use super::bounds::Method;
 use super::respond::{encode_reply, encode_reply_into, typed_error, unencodable};
+use super::screen::screen;
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
 use crate::json::{decode, encode};
@@ -67,7 +68,7 @@ pub fn check<M: InPlace<INDEX>, const INDEX: usize>(
     arguments: &str,
     accept: impl for<'a> FnOnce(M::Borrowed<'a>) -> RpcResult<()>,
 ) -> RpcResult<()> {
-    with_arguments::<M, INDEX, _>(method, arguments, accept)?
+    with_arguments::<M, INDEX, _>(method, arguments, Source::Caller, accept)?
 }
 
 /// Runs a method. The inner result is that of the method; the outer error says that the arguments do not fit it.
@@ -76,7 +77,7 @@ pub fn run<M: InPlace<INDEX, Error = RpcError>, const INDEX: usize>(
     arguments: &str,
     call: impl for<'a> FnOnce(M::Borrowed<'a>) -> RpcResult<M::Reply>,
 ) -> RpcResult<RpcResult<String>> {
-    let result = with_arguments::<M, INDEX, _>(method, &decode::logged(method, arguments), call)?;
+    let result = with_arguments::<M, INDEX, _>(method, &decode::logged(method, arguments), Source::Log, call)?;
     Ok(result.and_then(|reply| encode_reply(method, &reply)))
 }
 
@@ -87,7 +88,7 @@ pub fn run_typed<M: InPlace<INDEX>, const INDEX: usize>(
     status: Status<M::Error>,
     call: impl for<'a> FnOnce(M::Borrowed<'a>) -> Result<M::Reply, M::Error>,
 ) -> RpcResult<RpcResult<String>> {
-    Ok(match with_arguments::<M, INDEX, _>(method, &decode::logged(method, arguments), call)? {
+    Ok(match with_arguments::<M, INDEX, _>(method, &decode::logged(method, arguments), Source::Log, call)? {
         Ok(reply) => encode_reply(method, &reply),
         Err(error) => Err(typed_error(method, status, error)),
     })
@@ -102,7 +103,7 @@ pub fn query<M: InPlace<INDEX, Error = RpcError>, const INDEX: usize>(
     arguments: &str,
     call: impl for<'a> FnOnce(M::Borrowed<'a>) -> RpcResult<M::Reply>,
 ) -> RpcResult<RpcResult<Unwritten>> {
-    let result = with_arguments::<M, INDEX, _>(method, arguments, call)?;
+    let result = with_arguments::<M, INDEX, _>(method, arguments, Source::Caller, call)?;
     Ok(result.map(|reply| unwritten(method, reply)))
 }
 
@@ -113,7 +114,7 @@ pub fn query_typed<M: InPlace<INDEX>, const INDEX: usize>(
     status: Status<M::Error>,
     call: impl for<'a> FnOnce(M::Borrowed<'a>) -> Result<M::Reply, M::Error>,
 ) -> RpcResult<RpcResult<Unwritten>> {
-    let result = with_arguments::<M, INDEX, _>(method, arguments, call)?;
+    let result = with_arguments::<M, INDEX, _>(method, arguments, Source::Caller, call)?;
     Ok(result.map(|reply| unwritten(method, reply)).map_err(|error| typed_error(method, status, error)))
 }
 
@@ -124,19 +125,32 @@ fn unwritten<R: DeserializeOwned + Serialize + Send + 'static>(
     Box::new(move |buffer| encode_reply_into(method, &reply, buffer))
 }
 
+/// Where arguments come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Caller,
+    /// They were accepted once, and so must be again.
+    Log,
+}
+
 /// Decodes arguments in place for `call`.
 #[inline]
 fn with_arguments<M: InPlace<INDEX>, const INDEX: usize, T>(
     method: &'static MethodDescriptor,
     json: &str,
+    source: Source,
     call: impl for<'a> FnOnce(M::Borrowed<'a>) -> T,
 ) -> RpcResult<T> {
-    if let Some(arguments) = decode::in_place(json) {
+    let decoded = decode::in_place(json);
+    if source == Source::Caller {
+        screen::<M, INDEX>(method, json, decoded.as_ref().is_none_or(|(_, has_skipped)| *has_skipped))?;
+    }
+    if let Some((arguments, _)) = decoded {
         return Ok(call(arguments));
     }
     // The arguments are invalid, or use an unusual form such as `1.0` for an integer. In the latter case, encoding them
     // again makes them readable in place.
-    let arguments: M::Arguments = decode::arguments(method, json)?;
+    let (arguments, _): (M::Arguments, _) = decode::arguments(method, json)?;
     let json = encode::typed(&arguments).map_err(|error| unencodable(method, "message", &error))?;
     match serde_json::from_str(&json) {
         Ok(arguments) => Ok(call(arguments)),

@@ -7,43 +7,36 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use traitwire_schema::MethodDescriptor;
 
+use super::bounds::Method;
+use super::screen;
 use super::status::Status;
 use crate::error::{RpcError, RpcResult, embedded};
-use crate::json::{decode, encode};
+use crate::json::encode;
 use crate::log::brief;
 
 /// What an async method of a trait returns after `async_trait` has rewritten it.
 pub(super) type ReplyFuture<'a, T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send + 'a>>;
 
 /// Answers a call of a method whose errors are [`RpcError`]s.
-pub(super) async fn respond<'a, A, R>(
+pub(super) async fn respond<'a, M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
-    call: impl FnOnce(A) -> ReplyFuture<'a, R, RpcError>,
-) -> RpcResult<String>
-where
-    A: DeserializeOwned + Serialize,
-    R: DeserializeOwned + Serialize,
-{
-    match call(decode::arguments(method, arguments)?).await {
+    call: impl FnOnce(M::Arguments) -> ReplyFuture<'a, M::Reply, RpcError>,
+) -> RpcResult<String> {
+    match call(screen::arguments::<M, INDEX>(method, arguments)?).await {
         Ok(reply) => encode_reply(method, &reply),
         Err(error) => Err(error),
     }
 }
 
 /// Answers a call of a method with an error type of its own. `status` converts such an error, if its type allows that.
-pub(super) async fn respond_typed<'a, A, R, E>(
+pub(super) async fn respond_typed<'a, M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
-    status: Status<E>,
-    call: impl FnOnce(A) -> ReplyFuture<'a, R, E>,
-) -> RpcResult<String>
-where
-    A: DeserializeOwned + Serialize,
-    R: DeserializeOwned + Serialize,
-    E: DeserializeOwned + Serialize,
-{
-    match call(decode::arguments(method, arguments)?).await {
+    status: Status<M::Error>,
+    call: impl FnOnce(M::Arguments) -> ReplyFuture<'a, M::Reply, M::Error>,
+) -> RpcResult<String> {
+    match call(screen::arguments::<M, INDEX>(method, arguments)?).await {
         Ok(reply) => encode_reply(method, &reply),
         Err(error) => Err(typed_error(method, status, error)),
     }

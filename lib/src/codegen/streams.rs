@@ -16,7 +16,6 @@ use super::status::Status;
 use crate::call::{CallContext, LAST_EVENT_ID};
 use crate::error::{RpcError, RpcResult};
 use crate::handler::panic_error;
-use crate::json::decode;
 use crate::rpc::RpcClient;
 use crate::stream::{Items, RpcStream, StreamItem};
 
@@ -92,7 +91,7 @@ fn stream_arguments<M: Streams<INDEX>, const INDEX: usize>(
     json: &str,
     context: &CallContext,
 ) -> RpcResult<M::Arguments> {
-    let mut arguments = decode::arguments(method, json)?;
+    let mut arguments = super::screen::arguments::<M, INDEX>(method, json)?;
     // What a browser sends when it connects again.
     if let Some(id) = context.headers.get(&LAST_EVENT_ID)
         && let Some(position) = M::position()

@@ -7,7 +7,9 @@
 
 mod integers;
 mod round_trip;
+mod rules;
 mod strict;
+mod unknown;
 
 use std::borrow::Cow;
 
@@ -17,24 +19,57 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use traitwire_schema::{MethodDescriptor, Parameters};
 
-use self::strict::{Exact, Fast, Seen, Strict};
+use self::strict::{Exact, Fast, Screening, Seen, Strict};
+use self::unknown::Search;
+pub use self::unknown::UnknownFields;
 use crate::error::{RpcError, RpcResult};
 use crate::log::brief;
 
-/// Decodes the arguments of a method. If it has a single parameter, the value alone is accepted too: `"Ada"` in place
-/// of `{"name":"Ada"}`.
+/// Decodes the arguments of a method. Also returns whether they may have unknown fields.
 #[inline]
-pub(crate) fn arguments<A>(method: &'static MethodDescriptor, json: &str) -> RpcResult<A>
+pub(crate) fn arguments<A>(method: &'static MethodDescriptor, json: &str) -> RpcResult<(A, bool)>
 where
     A: DeserializeOwned + Serialize,
 {
-    if let Parameters::Fields(&[name]) = method.parameters
-        && !json.trim_ascii_start().starts_with('{')
-        && let Some(message) = as_field(name, json)
-    {
-        return decode_message(method, &message);
+    decode_message(method, &message(method, json))
+}
+
+/// The arguments as a whole message. If the method has a single parameter, the value alone is accepted too: `"Ada"` in
+/// place of `{"name":"Ada"}`.
+#[inline]
+fn message<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, str> {
+    match method.parameters {
+        Parameters::Fields(&[name]) if !json.trim_ascii_start().starts_with('{') => {
+            as_field(name, json).map_or(Cow::Borrowed(json), Cow::Owned)
+        }
+        Parameters::Fields(_) | Parameters::Message => Cow::Borrowed(json),
     }
-    decode_message(method, json)
+}
+
+/// Refuses the unknown fields that `policy` names. Other mistakes are left to [`arguments`].
+#[cold]
+pub(crate) fn refuse_unknown<A: DeserializeOwned>(
+    method: &'static MethodDescriptor,
+    json: &str,
+    policy: UnknownFields,
+) -> RpcResult<()> {
+    let (seen, json) = (Seen::default(), message(method, json));
+    seen.search.replace(Search { policy, method: Some(method), ..Search::default() });
+    let mut deserializer = serde_json::Deserializer::from_str(&json);
+    let decoded = A::deserialize(Strict::<_, Screening>::new(&mut deserializer, &seen));
+    // After another mistake, the rest of an object has not been read, and only seems to be left out.
+    let is_whole = decoded.err().is_none_or(|error| error.to_string().starts_with("missing field"));
+    seen.search.take().refusal.filter(|_| is_whole).map_or(Ok(()), |refusal| Err(misfit(method, &refusal)))
+}
+
+/// Refuses arguments that break a rule of their schema.
+pub(crate) fn validate(method: &'static MethodDescriptor, json: &str) -> RpcResult<()> {
+    let arguments = serde_json::from_str(&message(method, json)).map_err(|error| misfit(method, &error))?;
+    rules::rules(method).violation(&arguments).map_or(Ok(()), |violation| Err(misfit(method, &violation)))
+}
+
+fn misfit(method: &MethodDescriptor, why: &dyn std::fmt::Display) -> RpcError {
+    RpcError::invalid_argument(format!("the arguments do not fit `{}`: {}", method.name, brief(why)))
 }
 
 /// The arguments of a command in a log. A value alone was sent while the method had only its first parameter.
@@ -49,10 +84,11 @@ pub(crate) fn logged<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, st
 }
 
 /// Decodes arguments that may borrow from their text. `None` if they do not fit, or if only [`arguments`] can tell.
+/// Also returns whether they may have unknown fields.
 #[inline]
-pub(crate) fn in_place<'de, A: Deserialize<'de>>(json: &'de str) -> Option<A> {
+pub(crate) fn in_place<'de, A: Deserialize<'de>>(json: &'de str) -> Option<(A, bool)> {
     let seen = Seen::default();
-    decode_fast(json, &seen).ok().filter(|_| !seen.buffered_list())
+    decode_fast(json, &seen).ok().filter(|_| !seen.buffered_list()).map(|arguments| (arguments, seen.skipped()))
 }
 
 /// The object whose only field is `value`; `None` if that is not JSON.
@@ -63,15 +99,15 @@ fn as_field(name: &str, value: &str) -> Option<String> {
 }
 
 #[inline]
-fn decode_message<A>(method: &'static MethodDescriptor, json: &str) -> RpcResult<A>
+fn decode_message<A>(method: &'static MethodDescriptor, json: &str) -> RpcResult<(A, bool)>
 where
     A: DeserializeOwned + Serialize,
 {
     let seen = Seen::default();
     match decode_fast(json, &seen) {
-        Ok(arguments) if !seen.buffered_list() => Ok(arguments),
-        Ok(arguments) => reject_misplaced_lists(method, json, arguments),
-        Err(error) => decode_again(method, json, &error),
+        Ok(arguments) if !seen.buffered_list() => Ok((arguments, seen.skipped())),
+        Ok(arguments) => Ok((reject_misplaced_lists(method, json, arguments)?, true)),
+        Err(error) => Ok((decode_again(method, json, &error)?, true)),
     }
 }
 

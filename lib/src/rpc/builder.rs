@@ -13,7 +13,7 @@ use crate::layer::Layer;
 use crate::retry::Retry;
 use crate::transport::Transport;
 #[cfg(feature = "client")]
-use crate::transport::{CoalesceLimits, HttpClientSource, HttpTransport, WebSocketTransport};
+use crate::transport::{CoalesceLimits, HttpClientSource, HttpTransport, Several, WebSocketTransport};
 
 /// The default timeout of a call.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ enum Target {
     Transport(Arc<dyn Transport>),
     #[cfg(feature = "client")]
     Http {
-        url: String,
+        urls: Vec<String>,
         client: Option<HttpClientSource>,
         limits: CoalesceLimits,
         websockets: usize,
@@ -58,8 +58,8 @@ enum Target {
 
 impl RpcClientBuilder {
     #[cfg(feature = "client")]
-    pub(super) fn http(url: String) -> Self {
-        Self::new(Target::Http { url, client: None, limits: CoalesceLimits::default(), websockets: 0 })
+    pub(super) fn http(urls: Vec<String>) -> Self {
+        Self::new(Target::Http { urls, client: None, limits: CoalesceLimits::default(), websockets: 0 })
     }
 
     pub(super) fn with_transport(transport: Arc<dyn Transport>) -> Self {
@@ -157,15 +157,22 @@ impl RpcClientBuilder {
         let transport: Arc<dyn Transport> = match self.target {
             Target::Transport(transport) => transport,
             #[cfg(feature = "client")]
-            Target::Http { url, client: None, limits, websockets } => {
-                with_websockets(HttpTransport::new(&url, limits), Arc::clone(&headers), websockets)
-            }
-            #[cfg(feature = "client")]
-            Target::Http { url, client: Some(source), limits, websockets } => {
-                let connect = move |client, headers| {
-                    with_websockets(HttpTransport::with_client(&url, client, limits.clone()), headers, websockets)
+            Target::Http { urls, client, limits, websockets } => {
+                let connect = |url: &String| match client.clone() {
+                    None => with_websockets(HttpTransport::new(url, limits.clone()), Arc::clone(&headers), websockets),
+                    Some(source) => {
+                        let (url, limits) = (url.clone(), limits.clone());
+                        let connect = move |client, headers| {
+                            let http = HttpTransport::with_client(&url, client, limits.clone());
+                            with_websockets(http, headers, websockets)
+                        };
+                        source.transport(Arc::clone(&headers), Arc::new(connect))
+                    }
                 };
-                source.transport(Arc::clone(&headers), Arc::new(connect))
+                match &urls[..] {
+                    [url] => connect(url),
+                    urls => Arc::new(Several::new(urls.iter().map(connect))),
+                }
             }
         };
         RpcClient {
@@ -207,9 +214,9 @@ impl fmt::Debug for Target {
         match self {
             Self::Transport(_) => f.write_str("Transport"),
             #[cfg(feature = "client")]
-            Self::Http { url, limits, websockets, .. } => f
+            Self::Http { urls, limits, websockets, .. } => f
                 .debug_struct("Http")
-                .field("url", url)
+                .field("url", &urls.join(", "))
                 .field("limits", limits)
                 .field("websockets", websockets)
                 .finish_non_exhaustive(),

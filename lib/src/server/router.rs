@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use tokio::time::Instant;
-use traitwire_schema::MethodDescriptor;
+use traitwire_schema::{MethodDescriptor, Parameters};
 
 use super::admission::access;
 use super::admission::budget::UNCOUNTED_BYTES;
@@ -21,7 +21,7 @@ use super::body;
 use super::connect::ConnectCall;
 use super::response::{Rejection, error_json, json};
 use super::state::ServerState;
-use super::streams::{self, Encoding};
+use super::streams;
 use super::websocket;
 use crate::call::{Call, PEER, ReplyHeaders, TIMEOUT_MS, deadline_after};
 use crate::error::{Code, RpcError, RpcResult};
@@ -49,10 +49,7 @@ pub(super) async fn respond(state: &ServerState, source: RequestSource<'_>, requ
             cors.apply(&mut response);
             response
         }
-        Err(rejection) => {
-            note_unread_body(source, &body);
-            rejection.into_response()
-        }
+        Err(rejection) => refuse_unread(source, &body, rejection),
     };
     if state.is_shutting_down() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -60,12 +57,15 @@ pub(super) async fn respond(state: &ServerState, source: RequestSource<'_>, requ
     response
 }
 
-/// Notes that a request is answered although its caller may still be sending the body.
-fn note_unread_body(source: RequestSource<'_>, body: &Body) {
+/// Answers a request whose caller may still be sending the body. The connection ends then, and the caller is told so.
+fn refuse_unread(source: RequestSource<'_>, body: &Body, rejection: Rejection) -> Response<Body> {
     use hyper::body::Body as _;
+    let mut response = rejection.into_response();
     if let Some(connection) = source.connection.filter(|_| !body.is_end_stream()) {
         connection.set_unread_body();
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+    response
 }
 
 async fn route(
@@ -98,8 +98,7 @@ async fn route(
         _ => return Err(not_allowed(descriptor)),
     }
     if let Err(rejection) = content::check(&head.headers, descriptor.is_some_and(MethodDescriptor::is_stream)) {
-        note_unread_body(source, &body);
-        return Err(rejection);
+        return Ok(refuse_unread(source, &body, rejection));
     }
     let is_peer = if path.is_empty() {
         state.reserves_for_peers() && head.headers.contains_key(&PEER)
@@ -116,9 +115,12 @@ async fn route(
     if let Some(connection) = source.connection {
         connection.set_receiving_body(false);
     }
-    let body = if is_peer { body? } else { state.count_body(body?)? };
+    let body = content::text(if is_peer { body? } else { state.count_body(body?)? })?;
     if !path.is_empty() {
-        let arguments = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
+        let is_null = || {
+            body.trim_ascii() == b"null" && descriptor.is_some_and(|it| matches!(it.parameters, Parameters::Fields([])))
+        };
+        let arguments = if body.is_empty() || is_null() { Bytes::from_static(b"{}") } else { body };
         return call(state, source, (path, descriptor, connect), arguments, head).await;
     }
     json_rpc(state, source, head, body, is_peer).await
@@ -144,6 +146,7 @@ async fn json_rpc(
         arrived: Instant::now(),
         is_peer,
         reply_headers: reply_headers.clone(),
+        pace: state.pace(is_peer),
     };
     let mut response = match batch::answer(state, body, envelope).await {
         Answer::Empty => {
@@ -170,6 +173,7 @@ async fn call(
 ) -> Result<Response<Body>, Rejection> {
     let deadline = deadline(&head.headers)?;
     let reply_headers = ReplyHeaders::default();
+    let is_event_source = head.method == Method::GET && streams::accepts_events(&head.headers);
     let call = Call {
         method: path.into(),
         descriptor,
@@ -181,7 +185,7 @@ async fn call(
         stream: None,
     };
     let mut response = match descriptor.and_then(|method| method.stream) {
-        Some(stream) => streams::answer(state, Encoding::from_headers(&call.headers), stream, call, connect).await,
+        Some(stream) => streams::answer(state, is_event_source, stream, call, connect).await,
         None => single_reply(state, call, connect).await,
     };
     add_headers(&mut response, &reply_headers);

@@ -24,6 +24,7 @@ use super::admission::access::Access;
 use super::admission::bodies::Bodies;
 use super::admission::budget::Budget;
 use super::admission::limits::Limits;
+use super::batch::pace::Pace;
 use super::pages::documents::{DocumentInfo, Documents};
 use super::pages::health::HealthChecks;
 use super::pages::load::Load;
@@ -68,6 +69,7 @@ struct Shared {
     unfinished_messages: [Arc<Budget>; 2],
     unread_replies: Arc<Budget>,
     callers: Callers,
+    pace: Arc<Pace>,
     long_batches: Arc<Semaphore>,
     /// One permit for each thread that decodes large arguments: of clients, and of peers.
     decoding_threads: [Arc<Semaphore>; 2],
@@ -148,6 +150,7 @@ impl ServerState {
                 peer_bodies: Bodies::new(limits.total_peer_body_bytes, limits.body_bytes),
                 unread_replies: Budget::new(limits.unread_reply_bytes),
                 callers: Callers::default(),
+                pace: Arc::default(),
                 long_batches: Arc::new(Semaphore::new(spare_cores())),
                 decoding_threads: [(); 2].map(|()| Arc::new(Semaphore::new(spare_cores()))),
                 requests: AtomicU64::new(0),
@@ -180,6 +183,11 @@ impl ServerState {
 
     pub(super) fn limits(&self) -> &Limits {
         &self.shared.limits
+    }
+
+    /// The pace for the calls of a request. Those of peers begin in their order.
+    pub(super) fn pace(&self, is_peer: bool) -> Option<Arc<Pace>> {
+        self.shared.pace.if_useful().filter(|_| !is_peer)
     }
 
     pub(super) fn access(&self) -> &Access {

@@ -12,21 +12,22 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use hyper::body::Frame;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use traitwire_schema::StreamDescriptor;
 
 use super::admission::budget::UNCOUNTED_BYTES;
+use super::admission::content::{list_items, media_type};
 use super::connect::ConnectCall;
 use super::response::Rejection;
 use super::state::{ServerState, StreamPermit, shutting_down};
 use crate::call::Call;
-use crate::error::{RpcError, RpcResult};
+use crate::error::{Code, RpcError, RpcResult};
 use crate::stream::{Items, StreamSlot};
 
-pub(super) use self::encoding::Encoding;
+use self::encoding::Encoding;
 
 /// Items that are ready are sent together, up to this size.
 const CHUNK_BYTES: usize = 16 << 10;
@@ -43,21 +44,33 @@ static ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering"
 /// Answers a call of a method whose reply is a stream.
 pub(super) async fn answer(
     state: &ServerState,
-    encoding: Encoding,
+    is_event_source: bool,
     stream: StreamDescriptor,
     call: Call,
     connect: Option<ConnectCall>,
 ) -> Response<Body> {
-    match open(state, encoding, stream, call, connect).await {
+    let encoding = Encoding::from_headers(&call.headers);
+    let mut response = match open(state, encoding, stream, call, connect).await {
         Ok(body) => response(encoding, Body::new(body)),
-        // There, the status is always 200, and errors are in the body (Connect protocol, "Streaming-Response").
-        Err(error) if encoding == Encoding::Connect => {
+        // In Connect, the status is always 200, and errors are in the body (its protocol, "Streaming-Response"). An
+        // `EventSource` never tries again after another status.
+        Err(error) if encoding == Encoding::Connect || (is_event_source && error.code() == Code::Unavailable) => {
             let mut body = Vec::new();
             encoding.write_end(&mut body, Some(&error));
             response(encoding, body.into())
         }
         Err(error) => Rejection::from(error).into_response(),
+    };
+    if is_event_source {
+        // Otherwise the next attempt after a shutdown would use this connection, and keep the old server waiting.
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+    response
+}
+
+/// Whether a request asks for server-sent events by name, as an `EventSource` does.
+pub(super) fn accepts_events(headers: &HeaderMap) -> bool {
+    list_items(headers, &header::ACCEPT).any(|accepted| media_type(accepted) == Encoding::Events.media_type())
 }
 
 async fn open(

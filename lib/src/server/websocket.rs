@@ -341,7 +341,8 @@ impl Session {
 
     fn reply(&mut self, mut reply: Reply) -> Result<(), Disconnect> {
         self.reply_bytes += reply.result.as_ref().map_or(0, Bytes::len);
-        if let (Some(slot), Ok(_)) = (&reply.stream, &reply.result)
+        // A notification gets no reply, so its caller could not know the subscription.
+        if let (Some(slot), Ok(_), Some(_)) = (&reply.stream, &reply.result, &reply.id)
             && let Some(items) = slot.take()
         {
             reply.result = self.subscriptions.open(reply.method, items).map(|id| id.to_string().into());

@@ -19,7 +19,8 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
 use webpki::EndEntityCert;
 
-use self::authorities::{Authorities, authorities, expiry, problem};
+pub(super) use self::authorities::expires;
+use self::authorities::{Authorities, authorities, is_for_servers, problem};
 use super::pem;
 use crate::sync::RwLock;
 
@@ -146,6 +147,10 @@ pub(super) struct Certificates {
     expires: Option<UnixTime>,
     /// When the first of the authorities expires.
     authorities_expire: Option<UnixTime>,
+    /// When the first of those that are still trusted expires.
+    trusted_until: Option<UnixTime>,
+    /// The numbers of trusted authorities and of revoked certificates.
+    counts: (usize, usize),
 }
 
 /// The URIs of the subject of a certificate.
@@ -197,7 +202,7 @@ impl Tls {
         self.current().uris()
     }
 
-    /// When the certificate of this program expires.
+    /// When the certificate of this program expires, or one of its intermediate authorities if that is sooner.
     pub fn expires(&self) -> Option<SystemTime> {
         self.current().expires.map(system_time)
     }
@@ -205,6 +210,16 @@ impl Tls {
     /// When the first of the accepted authorities expires.
     pub fn authorities_expire(&self) -> Option<SystemTime> {
         self.current().authorities_expire.map(system_time)
+    }
+
+    /// How many authorities are trusted.
+    pub fn authority_count(&self) -> usize {
+        self.current().counts.0
+    }
+
+    /// How many certificates the lists of the authorities revoke.
+    pub fn revoked_count(&self) -> usize {
+        self.current().counts.1
     }
 
     /// What the files contain now, or the last version that could be used.
@@ -237,11 +252,12 @@ impl Contents {
 
 impl Certificates {
     fn new(files: &TlsFiles, contents: &Contents) -> Result<Self, TlsError> {
-        let (mut own, mut expires) = (None, None);
+        let (mut own, mut first_end) = (None, None);
         match (part(&files.certificate, &contents.certificate), part(&files.key, &contents.key)) {
             (Some(certificate), Some(key)) => {
                 let chain = certificates(certificate)?;
-                expires = validity(certificate.0, &chain[0])?;
+                check_validity(certificate.0, &chain[0])?;
+                first_end = chain.iter().filter_map(expires).min();
                 own = Some(Arc::new(certified_key(chain, key)?));
             }
             (None, None) => {}
@@ -249,10 +265,11 @@ impl Certificates {
         }
         let roots = part(&files.authorities, &contents.authorities).map(authorities).transpose()?;
         let authorities_expire = roots.as_ref().and_then(|roots| roots.expire);
+        let trusted_until = roots.as_ref().and_then(|roots| roots.trusted_until);
+        let counts = roots.as_ref().map_or((0, 0), |roots| (roots.roots.len(), roots.revoked_count));
         let verifier = roots.as_ref().map(|Authorities { path, roots, revoked, .. }| {
             let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), provider())
                 .with_crls(revoked.iter().cloned())
-                .only_check_end_entity_revocation()
                 .allow_unknown_revocation_status();
             verifier.build().map_err(|error| unusable(path, &error))
         });
@@ -262,7 +279,16 @@ impl Certificates {
             server = Some(server_config(own, Arc::clone(&verifier)));
             callers = Some(verifier);
         }
-        Ok(Self { own, verifier: verifier.transpose()?, server, callers, expires, authorities_expire })
+        Ok(Self {
+            own,
+            verifier: verifier.transpose()?,
+            server,
+            callers,
+            expires: first_end,
+            authorities_expire,
+            trusted_until,
+            counts,
+        })
     }
 
     fn uris(&self) -> Vec<String> {
@@ -281,7 +307,12 @@ impl Certificates {
             return Err(TlsError::Incomplete("a peer needs a certificate, its key and authorities"));
         };
         let refused = |error| unusable(path, &format!("{} does not accept it ({error})", authorities.display()));
-        verifier.verify_client_cert(own, intermediates, UnixTime::now()).map(drop).map_err(refused)
+        verifier.verify_client_cert(own, intermediates, UnixTime::now()).map_err(refused)?;
+        if is_for_servers(own) {
+            Ok(())
+        } else {
+            Err(unusable(path, &"it is for clients only, so nobody could call this server"))
+        }
     }
 }
 
@@ -313,21 +344,18 @@ fn certificates(file: File<'_>) -> Result<Vec<CertificateDer<'static>>, TlsError
 
 fn certified_key(chain: Vec<CertificateDer<'static>>, file: File<'_>) -> Result<CertifiedKey, TlsError> {
     let (path, key) = (file.0, all::<PrivateKeyDer<'static>>(file)?.into_iter().next());
-    let key = key.ok_or_else(|| TlsError::Missing { path: path.to_owned(), what: "private key" })?;
+    let key = key.ok_or_else(|| match String::from_utf8_lossy(file.1).contains("BEGIN ENCRYPTED") {
+        true => unusable(path, &"the key is encrypted: write it without a password, with `openssl pkey`"),
+        false => TlsError::Missing { path: path.to_owned(), what: "private key" },
+    })?;
     CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => unusable(path, &"it is not the key of the certificate"),
         error => unusable(path, &error),
     })
 }
 
-/// When a certificate expires.
-#[cfg(feature = "server")]
-pub(super) fn expires(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
-    expiry(&EndEntityCert::try_from(certificate).ok()?)
-}
-
-/// When a certificate expires. Fails if it has expired already, or is not valid yet.
-fn validity(path: &Path, certificate: &CertificateDer<'_>) -> Result<Option<UnixTime>, TlsError> {
+/// Fails if a certificate has expired, or is not valid yet.
+fn check_validity(path: &Path, certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
     let parsed = EndEntityCert::try_from(certificate).map_err(|error| unusable(path, &error))?;
     match problem(&parsed, UnixTime::now()) {
         Some(webpki::Error::CertExpired { .. }) => return Err(unusable(path, &"the certificate has expired")),
@@ -339,7 +367,7 @@ fn validity(path: &Path, certificate: &CertificateDer<'_>) -> Result<Option<Unix
         }
         _ => {}
     }
-    Ok(expiry(&parsed))
+    Ok(())
 }
 
 /// What checks the certificates of a server's callers.
@@ -351,7 +379,6 @@ fn caller_verifier(
         Some(Authorities { path, roots, revoked, .. }) => {
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
                 .with_crls(revoked)
-                .only_check_end_entity_revocation()
                 .allow_unknown_revocation_status();
             let verifier = if requires_certificates { verifier } else { verifier.allow_unauthenticated() };
             verifier.build().map_err(|error| unusable(path, &error))

@@ -112,6 +112,9 @@ pub fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
                     blocks.push(block.close()?);
                     rest = after;
                 }
+                (Some(block), None, None) if rest.starts_with("Proc-Type:") => {
+                    return Err(block.error("is encrypted: write it without a password, with `openssl pkey`"));
+                }
                 (Some(mut block), None, None) => {
                     block.base64.extend(rest.split_whitespace());
                     open = Some(block);

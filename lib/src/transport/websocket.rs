@@ -1,7 +1,7 @@
 //! Calls over WebSockets, which cost less than HTTP requests.
 //!
 //! HTTP remains for what a WebSocket cannot do, or not yet: calls are sent that way until a connection is open, if the
-//! server or a proxy accepts none, if they are large or have headers of their own, and if they want a stream. So nobody
+//! server or a proxy accepts none, if they are large or have headers of their own, if they want a stream, and if they are made on another runtime. So nobody
 //! waits for a WebSocket, and nothing fails for lack of one.
 
 mod calls;
@@ -18,6 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::HeaderMap;
+use tokio::runtime::{self, Handle};
 use tokio::time::Instant;
 
 use self::calls::Calls;
@@ -49,7 +50,8 @@ enum SocketState {
     /// There is none, and no new one is tried before this time.
     Down(Option<Instant>),
     Opening,
-    Up(Arc<Calls>),
+    /// With the runtime of its task.
+    Up(Arc<Calls>, runtime::Id),
 }
 
 impl WebSocketTransport {
@@ -83,7 +85,9 @@ impl WebSocketTransport {
         let shared = self.links.get(turn)?;
         let mut link = shared.lock();
         match &*link {
-            SocketState::Up(calls) => match calls.begin(call, textual_trace(call)) {
+            // The other runtime may stand still, and would then neither send the call nor end it at its deadline.
+            SocketState::Up(calls, runtime) if *runtime != Handle::current().id() && !calls.is_closed() => return None,
+            SocketState::Up(calls, _) => match calls.begin(call, textual_trace(call)) {
                 None if calls.is_closed() => {}
                 begun => return begun,
             },
@@ -123,7 +127,7 @@ impl Opening {
             let Some(link) = self.link.upgrade() else { return };
             let max_reply_bytes = limits.max_reply_bytes;
             let calls = Calls::new(limits);
-            *link.lock() = SocketState::Up(Arc::clone(&calls));
+            *link.lock() = SocketState::Up(Arc::clone(&calls), Handle::current().id());
             Connection::new(socket, calls, max_reply_bytes)
         };
         drop(self);
@@ -162,7 +166,7 @@ impl Transport for WebSocketTransport {
 impl Drop for WebSocketTransport {
     fn drop(&mut self) {
         for link in &self.links {
-            if let SocketState::Up(calls) = &*link.lock() {
+            if let SocketState::Up(calls, _) = &*link.lock() {
                 calls.close();
             }
         }

@@ -39,6 +39,9 @@ const LARGE_COMMAND_BYTES: usize = 4 << 10;
 /// that have timed out together came back at once, none would be answered in time again.
 const RETRIES_MAX: usize = 128;
 
+/// How often a command that may have taken effect looks again for a leader that seems out of reach, and may only be slow.
+const SEARCHES_MAX: usize = 4;
+
 /// Carries calls of a [replicated service](crate::replicated) to the leader of its cluster. The generated stub makes
 /// one in `CounterStub::cluster(urls)`.
 ///
@@ -194,14 +197,18 @@ impl ClusterTransport {
 
     async fn submit(&self, call: &Call, options: Option<&CallOptions>, logged: &RawValue) -> RpcResult<Bytes> {
         let mut tries = Tries::with_more_time(time_for(logged.get().len()));
-        let mut ticketed: Option<Ticketed> = None;
+        let (mut ticketed, mut searches): (Option<Ticketed>, _) = (None, 0);
         loop {
             if !may_be_executed(&ticketed) {
                 self.router.settle(call.deadline).await?;
             }
             // A call without a ticket may have to wait for older ones, and must not keep their turn from them.
             let turn = self.turn(ticketed.is_some(), call.deadline).await;
-            let (endpoint, route) = self.route(call, options);
+            let (endpoint, mut route) = self.route(call, options);
+            if matches!(route, Route::Forwarded(_)) && may_be_executed(&ticketed) && searches < SEARCHES_MAX {
+                searches += 1;
+                route = Route::Leader(options.map_or_else(|| endpoint.rsm.clone(), |it| endpoint.rsm.with(it.clone())));
+            }
             let replied = match route {
                 Route::Leader(stub) => {
                     let attempt = Attempt { stub, batcher: may_batch(options, &tries).then_some(&endpoint.commands) };

@@ -110,6 +110,10 @@ impl Progress {
 
     pub(super) fn versions(&self) -> VersionsReply {
         let versions = self.program.beside(&self.view.lock().versions);
-        VersionsReply { versions, holds_version: self.holds_version.load(Ordering::Relaxed) }
+        VersionsReply {
+            versions,
+            holds_version: self.holds_version.load(Ordering::Relaxed),
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+        }
     }
 }

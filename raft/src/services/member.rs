@@ -51,6 +51,28 @@ pub trait Members: Send + Sync {
     /// A node calls this about itself. A node without data does not vote until it has caught up.
     #[rpc(idempotent, timeout = "30s")]
     async fn rejoin(&self, member: Member) -> Result<MemberReply, MemberErr>;
+
+    /// Hands the leadership to another voter, and returns the node that leads then.
+    #[rpc(timeout = "10s")]
+    async fn transfer(
+        &self,
+        /// The voter. Without one, the leader chooses a voter that has applied the log.
+        #[rpc(default)]
+        id: Option<NodeId>,
+    ) -> Result<TransferReply, MemberErr> {
+        let _unused = id;
+        Err(RpcError::unimplemented("this node cannot hand over its leadership").into())
+    }
+}
+
+/// Who leads after `member.transfer`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct TransferReply {
+    /// The leader.
+    pub leader: NodeId,
+    /// Why that is not the node that was asked for; null if it is.
+    pub refusal: Option<String>,
 }
 
 /// Which node to add.

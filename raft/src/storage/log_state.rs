@@ -190,7 +190,7 @@ impl LogState {
         self.entries.iter()
     }
 
-    fn term_at(&self, index: Index) -> Option<Term> {
+    pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.head.base_index {
             return Some(self.head.base_term);
         }

@@ -26,8 +26,20 @@ pub(super) use parameter::ParameterAttributes;
 pub(super) use service::ServiceAttributes;
 
 /// The options of `#[service(..)]`.
-const SERVICE_OPTIONS: &[&str] =
-    &["name", "prefix", "compat", "internal", "replicated", "version", "oldest", "state", "crate", "reserved"];
+const SERVICE_OPTIONS: &[&str] = &[
+    "name",
+    "prefix",
+    "compat",
+    "internal",
+    "replicated",
+    "version",
+    "oldest",
+    "state",
+    "crate",
+    "reserved",
+    "unknown_fields",
+    "validate",
+];
 /// The options of `#[rpc(..)]`.
 const METHOD_OPTIONS: &[&str] = &[
     "name",
@@ -59,6 +71,7 @@ fn usage(option: &str) -> &'static str {
         "compat" => "`compat = \"full\"`",
         "crate" => "`crate = \"::traitwire\"`",
         "reserved" => "`reserved(\"old_name\")`",
+        "unknown_fields" => "`unknown_fields = \"typos\"`",
         "version" => "`version = 2`",
         "oldest" => "`oldest = 2`",
         "state" => "`state = Counters`, with the type of the state",

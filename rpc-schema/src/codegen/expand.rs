@@ -26,7 +26,7 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     let contract = contract::contract(service);
     let for_arc = contract::for_arc(service);
     let arguments = arguments::all(service);
-    let methods = methods::methods(service);
+    let methods = methods::methods(service, extensions);
     let descriptor = descriptor::service(service, extensions);
     let server = server::server(service);
     let stub = stub::stub(service, extensions);

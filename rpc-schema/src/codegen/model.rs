@@ -57,6 +57,16 @@ pub(crate) struct Extensions {
     pub(crate) upgrade: Option<Upgrade>,
     /// The wire names of the commands that stay allowed when space is short.
     pub(crate) freeing: Vec<String>,
+    /// Which arguments a server refuses although they fit their types.
+    pub(crate) screen: Screen,
+}
+
+/// The options `unknown_fields` and `validate`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Screen {
+    /// A variant of the runtime's `UnknownFields`; `None` for the default.
+    pub(crate) unknown_fields: Option<&'static str>,
+    pub(crate) validates: bool,
 }
 
 impl Extensions {

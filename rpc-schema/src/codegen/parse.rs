@@ -137,7 +137,10 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
         broken,
     };
     validate(&mut service, diagnostics);
-    Parsed::Service(Box::new(service), Box::new(Extensions { upgrade: upgrade.found, freeing, ..extensions }))
+    Parsed::Service(
+        Box::new(service),
+        Box::new(Extensions { upgrade: upgrade.found, freeing, screen: attributes.screen, ..extensions }),
+    )
 }
 
 /// Reports and removes attributes that do not belong on the trait.

@@ -9,13 +9,15 @@ use rcgen::{CertificateRevocationListParams, Issuer, KeyIdMethod, KeyPair, Revok
 use traitwire::pem::{self, Block};
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
-use super::{AUTHORITY_DAYS, DAY, Files};
+use super::{AUTHORITY_DAYS, AUTHORITY_PREFIX, DAY, Files};
 use crate::cli::failure::Failure;
 use crate::cli::files::replace;
 
 /// The authority whose key is in a folder.
 pub(super) struct Authority {
     pub(super) issuer: Issuer<'static, KeyPair>,
+    /// The cluster that it was created for, unless another program has created it.
+    pub(super) cluster: Option<String>,
     /// Its name in DER, by which certificates and lists refer to it.
     name: Vec<u8>,
     path: PathBuf,
@@ -39,7 +41,21 @@ impl Authority {
             return Err(unusable(&path, format!("it has no certificate for {key}: use both files of one authority")));
         };
         let issuer = Issuer::from_ca_cert_pem(&block.to_pem(), key).map_err(|error| unusable(&path, error))?;
-        Ok(Self { issuer, name, path, blocks })
+        let cluster = parse_x509_certificate(block.der()).ok().and_then(|(_, certificate)| {
+            let common_name = certificate.subject().iter_common_name().next()?.as_str().ok()?;
+            common_name.strip_prefix(AUTHORITY_PREFIX).map(str::to_owned)
+        });
+        Ok(Self { issuer, cluster, name, path, blocks })
+    }
+
+    /// Refuses a new certificate that names another issuer. The library keeps only one part of each kind in a name.
+    pub(super) fn check_issued(&self, certificate: &[u8]) -> Result<(), Failure> {
+        if parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| parsed.issuer().as_raw() == self.name) {
+            return Ok(());
+        }
+        let problem =
+            "its name has several parts of one kind, such as DC: issue certificates with the tool that made it";
+        Err(unusable(&self.path, problem))
     }
 
     /// Adds a certificate to the list, and returns the file with the list.

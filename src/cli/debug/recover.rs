@@ -75,9 +75,8 @@ impl Recover {
         let members = if members.is_empty() { "unknown".to_owned() } else { members.join(", ") };
         print_line(format_args!("old cluster: {before}, nodes: {members}"))?;
         print_line(format_args!(
-            "kept: all entries up to index {last_index} of term {last_term}. Entries after index {committed_index} \
-             may never have \
-             been acknowledged"
+            "kept: all entries up to index {last_index} of term {last_term}. The latest of them may never have been \
+             acknowledged"
         ))?;
         print_line(format_args!(
             "lost: everything that the other nodes have acknowledged after index {last_index}. To add them to the new \

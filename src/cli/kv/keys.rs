@@ -1,20 +1,19 @@
-//! `traitwire kv delete`, `watch` and `txn`.
+//! `traitwire kv watch` and `txn`.
 
 use std::{fmt, io};
 
 use serde_json::json;
 use traitwire::stream::StreamExt;
-use traitwire::{KVError, RpcError};
+use traitwire::{Executed, RpcError};
 use traitwire_kv::call::CallError;
 use traitwire_kv::index::SERVICES;
 use traitwire_kv::services::kv::{Fence, KeyRange, Txn};
 use traitwire_kv::services::watch::{Changes, KvWatch as _};
-use traitwire_schema::{Catalogue, SchemaViolation, check};
+use traitwire_schema::{Catalogue, SchemaViolation, check, text};
 
-use super::{Options, failure, lock_and_token, read_file, read_text};
-use crate::cli::arguments::key;
+use super::{Options, failure, lock_and_token, read_bounded, read_file};
 use crate::cli::failure::Failure;
-use crate::cli::output::{note, print_line};
+use crate::cli::output::print_line;
 
 /// Which keys are meant.
 #[derive(clap::Args)]
@@ -28,28 +27,6 @@ impl Keys {
     pub(super) fn range(&self) -> KeyRange {
         KeyRange::with_prefix(&self.prefix)
     }
-}
-
-/// Delete a key if it has the expected version.
-///
-/// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 the key does not exist; 4 the key has another version, or
-/// not the revision.
-#[derive(clap::Args)]
-pub(in crate::cli) struct Delete {
-    /// The key.
-    #[arg(value_parser = key)]
-    key: String,
-    /// The current version of the key.
-    #[arg(long, required_unless_present = "revision")]
-    version: Option<u64>,
-    /// The revision of its last put, in place of --version. That never fits a key that was deleted and created again.
-    #[arg(long, conflicts_with = "version", value_parser = clap::value_parser!(u64).range(1..))]
-    revision: Option<u64>,
-    /// Change the key only while this lock is held with this token, such as backup=$TRAITWIRE_LOCK_TOKEN.
-    #[arg(long, value_name = "LOCK=TOKEN", value_parser = lock_and_token)]
-    fence: Option<Fence>,
-    #[command(flatten)]
-    options: Options,
 }
 
 /// Print changes of keys as they happen, until Ctrl-C.
@@ -82,10 +59,10 @@ pub(in crate::cli) struct Watch {
 /// `{"if":[{"key":"a","version":1}],"then":[{"put":{"key":"a","value":"x"}},{"delete":{"key":"b"}}],"else":[]}`. The
 /// output is the reply of the server as JSON.
 ///
-/// Exit codes: 0 the conditions were met; 1 the call failed; 2 wrong usage; 4 a condition was not met.
+/// Exit codes: 0 the conditions were met; 1 the call failed; 2 wrong usage; 4 a condition was not met; 5 the transaction may or may not have been applied.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Transaction {
-    /// The file, or `-` for standard input.
+    /// The file, `-` for standard input, or the JSON itself.
     file: std::path::PathBuf,
     /// Fail unless this lock is held with this token, such as backup=$TRAITWIRE_LOCK_TOKEN.
     #[arg(long, value_name = "LOCK=TOKEN", value_parser = lock_and_token)]
@@ -106,33 +83,24 @@ pub(super) fn failed(error: RpcError) -> Failure {
     failure(CallError::Rpc(error))
 }
 
+/// The failure of a call that was to change something.
+pub(super) fn write_failed(error: RpcError) -> Failure {
+    if error.executed() == Executed::Unknown { Failure::write(&error) } else { failed(error) }
+}
+
+/// A condition whose number is null, which jq writes for a field that is missing. It would ask only that the key exists.
+fn null_guard(txn: &serde_json::Value) -> Option<String> {
+    txn["if"].as_array()?.iter().enumerate().find_map(|(place, condition)| {
+        let guards = ["version", "revision", "fence"];
+        let is_guarded = guards.iter().any(|guard| !condition[guard].is_null()) || condition["absent"] == true;
+        let guard = guards.into_iter().find(|guard| !is_guarded && condition.get(guard).is_some())?;
+        Some(format!("`if[{place}].{guard}` is null: give it a value, or leave it out if the key must only exist"))
+    })
+}
+
 /// The failure of a change that depends on the revision of its key.
 pub(super) fn changed_since(revision: u64) -> Failure {
     Failure::with_code(4, format!("the key does not have revision {revision}")).with("code", "revision")
-}
-
-impl Delete {
-    pub(super) async fn run(self) -> Result<u8, Failure> {
-        let Self { key, version, revision, fence, options } = self;
-        let kv = options.kv();
-        let revision = if let Some(revision) = revision {
-            let kv = fence.map_or(kv.clone(), |fence| kv.with_fence(fence));
-            kv.delete_if_revision(&key, revision).await.map_err(failed)?.ok_or_else(|| changed_since(revision))?
-        } else {
-            let reply = kv.stub().delete(&key, version.unwrap_or(0), fence).await.map_err(failed)?;
-            match reply.err {
-                None => reply.revision,
-                Some(KVError::Version) => return Err(failure(CallError::OtherVersion { version: reply.version })),
-                Some(error) => return Err(failure(CallError::Kv(error))),
-            }
-        };
-        if options.json {
-            print_line(json!({ "revision": revision }))?;
-        } else {
-            note(format_args!("deleted at revision {revision}"));
-        }
-        Ok(0)
-    }
 }
 
 impl Watch {
@@ -150,22 +118,27 @@ impl Watch {
 
 impl Transaction {
     pub(super) async fn run(self) -> Result<u8, Failure> {
-        let text = match self.file.to_str() {
-            Some("-") => read_text("standard input", io::stdin().lock())?,
+        let bytes = match self.file.to_str() {
+            Some("-") => read_bounded("standard input", io::stdin().lock())?,
+            Some(json) if json.trim_start().starts_with('{') && !self.file.exists() => json.into(),
             _ => read_file(&self.file)?,
         };
         let invalid = |why: &dyn fmt::Display| Failure::usage(format!("this is not a transaction: {why}"));
+        let text = text::decode(&bytes).map_err(|error| invalid(&error))?;
         let json = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
         // This comes first, because it names the place.
         if let Some(violation) = violations(&json).first() {
             return Err(invalid(violation));
+        }
+        if let Some(guard) = null_guard(&json) {
+            return Err(invalid(&guard));
         }
         let mut txn: Txn = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
         if txn.fence.is_some() && self.fence.is_some() {
             return Err(Failure::usage("the transaction has a `fence` already: remove it, or leave out --fence"));
         }
         txn.fence = txn.fence.or(self.fence);
-        let reply = self.options.kv().stub().txn(txn).await.map_err(failed)?;
+        let reply = self.options.kv().stub().txn(txn).await.map_err(write_failed)?;
         print_line(json!(reply))?;
         Ok(if reply.succeeded { 0 } else { 4 })
     }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use serde_json::json;
+use traitwire_kv::lock;
 
 use super::Options;
-use super::keys::failed;
+use super::keys::{failed, write_failed};
 use crate::cli::arguments::seconds;
 use crate::cli::failure::Failure;
 use crate::cli::output::{note, print_line};
@@ -14,12 +15,12 @@ use crate::cli::output::{note, print_line};
 ///
 /// Keys that were put with a lease disappear when it ends: if it is revoked, or not renewed in time.
 ///
-/// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage.
+/// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have been applied.
 #[derive(clap::Subcommand)]
 pub(in crate::cli) enum Lease {
     /// Begin a lease, and print its number for `traitwire kv put --lease`.
     ///
-    /// Exit codes: 0 done; 1 the call failed; 2 wrong usage.
+    /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 5 a lease may have begun, and then ends by itself.
     Grant {
         /// How long it lasts without being renewed, such as 30, 0.5 or 10m.
         #[arg(value_parser = seconds)]
@@ -29,8 +30,20 @@ pub(in crate::cli) enum Lease {
     },
     /// Renew a lease for its full duration.
     ///
-    /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage.
+    /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have been applied.
     Renew {
+        /// The lease.
+        lease: u64,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Renew a lease again and again, until Ctrl-C.
+    ///
+    /// The lease then ends by itself. If the store does not answer, the command goes on trying for as long as the lease
+    /// may last.
+    ///
+    /// Exit codes: 1 the lease has ended, or could not be renewed in time; 2 wrong usage.
+    KeepAlive {
         /// The lease.
         lease: u64,
         #[command(flatten)]
@@ -38,7 +51,7 @@ pub(in crate::cli) enum Lease {
     },
     /// End a lease, and remove its keys.
     ///
-    /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage.
+    /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have been applied.
     Revoke {
         /// The lease.
         lease: u64,
@@ -62,19 +75,24 @@ impl Lease {
         match self {
             Self::Grant { ttl, options } => {
                 let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-                let granted = options.kv().stub().grant_lease(ttl_ms, None).await.map_err(failed)?;
+                let granted = options.kv().stub().grant_lease(ttl_ms, None).await.map_err(write_failed)?;
                 if options.json { print_line(json!(granted))? } else { print_line(granted.lease)? }
             }
             Self::Renew { lease, options } => {
-                let renewed = options.kv().stub().renew_lease(lease, None).await.map_err(failed)?;
+                let renewed = options.kv().stub().renew_lease(lease, None).await.map_err(write_failed)?;
                 if options.json {
                     print_line(json!(renewed))?;
                 } else {
                     note(format_args!("lasts for {:?}", Duration::from_millis(renewed.ttl_ms)));
                 }
             }
+            Self::KeepAlive { lease, options } => {
+                let kept = lock::Lease::keep_alive(options.kv().stub(), lease).await.map_err(failed)?;
+                kept.ends_within(Duration::ZERO).await;
+                return Err(Failure::new(format_args!("lease {lease} has ended, or could not be renewed in time")));
+            }
             Self::Revoke { lease, options } => {
-                if !options.kv().stub().revoke_lease(lease, None).await.map_err(failed)? {
+                if !options.kv().stub().revoke_lease(lease, None).await.map_err(write_failed)? {
                     return Err(Failure::new(format_args!("lease {lease} does not exist, or has ended")));
                 }
             }

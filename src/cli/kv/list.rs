@@ -14,7 +14,7 @@ use traitwire_kv::services::watch::{Change, KvWatch as _};
 use super::Options;
 use super::keys::{Keys, failed};
 use crate::cli::failure::Failure;
-use crate::cli::output::{note, print_line};
+use crate::cli::output::{cell, note, print_line};
 
 /// A longer list is printed while it is read.
 const HELD_BYTES_MAX: usize = 64 << 20;
@@ -35,6 +35,12 @@ pub(in crate::cli) struct List {
     /// Leave out the values.
     #[arg(long)]
     keys_only: bool,
+    /// Print only the number of keys, or `{"count"}` with --json.
+    #[arg(long)]
+    count: bool,
+    /// Stop after this many keys.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
     #[command(flatten)]
     options: Options,
 }
@@ -42,23 +48,30 @@ pub(in crate::cli) struct List {
 impl List {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let (kv, keys) = (self.options.kv(), self.keys.range());
-        let mut range = Range { limit: RANGE_KEYS_MAX, keys_only: self.keys_only, ..Range::new(keys.clone()) };
+        let mut range = Range { keys_only: self.keys_only || self.count, ..Range::new(keys.clone()) };
         let (mut held, mut bytes, mut first) = (Vec::new(), 0, None);
+        let (mut count, limit) = (0, self.limit.unwrap_or(u64::MAX));
         let (first, last) = loop {
+            range.limit = (limit - count).min(RANGE_KEYS_MAX.into()) as u32;
             let page = kv.stub().range(range.clone()).await.map_err(failed)?;
             let first = *first.get_or_insert(page.revision);
             range.after = page.entries.last().map(|last| last.key.clone());
             bytes += page.entries.iter().map(|entry| size(&entry.key, entry.value.as_deref())).sum::<usize>();
-            held.extend(page.entries);
+            count += page.entries.len() as u64;
+            held.extend(page.entries.into_iter().filter(|_| !self.count));
             if bytes > HELD_BYTES_MAX {
                 self.print(&std::mem::take(&mut held))?;
             }
-            if !page.more || range.after.is_none() {
+            if !page.more || range.after.is_none() || count >= limit {
                 break (first, page.revision);
             }
         };
+        if self.count {
+            return if self.options.json { print_line(json!({ "count": count })) } else { print_line(count) }
+                .map(|()| 0);
+        }
         if first != last {
-            let whole = if bytes > HELD_BYTES_MAX { Ok(None) } else { at_one_revision(&kv, keys).await };
+            let whole = if bytes > HELD_BYTES_MAX { Ok(None) } else { at_one_revision(&kv, keys, limit).await };
             let mixes = format!("this list may mix the revisions {first} to {last}");
             match whole {
                 Ok(Some(whole)) => held = self.entries(&kv, whole, &held).await.map_err(failed)?,
@@ -99,19 +112,24 @@ impl List {
     }
 }
 
-/// The current keys, as a watch begins with them. `None` if they are too many.
-async fn at_one_revision(kv: &ClusterKvClient, keys: KeyRange) -> RpcResult<Option<BTreeMap<String, Change>>> {
+/// The first `limit` of the current keys, as a watch begins with them. `None` if they are too many.
+async fn at_one_revision(
+    kv: &ClusterKvClient,
+    keys: KeyRange,
+    limit: u64,
+) -> RpcResult<Option<BTreeMap<String, Change>>> {
     let mut reports = kv.watcher().watch(vec![keys], None, true, false).await?;
     let (mut keys, mut bytes) = (BTreeMap::new(), 0);
     while let Some(report) = reports.next().await.transpose()?.filter(|_| bytes <= HELD_BYTES_MAX) {
         if report.restart {
             (keys, bytes) = (BTreeMap::new(), 0);
         }
-        for change in report.changes {
+        let room = usize::try_from(limit).unwrap_or(usize::MAX) - keys.len();
+        for change in report.changes.into_iter().take(room) {
             bytes += size(&change.key, change.value.as_deref());
             keys.insert(change.key.clone(), change);
         }
-        if report.revision.is_some() {
+        if report.revision.is_some() || keys.len() as u64 == limit {
             return Ok(Some(keys));
         }
     }
@@ -120,10 +138,4 @@ async fn at_one_revision(kv: &ClusterKvClient, keys: KeyRange) -> RpcResult<Opti
 
 fn size(key: &str, value: Option<&str>) -> usize {
     size_of::<KeyEntry>() + key.len() + value.map_or(0, str::len)
-}
-
-/// A text as it is, or as JSON if it would disturb the table.
-fn cell(text: &str) -> String {
-    let is_plain = !text.is_empty() && !text.contains(|it: char| it.is_control() || it == '"');
-    if is_plain { text.to_owned() } else { json!(text).to_string() }
 }

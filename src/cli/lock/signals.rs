@@ -1,41 +1,30 @@
-//! The signals that `lock` forwards, and whether the terminal has sent them.
+//! The signals that `lock` forwards.
 
 use std::io;
 
-use signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
-use signal_hook::iterator::SignalsInfo;
-use signal_hook::iterator::exfiltrator::WithOrigin;
-use signal_hook::low_level::siginfo::Cause;
+use signal_hook::consts::{SIGALRM, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2, SIGWINCH};
+use signal_hook::iterator::Handle;
 use tokio::sync::mpsc;
 
 use crate::cli::signals::ignores_hangups;
 
 /// The signals that ask a process to end.
 const ENDING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
-/// The signals that are only for the command. Without a handler, each would end `lock` and leave the lock held.
-const FORWARDED_ONLY: [i32; 3] = [SIGUSR1, SIGUSR2, SIGALRM];
+/// The signals that are only for the command. Without a handler, most would end `lock` and leave the lock held.
+const FORWARDED_ONLY: [i32; 4] = [SIGUSR1, SIGUSR2, SIGALRM, SIGWINCH];
 /// The number of signals that can wait to be forwarded. Further ones are dropped, as the kernel drops a signal that is
 /// pending.
 const QUEUE_LEN: usize = 64;
 
 /// The signals that this process receives.
 pub(super) struct Signals {
-    queue: mpsc::Receiver<Signal>,
+    queue: mpsc::Receiver<i32>,
+    handle: Handle,
 }
 
-/// A signal.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Signal {
-    pub(super) number: i32,
-    /// Whether the terminal has sent it to all processes of its foreground group.
-    pub(super) is_terminals: bool,
-}
-
-impl Signal {
-    /// Whether it asks the process to end.
-    pub(super) fn is_ending(self) -> bool {
-        ENDING.contains(&self.number)
-    }
+/// Whether a signal asks the process to end.
+pub(super) fn is_ending(signal: i32) -> bool {
+    ENDING.contains(&signal)
 }
 
 impl Signals {
@@ -45,19 +34,24 @@ impl Signals {
         // who sends one to `lock` wants it to end.
         let is_handled = |number: &i32| *number != SIGHUP || !ignores_hangups();
         let numbers = ENDING.into_iter().chain(FORWARDED_ONLY).filter(is_handled);
-        let mut signals = SignalsInfo::<WithOrigin>::new(numbers)?;
+        let mut signals = signal_hook::iterator::Signals::new(numbers)?;
+        let handle = signals.handle();
         let (sender, queue) = mpsc::channel(QUEUE_LEN);
         std::thread::Builder::new().name("signals".into()).spawn(move || {
-            for origin in signals.forever() {
-                let is_terminals = matches!(origin.cause, Cause::Kernel);
-                let _dropped = sender.try_send(Signal { number: origin.signal, is_terminals });
+            for signal in signals.forever() {
+                let _dropped = sender.try_send(signal);
             }
         })?;
-        Ok(Self { queue })
+        Ok(Self { queue, handle })
+    }
+
+    /// Handles Ctrl-Z too. Before there is a command, it suspends this process as any other.
+    pub(super) fn listen_for_suspension(&self) -> io::Result<()> {
+        self.handle.add_signal(SIGTSTP)
     }
 
     /// Waits for the next signal.
-    pub(super) async fn next(&mut self) -> Signal {
+    pub(super) async fn next(&mut self) -> i32 {
         match self.queue.recv().await {
             Some(signal) => signal,
             // Cannot happen: the thread that sends them lives as long as the process.
@@ -69,8 +63,8 @@ impl Signals {
     pub(super) async fn ending(&mut self) -> i32 {
         loop {
             let signal = self.next().await;
-            if signal.is_ending() {
-                return signal.number;
+            if is_ending(signal) {
+                return signal;
             }
         }
     }

@@ -9,12 +9,10 @@ use traitwire::{Retry, RpcError};
 use traitwire_kv::services::member::{MemberErr, MemberList, Members as _, MembersStub};
 
 use crate::cli::arguments::Endpoints;
-use crate::cli::failure::{Failure, USAGE};
+use crate::cli::failure::{Failure, MAYBE, USAGE};
 
 /// The exit code for a change that was refused.
-const REFUSED: u8 = 3;
-/// The exit code for a change that was not confirmed and may take effect.
-const MAYBE: u8 = 5;
+pub(super) const REFUSED: u8 = 3;
 
 /// How long the nodes are tried if none answers.
 const ANSWER_TIME: Duration = Duration::from_secs(10);

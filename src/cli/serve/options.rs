@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
+use std::str::FromStr;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -10,6 +11,7 @@ use traitwire_kv::kv_raft::raft::core::LOG_CACHE_BYTES;
 use traitwire_kv::kv_raft::rsm::RsmConfig;
 use traitwire_kv::url::ServerUrl;
 
+use crate::cli::arguments::{List, ListOf, bytes, items, seconds};
 use crate::cli::logging::LogOptions;
 
 /// Options that are the same for all nodes of a cluster. `cluster` passes them on to its nodes.
@@ -17,7 +19,7 @@ use crate::cli::logging::LogOptions;
 pub(in crate::cli) struct NodeOptions {
     /// Take a snapshot once the log reaches this size, or later as --snapshot-ratio says. A random part of up to a
     /// quarter is subtracted, so that the nodes do not all take snapshots at once. 0 disables snapshots.
-    #[arg(long, value_name = "BYTES", default_value_t = RsmConfig::default().snapshot_log_bytes)]
+    #[arg(long, value_name = "BYTES", value_parser = bytes::<usize>, default_value_t = RsmConfig::default().snapshot_log_bytes)]
     pub(super) snapshot_log_bytes: usize,
     /// Let the log grow to this many times the size of the last snapshot. A larger ratio makes writes to a large store
     /// faster, but needs more disk and a longer start.
@@ -25,27 +27,27 @@ pub(in crate::cli) struct NodeOptions {
     pub(super) snapshot_ratio: usize,
     /// Keep this much of the log in memory, and at most an eighth of all memory. Older entries are read from the disk
     /// when they are needed.
-    #[arg(long, value_name = "BYTES", default_value_t = LOG_CACHE_BYTES)]
+    #[arg(long, value_name = "BYTES", value_parser = bytes::<usize>, default_value_t = LOG_CACHE_BYTES)]
     pub(super) log_cache_bytes: usize,
-    /// Refuse writes that would make the store larger than this; deletes still work. Each key counts with 96 bytes
+    /// Refuse writes that would make the store larger than this, such as 2GB; deletes still work. Each key counts with 96 bytes
     /// more. The lowest quota of all nodes applies, and 0 means none. The default is a third of the memory beyond 128
     /// MiB.
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = bytes::<u64>)]
     pub(super) quota_bytes: Option<u64>,
     /// Allow web pages of this origin to use the store, such as https://example.com. By default only the pages of the
     /// node itself are allowed. Can be repeated.
-    #[arg(long, value_name = "ORIGIN,…", value_delimiter = ',')]
-    allow_origin: Vec<AllowedOrigin>,
+    #[arg(long, value_name = "ORIGIN,…", value_parser = ListOf(AllowedOrigin::from_str))]
+    allow_origin: Vec<List<AllowedOrigin>>,
     /// Accept this host name in requests. By default, requests from web pages or to a loopback address must name an IP
     /// address, `localhost` or the host of a member. Can be repeated.
-    #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
-    allow_host: Vec<AllowedHost>,
+    #[arg(long, value_name = "HOST,…", value_parser = ListOf(AllowedHost::from_str))]
+    allow_host: Vec<List<AllowedHost>>,
     /// How long a node waits for a sign of a leader before it starts an election. The actual time is random, between
     /// this and twice this, and longer if round trips to a majority are slow.
-    #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = time)]
+    #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = seconds)]
     pub(super) election_timeout: Duration,
     /// How often a leader sends a heartbeat. At most half the election timeout.
-    #[arg(long, value_name = "TIME", default_value = "50ms", value_parser = time)]
+    #[arg(long, value_name = "TIME", default_value = "50ms", value_parser = seconds)]
     pub(super) heartbeat: Duration,
     /// Keep the cluster from raising its versions, so that the previous program can still return. One node with this
     /// option is enough. Start it without the option once all nodes run the new program well.
@@ -53,18 +55,6 @@ pub(in crate::cli) struct NodeOptions {
     pub(super) hold_version: bool,
     #[command(flatten)]
     pub(in crate::cli) log: LogOptions,
-}
-
-/// Parses a time with its unit.
-fn time(text: &str) -> Result<Duration, String> {
-    let unit_at = text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
-    let number: u64 = number.parse().map_err(|_| "write a whole number and a unit: 200ms or 2s")?;
-    match unit {
-        "ms" => Ok(Duration::from_millis(number)),
-        "s" => Ok(Duration::from_secs(number)),
-        _ => Err("write a whole number and a unit: 200ms or 2s".to_owned()),
-    }
 }
 
 impl NodeOptions {
@@ -83,10 +73,10 @@ impl NodeOptions {
         let mut arguments: Vec<OsString> = options.collect();
         arguments.extend(self.hold_version.then(|| "--hold-version".into()));
         arguments.extend(self.log.arguments().into_iter().map(OsString::from));
-        for origin in &self.allow_origin {
+        for origin in items(&self.allow_origin) {
             arguments.extend(["--allow-origin".into(), origin.to_string().into()]);
         }
-        for host in &self.allow_host {
+        for host in items(&self.allow_host) {
             arguments.extend(["--allow-host".into(), host.to_string().into()]);
         }
         arguments
@@ -102,17 +92,17 @@ impl NodeOptions {
             "election_timeout_ms": self.election_timeout.as_millis(),
             "heartbeat_ms": self.heartbeat.as_millis(),
             "hold_version": self.hold_version,
-            "allow_origin": self.allow_origin.iter().map(ToString::to_string).collect::<Vec<_>>(),
-            "allow_host": self.allow_host.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "allow_origin": items(&self.allow_origin).map(ToString::to_string).collect::<Vec<_>>(),
+            "allow_host": items(&self.allow_host).map(ToString::to_string).collect::<Vec<_>>(),
         })
     }
 
     /// Allows the listed origins and hosts.
     pub(super) fn allow(&self, mut server: HttpServer) -> HttpServer {
-        for origin in &self.allow_origin {
+        for origin in items(&self.allow_origin) {
             server = server.allow_origin(origin.clone());
         }
-        for host in &self.allow_host {
+        for host in items(&self.allow_host) {
             server = server.allow_host(host.clone());
         }
         server

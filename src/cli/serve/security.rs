@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
+use traitwire::http::HeaderMap;
 use traitwire::http::header::AUTHORIZATION;
 use traitwire::log::LogThrottle;
 use traitwire::{
@@ -14,6 +15,7 @@ use traitwire_kv::kv_raft::server::KvNode;
 use super::Serve;
 use crate::cli::failure::Failure;
 use crate::cli::http::CertificateFiles;
+use crate::cli::token;
 
 /// Whether clients and admins identify themselves by certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -63,7 +65,11 @@ impl Serve {
         }
         let requires_certificates = self.client_auth() == ClientAuth::Required;
         let tls = Tls::open_peer(TlsFiles { certificate: cert, key, authorities: ca, requires_certificates });
-        tls.map(Some).map_err(|error| self.unusable(&error))
+        let tls = tls.map_err(|error| self.unusable(&error))?;
+        if !self.check {
+            tracing::info!(authorities = tls.authority_count(), revoked = tls.revoked_count(), "uses certificates");
+        }
+        Ok(Some(tls))
     }
 
     /// Adds to an error what the operator can do about it.
@@ -96,6 +102,16 @@ impl Serve {
              and --ca (see `traitwire cert`), or --insecure on a network that you trust"
         )))
     }
+}
+
+/// Refuses a token at a node that knows none. The call would have all rights of its certificate instead.
+pub(super) fn refuse_token(headers: &HeaderMap) -> RpcResult<()> {
+    let credentials = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
+    if credentials.is_some_and(|(_, secret)| secret.starts_with(token::PREFIX)) {
+        let message = "this node accepts no tokens: start it with --tokens, or call it without one";
+        return Err(RpcError::new(Code::Unauthenticated, message).not_executed());
+    }
+    Ok(())
 }
 
 /// The layer for [`ClientAuth::None`]. Nodes and clients share one address, so the handshake still asks for a

@@ -58,6 +58,8 @@ impl Serve {
                 "names": tls.uris(),
                 "days_left": days_left(tls.expires()),
                 "authority_days_left": days_left(tls.authorities_expire()),
+                "authorities": tls.authority_count(),
+                "revoked": tls.revoked_count(),
                 "client_auth": format!("{:?}", self.client_auth()).to_lowercase(),
             })),
             "tokens": path(&self.tokens),

@@ -1,5 +1,7 @@
 //! Stops a server: gracefully after the first request, and at once after a second one or if it takes too long.
 
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -39,4 +41,15 @@ fn end_after(time: Duration) {
     if let Err(error) = std::thread::Builder::new().name("stop-timer".to_owned()).spawn(end) {
         tracing::warn!(%error, "cannot start the shutdown timer");
     }
+}
+
+/// Tells systemd that the node is ready, if systemd has started it (sd_notify(3)).
+pub(super) fn notify_ready() -> std::io::Result<()> {
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let address = match name.as_encoded_bytes() {
+        #[cfg(target_os = "linux")]
+        [b'@', name @ ..] => <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)?,
+        _ => SocketAddr::from_pathname(&name)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(b"READY=1\n", &address).map(drop)
 }

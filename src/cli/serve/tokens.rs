@@ -62,7 +62,7 @@ struct Recognized {
 impl TokenFile {
     /// Reads the file now, and again when it changes.
     pub(super) fn open(path: PathBuf) -> Result<Self, Failure> {
-        let seen = std::fs::read_to_string(&path).map_err(|error| error.to_string());
+        let seen = traitwire_schema::text::read(&path).map_err(|error| error.to_string());
         let known = seen.clone().and_then(|text| read(&text));
         let remedy = "name a readable file that `traitwire token add` has written";
         let known =
@@ -135,7 +135,7 @@ fn watch(path: &Path, known: &Weak<RwLock<Known>>, mut seen: Result<String, Stri
     loop {
         std::thread::sleep(CHECK_INTERVAL);
         let Some(known) = known.upgrade() else { return };
-        let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
+        let text = traitwire_schema::text::read(path).map_err(|error| error.to_string());
         if text == seen {
             continue;
         }

@@ -19,6 +19,14 @@ use crate::cli::failure::Failure;
 /// The variables that name a collector, as OpenTelemetry defines them.
 const VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"];
 
+/// The variables whose values cannot be chosen, with those that apply.
+const FIXED: [(&str, &str); 4] = [
+    ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json"),
+    ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "http/json"),
+    ("OTEL_EXPORTER_OTLP_COMPRESSION", "none"),
+    ("OTEL_EXPORTER_OTLP_TRACES_COMPRESSION", "none"),
+];
+
 /// How long the collector may take for one request. The library sets no limit for a client that it is given.
 const REQUEST_TIME: Duration = Duration::from_secs(10);
 
@@ -34,6 +42,15 @@ impl Traces {
         if VARIABLES.iter().all(|name| std::env::var_os(name).is_none_or(|value| value.is_empty())) {
             return Ok(None);
         }
+        let setting = |name: &str| std::env::var(name).unwrap_or_default().trim().to_ascii_lowercase();
+        if setting("OTEL_SDK_DISABLED") == "true" || setting("OTEL_TRACES_EXPORTER") == "none" {
+            return Ok(None);
+        }
+        for (name, used) in FIXED {
+            if ![used, ""].contains(&setting(name).as_str()) {
+                tracing::warn!("{name} is ignored: spans are sent as uncompressed JSON over HTTP");
+            }
+        }
         let http = reqwest::Client::builder().timeout(REQUEST_TIME).build().map_err(Failure::new)?;
         let exporter = SpanExporter::builder()
             .with_http()
@@ -42,7 +59,11 @@ impl Traces {
             .build()
             .map_err(|error| Failure::usage(format!("{}: {error}", VARIABLES[0])))?;
         let node = KeyValue::new("service.instance.id", node.to_string());
-        let resource = Resource::builder().with_service_name("traitwire").with_attribute(node).build();
+        let mut resource = Resource::builder().with_attribute(node);
+        if setting("OTEL_SERVICE_NAME").is_empty() && !setting("OTEL_RESOURCE_ATTRIBUTES").contains("service.name=") {
+            resource = resource.with_service_name("traitwire");
+        }
+        let resource = resource.build();
         let spans = SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource);
         Ok(Some(Self(spans.build())))
     }

@@ -5,7 +5,7 @@
 //! turn. All methods are inlined and leave no trace in optimized code.
 
 use std::any::type_name;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -15,11 +15,14 @@ use serde::de::{
 use serde_json::Value;
 
 use super::integers;
+use super::unknown::{Screened, Search};
 
 /// How integers are read.
 pub(super) trait Integers {
     /// Whether `1.0` is the integer 1.
     const BY_VALUE: bool;
+    /// Whether unknown fields are searched.
+    const SCREENS: bool = false;
 }
 
 /// Only plain digits are integers, which is how nearly everybody writes them.
@@ -27,6 +30,14 @@ pub(super) struct Fast;
 
 /// Any number without a fraction is an integer, as in JSON Schema.
 pub(super) struct Exact;
+
+/// Like [`Exact`], and searches unknown fields.
+pub(super) struct Screening;
+
+impl Integers for Screening {
+    const BY_VALUE: bool = true;
+    const SCREENS: bool = true;
+}
 
 impl Integers for Fast {
     const BY_VALUE: bool = false;
@@ -40,9 +51,16 @@ impl Integers for Exact {
 #[derive(Default)]
 pub(super) struct Seen {
     buffered_list: Cell<bool>,
+    skipped: Cell<bool>,
+    pub(super) search: RefCell<Search>,
 }
 
 impl Seen {
+    /// Whether serde has skipped a value, as it does that of an unknown field.
+    pub(super) fn skipped(&self) -> bool {
+        self.skipped.get()
+    }
+
     /// Whether serde has buffered a list. The wrapper cannot see how serde decodes that list later.
     pub(super) fn buffered_list(&self) -> bool {
         self.buffered_list.get()
@@ -96,7 +114,7 @@ impl<'de, D: Deserializer<'de>, I: Integers> Deserializer<'de> for Strict<'_, D,
     forward! {
         deserialize_bool deserialize_f32 deserialize_f64 deserialize_char deserialize_str deserialize_string
         deserialize_bytes deserialize_byte_buf deserialize_option deserialize_unit deserialize_seq deserialize_map
-        deserialize_identifier deserialize_ignored_any
+        deserialize_identifier
     }
 
     forward_integers! {
@@ -113,6 +131,11 @@ impl<'de, D: Deserializer<'de>, I: Integers> Deserializer<'de> for Strict<'_, D,
         }
         let visitor = Buffering(self.wrap(visitor));
         self.inner.deserialize_any(visitor)
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        self.seen.skipped.set(true);
+        self.inner.deserialize_ignored_any(visitor)
     }
 
     #[inline]
@@ -150,9 +173,13 @@ impl<'de, D: Deserializer<'de>, I: Integers> Deserializer<'de> for Strict<'_, D,
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _name: &'static str,
-        _fields: &'static [&'static str],
+        known: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
+        if I::SCREENS {
+            let seen = self.seen;
+            return self.deserialize_map(Screened { visitor, known, seen });
+        }
         self.deserialize_map(visitor)
     }
 
@@ -350,24 +377,20 @@ impl<'de, A: VariantAccess<'de>, I: Integers> VariantAccess<'de> for Strict<'_, 
     /// Treats the content as that of a newtype variant, which gives access to its deserializer: see
     /// [`Strict::deserialize_struct`].
     #[inline]
-    fn struct_variant<V: Visitor<'de>>(
-        self,
-        _fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, A::Error> {
-        let fields = self.wrap(Fields(visitor));
+    fn struct_variant<V: Visitor<'de>>(self, known: &'static [&'static str], visitor: V) -> Result<V::Value, A::Error> {
+        let fields = self.wrap(Fields(visitor, known));
         self.inner.newtype_variant_seed(fields)
     }
 }
 
 /// Passes the fields of a struct variant to its visitor.
-struct Fields<V>(V);
+struct Fields<V>(V, &'static [&'static str]);
 
 impl<'de, V: Visitor<'de>> DeserializeSeed<'de> for Fields<V> {
     type Value = V::Value;
 
     #[inline]
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<V::Value, D::Error> {
-        deserializer.deserialize_map(self.0)
+        deserializer.deserialize_struct("", self.1, self.0)
     }
 }

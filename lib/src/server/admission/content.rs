@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, StatusCode, header};
+use traitwire_schema::text::{BYTE_ORDER_MARK, is_utf16};
 
 use crate::error::RpcError;
 use crate::log::Excerpt;
@@ -54,6 +55,14 @@ pub(in crate::server) fn check(headers: &HeaderMap, accepts_envelopes: bool) -> 
     Ok(())
 }
 
+/// A body without the byte order mark that it has if it is a file from Windows.
+pub(in crate::server) fn text(body: Bytes) -> Result<Bytes, RpcError> {
+    if is_utf16(&body) {
+        return Err(RpcError::invalid_argument("the body is UTF-16: send it as UTF-8"));
+    }
+    Ok(if body.starts_with(BYTE_ORDER_MARK) { body.slice(BYTE_ORDER_MARK.len()..) } else { body })
+}
+
 /// The media type in `text`, without its parameters.
 pub(in crate::server) fn media_type(text: &str) -> String {
     text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
@@ -68,6 +77,7 @@ fn is_json(content_type: &str) -> bool {
     let is_json = match media_type(content_type).as_str() {
         // By default, curl describes a body as a form, and `fetch` describes it as text.
         "" | "application/json" | "text/json" | "application/x-www-form-urlencoded" | "text/plain" => true,
+        "application/json-rpc" | "application/jsonrpc" | "application/jsonrequest" => true,
         // These frame each message, even if the messages are JSON.
         other if other.starts_with("application/connect+") || other.starts_with("application/grpc") => false,
         other => other.starts_with("application/") && other.ends_with("+json"),
@@ -81,13 +91,18 @@ fn is_json(content_type: &str) -> bool {
 }
 
 /// The arguments in the query of a GET request; `None` if there are none (Connect protocol, "Unary-Get-Request").
-pub(in crate::server) fn query_message(query: &str) -> Result<Option<Bytes>, RpcError> {
+pub(in crate::server) fn query_message(query: &str) -> Result<Option<Bytes>, Rejection> {
     let value = |name: &str| query.split('&').filter_map(|pair| pair.split_once('=')).find(|(key, _)| *key == name);
     let Some((_, message)) = value("message") else { return Ok(None) };
     for (name, supported) in [("encoding", "json"), ("compression", "identity"), ("connect", "v1")] {
         if let Some((_, other)) = value(name).filter(|(_, value)| *value != supported) {
             let other = Excerpt(other);
-            return Err(RpcError::invalid_argument(format!("`{name}={other}` is not supported: use `{supported}`")));
+            let message = format!("`{name}={other}` is not supported: use `{supported}`");
+            return Err(match name {
+                "encoding" => Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, RpcError::invalid_argument(message)),
+                "compression" => RpcError::unimplemented(message).into(),
+                _ => RpcError::invalid_argument(message).into(),
+            });
         }
     }
     let message = decode(&message.replace('+', " "), "query")?.into_owned();
@@ -97,7 +112,7 @@ pub(in crate::server) fn query_message(query: &str) -> Result<Option<Bytes>, Rpc
     let decoded = URL_SAFE_NO_PAD.decode(message.trim_end_matches('='));
     decoded
         .map(|message| Some(message.into()))
-        .map_err(|_| RpcError::invalid_argument("`message` is not valid base64url"))
+        .map_err(|_| RpcError::invalid_argument("`message` is not valid base64url").into())
 }
 
 /// A path without its leading slashes and with percent-encoded characters decoded.
@@ -147,6 +162,7 @@ mod tests {
             "Application/JSON; charset=UTF-8",
             "application/json;charset=\"utf-8\"; x=y",
             "text/json",
+            "application/json-rpc",
             "application/x-www-form-urlencoded",
             "text/plain;charset=utf-8",
             "application/vnd.api+json",
@@ -179,8 +195,11 @@ mod tests {
 
     #[test]
     fn a_query_can_hold_the_arguments() {
-        let message =
-            |query| query_message(query).map(|message| message.map(|it| String::from_utf8(it.into()).unwrap()));
+        let message = |query| {
+            query_message(query)
+                .map_err(|it| it.status().as_u16())
+                .map(|message| message.map(|it| String::from_utf8(it.into()).unwrap()))
+        };
         for query in [
             "message=%7B%22a%22%3A%22b+c%22%7D",
             "connect=v1&encoding=json&message={%22a%22:%22b%20c%22}&compression=identity",
@@ -190,7 +209,8 @@ mod tests {
             assert_eq!(message(query).unwrap().as_deref(), Some(r#"{"a":"b c"}"#), "{query}");
         }
         assert_eq!((message(""), message("verbose"), message("messages=1")), (Ok(None), Ok(None), Ok(None)));
-        for query in ["message=1&encoding=proto", "message=%7", "base64=1&message=*", "message=1&compression=gzip"] {
+        assert_eq!(message("message=1&encoding=proto"), Err(415));
+        for query in ["message=%7", "base64=1&message=*", "message=1&compression=gzip"] {
             assert!(message(query).is_err(), "{query}");
         }
     }

@@ -17,6 +17,7 @@ use serde_json::value::RawValue;
 use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
+use super::pace::Pace;
 use super::replies::Reply;
 use crate::call::{Call, ReplyHeaders, TRACEPARENT, earlier};
 use crate::error::{Code, RpcError};
@@ -45,6 +46,8 @@ pub(in crate::server) struct Envelope {
     pub(in crate::server) is_peer: bool,
     /// The headers of the response, if it belongs to a single call.
     pub(in crate::server) reply_headers: Option<ReplyHeaders>,
+    /// Set if calls that share a task may get their own.
+    pub(in crate::server) pace: Option<Arc<Pace>>,
 }
 
 /// The elements of a batch that have not been started yet.
@@ -171,13 +174,18 @@ pub(in crate::server) struct RunningCall {
     pub(in crate::server) call: ServerCall,
     /// Where the handler puts its stream.
     pub(in crate::server) stream: Option<StreamSlot>,
+    pace: Option<Arc<Pace>>,
 }
 
 impl Future for RunningCall {
     type Output = Reply;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
-        let result = ready!(self.call.poll_unpin(context));
+        let Self { call, pace, .. } = &mut *self;
+        let result = ready!(match pace {
+            Some(pace) => pace.poll(call, context),
+            None => call.poll_unpin(context),
+        });
         Poll::Ready(Reply { id: self.id.take(), method: self.method, result, stream: self.stream.take() })
     }
 }
@@ -199,7 +207,9 @@ pub(in crate::server) fn start(
     validate(&request, state.limits().id_bytes)?;
     let id = RequestId::from_request(&request);
     let method = state.method(&request.method);
-    let refuse = |id, error| Ok(RunningCall { id, method, call: RunningHandler::failed(error).into(), stream: None });
+    let refuse = |id, error| {
+        Ok(RunningCall { id, method, call: RunningHandler::failed(error).into(), stream: None, pace: None })
+    };
     if let Some(error) = full {
         return refuse(id, error.clone().not_executed().for_method(method));
     }
@@ -209,7 +219,13 @@ pub(in crate::server) fn start(
             let document = state.documents().at("_schema/openrpc.json").await;
             document.map(|document| document.text).ok_or_else(|| RpcError::internal("there is no document"))
         };
-        return Ok(RunningCall { id, method, call: RunningHandler::plain(discovered).into(), stream: None });
+        return Ok(RunningCall {
+            id,
+            method,
+            call: RunningHandler::plain(discovered).into(),
+            stream: None,
+            pace: None,
+        });
     }
     if envelope.is_peer && !state.is_for_peers(&request.method) {
         let message = "a request of a peer may only call methods that are reserved for peers";
@@ -230,7 +246,12 @@ pub(in crate::server) fn start(
     let stream = (accepts_streams && method.is_some_and(MethodDescriptor::is_stream)).then(StreamSlot::default);
     call.stream = stream.clone();
     let call = if is_positional { state.call_with_positional(call) } else { state.call(call) };
-    Ok(RunningCall { id, method, call, stream })
+    let call = match &envelope.pace {
+        // Many large replies at once would take more memory than a batch may.
+        Some(pace) if pace.is_apart() && !state.expects_large_replies() => pace.place(call),
+        Some(_) | None => call,
+    };
+    Ok(RunningCall { id, method, call, stream, pace: envelope.pace.clone() })
 }
 
 fn new_call(

@@ -25,6 +25,7 @@ use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
 use super::load::Load;
 use crate::error::{Code, RpcError, RpcResult};
+use crate::server::admission::content::{list_items, media_type};
 use crate::server::response::Rejection;
 
 /// The media type that OpenMetrics scrapers ask for.
@@ -124,8 +125,8 @@ impl Metrics {
         if encode(&mut text, &self.registry).is_err() {
             return Rejection::from(RpcError::internal("a metric cannot be written")).into_response();
         }
-        let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
-        let (content_type, text) = match accepted.any(|types| types.contains(OPENMETRICS)) {
+        let open = weight(headers, OPENMETRICS);
+        let (content_type, text) = match open > 0.0 && open >= weight(headers, "text/plain") {
             true => (OPENMETRICS_TYPE, text),
             false => (CLASSIC_TYPE, classic::from_openmetrics(&text)),
         };
@@ -133,6 +134,13 @@ impl Metrics {
         response.headers_mut().insert(header::CONTENT_TYPE, content_type);
         response
     }
+}
+
+/// How much a request wants a media type that it names, from 0 to 1 (RFC 9110, section 12.4.2).
+fn weight(headers: &HeaderMap, wanted: &str) -> f32 {
+    let named = list_items(headers, &header::ACCEPT).filter(|item| media_type(item) == wanted);
+    let weight = |item: &str| item.split(';').find_map(|part| part.trim().strip_prefix("q=")?.parse().ok());
+    named.map(|item| weight(item).unwrap_or(1.0)).fold(0.0, f32::max)
 }
 
 /// A metric whose value is read whenever `/metrics` is requested.

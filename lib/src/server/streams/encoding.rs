@@ -12,6 +12,8 @@ use crate::stream::StreamItem;
 /// The flag of an envelope with a message, and that of the last one, which says how the stream has ended.
 const MESSAGE: u8 = 0;
 const END: u8 = 2;
+/// The flag of an envelope with a compressed message.
+const COMPRESSED: u8 = 1;
 
 /// The flag and the length before each message (Connect protocol, "Enveloped-Message").
 const ENVELOPE_BYTES: usize = 5;
@@ -66,7 +68,8 @@ impl Encoding {
         };
         let [flags, length @ ..] = *head;
         if flags != MESSAGE {
-            return Err(invalid("its flags are not 0: send the message uncompressed"));
+            let error = invalid("its flags are not 0: send the message uncompressed");
+            return Err(if flags == COMPRESSED { RpcError::unimplemented(error.message()) } else { error });
         }
         if u32::from_be_bytes(length) as usize != message.len() {
             return Err(invalid(&format!("it has {} bytes after the envelope", message.len())));

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use axum::body::Body;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
@@ -17,6 +19,9 @@ use crate::server::batch::requests::Envelope;
 use crate::server::response::Rejection;
 use crate::server::state::ServerState;
 use crate::websocket::{STUB_PROTOCOL, accept_key};
+
+/// The length of the key of a handshake.
+const KEY_BYTES: usize = 16;
 
 /// Whether a request asks for a WebSocket.
 pub(in crate::server) fn is_requested(headers: &HeaderMap) -> bool {
@@ -37,6 +42,12 @@ pub(in crate::server) fn upgrade(
         return Err(rejection.accepts(header::SEC_WEBSOCKET_VERSION, "13"));
     }
     let key = head.headers.get(header::SEC_WEBSOCKET_KEY).ok_or_else(|| invalid("`Sec-WebSocket-Key` is missing"))?;
+    if !STANDARD.decode(key).is_ok_and(|key| key.len() == KEY_BYTES) {
+        return Err(invalid("`Sec-WebSocket-Key` must be 16 bytes in base64"));
+    }
+    if !list_items(&head.headers, &header::CONNECTION).any(|option| option.eq_ignore_ascii_case("upgrade")) {
+        return Err(invalid("`Connection: Upgrade` is missing"));
+    }
     let accept = HeaderValue::from_str(&accept_key(key.as_bytes())).expect("base64 can be sent in a header");
     let is_stub = list_items(&head.headers, &header::SEC_WEBSOCKET_PROTOCOL).any(|name| name == STUB_PROTOCOL);
 
@@ -53,6 +64,7 @@ pub(in crate::server) fn upgrade(
         arrived: Instant::now(),
         is_peer,
         reply_headers: None,
+        pace: state.pace(is_peer),
     };
     let state = state.clone();
     let connection = source.connection.map(Arc::downgrade);

@@ -23,20 +23,24 @@ const DAY_SECS: u64 = 24 * 60 * 60;
 pub(super) fn watch(shared: &Weak<Shared>, mut seen: Contents) {
     let [own_log, authority_log] = [EXPIRY_LOG_INTERVAL; 2].map(LogThrottle::new);
     let unreadable_log = LogThrottle::new(UNREADABLE_LOG_INTERVAL);
-    let mut is_readable = true;
+    let (mut is_readable, mut last_ended) = (true, None);
     loop {
         std::thread::sleep(CHECK_INTERVAL);
         let Some(shared) = shared.upgrade() else { return };
+        let ended = shared.current.read().trusted_until.filter(|end| *end < UnixTime::now());
+        // The files are loaded once more for each authority that expires.
+        let has_expired = ended.is_some() && std::mem::replace(&mut last_ended, ended) != ended;
         match Contents::read(&shared.files) {
-            Ok(contents) if contents == seen => is_readable = true,
+            Ok(contents) if contents == seen && !has_expired => is_readable = true,
             Ok(contents) => {
                 match load(&shared, &contents) {
                     Ok(new) if new.uris() != shared.current.read().uris() => {
                         tracing::error!("the new certificate names another program, so the old one stays in use");
                     }
                     Ok(new) => {
+                        let (authorities, revoked) = new.counts;
                         *shared.current.write() = Arc::new(new);
-                        tracing::info!("the files for TLS have changed, and are in use");
+                        tracing::info!(authorities, revoked, "the files for TLS have changed, and are in use");
                     }
                     Err(error) => {
                         tracing::error!("the files for TLS have changed, but the old ones stay in use: {error}");

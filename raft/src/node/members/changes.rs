@@ -13,7 +13,7 @@ use crate::core::{ChangeRefusal, MEMBERS_MAX, MembershipChange, URL_BYTES_MAX};
 use crate::outbound::node_client;
 use crate::rsm::RawStateMachine;
 use crate::services::member::{
-    ChangeStep, MemberAddress, MemberChange, MemberErr, MemberIdArgs, MemberList, MemberReply,
+    ChangeStep, MemberAddress, MemberChange, MemberErr, MemberIdArgs, MemberList, MemberReply, TransferReply,
 };
 use crate::services::raft::{Goal, IdentifyReply, Member, Membership, NodeId, Raft as _, RaftStub};
 use crate::url::ServerUrl;
@@ -22,6 +22,9 @@ use crate::url::ServerUrl;
 const IDENTIFY_TIME: Duration = Duration::from_secs(5);
 /// The longest wait for the leader to notice that a node has died.
 const NOTICE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// How long a leader that has stepped down waits to hear of its successor.
+const SUCCESSOR_TIME: Duration = Duration::from_secs(3);
 
 impl<M: RawStateMachine> MemberService<M> {
     /// Adds the node at a URL as a learner. `goal` is what it becomes once it has caught up.
@@ -55,6 +58,39 @@ impl<M: RawStateMachine> MemberService<M> {
             return Ok(unchanged(args.id));
         }
         self.change(args.id, MembershipChange::Promote(args.id)).await
+    }
+
+    /// Hands the leadership to a voter, and waits until this node knows its successor.
+    pub(super) async fn transfer_as_leader(&self, to: Option<NodeId>) -> Result<TransferReply, MemberErr> {
+        let (raft, membership) = (self.rsm.raft(), self.membership());
+        let reply = |leader, refusal: Option<&str>| Ok(TransferReply { leader, refusal: refusal.map(str::to_owned) });
+        match to {
+            Some(id) if id == raft.id() => return reply(id, None),
+            Some(id) if !membership.voters.contains(&id) => {
+                check_member(&membership, id)?;
+                return reply(raft.id(), Some("a learner cannot lead: promote it first"));
+            }
+            None if membership.voters.len() == 1 => return reply(raft.id(), Some("there is no other voter")),
+            Some(_) => drop(raft.transfer(to).await),
+            None => self.rsm.hand_over().await,
+        }
+        let successor = async {
+            loop {
+                match raft.status().leader {
+                    Some(leader) => return leader,
+                    None => sleep(super::RETRY_PAUSE).await,
+                }
+            }
+        };
+        match tokio::time::timeout(SUCCESSOR_TIME, successor).await {
+            Ok(leader) if leader == raft.id() => {
+                reply(leader, Some("the other node has not taken over: it may be down"))
+            }
+            Ok(leader) => reply(leader, to.filter(|to| *to != leader).map(|_| "it has won the election instead")),
+            Err(_) => {
+                Err(MemberErr::NoAnswer { message: "no leader is known yet".to_owned(), submitted: true, cause: None })
+            }
+        }
     }
 
     /// Removes a member.

@@ -61,6 +61,17 @@ pub struct Inspection {
 /// # Errors
 /// If the disk cannot be read.
 pub fn inspect(disk: &dyn Disk, show: &mut dyn FnMut(Line)) -> Result<Inspection, StorageError> {
+    inspect_to_last_entry(disk, show).map(|(inspection, _)| inspection)
+}
+
+/// Like [`inspect`]. Also returns the index and the term of the last entry, if the log would open.
+///
+/// # Errors
+/// If the disk cannot be read.
+pub fn inspect_to_last_entry(
+    disk: &dyn Disk,
+    show: &mut dyn FnMut(Line),
+) -> Result<(Inspection, Option<(u64, u64)>), StorageError> {
     let mut shown = Shown { show, recovery: Recovery::default() };
     let read = walk(disk, None, &mut shown).or_else(|damage| {
         shown.recovery = Recovery::default();
@@ -71,12 +82,13 @@ pub fn inspect(disk: &dyn Disk, show: &mut dyn FnMut(Line)) -> Result<Inspection
         let mut recovery = shown.recovery.checked(disk)?;
         let newest = snapshots::newest_in(disk)?;
         reconcile(disk, &mut recovery.state, &end, newest.as_ref().map(|newest| &newest.meta))?;
-        Ok(end)
+        let index = recovery.state.head.last_index;
+        Ok((end, recovery.state.term_at(index).map(|term| (index, term))))
     });
-    let end = match read {
-        Ok(end) => end,
+    let (end, last) = match read {
+        Ok(read) => read,
         Err(error @ StorageError::Io { .. }) => return Err(error),
-        Err(error) => return Ok(Inspection { verdict: Verdict::Refused(error), needs_sentinel: false }),
+        Err(error) => return Ok((Inspection { verdict: Verdict::Refused(error), needs_sentinel: false }, None)),
     };
     // A torn write at the beginning of a segment shows only if the header of the segment is there.
     let torn = end.tail.as_ref().and_then(|tail| {
@@ -84,7 +96,7 @@ pub fn inspect(disk: &dyn Disk, show: &mut dyn FnMut(Line)) -> Result<Inspection
         Some(Verdict::Cut { segment: tail.number, offset: tail.offset as u64, bytes: bytes as u64 })
     });
     let verdict = torn.unwrap_or(Verdict::Sound);
-    Ok(Inspection { verdict, needs_sentinel: end.tail.is_some_and(|tail| tail.needs_sentinel) })
+    Ok((Inspection { verdict, needs_sentinel: end.tail.is_some_and(|tail| tail.needs_sentinel) }, last))
 }
 
 /// Reads the log after `damage`, if it does not need what comes before.

@@ -120,7 +120,7 @@ use segments::{ActiveSegment, IDLE_SPARES, NextSegment, SegmentAllocator, Segmen
 
 #[allow(deprecated)]
 pub use crate::deprecated::WalOptions;
-pub use inspect::{Inspection, Line, Verdict, inspect, owner};
+pub use inspect::{Inspection, Line, Verdict, inspect, inspect_to_last_entry, owner};
 pub use open::WalConfig;
 pub(crate) use salvage::{Remains, remains};
 pub(super) use segments::number as segment_number;

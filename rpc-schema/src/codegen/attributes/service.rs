@@ -9,7 +9,7 @@ use super::versions::VersionAttributes;
 use super::{SERVICE_OPTIONS, settings, unknown};
 use crate::Compat;
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::WireName;
+use crate::codegen::model::{Screen, WireName};
 use crate::codegen::names::wire_name_error;
 
 /// The options of a service.
@@ -21,6 +21,7 @@ pub(crate) struct ServiceAttributes {
     pub(crate) is_replicated: bool,
     pub(crate) reserved: Vec<WireName>,
     pub(crate) versions: VersionAttributes,
+    pub(crate) screen: Screen,
 }
 
 impl ServiceAttributes {
@@ -34,6 +35,7 @@ impl ServiceAttributes {
             is_replicated: false,
             reserved: Vec::new(),
             versions: VersionAttributes::default(),
+            screen: Screen::default(),
         };
         for setting in settings(tokens, &mut BTreeSet::new(), diagnostics) {
             match setting.name.to_string().as_str() {
@@ -56,6 +58,11 @@ impl ServiceAttributes {
                 "internal" => attributes.is_internal = setting.flag(diagnostics).is_some(),
                 "replicated" => attributes.is_replicated = setting.flag(diagnostics).is_some(),
                 "reserved" => attributes.reserved = wire_names(setting.texts(diagnostics), diagnostics),
+                "unknown_fields" => {
+                    let text = setting.text(diagnostics);
+                    attributes.screen.unknown_fields = text.and_then(|text| unknown_fields(&text, diagnostics));
+                }
+                "validate" => attributes.screen.validates = setting.flag(diagnostics).is_some(),
                 "version" | "oldest" | "state" => attributes.versions.set(&setting, diagnostics),
                 _ => unknown(&setting.name, "service", SERVICE_OPTIONS, diagnostics),
             }
@@ -71,6 +78,7 @@ impl ServiceAttributes {
             || self.is_replicated
             || !self.reserved.is_empty()
             || self.versions.any().is_some()
+            || self.screen != Screen::default()
     }
 }
 
@@ -95,6 +103,20 @@ fn compat(text: &LitStr, diagnostics: &mut Diagnostics) -> Option<Compat> {
         diagnostics.report(text, format_args!("`compat` must be \"full\", \"backward\" or \"none\", not \"{word}\""));
     }
     found
+}
+
+/// The variant of the runtime's `UnknownFields`, unless it is the default.
+fn unknown_fields(text: &LitStr, diagnostics: &mut Diagnostics) -> Option<&'static str> {
+    match text.value().as_str() {
+        "ignore" => None,
+        "typos" => Some("Typos"),
+        "deny" => Some("Deny"),
+        word => {
+            let message = format_args!("`unknown_fields` must be \"ignore\", \"typos\" or \"deny\", not \"{word}\"");
+            diagnostics.report(text, message);
+            None
+        }
+    }
 }
 
 pub(super) fn path(text: &LitStr, diagnostics: &mut Diagnostics) -> Option<Path> {

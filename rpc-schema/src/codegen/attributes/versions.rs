@@ -4,7 +4,7 @@ use syn::{Ident, Type};
 
 use super::Setting;
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::Extensions;
+use crate::codegen::model::{Extensions, Screen};
 
 /// The options as they are written. Each has its name, for errors, and its value unless that is invalid.
 #[derive(Default)]
@@ -50,6 +50,7 @@ impl VersionAttributes {
             state: self.state.and_then(|(_, state)| state),
             upgrade: None,
             freeing: Vec::new(),
+            screen: Screen::default(),
         }
     }
 }

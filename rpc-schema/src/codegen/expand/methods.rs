@@ -2,16 +2,16 @@
 //! generated code does. A message without a derive is therefore a single error, on the name of its type.
 
 use proc_macro2::TokenStream;
-use quote::{ToTokens, quote};
+use quote::{ToTokens, format_ident, quote};
 
 use super::arguments;
-use crate::codegen::model::{Method, ResumeFields, Service, Stream};
+use crate::codegen::model::{Extensions, Method, ResumeFields, Screen, Service, Stream};
 
 /// A private type that knows the types of all methods.
-pub(super) fn methods(service: &Service) -> TokenStream {
+pub(super) fn methods(service: &Service, extensions: &Extensions) -> TokenStream {
     let methods = &service.names.methods;
     let docs = format!(" The types of the methods of `{}`.", service.names.service);
-    let types = service.methods.iter().map(|method| types(service, method));
+    let types = service.methods.iter().map(|method| types(service, method, extensions.screen));
     let defaults = arguments::defaults(service);
     let quiet = super::quiet();
     quote! {
@@ -23,14 +23,21 @@ pub(super) fn methods(service: &Service) -> TokenStream {
     }
 }
 
-fn types(service: &Service, method: &Method) -> TokenStream {
+fn types(service: &Service, method: &Method, screen: Screen) -> TokenStream {
     let (runtime, reply) = (&service.runtime, &method.reply);
     let arguments = arguments::ty(method);
     let error = method.error.as_ref().map_or_else(|| quote! { #runtime::RpcError }, ToTokens::to_token_stream);
+    let unknown_fields = screen.unknown_fields.map(|variant| {
+        let variant = format_ident!("{variant}");
+        quote! { const UNKNOWN_FIELDS: #runtime::codegen::UnknownFields = #runtime::codegen::UnknownFields::#variant; }
+    });
+    let validates = screen.validates.then(|| quote! { const VALIDATES: bool = true; });
     let types = quote! {
         type Arguments = #arguments;
         type Reply = #reply;
         type Error = #error;
+        #unknown_fields
+        #validates
     };
     let implementation = |name: TokenStream, items: TokenStream| {
         let (methods, Method { cfgs, index, .. }, quiet) = (&service.names.methods, method, super::quiet());

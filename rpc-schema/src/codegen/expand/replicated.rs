@@ -13,7 +13,7 @@ use crate::codegen::model::{Extensions, Method, Parameter, Service, Upgrade};
 pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
     let contract = contract(service, extensions);
     let arguments = arguments::all(service);
-    let methods = methods::methods(service);
+    let methods = methods::methods(service, extensions);
     let descriptor = descriptor::service(service, extensions);
     let calls = calls(service, extensions);
     let nodes = nodes(service);

@@ -1,0 +1,124 @@
+//! Finds the unknown fields that a service refuses. Most messages have none, so this is a second pass over those in
+//! which the decoder has skipped something.
+
+use std::fmt;
+
+use serde::de::value::StringDeserializer;
+use serde::de::{DeserializeSeed, MapAccess, Visitor};
+use traitwire_schema::{MethodDescriptor, resembles};
+
+use super::rules::rules;
+use super::strict::Seen;
+use crate::log::Excerpt;
+
+/// How many unknown fields of a message are compared with the known ones.
+const COMPARED_MAX: usize = 4_096;
+
+/// What a server does about fields that it does not know: the option `unknown_fields` of a service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum UnknownFields {
+    /// Skips them.
+    #[default]
+    Ignore,
+    /// Refuses those that are probably mistakes.
+    Typos,
+    /// Refuses all.
+    Deny,
+}
+
+/// The search in one message.
+#[derive(Default)]
+pub(super) struct Search {
+    pub(super) policy: UnknownFields,
+    pub(super) method: Option<&'static MethodDescriptor>,
+    pub(super) compared: usize,
+    /// How many objects are open around the current place.
+    pub(super) depth: usize,
+    pub(super) refusal: Option<String>,
+}
+
+/// The visitor of a struct with the fields `known`.
+pub(super) struct Screened<'s, V> {
+    pub(super) visitor: V,
+    pub(super) known: &'static [&'static str],
+    pub(super) seen: &'s Seen,
+}
+
+impl<'de, V: Visitor<'de>> Visitor<'de> for Screened<'_, V> {
+    type Value = V::Value;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.visitor.expecting(formatter)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<V::Value, A::Error> {
+        let Self { visitor, known, seen } = self;
+        let mut object = Object { known, left_out: known.to_vec(), unknown: Vec::new() };
+        seen.search.borrow_mut().depth += 1;
+        let visited = visitor.visit_map(Keys { map, object: &mut object, seen });
+        let mut search = seen.search.borrow_mut();
+        search.depth -= 1;
+        if search.refusal.is_none() {
+            search.refusal = object.refusal(&search);
+        }
+        visited
+    }
+}
+
+/// The names in one object.
+struct Object {
+    known: &'static [&'static str],
+    left_out: Vec<&'static str>,
+    unknown: Vec<String>,
+}
+
+impl Object {
+    fn refusal(&self, search: &Search) -> Option<String> {
+        let first = self.unknown.first()?;
+        let left_out = || self.left_out.iter().copied();
+        let rules = search.method.filter(|_| search.depth == 0).map(rules);
+        let mistake = self.unknown.iter().find_map(|name| {
+            let shown = Excerpt(name);
+            if let Some(meant) = left_out().find(|known| resembles(name, known)) {
+                return Some(format!("`{shown}` is an unknown field; did you mean `{meant}`?"));
+            }
+            let list = left_out().find(|list| rules.as_ref().is_some_and(|rules| rules.items_have(list, name)))?;
+            Some(format!("`{shown}` is an unknown field here; it belongs into an item of `{list}`"))
+        });
+        let has_only_unknown = !self.known.is_empty() && self.left_out.len() == self.known.len();
+        mistake.or_else(|| {
+            let known: Vec<_> = self.known.iter().map(|name| format!("`{name}`")).collect();
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            (has_only_unknown || search.policy == UnknownFields::Deny)
+                .then(|| format!("`{}` is an unknown field; known fields are {known}", Excerpt(first)))
+        })
+    }
+}
+
+/// Notes the keys of an object on their way to its visitor.
+struct Keys<'a, A> {
+    map: A,
+    object: &'a mut Object,
+    seen: &'a Seen,
+}
+
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for Keys<'_, A> {
+    type Error = A::Error;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
+        let Some(name) = self.map.next_key::<String>()? else { return Ok(None) };
+        let mut search = self.seen.search.borrow_mut();
+        if self.object.known.contains(&name.as_str()) {
+            self.object.left_out.retain(|known| *known != name);
+        } else if search.compared < COMPARED_MAX {
+            search.compared += 1;
+            self.object.unknown.push(name.clone());
+        }
+        drop(search);
+        seed.deserialize(StringDeserializer::new(name)).map(Some)
+    }
+
+    fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, A::Error> {
+        self.map.next_value_seed(seed)
+    }
+}

@@ -1,0 +1,70 @@
+//! Calls that share a task hold each other up if their handlers keep the thread busy. Once one has done that, the next
+//! calls get tasks of their own, which a runtime with several threads runs side by side.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::JoinHandle;
+
+use crate::error::RpcResult;
+use crate::handler::RunningHandler;
+use crate::server::state::{ServerCall, shutting_down};
+
+/// A handler that runs this long without waiting is busy.
+const BUSY_TIME: Duration = Duration::from_millis(5);
+/// How many calls after a busy one get tasks of their own.
+const CALLS_APART: u32 = 256;
+
+/// How many more calls of a server get tasks of their own.
+#[derive(Default)]
+pub(in crate::server) struct Pace(AtomicU32);
+
+impl Pace {
+    /// The pace, unless the runtime has a single thread, on which tasks would not help.
+    pub(in crate::server) fn if_useful(self: &Arc<Self>) -> Option<Arc<Self>> {
+        (Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread).then(|| Arc::clone(self))
+    }
+
+    /// Polls a call, and notes whether it is busy.
+    pub(super) fn poll(&self, call: &mut ServerCall, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
+        let began = Instant::now();
+        let polled = call.poll_unpin(context);
+        if began.elapsed() >= BUSY_TIME {
+            self.0.store(CALLS_APART, Ordering::Relaxed);
+        }
+        polled
+    }
+
+    /// Whether a recent call was busy, so that the next one needs a task of its own.
+    pub(super) fn is_apart(&self) -> bool {
+        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
+    }
+
+    /// Moves a call to a task of its own.
+    pub(super) fn place(self: &Arc<Self>, mut call: ServerCall) -> ServerCall {
+        let pace = Arc::clone(self);
+        let mut task = Task(tokio::spawn(std::future::poll_fn(move |context| pace.poll(&mut call, context))));
+        let ended = async move { task.end().await };
+        RunningHandler::plain(ended).into()
+    }
+}
+
+/// The task of a call. Dropping it drops the call, whose handler then ends or continues as on any task.
+struct Task(JoinHandle<RpcResult<Bytes>>);
+
+impl Task {
+    async fn end(&mut self) -> RpcResult<Bytes> {
+        (&mut self.0).await.unwrap_or_else(|_| Err(shutting_down().maybe_executed()))
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

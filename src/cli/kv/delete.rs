@@ -1,0 +1,105 @@
+//! `traitwire kv delete`.
+
+use serde_json::json;
+use traitwire::KVError;
+use traitwire_kv::call::CallError;
+use traitwire_kv::kv_raft::client::ClusterKvClient;
+use traitwire_kv::services::kv::{Fence, KeyRange, Operation, OperationResult, Range, TXN_PARTS_MAX, Txn};
+
+use super::keys::{changed_since, failed, write_failed};
+use super::{Options, failure, lock_and_token};
+use crate::cli::arguments::key;
+use crate::cli::failure::Failure;
+use crate::cli::output::{note, print_line};
+
+/// Delete a key if it has the expected version, or all keys with a prefix.
+///
+/// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 the key does not exist; 4 the key has another version, or
+/// not the revision; 5 the delete may or may not have been applied.
+#[derive(clap::Args)]
+#[command(group = clap::ArgGroup::new("which").required(true))]
+pub(in crate::cli) struct Delete {
+    /// The key.
+    #[arg(value_parser = key)]
+    key: String,
+    /// The current version of the key.
+    #[arg(long, group = "which")]
+    version: Option<u64>,
+    /// The revision of its last put, in place of --version. That never fits a key that was deleted and created again.
+    #[arg(long, group = "which", value_parser = clap::value_parser!(u64).range(1..))]
+    revision: Option<u64>,
+    /// Delete the key whatever version it has.
+    #[arg(long, group = "which")]
+    force: bool,
+    /// Delete all keys that begin with KEY, and count them. This takes a transaction for each 127 keys.
+    #[arg(long, group = "which")]
+    prefix: bool,
+    /// Change the key only while this lock is held with this token, such as backup=$TRAITWIRE_LOCK_TOKEN.
+    #[arg(long, value_name = "LOCK=TOKEN", value_parser = lock_and_token)]
+    fence: Option<Fence>,
+    #[command(flatten)]
+    options: Options,
+}
+
+impl Delete {
+    pub(super) async fn run(self) -> Result<u8, Failure> {
+        let kv = self.options.kv();
+        let (object, text) = if self.prefix {
+            let deleted = self.delete_all(&kv).await?;
+            (json!({ "deleted": deleted }), format!("deleted {deleted} keys"))
+        } else {
+            let revision = self.delete_one(kv).await?;
+            (json!({ "revision": revision }), format!("deleted at revision {revision}"))
+        };
+        if self.options.json {
+            print_line(object)?;
+        } else {
+            note(text);
+        }
+        Ok(0)
+    }
+
+    /// Returns the revision.
+    async fn delete_one(&self, kv: ClusterKvClient) -> Result<u64, Failure> {
+        let Self { key, fence, .. } = self;
+        if self.force {
+            let (revision, deleted) = self.delete_keys(&kv, vec![key.clone()]).await?;
+            return if deleted == 0 { Err(failure(KVError::NoKey.into())) } else { Ok(revision) };
+        }
+        if let Some(revision) = self.revision {
+            let kv = fence.clone().map_or(kv.clone(), |fence| kv.with_fence(fence));
+            let deleted = kv.delete_if_revision(key, revision).await.map_err(write_failed)?;
+            return deleted.ok_or_else(|| changed_since(revision));
+        }
+        let reply = kv.stub().delete(key, self.version.unwrap_or(0), fence.clone()).await.map_err(write_failed)?;
+        match reply.err {
+            None => Ok(reply.revision),
+            Some(KVError::Version) => Err(failure(CallError::OtherVersion { version: reply.version })),
+            Some(error) => Err(failure(CallError::Kv(error))),
+        }
+    }
+
+    /// Returns the number of keys.
+    async fn delete_all(&self, kv: &ClusterKvClient) -> Result<usize, Failure> {
+        // A fence counts as a part.
+        let limit = TXN_PARTS_MAX as u32 - 1;
+        let mut range = Range { limit, keys_only: true, ..Range::new(KeyRange::with_prefix(&self.key)) };
+        let mut deleted = 0;
+        loop {
+            let page = kv.stub().range(range.clone()).await.map_err(failed)?;
+            let keys: Vec<_> = page.entries.into_iter().map(|entry| entry.key).collect();
+            let Some(last) = keys.last().cloned() else { return Ok(deleted) };
+            deleted += self.delete_keys(kv, keys).await?.1;
+            range.after = Some(last);
+        }
+    }
+
+    /// Returns the revision, and how many of the keys existed.
+    async fn delete_keys(&self, kv: &ClusterKvClient, keys: Vec<String>) -> Result<(u64, usize), Failure> {
+        let then = keys.into_iter().map(|key| Operation::Delete { key }).collect();
+        let txn = Txn { then, fence: self.fence.clone(), ..Txn::default() };
+        let reply = kv.stub().txn(txn).await.map_err(write_failed)?;
+        let existed = |result: &&OperationResult| matches!(result, OperationResult::Delete { version: 1.. });
+        Ok((reply.revision, reply.results.iter().filter(existed).count()))
+    }
+}

@@ -1,0 +1,121 @@
+//! `traitwire kv export`.
+
+use std::collections::HashSet;
+use std::io::{self, IsTerminal};
+
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
+use traitwire::RpcResult;
+use traitwire::log::Excerpt;
+use traitwire::stream::StreamExt;
+use traitwire_kv::kv_raft::client::ClusterKvClient;
+use traitwire_kv::services::kv::{KeyRange, RANGE_KEYS_MAX, Range};
+use traitwire_kv::services::watch::{Change, KvWatch as _};
+
+use super::Options;
+use super::keys::{Keys, failed};
+use crate::cli::failure::Failure;
+use crate::cli::output::{escaped, note, print_text};
+
+/// Print keys and values for `kv import`.
+///
+/// Each line is a JSON object `{"key","value"}`. All keys are as they were at one revision. Keys with a lease are left
+/// out, since they would stay for ever after an import. The summary goes to standard error, and is an object
+/// `{"keys","leased","revision"}` with --json.
+///
+/// Exit codes: 0 done; 1 the call failed, and the output is incomplete; 2 wrong usage.
+#[derive(clap::Args)]
+pub(in crate::cli) struct Export {
+    #[command(flatten)]
+    keys: Keys,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// The keys that had a lease when they were listed. A watch, which has one revision for all keys, reports no leases.
+struct Leased {
+    keys: HashSet<String>,
+    /// Keys that were written after this revision are not among them.
+    known_until: u64,
+}
+
+impl Export {
+    pub(super) async fn run(self) -> Result<u8, Failure> {
+        let (kv, keys) = (self.options.kv(), self.keys.range());
+        let leases = Leased::list(&kv, &keys).await.map_err(failed)?;
+        let mut reports = kv.watcher().watch(vec![keys], None, true, false).await.map_err(failed)?;
+        let progress = progress();
+        let (mut keys, mut leased) = (0_u64, 0_u64);
+        let incomplete = || Failure::new("the connection broke before all keys were read: run the export again");
+        let revision = loop {
+            let report = reports.next().await.ok_or_else(incomplete)?.map_err(failed)?;
+            if report.restart && keys + leased > 0 {
+                return Err(incomplete());
+            }
+            let mut lines = String::new();
+            for change in report.changes.iter() {
+                if leases.has(&kv, change).await.map_err(failed)? {
+                    leased += 1;
+                    continue;
+                }
+                let key = &change.key;
+                let binary = || Failure::new(format!("the value of `{}` is not UTF-8 text", Excerpt(key)));
+                lines += &format!(
+                    "{{\"key\":{},\"value\":{}}}\n",
+                    json!(key),
+                    json!(change.value.as_ref().ok_or_else(binary)?)
+                );
+                keys += 1;
+            }
+            print_text(escaped(&lines))?;
+            progress.set_position(keys);
+            if let Some(revision) = report.revision {
+                break revision;
+            }
+        };
+        progress.finish_and_clear();
+        if self.options.json {
+            note(json!({ "keys": keys, "leased": leased, "revision": revision }));
+        } else {
+            note(format_args!("exported {keys} keys at revision {revision}, and left out {leased} with a lease"));
+        }
+        Ok(0)
+    }
+}
+
+impl Leased {
+    async fn list(kv: &ClusterKvClient, keys: &KeyRange) -> RpcResult<Self> {
+        // With values, because etcd 3.7 leaves out the leases otherwise.
+        let mut range = Range { limit: 1, ..Range::new(keys.clone()) };
+        let mut leased = Self { keys: HashSet::new(), known_until: kv.stub().range(range.clone()).await?.revision };
+        // Not every caller may list the leases.
+        if kv.stub().list_leases().await.is_ok_and(|leases| leases.iter().all(|lease| lease.keys == 0)) {
+            return Ok(leased);
+        }
+        range.limit = RANGE_KEYS_MAX;
+        loop {
+            let page = kv.stub().range(range.clone()).await?;
+            range.after = page.entries.last().map(|last| last.key.clone());
+            leased.keys.extend(page.entries.into_iter().filter(|entry| entry.lease.is_some()).map(|entry| entry.key));
+            if !page.more || range.after.is_none() {
+                return Ok(leased);
+            }
+        }
+    }
+
+    async fn has(&self, kv: &ClusterKvClient, change: &Change) -> RpcResult<bool> {
+        if change.revision <= self.known_until {
+            return Ok(self.keys.contains(&change.key));
+        }
+        Ok(kv.entry(&change.key).await?.map_or_else(|| self.keys.contains(&change.key), |entry| entry.lease.is_some()))
+    }
+}
+
+/// Counts the keys on a terminal, unless they go there too.
+fn progress() -> ProgressBar {
+    if io::stdout().is_terminal() {
+        return ProgressBar::hidden();
+    }
+    let style = ProgressStyle::with_template("{spinner} {human_pos} keys, {elapsed}").expect("the template is valid");
+    ProgressBar::no_length().with_style(style)
+}

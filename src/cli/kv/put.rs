@@ -1,0 +1,135 @@
+//! `traitwire kv put`.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::json;
+use traitwire::Executed;
+use traitwire_kv::call::CallError;
+use traitwire_kv::services::kv::{Fence, Operation, OperationResult, Txn};
+use traitwire_schema::text::is_utf16;
+
+use super::keys::{changed_since, failed, write_failed};
+use super::{Options, STANDARD_INPUT, check_size, failure, lock_and_token, read_bounded, read_file};
+use crate::cli::arguments::{key, seconds};
+use crate::cli::failure::Failure;
+use crate::cli::output::{note, print_line};
+
+#[derive(clap::Args)]
+pub(in crate::cli) struct Put {
+    /// The key.
+    #[arg(value_parser = key)]
+    key: Option<String>,
+    /// The new value, or `-` to read it from standard input.
+    value: Option<String>,
+    /// Read the new value from a file.
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// The current version of the key; 0 to create it.
+    #[arg(long, default_value_t = 0)]
+    version: u64,
+    /// The revision of its last put, in place of --version. That never fits a key that was deleted and created again.
+    /// The output is the new revision, and the exit code is 4 if the key has changed.
+    #[arg(long, conflicts_with = "version")]
+    revision: Option<u64>,
+    /// Write the key whatever version it has.
+    #[arg(long, conflicts_with_all = ["version", "revision"])]
+    force: bool,
+    /// Let the key disappear after this time, such as 30 or 1h. It gets a lease of its own, whose number is printed.
+    #[arg(long, value_name = "SECONDS", conflicts_with = "lease", value_parser = seconds)]
+    ttl: Option<Duration>,
+    /// The lease with which the key disappears, from `traitwire lease grant`.
+    #[arg(long)]
+    lease: Option<u64>,
+    /// Change the key only while this lock is held with this token, such as backup=$TRAITWIRE_LOCK_TOKEN.
+    #[arg(long, value_name = "LOCK=TOKEN", value_parser = lock_and_token)]
+    fence: Option<Fence>,
+    #[command(flatten)]
+    options: Options,
+    /// The new value, or the key and the new value, taken literally.
+    #[arg(last = true, num_args = 0..=2, hide = true)]
+    literal: Vec<String>,
+}
+
+impl Put {
+    pub(super) async fn run(self) -> Result<(), Failure> {
+        let (key, value) = self.key_and_value()?;
+        // If the put fails, this lease has no key, and ends by itself.
+        let granted = match self.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)) {
+            Some(ttl_ms) => Some(self.options.kv().stub().grant_lease(ttl_ms, None).await.map_err(failed)?.lease),
+            None => None,
+        };
+        let (name, number) = self.write(key, value, granted.or(self.lease)).await?;
+        match (self.options.json, granted) {
+            (true, Some(lease)) => print_line(json!({ name: number, "lease": lease }))?,
+            (true, None) => print_line(json!({ name: number }))?,
+            (false, Some(lease)) => note(format_args!("{name} {number}, lease {lease}")),
+            (false, None) => note(format_args!("{name} {number}")),
+        }
+        Ok(())
+    }
+
+    /// Returns the new version or revision, with the word for it.
+    async fn write(&self, key: String, value: String, lease: Option<u64>) -> Result<(&'static str, u64), Failure> {
+        let Self { version, ref options, ref fence, .. } = *self;
+        if self.force {
+            let txn = Txn { then: vec![Operation::Put { key, value, lease }], fence: fence.clone(), ..Txn::default() };
+            return match options.kv().stub().txn(txn).await.map_err(write_failed)?.results[..] {
+                [OperationResult::Put { version }] => Ok(("version", version)),
+                _ => Err(Failure::new("the reply has no result for the put")),
+            };
+        }
+        let kv = if self.revision.is_some() { options.kv() } else { options.endpoints.kv() };
+        let kv = lease.map_or(kv.clone(), |lease| kv.with_lease(lease));
+        let kv = fence.clone().map_or(kv.clone(), |fence| kv.with_fence(fence));
+        if let Some(revision) = self.revision {
+            let written = kv.put_if_revision(&key, &value, revision).await.map_err(write_failed)?;
+            return Ok(("revision", written.ok_or_else(|| changed_since(revision))?));
+        }
+        match kv.try_put(&key, &value, version, options.timeout).await {
+            Ok(()) => Ok(("version", version + 1)),
+            Err(CallError::Rpc(error)) if error.executed() == Executed::Unknown => Err(write_failed(error)),
+            Err(error) => Err(failure(error)),
+        }
+    }
+
+    fn key_and_value(&self) -> Result<(String, String), Failure> {
+        let mut literal = self.literal.iter();
+        let key = match &self.key {
+            Some(key) => key.clone(),
+            None => {
+                let text = literal.next().ok_or_else(|| Failure::usage("the key is missing"))?;
+                key(text).map_err(Failure::usage)?
+            }
+        };
+        let literal: Vec<_> = literal.collect();
+        let value = match (&self.value, &self.file, literal.as_slice()) {
+            (Some(value), None, []) if value == STANDARD_INPUT => {
+                text("standard input", read_bounded("standard input", io::stdin().lock())?)?
+            }
+            (None, Some(path), []) => text(&path.display().to_string(), read_file(path)?)?,
+            (Some(value), None, []) => value.clone(),
+            (None, None, [value]) => (*value).clone(),
+            (None, None, []) => {
+                return Err(Failure::usage("the value is missing: use VALUE, `-` or --file"));
+            }
+            _ => {
+                return Err(Failure::usage("there are several values: use only one of VALUE, `-` and --file"));
+            }
+        };
+        check_size(&key, &value)?;
+        Ok((key, value))
+    }
+}
+
+/// A value, byte for byte.
+fn text(name: &str, bytes: Vec<u8>) -> Result<String, Failure> {
+    String::from_utf8(bytes).map_err(|error| {
+        if is_utf16(error.as_bytes()) {
+            return Failure::usage(format!("{name} is UTF-16, and values are UTF-8: save it as UTF-8"));
+        }
+        let offset = error.utf8_error().valid_up_to();
+        Failure::usage(format!("{name} is not UTF-8 at byte {offset}: encode binary data, for example as base64"))
+    })
+}

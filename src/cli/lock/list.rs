@@ -1,0 +1,26 @@
+//! `traitwire lock --list`: the locks that are held or waited for.
+
+use serde_json::json;
+use traitwire_kv::kv_raft::client::ClusterKvClient;
+use traitwire_kv::lock::{LockInfo, list_locks};
+
+use super::command::own_failure;
+use crate::cli::failure::Failure;
+use crate::cli::output::{cell, print_line};
+
+/// Prints the locks whose names begin with `prefix`.
+pub(super) async fn print(kv: &ClusterKvClient, prefix: &str, json: bool) -> Result<u8, Failure> {
+    for LockInfo { name, token, lease, waiters, .. } in list_locks(kv.stub(), prefix).await.map_err(own_failure)? {
+        if json {
+            print_line(json!({ "name": name, "token": token, "lease": lease, "waiters": waiters }))?;
+            continue;
+        }
+        let joined = |numbers: &[u64]| match numbers {
+            [] => "-".to_owned(),
+            _ => numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
+        };
+        let [token, lease, waiters] = [token.as_slice(), lease.as_slice(), &waiters].map(joined);
+        print_line(format_args!("{}\t{token}\t{lease}\t{waiters}", cell(&name)))?;
+    }
+    Ok(0)
+}

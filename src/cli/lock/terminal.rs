@@ -1,0 +1,66 @@
+//! The terminal, which `lock` lends to the process group of its command as a shell would (POSIX, "Job Control").
+
+use std::fs::File;
+use std::io::{IsTerminal, stdin, stdout};
+
+use nix::sys::signal::{SigSet, Signal};
+use rustix::process::{Pid, getpgrp, getpid, getsid, test_kill_process_group};
+use rustix::termios::{tcgetpgrp, tcsetpgrp};
+
+/// The controlling terminal of this process.
+pub(super) struct Terminal {
+    file: File,
+    /// Whether the command gets it whenever `lock` has it.
+    is_wanted: bool,
+}
+
+impl Terminal {
+    /// The terminal, if there is one.
+    pub(super) fn open() -> Option<Self> {
+        let file = File::options().read(true).open("/dev/tty").ok()?;
+        // The other processes of a pipeline or a script share the group of `lock`, and may need the terminal as well.
+        // There, the command gets it only once it asks.
+        let is_wanted = getpgrp() == getpid() && stdin().is_terminal() && stdout().is_terminal();
+        Some(Self { file, is_wanted })
+    }
+
+    /// Lends the terminal to a group if that wants it, or has just asked for it, and if `lock` has it. Returns whether
+    /// the group has it now.
+    pub(super) fn lend(&mut self, group: Pid, has_asked: bool) -> bool {
+        self.is_wanted |= has_asked;
+        if self.is_wanted && self.foreground() == Some(getpgrp()) {
+            self.give(group);
+        }
+        self.foreground() == Some(group)
+    }
+
+    /// Takes the terminal back from a group, or from one that this has passed it to and that has ended.
+    pub(super) fn take_back(&self, group: Pid) {
+        if self.foreground().is_some_and(|owner| owner == group || test_kill_process_group(owner).is_err()) {
+            self.give(getpgrp());
+        }
+    }
+
+    fn foreground(&self) -> Option<Pid> {
+        tcgetpgrp(&self.file).ok()
+    }
+
+    fn give(&self, group: Pid) {
+        // This fails if the group has just ended or the terminal has hung up, and nobody needs it then.
+        let _given = from_background(|| tcsetpgrp(&self.file, group));
+    }
+}
+
+/// Uses the terminal while another group may have it. Otherwise that would suspend this process.
+pub(super) fn from_background<T>(action: impl FnOnce() -> T) -> T {
+    let output = SigSet::from(Signal::SIGTTOU);
+    let _blocked = output.thread_block();
+    let result = action();
+    let _unblocked = output.thread_unblock();
+    result
+}
+
+/// Whether there can be a shell that continues this process after a suspension.
+pub(super) fn has_job_control() -> bool {
+    getsid(None).is_ok_and(|session| session != getpgrp())
+}
