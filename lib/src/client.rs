@@ -28,8 +28,8 @@ pub enum KVError {
 /// dropped put may still be applied.
 ///
 /// Nor is there a variant for a call that the server rejects, because its arguments are invalid or its caller lacks the
-/// permission. The clients of `traitwire-kv` report these as [`KVError::NoKey`]. Their methods `try_get` and `try_put`
-/// return the actual error.
+/// permission. The clients of `traitwire-kv` report the first as [`KVError::NoKey`], and wait for the permission. Their
+/// methods `try_get` and `try_put` return the actual error.
 ///
 /// Versions make puts safe to combine with gets: a put only succeeds if nobody has changed the key in the meantime.
 ///

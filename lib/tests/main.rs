@@ -5,6 +5,7 @@ mod common;
 #[path = "common/way.rs"]
 mod way;
 
+mod arguments_test;
 mod client_test;
 mod context_test;
 mod fail;
@@ -15,6 +16,7 @@ mod limits_test;
 mod messages_test;
 mod persister_test;
 mod schema_fit_test;
+mod spread_test;
 mod stream_test;
 mod tls_test;
 mod websocket_test;

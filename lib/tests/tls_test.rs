@@ -283,3 +283,89 @@ async fn an_open_connection_ends_when_its_certificate_expires() {
     };
     tokio::time::timeout(Duration::from_secs(6) + PATIENCE, ended).await.expect("the connection ends");
 }
+
+/// A certificate of an authority that another tool has made.
+fn named(name: &str, serial: u64) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(rcgen::DnType::CommonName, name);
+    (params.is_ca, params.serial_number) = (IsCa::Ca(BasicConstraints::Unconstrained), Some(serial.into()));
+    params
+}
+
+impl Authority {
+    fn from_params(params: CertificateParams, parent: Option<&Self>) -> Self {
+        let key = KeyPair::generate().unwrap();
+        let signed = parent.map_or_else(|| params.self_signed(&key), |parent| params.signed_by(&key, &parent.issuer));
+        Self { pem: signed.unwrap().pem(), issuer: Issuer::new(params, key) }
+    }
+
+    fn list(&self, number: u64, serials: &[u64]) -> String {
+        let revoked = |serial: &u64| rcgen::RevokedCertParams {
+            serial_number: (*serial).into(),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = rcgen::CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(3000, 1, 1),
+            crl_number: number.into(),
+            issuing_distribution_point: None,
+            revoked_certs: serials.iter().map(revoked).collect(),
+            key_identifier_method: rcgen::KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.issuer).unwrap().pem().unwrap()
+    }
+}
+
+#[tokio::test]
+async fn the_newest_list_counts_for_every_certificate_of_a_chain() {
+    let root = Authority::from_params(named("root", 1), None);
+    let department = Authority::from_params(named("department", 7), Some(&root));
+    let (certificate, key) = department.sign("spiffe://test/client/ada", |_| {});
+    let ada = Program::new(&root.pem, &(certificate + &department.pem, key));
+    let (before, revoking) = (root.list(9, &[]), root.list(300, &[7]));
+    for (lists, revoked) in [(before.clone(), 0), (format!("{before}{revoking}"), 1), (revoking + &before, 1)] {
+        let server = Program::new(&format!("{}{lists}", root.pem), &root.sign("spiffe://test/node/1", |_| {}));
+        assert_eq!(Tls::open(server.files()).unwrap().revoked_count(), revoked);
+        assert_eq!(who(ada.client(), &server.serve().await).await.is_ok(), revoked == 0, "{lists}");
+    }
+}
+
+#[tokio::test]
+async fn the_dates_of_authorities_count() {
+    let ending = |mut params: CertificateParams, year| {
+        params.not_after = date_time_ymd(year, 1, 1);
+        params
+    };
+    let root = Authority::from_params(named("root", 1), None);
+    let expired = Authority::from_params(ending(named("old", 2), 2001), None);
+    let own = root.sign("spiffe://test/node/1", |_| {});
+    let server = Program::new(&format!("{}{}", expired.pem, root.pem), &own);
+    let late = Program::new(&root.pem, &expired.sign("spiffe://test/client/ada", |_| {}));
+    refused(who(late.client(), &server.serve().await).await, "a certificate of an expired root");
+    let error = Tls::open(Program::new(&expired.pem, &own).files()).unwrap_err();
+    assert!(error.to_string().contains("the authority has expired"), "{error}");
+
+    let department = Authority::from_params(ending(named("department", 3), 2200), Some(&root));
+    let (certificate, key) = department.sign("spiffe://test/node/1", |_| {});
+    let chained = Program::new(&root.pem, &(certificate + &department.pem, key));
+    assert_eq!(Tls::open(chained.files()).unwrap().expires(), Some(date_time_ymd(2200, 1, 1).into()));
+}
+
+#[test]
+fn a_peer_is_told_why_its_files_are_of_no_use() {
+    let authority = Authority::new();
+    let client_only = |params: &mut CertificateParams| {
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    };
+    let (certificate, key) = authority.sign("spiffe://test/node/1", client_only);
+    for (key, expected) in [
+        (key.clone(), "for clients only"),
+        (key.replace("PRIVATE", "ENCRYPTED PRIVATE"), "encrypted"),
+        (key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\n", 1), "encrypted"),
+    ] {
+        let error = Tls::open_peer(Program::new(&authority.pem, &(certificate.clone(), key)).files()).unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+}

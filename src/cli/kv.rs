@@ -135,9 +135,9 @@ async fn get(key: &str, with_revision: bool, options: &Options) -> Result<(), Fa
         return print_line(line);
     }
     if io::stdout().is_terminal() {
-        print_line(value)?
+        print_line(value)?;
     } else {
-        print_text(value)?
+        print_text(value)?;
     }
     let revision = revision.map_or_else(String::new, |revision| format!(", revision {revision}"));
     note(format_args!("version {version}{revision}"));

@@ -176,7 +176,7 @@ impl Serve {
         let server = security::watch_expiry(server, tls.clone(), node.clone());
         let mut server = server.metrics(|registry| metrics::register(registry, tls.clone()));
         let info = DocumentInfo::new().title("Traitwire").version(env!("CARGO_PKG_VERSION"));
-        let info = info.description("A replicated key-value store and lock. The console of this node is at `/`.");
+        let info = info.description("A replicated key-value store and lock. This node also has a [console](../).");
         server = match tokens {
             Some(tokens) => server.outer_layer(RecognizeTokens { tokens, state }).document_info(info.bearer_security()),
             None if tls.is_some() => server.check_requests(refuse_token).document_info(info),

@@ -26,9 +26,13 @@ const STYLE: &str = include_str!("html/page.css");
 
 /// What the page may do: run its own script and style, which the browser recognizes by their SHA-256, and call the
 /// server that it comes from. A test fails, and prints the new hashes, when `page.js` or `page.css` changes.
-const POLICY: &str = "default-src 'none'; script-src 'sha256-+rMay6qAR/YcqET8arvLBW9DtodjLPKjrnhplVAPW0I='; \
-style-src 'sha256-aBPFpbaqalO62y0zopmOojp5ZnWQi8I2LHQ39Y2v/Ac='; img-src data:; connect-src 'self'; \
+const POLICY: &str = "default-src 'none'; script-src 'sha256-UxTGSG9kL+9UtoAOM9Q18X3ljUWEqV+GzhKVSeZLZfs='; \
+style-src 'sha256-hOvgg416y/gQoR2x+vTE5ACZO6HrXGRbRY+L2D5pYME='; img-src data:; connect-src 'self'; \
 base-uri 'none'; form-action 'none'";
+
+/// Where a reader enters the token for the calls of the page.
+const TOKEN_FIELD: &str = "<p class=\"token\" hidden><label for=\"token\">Token for “Try it”</label>\
+<input id=\"token\" type=\"password\" autocomplete=\"off\"></p>\n";
 
 /// The icon of the page: braces, as around a JSON object.
 const ICON: &str = "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 32 32'%3E%3Crect \
@@ -71,9 +75,11 @@ impl Catalogue {
     fn html_intro(&self) -> String {
         let methods: usize = self.services().iter().map(|service| service.methods.len()).sum();
         let description = self.description().map(|it| format!("<div class=\"prose\">{}</div>\n", prose(it)));
+        let version = self.info.version.as_ref().map(|it| format!("Version {}: ", escape(it))).unwrap_or_default();
+        let token = if self.info.security().is_some() { TOKEN_FIELD } else { "" };
         format!(
-            "<header class=\"intro\"><h1>{}</h1>\n{}<p>{}, {}, {}. Every method is <code>POST /method</code> with JSON \
-             arguments and a JSON reply.</p>\n<p id=\"found\" class=\"found\" role=\"status\" hidden></p></header>",
+            "<header class=\"intro\"><h1>{}</h1>\n{}<p>{version}{}, {}, {}. Every method is <code>POST /method</code> with JSON \
+             arguments and a JSON reply.</p>\n{token}<p id=\"found\" class=\"found\" role=\"status\" hidden></p></header>",
             escape(&self.title()),
             description.unwrap_or_default(),
             counted(self.services().len(), "service"),
@@ -151,6 +157,7 @@ impl Catalogue {
         let stream = if method.is_stream() { " data-stream" } else { "" };
         let refusal = error_field(&self.definitions()[&messages.reply.document], self.definitions())
             .map(|field| format!(" data-refusal=\"{}\"", escape(field)));
+        let bearer = if self.info.security().is_some() { " --oauth2-bearer \"$TOKEN\"" } else { "" };
         let search = format!("{} {} {}", method.name, method.aliases.join(" "), first_line(method.docs));
         format!(
             "<article class=\"method\" id=\"{anchor}\" data-method=\"{name}\" data-search=\"{search}\"{data}>\n\
@@ -170,7 +177,7 @@ impl Catalogue {
             taken = self.html_message("Arguments", &messages.arguments, ""),
             reply = self.html_message(reply_title(method), &messages.reply, ""),
             error = error.unwrap_or_default(),
-            curl = escape(&curl(EXAMPLE_URL, method, &arguments)),
+            curl = escape(&(curl(EXAMPLE_URL, method, &arguments) + bearer)),
             // People should not try out internal methods: a vote for a new term, for example, deposes a leader.
             form = if service.is_internal { "" } else { "<div class=\"try\" hidden></div>\n" },
         )

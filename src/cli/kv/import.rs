@@ -57,6 +57,9 @@ struct Line {
     _revision: IgnoredAny,
 }
 
+/// A file, or standard input.
+type Input = Box<dyn Read + Send>;
+
 /// The puts of one transaction.
 #[derive(Default)]
 struct Batch {
@@ -105,7 +108,7 @@ impl Import {
     }
 
     /// The input with its name and its size. A regular file is checked first.
-    fn open(&self) -> Result<(Box<dyn Read + Send>, String, Option<u64>), Failure> {
+    fn open(&self) -> Result<(Input, String, Option<u64>), Failure> {
         if self.file.as_os_str() == STANDARD_INPUT {
             return Ok((Box::new(io::stdin()), "standard input".to_owned(), None));
         }

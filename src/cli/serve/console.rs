@@ -8,7 +8,7 @@ use traitwire::http::HeaderValue;
 
 const PAGE: &str = include_str!("console/page.html");
 const STYLE: &str = include_str!("console/page.css");
-const SCRIPT: &str = include_str!("console/page.js");
+const SCRIPT: &str = concat!(include_str!("console/page.js"), include_str!("console/keys.js"));
 
 /// Adds the page to a server.
 pub(super) fn add(server: HttpServer) -> HttpServer {

@@ -213,10 +213,25 @@ function indented(json) {
   return out;
 }
 
+/** The headers of a call, with the token if the server asks for one. */
+function headersWith(more = {}) {
+  const token = $("#token")?.value.trim();
+  return { "Content-Type": "application/json", ...(token ? { Authorization: `Bearer ${token}` } : {}), ...more };
+}
+
+/** Shows the field for a token. Other pages of the server in this tab have the same one. */
+function setUpToken() {
+  const input = $("#token");
+  if (!input) return;
+  input.value = sessionStorage.getItem("token") ?? "";
+  input.addEventListener("input", () => sessionStorage.setItem("token", input.value.trim()));
+  input.parentElement.hidden = false;
+}
+
 /** Sends `body` to a method. */
 async function send(url, body) {
   const began = performance.now();
-  const response = await fetch(url, { method: "POST", headers: { "Content-Type": "application/json" }, body });
+  const response = await fetch(url, { method: "POST", headers: headersWith(), body });
   const text = await response.text();
   const milliseconds = performance.now() - began;
   let isJson = true;
@@ -229,7 +244,7 @@ const ITEMS_MAX = 200;
 
 /** Calls a method with a stream, and shows each item as it arrives. */
 async function follow(url, body, signal, show) {
-  const headers = { "Content-Type": "application/json", Accept: "application/jsonl" };
+  const headers = headersWith({ Accept: "application/jsonl" });
   const response = await fetch(url, { method: "POST", headers, body, signal });
   if (!response.ok) return { response, text: indented(await response.text()) };
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -367,6 +382,7 @@ function setUpForms(server) {
     place.hidden = false;
   }
   $(".documents").hidden = false;
+  setUpToken();
 }
 
 setUpTheme();

@@ -102,9 +102,9 @@ fn marked(text: &str) -> (String, &str) {
     (escape(mark), rest)
 }
 
-/// Whether a link is one that a page may follow: no scripts.
+/// Whether a link is one that a page may follow: no scripts. `../` is the root of the server that has the page.
 fn is_web(url: &str) -> bool {
-    (url.starts_with("https://") || url.starts_with("http://")) && !url.contains(char::is_whitespace)
+    (url == "../" || url.starts_with("https://") || url.starts_with("http://")) && !url.contains(char::is_whitespace)
 }
 
 #[cfg(test)]

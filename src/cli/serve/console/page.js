@@ -7,14 +7,15 @@ const $ = (selector) => document.querySelector(selector);
 
 /** The interval between two looks at the metrics, and how many of them the curves show. */
 const LOOK_EVERY_MS = 2000;
+const FIRST_LOOK_MS = 500;
 const POINTS = 60;
 /** The pause before a broken stream is opened again. */
 const RETRY_MS = 1000;
 /** A stream without even a sign of life for this long is broken: there is one every 5 s. */
 const SILENT_MS = 15000;
+/** A node that takes longer for its status counts as gone. */
+const STATUS_MS = 2500;
 const EVENTS_MAX = 100;
-const KEYS_PER_PAGE = 50;
-const VALUE_SHOWN = 120;
 
 function element(name, properties = {}, ...children) {
   const made = Object.assign(document.createElement(name), properties);
@@ -22,19 +23,29 @@ function element(name, properties = {}, ...children) {
   return made;
 }
 
+const pause = (ms) => new Promise((resume) => setTimeout(resume, ms));
+
 // Calls.
 
 let token = sessionStorage.getItem("token");
+/** The token that the node has refused last. The page asks for another one once. */
+let refusedToken;
 
 /** Calls a method of this node. */
 async function request(method, body, accept = "application/json", signal = AbortSignal.timeout(SILENT_MS)) {
   const headers = { "Content-Type": "application/json", Accept: accept };
-  if (token) headers.Authorization = `Bearer ${token}`;
+  const sent = token;
+  if (sent) headers.Authorization = `Bearer ${sent}`;
   const response = await fetch(method, { method: "POST", headers, body: JSON.stringify(body), signal });
   if (response.ok) return response;
   const error = await response.json().catch(() => ({}));
   const failure = new Error(error.message ?? `${response.status} ${response.statusText}`);
   failure.code = error.code;
+  if (error.code === "unauthenticated" && sent === token && refusedToken !== token) {
+    refusedToken = token;
+    $("#token").hidden = false;
+    askForToken(token ? "The node does not accept this token." : "");
+  }
   throw failure;
 }
 
@@ -72,6 +83,10 @@ async function follow(method, take) {
 let cluster = null;
 /** What limits this node, as its status says. */
 let problem = null;
+let ownId = null;
+/** Where else the cluster can be seen. */
+let otherUrls = [];
+let [answers, isAlone, needsToken] = [true, false, false];
 
 const isBehind = (member) => (member.behind ?? 0) > 1000;
 
@@ -132,14 +147,31 @@ function report(text) {
   $("#no-events").hidden = true;
 }
 
-function showCluster(list) {
-  compare(cluster, list);
-  cluster = list;
-  const [className, text] = health(list);
+function showHealth(className, text) {
   Object.assign($("#health"), { className: `health ${className}`, textContent: text });
-  $("#title").textContent = `${list.cluster}, node ${list.node}`;
-  document.title = `${className === "good" ? "" : "! "}${list.cluster}`;
-  $("#members").replaceChildren(...list.members.map((member) => memberCard(member, ownId ?? list.node)));
+  document.title = `${className === "good" ? "" : "! "}${cluster?.cluster ?? "Traitwire"}`;
+}
+
+/** Shows what is known now. What a node has said before it fell silent is not. */
+function show() {
+  const isKnown = answers && cluster !== null;
+  document.body.classList.toggle("silent", !answers);
+  $("#members").replaceChildren(...(isKnown ? cluster.members : []).map((it) => memberCard(it, ownId ?? cluster.node)));
+  if (!answers) {
+    showLive("bad", "No connection");
+    showHealth("bad", "This node does not answer, so the state of the cluster is unknown");
+    $("#members").append(...otherUrls.map((url) => element("li", {}, element("a", { href: url, textContent: url }))));
+  } else if (isAlone) {
+    showLive("good", "Connected");
+    showHealth("warn", "One server without replication");
+  } else if (cluster === null) {
+    showLive(needsToken ? "bad" : "", needsToken ? "A token is needed" : "Connecting");
+    showHealth("warn", needsToken ? "Log in with a token to see the cluster" : "The state of the cluster is unknown");
+  } else {
+    showLive("good", "Connected");
+    showHealth(...health(cluster));
+    $("#title").textContent = `${cluster.cluster}, node ${cluster.node}`;
+  }
 }
 
 /** Whether a call was refused because its caller is unknown, or may not make it. */
@@ -149,44 +181,53 @@ function showLive(className, text) {
   Object.assign($("#live"), { className: `live ${className}`, textContent: text });
 }
 
-let ownId = null;
-
-async function followProblem() {
+async function followStatus() {
   for (;;) {
-    const status = await fetch("status", { signal: AbortSignal.timeout(SILENT_MS) }).catch(() => null);
     // A server without replication has no status.
-    if (status?.status === 404) return;
-    const now = status?.ok ? await status.json().then((it) => it.problem ?? null, () => problem) : problem;
-    if (now !== problem) {
-      problem = now;
-      if (cluster !== null) showCluster(cluster);
-    }
-    await new Promise((resume) => setTimeout(resume, RETRY_MS));
+    const response = await fetch(isAlone ? "livez" : "status", { signal: AbortSignal.timeout(STATUS_MS) }).catch(() => null);
+    const status = response?.ok && !isAlone ? await response.json().catch(() => null) : null;
+    const before = JSON.stringify([answers, problem, ownId]);
+    const answered = answers;
+    // A proxy in front of the node answers with these.
+    answers = response !== null && ![502, 504].includes(response.status);
+    if (answers !== answered) report(answers ? "This node answers again" : "This node does not answer");
+    if (status !== null) [ownId, problem] = [status.id, status.problem ?? null];
+    if (before !== JSON.stringify([answers, problem, ownId])) show();
+    await pause(RETRY_MS);
   }
 }
 
 async function followCluster() {
-  for (;;) {
+  let last = null;
+  while (!isAlone) {
     try {
-      const status = await fetch("status", { signal: AbortSignal.timeout(SILENT_MS) });
-      if (status.ok) ownId = (await status.json()).id;
       await follow("member.watch", (list) => {
-        showLive("good", "Connected");
-        showCluster({ ...list, node: ownId ?? list.node });
+        compare(last, list);
+        last = cluster = { ...list, node: ownId ?? list.node };
+        otherUrls = list.members.filter(({ id, url }) => url && id !== cluster.node).map(({ url }) => url);
+        needsToken = false;
+        show();
       });
-      showLive("", "Connecting");
     } catch (error) {
-      if (error.code === "unimplemented") {
-        // A server without replication has no members.
-        showLive("good", "Connected");
-        Object.assign($("#health"), { className: "health warn", textContent: "One server without replication" });
-        return;
-      }
-      if (isRefusal(error)) $("#token").hidden = false;
-      showLive("bad", isRefusal(error) ? "A token is needed" : "No connection");
+      // A server without replication has no members.
+      isAlone = error.code === "unimplemented";
+      needsToken = isRefusal(error);
+      if (needsToken) $("#token").hidden = false;
     }
-    await new Promise((resume) => setTimeout(resume, RETRY_MS));
+    cluster = null;
+    show();
+    await pause(RETRY_MS);
   }
+}
+
+/** Shows the release of the node, and how much room it has. */
+async function showSpace() {
+  if (cluster === null) return;
+  const [space, { release }] = await Promise.all([call("rsm.space", {}), call("rsm.versions", {})]);
+  const { state_bytes: state, quota_bytes: quota, disk_free_bytes: free } = space;
+  $("#space").textContent = `Release ${release}. The store has ${size(state)}${quota ? `, and a quota of ${size(quota)}` : ""}.`
+    + (typeof free === "number" ? ` The disk has ${size(free)} free.` : "");
+  Object.assign($("#quota"), { hidden: !quota, value: quota ? state / quota : 0 });
 }
 
 // The metrics of this node.
@@ -258,8 +299,9 @@ function curve(points) {
   svg.setAttribute("viewBox", `0 0 ${POINTS - 1} 20`);
   svg.setAttribute("preserveAspectRatio", "none");
   svg.setAttribute("aria-hidden", "true");
-  const from = POINTS - shown.length;
-  line.setAttribute("points", shown.map((value, place) => `${from + place},${19 - 18 * value / top}`).join(" "));
+  if (shown.length === 1) shown.push(shown[0]);
+  const step = (POINTS - 1) / (shown.length - 1);
+  line.setAttribute("points", shown.map((value, place) => `${step * place},${19 - 18 * value / top}`).join(" "));
   svg.append(line);
   return svg;
 }
@@ -285,71 +327,9 @@ async function followMetrics() {
         }));
       }
       before = now;
+      await showSpace();
     } catch { /* The state of the connection is shown at the top. */ }
-    await new Promise((resume) => setTimeout(resume, LOOK_EVERY_MS));
-  }
-}
-
-// The keys.
-
-/** What the table shows: keys with this prefix, up to the last one. */
-let listed = { prefix: "", last: undefined };
-
-async function list(isMore) {
-  if (!isMore) listed = { prefix: $("#prefix").value, last: undefined };
-  const own = listed;
-  const rows = $("#keys tbody");
-  $("#more").disabled = true;
-  try {
-    const page = await call("range", { prefix: own.prefix, after: own.last, limit: KEYS_PER_PAGE });
-    // Another list may have begun.
-    if (own !== listed) return;
-    if (!isMore) rows.replaceChildren();
-    for (const entry of page.entries) {
-      const open = element("button", { type: "button", textContent: entry.key });
-      open.addEventListener("click", () => edit(entry));
-      const value = entry.value.length > VALUE_SHOWN ? `${entry.value.slice(0, VALUE_SHOWN)}…` : entry.value;
-      rows.append(element("tr", {}, element("td", {}, open), element("td", { textContent: value }),
-        element("td", { textContent: entry.version })));
-      own.last = entry.key;
-    }
-    $("#keys").hidden = rows.children.length === 0;
-    $("#more").hidden = !page.more;
-    $("#keys-state").textContent = rows.children.length === 0 ? "No keys" : "";
-  } catch (error) {
-    if (own === listed) $("#keys-state").textContent = error.message;
-  } finally {
-    if (own === listed) $("#more").disabled = false;
-  }
-}
-
-/** The entry in the editor; null for a new key. */
-let edited = null;
-
-function edit(entry) {
-  edited = entry;
-  $("#editor-title").textContent = entry === null ? "New key" : entry.key;
-  $("#key-label").hidden = $("#key").hidden = entry !== null;
-  $("#remove").hidden = entry === null;
-  $("#key").value = entry?.key ?? $("#prefix").value;
-  $("#value").value = entry?.value ?? "";
-  $("#editor-state").textContent = "";
-  $("#editor").showModal();
-}
-
-/** Changes the key in the editor, unless somebody else has changed it since it was listed. */
-async function change(method, more) {
-  try {
-    const reply = await call(method, { key: $("#key").value, version: edited?.version ?? 0, ...more });
-    if (reply.err !== null) {
-      $("#editor-state").textContent = reply.err === "NoKey" ? "The key no longer exists."
-        : `The key has version ${reply.version} now. List the keys again to see it.`;
-      return;
-    }
-    $("#editor").close();
-    await list(false);
-  } catch (error) {
-    $("#editor-state").textContent = error.message;
+    await pause(history[0].length === 0 ? FIRST_LOOK_MS : LOOK_EVERY_MS);
   }
 }
 
@@ -371,28 +351,20 @@ function setUpTheme() {
   show();
 }
 
-$("#search").addEventListener("submit", (event) => { event.preventDefault(); list(false); });
-$("#more").addEventListener("click", () => list(true));
-$("#new").addEventListener("click", () => edit(null));
-$("#editor form").addEventListener("submit", (event) => {
-  event.preventDefault();
-  change("put", { value: $("#value").value });
-});
-$("#close").addEventListener("click", () => $("#editor").close());
-$("#remove").addEventListener("click", () => change("delete", {}));
-$("#token").addEventListener("click", () => {
+function askForToken(reason) {
+  if ($("#token-dialog").open) return;
+  $("#token-state").textContent = reason;
   $("#token-dialog").returnValue = "";
   $("#token-dialog").showModal();
-});
-$("#token-dialog").addEventListener("close", () => {
-  if ($("#token-dialog").returnValue !== "use") return;
-  token = $("#token-input").value.trim();
-  sessionStorage.setItem("token", token);
-  list(false);
-});
-$("#token").hidden = !token;
-setUpTheme();
-followCluster();
-followProblem();
-followMetrics();
-list(false);
+}
+
+function setUpToken() {
+  $("#token").addEventListener("click", () => askForToken(""));
+  $("#token-dialog").addEventListener("close", () => {
+    if ($("#token-dialog").returnValue !== "use") return;
+    token = $("#token-input").value.trim().replace(/^bearer\s+/i, "");
+    sessionStorage.setItem("token", token);
+    list();
+  });
+  $("#token").hidden = !token;
+}

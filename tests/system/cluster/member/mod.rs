@@ -4,3 +4,4 @@ mod changes;
 mod crashes;
 pub(crate) mod operator;
 mod rounds;
+mod transfer;

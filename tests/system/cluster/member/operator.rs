@@ -13,7 +13,7 @@ use crate::common::wait::soon;
 pub(crate) struct Done {
     pub(crate) code: i32,
     pub(crate) out: String,
-    err: String,
+    pub(crate) err: String,
 }
 
 impl Done {

@@ -119,3 +119,39 @@ async fn a_local_cluster_prints_commands_that_work() {
         assert!(out.contains(expected), "{expected}: {out}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_counts_or_is_refused() {
+    let secured = Secured::start().await;
+    secured.credentials.cert(&["client", "grace", "--admin"]).await;
+    let token = secured.add_token("shop", &["--write", "orders/"]).await;
+    let file = secured.credentials.file("shop.token");
+    let list = ["kv", "list", "--token-file", file.to_str().unwrap()];
+    let utf16 = format!("\u{feff}{token}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for saved in [utf16, format!("\u{feff}Bearer {token}").into_bytes(), json!({ "token": token }).to_string().into()] {
+        std::fs::write(&file, saved).unwrap();
+        let (_, said) = secured.run("grace", &list).await;
+        assert!(said.contains("`shop` may not"), "{said}");
+    }
+
+    let mut machines = Machines::secured(1);
+    let files = ["ca.pem", "node-1.pem", "node-1.key"].map(|name| secured.credentials.file(name));
+    let [ca, cert, key] = files.each_ref().map(|file| file.to_str().unwrap());
+    machines.start(1, &["--ca", ca, "--cert", cert, "--key", key]).await;
+    let without_tokens = Secured { machines, credentials: secured.credentials };
+    let (_, said) = without_tokens.run("grace", &list).await;
+    assert!(said.contains("this node accepts no tokens"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_without_the_right_to_a_key_waits_for_it() {
+    let secured = Secured::start().await;
+    let token = secured.add_token("shop", &["--write", "orders/"]).await;
+    secured.kv("node-1").try_put("colour", "blue", 0, PATIENCE).await.unwrap();
+    let kv = ClusterKvClient::with_clients([1, 2, 3].map(|id| secured.rpc_with_token(id, &token)));
+    let mut read = traitwire::KvClient::get(&kv, "colour");
+    assert!(tokio::time::timeout(std::time::Duration::from_secs(1), &mut read).await.is_err());
+    let file = secured.credentials.file("tokens.json");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("orders/", "col")).unwrap();
+    assert_eq!(crate::common::wait::soon(read).await, Ok(("blue".to_owned(), 1)));
+}

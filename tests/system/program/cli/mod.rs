@@ -1,7 +1,10 @@
 //! The output and the exit codes of the command line.
+mod everyday;
 mod help;
+mod input;
 mod json;
 mod lock;
+mod lock_jobs;
 mod output;
 mod values;
 mod variables;

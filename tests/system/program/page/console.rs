@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use serde_json::json;
+use traitwire_kv::kv_raft::client::ClusterKvClient;
+use traitwire_kv::lock::LeasedLock;
 
 use super::{Browser, with_browser};
 use crate::cluster::secure::Secured;
@@ -36,13 +38,15 @@ async fn cluster(browser: Arc<Browser>) {
     machines.client(machines.ids()).try_put("colour", "green", 1, PATIENCE).await.unwrap();
     browser.fill("#value", "red").await;
     browser.click("#save").await;
-    browser.until(&shows("#editor-state", "The key has version 2 now")).await;
+    browser.until(&shows("#editor-state", "Somebody else has changed")).await;
     browser.click("#close").await;
-    browser.click("#search button").await;
     browser.until(&shows("#keys tbody", "green")).await;
     browser.click("#keys td button").await;
     browser.click("#remove").await;
+    browser.click("#confirm .danger").await;
     browser.until(&shows("#keys-state", "No keys")).await;
+    browser.until(&shows("#space", "and a quota of")).await;
+    editor(&browser, &machines.client(machines.ids())).await;
 
     let follower = machines.ids().into_iter().find(|id| *id != leader).unwrap();
     machines.kill(follower).await;
@@ -50,10 +54,44 @@ async fn cluster(browser: Arc<Browser>) {
     browser.until(&shows("#events", &format!("Node {follower} cannot be reached"))).await;
     assert_eq!(browser.console().await, Vec::<String>::new());
 
+    machines.kill(leader).await;
+    browser.until(&shows("#health", "the state of the cluster is unknown")).await;
+    browser.until("document.title.startsWith('!') && !document.querySelector('#members .role')").await;
+
     let mut full = Machines::new(1);
     full.start(1, &["--quota-bytes", "1"]).await;
     browser.open(&full.url(1)).await;
     browser.until(&shows("#health", "This node has a problem: the state has reached its quota")).await;
+}
+
+/// The editor changes only what it shows.
+async fn editor(browser: &Browser, kv: &ClusterKvClient) {
+    let guard = LeasedLock::new(kv.clone(), "job", PATIENCE).acquire().await.unwrap();
+    let leased = kv.with_lease(guard.lease().id());
+    for (key, value) in [("db/a", "1"), ("db/a\r", "stray"), ("db/b", "x\r\ny"), ("db/c", "x\ry\n"), ("db/d/e", "")] {
+        leased.try_put(key, value, 0, PATIENCE).await.unwrap();
+    }
+    browser.until(&shows("#locks", &format!("jobtoken {}", guard.token()))).await;
+    browser.until(&shows("#leases", "6 keys")).await;
+    browser.click("#keys button.folder").await;
+    let names = "[...document.querySelectorAll('#keys td button')].map((it) => it.textContent).join(' ')";
+    browser.until(&format!("{names} === {}", json!(r#"a "a\r" b c d/"#))).await;
+    let closed = "!document.querySelector('dialog[open]')";
+    for (row, text, key, expected) in [(3, "x\nz", "db/b", "x\r\nz"), (4, r#""x\rz""#, "db/c", "x\rz")] {
+        browser.click(&format!("#keys tr:nth-child({row}) td button")).await;
+        browser.fill("#value", text).await;
+        browser.click("#save").await;
+        browser.until(&format!("{closed} && {}", shows(&format!("#keys tr:nth-child({row}) td + td"), "z"))).await;
+        let entry = kv.entry(key).await.unwrap().unwrap();
+        assert_eq!((entry.value.as_deref(), entry.lease), (Some(expected), Some(guard.lease().id())));
+    }
+    browser.click("#keys tr:nth-child(2) td button").await;
+    browser.click("#remove").await;
+    browser.until(&shows("#doomed", r#""db/a\r""#)).await;
+    browser.click("#confirm .danger").await;
+    browser.until(&format!("{closed} && {names} === 'a b c d/'")).await;
+    guard.release().await;
+    browser.until(&shows("#keys-state", "No keys")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,7 +105,7 @@ async fn tokens(browser: Arc<Browser>) {
     let token = secured.add_token("ada", &["--read", "config/"]).await;
     browser.open(&secured.machines.url(1)).await;
     browser.until(&shows("#live", "A token is needed")).await;
-    browser.click("#token").await;
+    browser.until("document.querySelector('#token-dialog').open").await;
     browser.fill("#token-input", &token).await;
     browser.click("#token-dialog button.primary").await;
     browser.until(&shows("#health", "All 3 nodes serve")).await;
@@ -75,4 +113,18 @@ async fn tokens(browser: Arc<Browser>) {
     browser.fill("#prefix", "config/").await;
     browser.click("#search button").await;
     browser.until(&shows("#keys-state", "No keys")).await;
+
+    // The page of the API has the same token, and its examples work as they are printed.
+    let token = secured.add_token("grace", &["--admin"]).await;
+    browser.click("nav a[href='_schema/docs']").await;
+    browser.until("document.querySelector('#token')?.value.startsWith('tw_')").await;
+    browser.fill("#token", &token).await;
+    for method in ["put", "get", "range", "delete", "txn", "lease.grant", "lease.list", "lease.revoke", "watch"] {
+        let article = format!("[id='method-{method}']");
+        browser.click(&format!("{article} .try button")).await;
+        browser.click(&format!("{article} button[type=submit]")).await;
+        browser.until(&format!("document.querySelector({})", json!(format!("{article} .state .good")))).await;
+    }
+    browser.click(".intro a[href='../']").await;
+    browser.until(&format!("document.querySelector('#health') && {}", shows("#health", "All 3 nodes serve"))).await;
 }

@@ -13,6 +13,7 @@ use crate::common::wait::{PATIENCE, until};
 pub(crate) struct Etcd {
     pub(crate) urls: Vec<String>,
     pub(crate) members: Vec<Process>,
+    commands: Vec<Command>,
     // After the processes, which write to it.
     _folder: TempDir,
 }
@@ -41,16 +42,25 @@ impl Etcd {
         let urls: Vec<_> = (first_port..first_port + members).map(|port| url(scheme, port)).collect();
         let peer_urls = (first_port + members..first_port + 2 * members).map(|port| url("http", port));
         let peers: Vec<_> = (0..).zip(peer_urls).map(|(place, url)| format!("m{place}={url}")).collect();
-        let start = |(url, peer): (&String, &String)| {
+        let command = |(url, peer): (&String, &String)| {
             let (name, peer_url) = peer.split_once('=').unwrap();
             let mut command = Command::new(program);
             command.args(["--name", name, "--initial-cluster", &peers.join(","), "--log-level", "error"]);
             command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
             command.args(["--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url]);
-            Process::start(command.args(more).arg("--data-dir").arg(folder.path().join(name))).unwrap()
+            command.args(more).arg("--data-dir").arg(folder.path().join(name));
+            command
         };
-        let members = urls.iter().zip(&peers).map(start).collect();
-        Self { urls, members, _folder: folder }
+        let mut commands: Vec<_> = urls.iter().zip(&peers).map(command).collect();
+        let members = commands.iter_mut().map(|command| Process::start(command).unwrap()).collect();
+        Self { urls, members, commands, _folder: folder }
+    }
+
+    /// Stops a member in an orderly way, and starts it again.
+    pub(crate) async fn restart(&mut self, place: usize) {
+        self.members[place].signal("TERM").await;
+        self.members[place].ended().await;
+        self.members[place] = Process::start(&mut self.commands[place]).unwrap();
     }
 
     pub(crate) fn client(&self) -> ClusterKvClient {

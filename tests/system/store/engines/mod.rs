@@ -8,4 +8,5 @@ mod conformance;
 mod differential;
 mod etcd;
 mod faults;
+mod releases;
 mod secured;

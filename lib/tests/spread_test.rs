@@ -1,0 +1,103 @@
+//! Calls that are spread over threads, runtimes and servers.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::net::TcpListener;
+use traitwire::{CallOptions, Code, RpcClient, RpcResult};
+
+use crate::common::soon;
+
+#[traitwire::service]
+trait Work: Send + Sync {
+    /// Returns the number of calls so far.
+    async fn count(&self) -> RpcResult<usize>;
+
+    /// Keeps its thread until this many calls have begun, or for this long. Returns whether they have.
+    async fn meet(&self, calls: usize, ms: u64) -> RpcResult<bool>;
+}
+
+#[derive(Default)]
+struct Worker {
+    counted: AtomicUsize,
+    met: (Mutex<usize>, Condvar),
+}
+
+#[traitwire::service]
+impl Work for Worker {
+    async fn count(&self) -> RpcResult<usize> {
+        Ok(self.counted.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    async fn meet(&self, calls: usize, ms: u64) -> RpcResult<bool> {
+        let (begun, changed) = &self.met;
+        let mut begun = begun.lock().unwrap();
+        *begun += 1;
+        changed.notify_all();
+        Ok(*changed.wait_timeout_while(begun, Duration::from_millis(ms), |begun| *begun < calls).unwrap().0 >= calls)
+    }
+}
+
+async fn serve() -> (String, Arc<Worker>) {
+    let (listener, worker) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::<Worker>::default());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(traitwire::serve(listener, WorkServer::from_arc(worker.clone()), std::future::pending()));
+    (url, worker)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 6)]
+async fn busy_calls_of_a_batch_run_side_by_side() {
+    let (url, _) = serve().await;
+    let batch = async |arguments: &str, count: usize| {
+        let call = |id| format!(r#"{{"jsonrpc":"2.0","id":{id},"method":"meet","params":{arguments}}}"#);
+        let body = format!("[{}]", (0..count).map(call).collect::<Vec<_>>().join(","));
+        let replies = soon(reqwest::Client::new().post(&url).body(body).send()).await.unwrap();
+        soon(replies.text()).await.unwrap().matches("true").count()
+    };
+    assert_eq!(batch(r#"{"calls":9,"ms":20}"#, 1).await, 0);
+    assert_eq!(batch(r#"{"calls":5,"ms":5000}"#, 4).await, 4);
+}
+
+#[test]
+fn a_call_does_not_wait_for_a_runtime_that_stands_still() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let server = tokio::runtime::Runtime::new().unwrap();
+    let (url, _) = server.block_on(serve());
+    let work = WorkStub::new(RpcClient::builder(url).websockets(1).build());
+    let first = runtime();
+    first.block_on(async {
+        for _ in 0..20 {
+            work.count().await.unwrap();
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    });
+    let hasty = work.with(CallOptions::new().timeout(Duration::from_millis(200)));
+    // Its HTTP connections may stand still too.
+    let ended = runtime().block_on(async { soon(hasty.count()).await });
+    assert!(ended.as_ref().err().is_none_or(|error| error.code() == Code::DeadlineExceeded), "{ended:?}");
+}
+
+#[tokio::test]
+async fn servers_take_turns_and_a_dead_one_fails_no_call() {
+    let ((one, first), (other, second)) = (serve().await, serve().await);
+    let work = WorkStub::new(RpcClient::builder_for_any([one, "http://127.0.0.1:1".to_owned(), other]).build());
+    assert!(soon(join_all((0..30).map(|_| work.count()))).await.iter().all(Result::is_ok));
+    let counts = [first, second].map(|worker| worker.counted.load(Ordering::Relaxed));
+    assert!(counts[0] + counts[1] == 30 && counts.iter().all(|count| *count >= 10), "{counts:?}");
+
+    let nobody = WorkStub::new(RpcClient::builder_for_any([""; 0]).build());
+    assert_eq!(nobody.count().await.unwrap_err().code(), Code::InvalidArgument);
+}
+
+#[tokio::test]
+async fn a_server_that_hangs_is_left_out() {
+    let ((url, _), silent) = (serve().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let urls = [url, format!("http://{}", silent.local_addr().unwrap())];
+    let work = WorkStub::new(RpcClient::builder_for_any(urls).timeout(Duration::from_secs(1)).build());
+    let failed = async || soon(join_all((0..10).map(|_| work.count()))).await.iter().filter(|it| it.is_err()).count();
+    assert_eq!(failed().await, 5);
+    // At most the one that finds out whether it is back.
+    assert!(failed().await <= 1);
+}

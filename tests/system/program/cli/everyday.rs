@@ -1,0 +1,153 @@
+//! Overwriting, counting, moving and keeping keys, and writes whose outcome is unknown.
+
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::{command, server, traitwire};
+use crate::common::process::ServerProcess;
+use crate::common::wait::{PATIENCE, soon, until};
+
+/// Runs a command line whose words have no spaces.
+async fn run(url: &str, line: &str) -> (i32, String, String) {
+    traitwire(url, &line.split(' ').collect::<Vec<_>>()).await
+}
+
+/// Imports from standard input.
+async fn import(url: &str, lines: &[u8]) -> (i32, String) {
+    let mut child = command(url, &["kv", "import"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(lines).await.unwrap();
+    let output = soon(child.wait_with_output()).await.unwrap();
+    (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+}
+
+fn lines(entries: impl IntoIterator<Item = (String, String)>) -> String {
+    entries.into_iter().map(|(key, value)| format!("{}\n", json!({ "key": key, "value": value }))).collect()
+}
+
+#[tokio::test]
+async fn keys_are_changed_without_their_versions() {
+    let server = ServerProcess::start(["--memory"]).await;
+    let url = server.url();
+    let many = lines((0..300).map(|number| (format!("many/{number:03}"), String::new())));
+    assert_eq!(import(url, many.as_bytes()).await, (0, "imported 300 keys\n".to_owned()));
+    for (line, code, out) in [
+        ("kv put many v --force --json", 0, "{\"version\":1}\n"),
+        ("kv put many w --force --json", 0, "{\"version\":2}\n"),
+        ("kv list many/ --count", 0, "300\n"),
+        ("kv list many --count --limit 7 --json", 0, "{\"count\":7}\n"),
+        ("kv list many --limit 2 --keys-only", 0, "many\t2\nmany/000\t1\n"),
+        ("kv delete many/ --prefix --fence l=1", 1, ""),
+        ("kv delete many/ --prefix --json", 0, "{\"deleted\":300}\n"),
+        ("kv list", 0, "many\t2\tw\n"),
+        ("kv delete many", 2, ""),
+        ("kv delete many --force", 0, ""),
+        ("kv delete many --force", 3, ""),
+    ] {
+        let (ended, printed, error) = run(url, line).await;
+        assert_eq!((ended, printed.as_str()), (code, out), "{line}: {error}");
+    }
+    for line in [format!("--endpoints {url}, kv list --count"), format!("kv --endpoints={url} list --count")] {
+        assert_eq!(run("http://127.0.0.1:1", &line).await.1, "0\n");
+    }
+}
+
+#[tokio::test]
+async fn a_key_lasts_as_long_as_its_lease_is_kept_alive() {
+    let (server, _folder) = server().await;
+    let url = server.url();
+    let (_, written, _) = run(url, "kv put kept v --ttl 4s --json").await;
+    let lease = serde_json::from_str::<serde_json::Value>(&written).unwrap()["lease"].to_string();
+    let mut keeper = command(url, &["lease", "keep-alive", &lease]).stderr(Stdio::null()).spawn().unwrap();
+    assert_eq!(run(url, "kv put brief v --ttl 4500ms").await.0, 0);
+    until(PATIENCE, "the end of a lease", async || (run(url, "kv get brief").await.0 == 3).then_some(())).await;
+    assert_eq!(run(url, "kv get kept").await.1, "v");
+    assert_eq!(run(url, &format!("lease revoke {lease}")).await.0, 0);
+    assert_eq!(soon(keeper.wait()).await.unwrap().code(), Some(1));
+}
+
+#[tokio::test]
+async fn an_export_is_imported_byte_for_byte() {
+    let ((from, folder), to) = (server().await, ServerProcess::start(["--memory"]).await);
+    let odd = ["", "a\r\nb\r\n", "\u{feff}ü\0", &"x".repeat(700_000)].map(|it| (format!("z/{}", it.len()), it.into()));
+    let mut entries: Vec<_> =
+        (0..1_500).map(|number| (format!("k{number}\r"), number.to_string())).chain(odd).collect();
+    entries.sort();
+    let expected = lines(entries.clone());
+    // The later line counts, however far apart the two are.
+    let outdated = lines(entries.iter().rev().take(200).map(|(key, _)| (key.clone(), "outdated".to_owned())));
+    let saved = format!("\u{feff}{outdated}\n{expected}").replace('\n', "\r\n");
+    assert_eq!(import(from.url(), saved.as_bytes()).await.0, 0);
+    assert_eq!(run(from.url(), "kv put leased v --ttl 1h").await.0, 0);
+    let (code, exported, summary) = run(from.url(), "kv export").await;
+    assert!(code == 0 && exported == expected && summary.contains("left out 1 with a lease"), "{summary}");
+
+    let path = folder.path().join("keys.jsonl");
+    let line = format!("kv import {}", path.display());
+    for (bad, reason) in [
+        (r#"{"key":"a","valeu":"1"}"#, "unknown field `valeu`"),
+        (r#"{"key":"","value":""}"#, "1 to 65536 bytes"),
+        (r#"["a","1"]"#, "a line of its own"),
+        ("{\0\"\0", "UTF-16"),
+    ] {
+        std::fs::write(&path, format!("{exported}{bad}")).unwrap();
+        let (code, _, error) = run(to.url(), &line).await;
+        assert!(code == 2 && error.contains("line 1505") && error.contains(reason), "{error}");
+    }
+    assert_eq!(run(to.url(), "kv list --count").await.1, "0\n");
+    std::fs::write(&path, &exported).unwrap();
+    assert_eq!(run(to.url(), &line).await.0, 0);
+    assert!(run(to.url(), "kv export").await.1 == expected);
+}
+
+/// Starts a relay that passes requests on, and no more replies once a request has named the key `doubt`.
+async fn relay(target: &str) -> String {
+    let (listener, target) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), target.replace("http://", ""));
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let is_mute = Arc::new(AtomicBool::new(false));
+    let pass = |mut from: OwnedReadHalf, mut to: OwnedWriteHalf, is_mute: Arc<AtomicBool>, is_reply: bool| async move {
+        let mut bytes = vec![0; 1 << 16];
+        while let Ok(count @ 1..) = from.read(&mut bytes).await {
+            let is_named = !is_reply && bytes[..count].windows(5).any(|it| it == b"doubt");
+            let is_muted = is_mute.fetch_or(is_named, Ordering::SeqCst) && is_reply;
+            if !is_muted && to.write_all(&bytes[..count]).await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let (client, server) = (client.into_split(), TcpStream::connect(&target).await.unwrap().into_split());
+            tokio::spawn(pass(client.0, server.1, is_mute.clone(), false));
+            tokio::spawn(pass(server.0, client.1, is_mute.clone(), true));
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn a_write_whose_answer_is_lost_exits_with_5() {
+    let server = ServerProcess::start(["--memory"]).await;
+    let lose_answer = async |(line, code): (&str, i32)| {
+        let line = format!("{line} --timeout 3");
+        let (ended, _, error) = run(&relay(server.url()).await, &line).await;
+        assert_eq!((ended, error.contains("may or may not")), (code, code == 5), "{line}: {error}");
+        // Where nothing listens, nothing was applied.
+        assert_eq!(run("http://127.0.0.1:1", &line).await.0, 1, "{line}");
+    };
+    let lines = [
+        ("kv put doubt v", 5),
+        ("kv put doubt v --force", 5),
+        ("kv delete doubt --version 1", 5),
+        (r#"kv txn {"then":[{"delete":{"key":"doubt"}}]}"#, 5),
+        (r#"call put {"key":"doubt","value":"v","version":0}"#, 5),
+        (r#"call get {"key":"doubt"}"#, 1),
+        ("kv get doubt", 1),
+    ];
+    futures_util::future::join_all(lines.map(lose_answer)).await;
+}

@@ -1,0 +1,128 @@
+//! Input as people and Windows write it gives the same result as the clean form, or a message that names the cause.
+
+use std::path::Path;
+use std::process::Output;
+
+use serde_json::{Value, json};
+
+use super::{command, traitwire};
+use crate::common::process::ServerProcess;
+use crate::common::wait::soon;
+
+/// A text as editors and PowerShell save it.
+fn saved(text: &str) -> [Vec<u8>; 3] {
+    let windows = format!("\u{feff}{}\r\n", text.replace('\n', "\r\n"));
+    [text.into(), windows.clone().into(), windows.encode_utf16().flat_map(u16::to_le_bytes).collect()]
+}
+
+/// Runs a command line with variables in a folder. Returns the exit code and all output.
+async fn run_in(folder: &Path, variables: &[(&str, &str)], arguments: &[&str]) -> (i32, String) {
+    let mut command = command("http://127.0.0.1:1", arguments);
+    let Output { status, stdout, stderr } =
+        soon(command.current_dir(folder).envs(variables.iter().copied()).output()).await.unwrap();
+    (status.code().unwrap(), String::from_utf8([stdout, stderr].concat()).unwrap())
+}
+
+async fn post(url: &str, method: &str, body: impl Into<reqwest::Body>) -> Value {
+    let sent = reqwest::Client::new().post(format!("{url}/{method}")).body(body).send();
+    soon(soon(sent).await.unwrap().json()).await.unwrap()
+}
+
+#[tokio::test]
+async fn files_from_windows_are_read() {
+    let (server, folder) = (ServerProcess::start(["--memory"]).await, tempfile::tempdir().unwrap());
+    let (url, path) = (server.url(), folder.path().join("file"));
+    let file = path.to_str().unwrap();
+    let tokens = json!({ "tokens": [{ "name": "ada", "sha256": "a".repeat(64), "admin": true }] });
+    let contract = reqwest::get(format!("{url}/_schema/contract.json")).await.unwrap().text().await.unwrap();
+    for (text, arguments, expected) in [
+        ("{\"then\":\n[{\"put\":{\"key\":\"ü\",\"value\":\"\"}}]}", &["kv", "txn", file][..], "\"succeeded\":true"),
+        (r#"{"key":"ü"}"#, &["call", "get", "-"], "\"version\": 3"),
+        (&format!("{tokens:#}"), &["token", "list", "--file", file], "ada\tadmin"),
+        (&contract, &["schema", "diff", file, url], "nothing relevant has changed"),
+    ] {
+        for bytes in saved(text) {
+            std::fs::write(&path, &bytes).unwrap();
+            let mut command = command(url, arguments);
+            let output = soon(command.stdin(std::fs::File::open(&path).unwrap()).output()).await.unwrap();
+            assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{arguments:?}: {output:?}");
+        }
+    }
+    let [_, marked, utf16] = saved(r#"{"key":"ü"}"#);
+    assert_eq!(post(url, "get", marked).await["version"], 3);
+    assert!(post(url, "get", utf16).await["message"].as_str().unwrap().contains("UTF-16"));
+    assert_eq!(post(url, "lease.list", "null").await, json!([]));
+}
+
+#[tokio::test]
+async fn misspelt_guards_and_filters_are_refused() {
+    let (server, _folder) = super::server().await;
+    let url = server.url();
+    for (method, arguments, expected) in [
+        ("put", json!({ "key": "k", "value": "", "version": 0, "Fence": { "lock": "l", "token": 1 } }), "`fence`?"),
+        ("put", json!({ "key": "k", "value": "", "version": 0, "lease_id": 7 }), "`lease`?"),
+        ("delete", json!({ "key": "k", "version": 1, "fenze": null }), "`fence`?"),
+        ("range", json!({ "perfix": "a", "limit": 3 }), "`prefix`?"),
+        ("range", json!({ "key": "a", "range_end": "b" }), "known fields are `prefix`"),
+        ("watch", json!({ "start": "a", "previous": true }), "`ranges`"),
+        ("watch", json!({ "ranges": [{ "key": "a" }] }), "known fields are `prefix`"),
+    ] {
+        let error = post(url, method, arguments.to_string()).await;
+        assert!(error["code"] == "invalid_argument" && error["message"].to_string().contains(expected), "{error}");
+    }
+    let traced = json!({ "key": "k", "value": "", "version": 0, "request_id": 7 });
+    assert_eq!(post(url, "put", traced.to_string()).await, json!({ "version": 1, "err": null }));
+
+    let txn = |guard: &str| format!(r#"{{"if":[{{"key":"k",{guard}}}],"then":[{{"delete":{{"key":"k"}}}}]}}"#);
+    let (code, _, error) = traitwire(url, &["kv", "txn", &txn(r#""revision":null"#)]).await;
+    assert!(code == 2 && error.contains("`if[0].revision` is null"), "{error}");
+    assert_eq!(traitwire(url, &["kv", "txn", &txn(r#""revision":null,"version":1"#)]).await.0, 0);
+}
+
+#[tokio::test]
+async fn settings_that_would_found_the_wrong_cluster_are_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let peers = "1=http://127.0.0.1:1, 2=http://127.0.0.1:2,";
+    for (variable, value, more, code, expected) in [
+        ("TRAITWIRE_PEER", peers, &[][..], 2, "TRAITWIRE_PEER is unknown; did you mean TRAITWIRE_PEERS?"),
+        ("TRAITWIRE_PEER", peers, &["--peers", peers], 0, "did you mean TRAITWIRE_PEERS?"),
+        ("TRAITWIRE_DATA_DIR", "d", &[], 2, "did you mean TRAITWIRE_DATA?"),
+        ("TRAITWIRE_DATA_DIR", "d", &["--data", "d"], 0, "TRAITWIRE_DATA_DIR is unknown"),
+        ("TRAITWIRE_DATA", "d\r", &[], 2, "TRAITWIRE_DATA ends with a carriage return"),
+        ("TRAITWIRE_DATA", "~/d", &[], 2, "only a shell expands"),
+        ("TRAITWIRE_DATA", "d # the data", &[], 2, "a comment"),
+        ("TRAITWIRE_CLUSTER", "a\u{1b}b", &[], 2, "control character"),
+        ("TRAITWIRE_QUOTA_BYTES", "64MB", &[], 0, "\"quota_bytes\": 64000000"),
+        ("TRAITWIRE_ELECTION_TIMEOUT", "0.5s", &[], 0, "\"election_timeout_ms\": 500"),
+        ("TRAITWIRE_LOG_LEVEL", "INFO", &[], 0, "\"id\": 1"),
+    ] {
+        let (ended, said) = run_in(folder.path(), &[(variable, value)], &[&["serve", "--check"], more].concat()).await;
+        assert!(ended == code && said.contains(expected), "{variable}={value:?}: {ended} {said}");
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_is_for_the_cluster_of_its_authority() {
+    let folder = tempfile::tempdir().unwrap();
+    for line in ["cert ca --dir . --cluster harbour", "cert node 1 --dir . --host localhost,"] {
+        assert_eq!(run_in(folder.path(), &[], &line.split(' ').collect::<Vec<_>>()).await.0, 0);
+    }
+    let check = ["serve", "--check", "--ca", "ca.pem", "--cert", "node-1.pem", "--key", "node-1.key"];
+    let (_, said) = run_in(folder.path(), &[], &check).await;
+    assert!(said.contains(r#""cluster": "harbour""#) && said.contains(r#""authorities": 1"#), "{said}");
+}
+
+#[tokio::test]
+async fn control_characters_never_reach_a_terminal() {
+    let server = ServerProcess::start(["--memory"]).await;
+    let (key, value) = ("a\u{202e}b", "\u{9d}0;title\u{7f}\u{1b}[2J");
+    assert_eq!(traitwire(server.url(), &["kv", "put", key, value]).await.0, 0);
+    let (_, listed, _) = traitwire(server.url(), &["kv", "list"]).await;
+    assert_eq!(listed, "\"a\\u202eb\"\t1\t\"\\u009d0;title\\u007f\\u001b[2J\"\n");
+    for arguments in [&["kv", "list", "--json"][..], &["kv", "export"]] {
+        let (_, line, _) = traitwire(server.url(), arguments).await;
+        let entry: Value = serde_json::from_str(&line).unwrap();
+        assert!(line.is_ascii() && entry["key"] == key && entry["value"] == value, "{line:?}");
+    }
+    assert_eq!(traitwire(server.url(), &["kv", "get", key]).await.1, value, "a pipe gets the value as it is");
+}
