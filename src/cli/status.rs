@@ -247,8 +247,8 @@ fn versions(answers: &Answers) -> Option<String> {
             (false, false) => format!("{name} {version} (nodes that know the next: {ready}; held by: {holding})"),
         }
     };
-    let releases: BTreeSet<_> = nodes.clone().map(|(_, it)| it.map_or("", |it| it.release.as_str())).collect();
-    let releases: Vec<_> = releases.into_iter().map(|it| if it.is_empty() { "an earlier one" } else { it }).collect();
+    let releases = nodes.clone().map(|(_, it)| it.and_then(|it| it.release.as_deref()).unwrap_or("an earlier one"));
+    let releases = Vec::from_iter(BTreeSet::from_iter(releases));
     let versions: Vec<_> = furthest?.versions.iter().map(describe).collect();
     Some(format!("release: {}\nversions: {}", releases.join(" and "), versions.join(", ")))
 }

@@ -104,7 +104,11 @@ async fn add_empty(cluster: &mut Cluster, ids: &[u64], leader: u64) {
         })
         .await;
     }
-    cluster.agreed().await;
+    // The clients go on writing, so the nodes are never all at the same index.
+    let added = until(PATIENCE, "a status", async || cluster.status(leader).await).await.commit_index;
+    for id in ids {
+        cluster.caught_up(*id, added).await;
+    }
     cluster.start_all_again().await;
     all_vote(cluster).await;
 }

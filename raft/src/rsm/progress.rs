@@ -113,7 +113,7 @@ impl Progress {
         VersionsReply {
             versions,
             holds_version: self.holds_version.load(Ordering::Relaxed),
-            release: env!("CARGO_PKG_VERSION").to_owned(),
+            release: Some(env!("CARGO_PKG_VERSION").to_owned()),
         }
     }
 }

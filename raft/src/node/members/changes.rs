@@ -23,7 +23,7 @@ const IDENTIFY_TIME: Duration = Duration::from_secs(5);
 /// The longest wait for the leader to notice that a node has died.
 const NOTICE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How long a leader that has stepped down waits to hear of its successor.
+/// How long a leader waits to hear of its successor.
 const SUCCESSOR_TIME: Duration = Duration::from_secs(3);
 
 impl<M: RawStateMachine> MemberService<M> {
@@ -77,16 +77,16 @@ impl<M: RawStateMachine> MemberService<M> {
         let successor = async {
             loop {
                 match raft.status().leader {
-                    Some(leader) => return leader,
-                    None => sleep(super::RETRY_PAUSE).await,
+                    Some(leader) if leader != raft.id() => return leader,
+                    Some(_) | None => sleep(super::RETRY_PAUSE).await,
                 }
             }
         };
         match tokio::time::timeout(SUCCESSOR_TIME, successor).await {
-            Ok(leader) if leader == raft.id() => {
-                reply(leader, Some("the other node has not taken over: it may be down"))
-            }
             Ok(leader) => reply(leader, to.filter(|to| *to != leader).map(|_| "it has won the election instead")),
+            Err(_) if raft.status().leader == Some(raft.id()) => {
+                reply(raft.id(), Some("the other node has not taken over: it may be down"))
+            }
             Err(_) => {
                 Err(MemberErr::NoAnswer { message: "no leader is known yet".to_owned(), submitted: true, cause: None })
             }

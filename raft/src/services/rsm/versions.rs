@@ -11,9 +11,9 @@ pub struct VersionsReply {
     pub versions: Vec<VersionInfo>,
     /// Whether this node keeps the cluster from raising its versions.
     pub holds_version: bool,
-    /// The release of Traitwire that the node is built with. Empty if it does not say.
-    #[serde(default)]
-    pub release: String,
+    /// The release of Traitwire that the node is built with. Absent if it does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<String>,
 }
 
 /// The versions of one service.

@@ -74,7 +74,8 @@ async fn a_key_lasts_as_long_as_its_lease_is_kept_alive() {
 #[tokio::test]
 async fn an_export_is_imported_byte_for_byte() {
     let ((from, folder), to) = (server().await, ServerProcess::start(["--memory"]).await);
-    let odd = ["", "a\r\nb\r\n", "\u{feff}ü\0", &"x".repeat(700_000)].map(|it| (format!("z/{}", it.len()), it.into()));
+    let odd = ["", "a\r\nb\r\n", "\u{feff}ü\0", &"x".repeat(700_000)]
+        .map(|it| (format!("z/{}", it.chars().count()), it.into()));
     let mut entries: Vec<_> =
         (0..1_500).map(|number| (format!("k{number}\r"), number.to_string())).chain(odd).collect();
     entries.sort();
@@ -113,7 +114,12 @@ async fn relay(target: &str) -> String {
     let pass = |mut from: OwnedReadHalf, mut to: OwnedWriteHalf, is_mute: Arc<AtomicBool>, is_reply: bool| async move {
         let mut bytes = vec![0; 1 << 16];
         while let Ok(count @ 1..) = from.read(&mut bytes).await {
-            let is_named = !is_reply && bytes[..count].windows(5).any(|it| it == b"doubt");
+            let has = |word: &[u8]| !is_reply && bytes[..count].windows(word.len()).any(|it| it == word);
+            // Its frames are masked.
+            if has(b"websocket") {
+                return;
+            }
+            let is_named = has(b"doubt");
             let is_muted = is_mute.fetch_or(is_named, Ordering::SeqCst) && is_reply;
             if !is_muted && to.write_all(&bytes[..count]).await.is_err() {
                 return;

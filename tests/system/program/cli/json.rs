@@ -99,7 +99,7 @@ async fn wrong_usage_has_one_exit_code() {
         &["kv", "get", "k", "--timeout", "0"],
         &["kv", "get", "k", "--timeout", "-1"],
         &["call", "get", "{}", "--timeout", "soon"],
-        &["status", "--timeout", "1h"],
+        &["status", "--timeout", "1x"],
     ] {
         assert_eq!(traitwire("http://127.0.0.1:1", arguments).await.0, 2, "{arguments:?}");
     }
