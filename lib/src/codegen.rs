@@ -3,7 +3,6 @@
 mod bounds;
 mod in_place;
 mod respond;
-mod screen;
 mod status;
 mod streams;
 

@@ -83,8 +83,9 @@ impl RpcClient {
 
     /// Starts to build a client of several servers that have the same services, and need no leader.
     ///
-    /// The servers take turns. A call that one of them has certainly not executed, because it is down, goes to the next.
-    /// A server that is unavailable or misses a deadline is left out for 1 s, and for up to 30 s if it fails again.
+    /// The servers take turns. A call that one of them has certainly not executed, because it is down, goes to the
+    /// next. A server that is unavailable or misses a deadline is left out for 1 s, and for up to 30 s if it fails
+    /// again.
     #[cfg(feature = "client")]
     pub fn builder_for_any<U: Into<String>>(urls: impl IntoIterator<Item = U>) -> RpcClientBuilder {
         RpcClientBuilder::http(urls.into_iter().map(Into::into).collect())

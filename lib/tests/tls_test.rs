@@ -354,7 +354,7 @@ async fn the_dates_of_authorities_count() {
 }
 
 #[test]
-fn a_peer_is_told_why_its_files_are_of_no_use() {
+fn files_that_are_of_no_use_to_a_peer_are_refused_with_the_reason() {
     let authority = Authority::new();
     let client_only = |params: &mut CertificateParams| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];

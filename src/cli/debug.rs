@@ -22,8 +22,8 @@ use super::output::write_failure;
 pub(super) enum Debug {
     /// Print the log of a node, and what the node would do about damage when it starts.
     ///
-    /// Prints the identity of the node, one line per record, the last entry and a verdict. Changes nothing, and also works while the
-    /// node is running; the end of the log may look damaged then.
+    /// Prints the identity of the node, one line per record, the last entry and a verdict. Changes nothing, and also
+    /// works while the node is running; the end of the log may look damaged then.
     ///
     /// Exit codes: 0 the node would start; 1 it would not, or its log cannot be read; 2 wrong usage.
     Wal {

@@ -41,14 +41,14 @@ const TEXT_BYTES_MAX: usize = COMMAND_BYTES_MAX - 128;
 /// Keys and values are UTF-8 text. The nodes of --endpoints need not include the leader.
 ///
 /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 the key does not exist; 4 the key has another version; 5 the
-/// change may or may not have been applied. With --json, a failure is an object `{"error":{"code","message"}}` on standard
-/// output.
+/// change may or may not have been applied. With --json, a failure is an object `{"error":{"code","message"}}` on
+/// standard output.
 #[derive(clap::Subcommand)]
 pub(super) enum Kv {
     /// Print the value of a key.
     ///
-    /// The value goes to standard output exactly as it is stored; only on a terminal, control characters are escaped and a line break is added. The version
-    /// goes to standard error.
+    /// The value goes to standard output exactly as it is stored; only on a terminal, control characters are escaped
+    /// and a line break is added. The version goes to standard error.
     ///
     /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 3 the key does not exist. With --json, the output is
     /// `{"value","version"}`, or `{"error":{"code","message"}}` after a failure.

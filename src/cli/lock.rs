@@ -56,8 +56,8 @@ const HASTY_RELEASE_TIME: Duration = Duration::from_secs(5);
 /// renewed meanwhile; the command continues only if it is still held.
 ///
 /// Exit codes: the code of the command, or 128 + n if signal n has ended the command or was sent to `lock`; 2 wrong
-/// usage; 5 --break may or may not have freed the lock; 75 the lock was lost or could not be confirmed; 125 `lock` itself failed; 126 the command cannot be executed;
-/// 127 the command was not found.
+/// usage; 5 --break may or may not have freed the lock; 75 the lock was lost or could not be confirmed; 125 `lock`
+/// itself failed; 126 the command cannot be executed; 127 the command was not found.
 #[derive(clap::Args)]
 pub(super) struct LockCommand {
     /// The name of the lock: a key of 1 to 65,500 bytes.

@@ -24,8 +24,8 @@ const ANY_KEY: &str = "status";
 ///
 /// Shows the nodes of --endpoints and all other members of their cluster. A message behind the URL of a node means that
 /// it needs attention. A server that keeps its keys in memory belongs to no cluster and has the role `memory`. The last
-/// lines, on standard error, have the release, the version of each service, the size of the state and the free disk. See also `traitwire member
-/// list`.
+/// lines, on standard error, have the release, the version of each service, the size of the state and the free disk.
+/// See also `traitwire member list`.
 ///
 /// Exit codes: 0 all nodes answer, and the cluster serves; 1 a node does not answer, there is no leader within reach,
 /// the leader refuses writes for lack of space, or the nodes belong to several clusters; 2 wrong usage. With --json,

@@ -16,7 +16,7 @@ use traitwire_schema::{MethodDescriptor, schema_of};
 use super::respond::{ReplyFuture, respond, respond_typed, typed_error};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
-use crate::json::decode::UnknownFields;
+use crate::json::decode::{self, UnknownFields};
 use crate::rpc::{RpcClient, decode_typed_error};
 
 /// What an `async` method of a trait returns when it is called through `dyn`.
@@ -112,13 +112,38 @@ pub fn error_response<M: Method<INDEX>, const INDEX: usize>(
     Some(typed_error(method, status, error).for_method(Some(method)).to_example())
 }
 
+/// Decodes arguments, unless the options of their service refuse them. A command in a log is read without
+/// these checks: a later version may refuse what an earlier one has accepted.
+#[inline]
+pub(super) fn screened<M: Method<INDEX>, const INDEX: usize>(
+    method: &'static MethodDescriptor,
+    json: &str,
+) -> RpcResult<M::Arguments> {
+    let decoded = decode::arguments(method, json);
+    screen::<M, INDEX>(method, json, decoded.as_ref().map_or(true, |(_, has_skipped)| *has_skipped))?;
+    decoded.map(|(arguments, _)| arguments)
+}
+
+/// Applies the options `unknown_fields` and `validate`. `has_skipped` says whether there may be unknown fields.
+#[inline]
+pub(super) fn screen<M: Method<INDEX>, const INDEX: usize>(
+    method: &'static MethodDescriptor,
+    json: &str,
+    has_skipped: bool,
+) -> RpcResult<()> {
+    if const { !matches!(M::UNKNOWN_FIELDS, UnknownFields::Ignore) } && has_skipped {
+        decode::refuse_unknown::<M::Arguments>(method, json, M::UNKNOWN_FIELDS)?;
+    }
+    if M::VALIDATES { decode::validate(method, json) } else { Ok(()) }
+}
+
 /// Answers a call, with the types of its method.
 pub fn answer<'a, M: Method<INDEX, Error = RpcError>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     arguments: &str,
     call: impl FnOnce(M::Arguments) -> ReplyFuture<'a, M::Reply, RpcError>,
 ) -> impl Future<Output = RpcResult<String>> {
-    respond::<M, INDEX>(method, arguments, call)
+    respond(method, move || screened::<M, INDEX>(method, arguments), call)
 }
 
 /// The same, for a method with an error type of its own.
@@ -128,7 +153,7 @@ pub fn answer_typed<'a, M: Method<INDEX>, const INDEX: usize>(
     status: Status<M::Error>,
     call: impl FnOnce(M::Arguments) -> ReplyFuture<'a, M::Reply, M::Error>,
 ) -> impl Future<Output = RpcResult<String>> {
-    respond_typed::<M, INDEX>(method, arguments, status, call)
+    respond_typed(method, move || screened::<M, INDEX>(method, arguments), status, call)
 }
 
 /// What a mock returns for a method that it has no closure for.

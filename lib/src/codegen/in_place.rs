@@ -9,9 +9,8 @@ use serde::Serialize;
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error, Visitor};
 use traitwire_schema::MethodDescriptor;
 
-use super::bounds::Method;
+use super::bounds::{Method, screen};
 use super::respond::{encode_reply, encode_reply_into, typed_error, unencodable};
-use super::screen::screen;
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
 use crate::json::{decode, encode};

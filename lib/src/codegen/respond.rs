@@ -7,8 +7,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use traitwire_schema::MethodDescriptor;
 
-use super::bounds::Method;
-use super::screen;
 use super::status::Status;
 use crate::error::{RpcError, RpcResult, embedded};
 use crate::json::encode;
@@ -18,25 +16,32 @@ use crate::log::brief;
 pub(super) type ReplyFuture<'a, T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send + 'a>>;
 
 /// Answers a call of a method whose errors are [`RpcError`]s.
-pub(super) async fn respond<'a, M: Method<INDEX>, const INDEX: usize>(
+pub(super) async fn respond<'a, A, R>(
     method: &'static MethodDescriptor,
-    arguments: &str,
-    call: impl FnOnce(M::Arguments) -> ReplyFuture<'a, M::Reply, RpcError>,
-) -> RpcResult<String> {
-    match call(screen::arguments::<M, INDEX>(method, arguments)?).await {
+    arguments: impl FnOnce() -> RpcResult<A>,
+    call: impl FnOnce(A) -> ReplyFuture<'a, R, RpcError>,
+) -> RpcResult<String>
+where
+    R: DeserializeOwned + Serialize,
+{
+    match call(arguments()?).await {
         Ok(reply) => encode_reply(method, &reply),
         Err(error) => Err(error),
     }
 }
 
 /// Answers a call of a method with an error type of its own. `status` converts such an error, if its type allows that.
-pub(super) async fn respond_typed<'a, M: Method<INDEX>, const INDEX: usize>(
+pub(super) async fn respond_typed<'a, A, R, E>(
     method: &'static MethodDescriptor,
-    arguments: &str,
-    status: Status<M::Error>,
-    call: impl FnOnce(M::Arguments) -> ReplyFuture<'a, M::Reply, M::Error>,
-) -> RpcResult<String> {
-    match call(screen::arguments::<M, INDEX>(method, arguments)?).await {
+    arguments: impl FnOnce() -> RpcResult<A>,
+    status: Status<E>,
+    call: impl FnOnce(A) -> ReplyFuture<'a, R, E>,
+) -> RpcResult<String>
+where
+    R: DeserializeOwned + Serialize,
+    E: DeserializeOwned + Serialize,
+{
+    match call(arguments()?).await {
         Ok(reply) => encode_reply(method, &reply),
         Err(error) => Err(typed_error(method, status, error)),
     }

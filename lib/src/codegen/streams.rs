@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use traitwire_schema::MethodDescriptor;
 
-use super::bounds::{Method, into_typed_error};
+use super::bounds::{Method, into_typed_error, screened};
 use super::respond::{ReplyFuture, encode_reply, typed_error};
 use super::status::Status;
 use crate::call::{CallContext, LAST_EVENT_ID};
@@ -91,7 +91,7 @@ fn stream_arguments<M: Streams<INDEX>, const INDEX: usize>(
     json: &str,
     context: &CallContext,
 ) -> RpcResult<M::Arguments> {
-    let mut arguments = super::screen::arguments::<M, INDEX>(method, json)?;
+    let mut arguments = screened::<M, INDEX>(method, json)?;
     // What a browser sends when it connects again.
     if let Some(id) = context.headers.get(&LAST_EVENT_ID)
         && let Some(position) = M::position()

@@ -1,14 +1,13 @@
 //! JSON-RPC 2.0 at `POST /`: a single request, or a batch whose replies are streamed as its calls end.
 //!
-//! The calls of a batch take turns on one task, because a task for each would cost more than most calls do; [`pace`] has the exception. Two things
-//! follow from that:
+//! The calls of a batch take turns on one task, because a task for each would cost more than most calls do; busy ones
+//! are the exception. Two things follow from that:
 //!
 //! - A batch only starts as many calls as its caller can read the replies of. Otherwise a small request could make the
 //!   server hold any number of large replies.
 //! - A batch that does much work must let others run. It yields after each turn of work, and after many turns it pauses
 //!   while others make requests.
 
-pub(super) mod pace;
 pub(super) mod replies;
 pub(super) mod requests;
 pub(super) mod turns;

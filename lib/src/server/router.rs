@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use tokio::time::Instant;
-use traitwire_schema::{MethodDescriptor, Parameters};
+use traitwire_schema::MethodDescriptor;
 
 use super::admission::access;
 use super::admission::budget::UNCOUNTED_BYTES;
@@ -57,7 +57,7 @@ pub(super) async fn respond(state: &ServerState, source: RequestSource<'_>, requ
     response
 }
 
-/// Answers a request whose caller may still be sending the body. The connection ends then, and the caller is told so.
+/// Answers a request whose caller may still be sending the body. The connection ends then, and the reply says so.
 fn refuse_unread(source: RequestSource<'_>, body: &Body, rejection: Rejection) -> Response<Body> {
     use hyper::body::Body as _;
     let mut response = rejection.into_response();
@@ -117,10 +117,7 @@ async fn route(
     }
     let body = content::text(if is_peer { body? } else { state.count_body(body?)? })?;
     if !path.is_empty() {
-        let is_null = || {
-            body.trim_ascii() == b"null" && descriptor.is_some_and(|it| matches!(it.parameters, Parameters::Fields([])))
-        };
-        let arguments = if body.is_empty() || is_null() { Bytes::from_static(b"{}") } else { body };
+        let arguments = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
         return call(state, source, (path, descriptor, connect), arguments, head).await;
     }
     json_rpc(state, source, head, body, is_peer).await
@@ -146,7 +143,7 @@ async fn json_rpc(
         arrived: Instant::now(),
         is_peer,
         reply_headers: reply_headers.clone(),
-        pace: state.pace(is_peer),
+        busy: state.busy(is_peer),
     };
     let mut response = match batch::answer(state, body, envelope).await {
         Answer::Empty => {

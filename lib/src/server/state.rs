@@ -1,5 +1,6 @@
 //! What all requests to a server share: the handler, the limits and their budgets, and the documents.
 
+pub(super) mod busy;
 mod callers;
 mod calls;
 pub(super) mod positional;
@@ -15,6 +16,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use traitwire_schema::{MethodDescriptor, Parameters};
 
+use self::busy::BusyCalls;
 pub(super) use self::callers::StreamPermit;
 use self::callers::{Callers, Quota};
 pub(super) use self::calls::ServerCall;
@@ -24,7 +26,6 @@ use super::admission::access::Access;
 use super::admission::bodies::Bodies;
 use super::admission::budget::Budget;
 use super::admission::limits::Limits;
-use super::batch::pace::Pace;
 use super::pages::documents::{DocumentInfo, Documents};
 use super::pages::health::HealthChecks;
 use super::pages::load::Load;
@@ -69,7 +70,7 @@ struct Shared {
     unfinished_messages: [Arc<Budget>; 2],
     unread_replies: Arc<Budget>,
     callers: Callers,
-    pace: Arc<Pace>,
+    busy: Arc<BusyCalls>,
     long_batches: Arc<Semaphore>,
     /// One permit for each thread that decodes large arguments: of clients, and of peers.
     decoding_threads: [Arc<Semaphore>; 2],
@@ -150,7 +151,7 @@ impl ServerState {
                 peer_bodies: Bodies::new(limits.total_peer_body_bytes, limits.body_bytes),
                 unread_replies: Budget::new(limits.unread_reply_bytes),
                 callers: Callers::default(),
-                pace: Arc::default(),
+                busy: Arc::default(),
                 long_batches: Arc::new(Semaphore::new(spare_cores())),
                 decoding_threads: [(); 2].map(|()| Arc::new(Semaphore::new(spare_cores()))),
                 requests: AtomicU64::new(0),
@@ -185,9 +186,9 @@ impl ServerState {
         &self.shared.limits
     }
 
-    /// The pace for the calls of a request. Those of peers begin in their order.
-    pub(super) fn pace(&self, is_peer: bool) -> Option<Arc<Pace>> {
-        self.shared.pace.if_useful().filter(|_| !is_peer)
+    /// What notices busy calls among the calls of a request. Those of peers begin in their order.
+    pub(super) fn busy(&self, is_peer: bool) -> Option<Arc<BusyCalls>> {
+        self.shared.busy.if_useful().filter(|_| !is_peer)
     }
 
     pub(super) fn access(&self) -> &Access {

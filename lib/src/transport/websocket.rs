@@ -1,8 +1,8 @@
 //! Calls over WebSockets, which cost less than HTTP requests.
 //!
 //! HTTP remains for what a WebSocket cannot do, or not yet: calls are sent that way until a connection is open, if the
-//! server or a proxy accepts none, if they are large or have headers of their own, if they want a stream, and if they are made on another runtime. So nobody
-//! waits for a WebSocket, and nothing fails for lack of one.
+//! server or a proxy accepts none, if they are large or have headers of their own, if they want a stream, and if they
+//! are made on another runtime. So nobody waits for a WebSocket, and nothing fails for lack of one.
 
 mod calls;
 mod connection;

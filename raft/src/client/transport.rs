@@ -39,9 +39,6 @@ const LARGE_COMMAND_BYTES: usize = 4 << 10;
 /// that have timed out together came back at once, none would be answered in time again.
 const RETRIES_MAX: usize = 128;
 
-/// How often a command that may have taken effect looks again for a leader that seems out of reach, and may only be slow.
-const SEARCHES_MAX: usize = 4;
-
 /// Carries calls of a [replicated service](crate::replicated) to the leader of its cluster. The generated stub makes
 /// one in `CounterStub::cluster(urls)`.
 ///
@@ -158,7 +155,7 @@ impl ClusterTransport {
         loop {
             self.router.settle(call.deadline).await?;
             let turn = self.turn(!tries.is_first(), call.deadline).await;
-            let (endpoint, route) = self.route(call, options);
+            let (endpoint, route) = self.route(call, options, None);
             let batcher = may_batch(options, &tries).then_some(&endpoint.queries);
             let asked = pin!(async {
                 match route {
@@ -197,18 +194,14 @@ impl ClusterTransport {
 
     async fn submit(&self, call: &Call, options: Option<&CallOptions>, logged: &RawValue) -> RpcResult<Bytes> {
         let mut tries = Tries::with_more_time(time_for(logged.get().len()));
-        let (mut ticketed, mut searches): (Option<Ticketed>, _) = (None, 0);
+        let mut ticketed: Option<Ticketed> = None;
         loop {
             if !may_be_executed(&ticketed) {
                 self.router.settle(call.deadline).await?;
             }
             // A call without a ticket may have to wait for older ones, and must not keep their turn from them.
             let turn = self.turn(ticketed.is_some(), call.deadline).await;
-            let (endpoint, mut route) = self.route(call, options);
-            if matches!(route, Route::Forwarded(_)) && may_be_executed(&ticketed) && searches < SEARCHES_MAX {
-                searches += 1;
-                route = Route::Leader(options.map_or_else(|| endpoint.rsm.clone(), |it| endpoint.rsm.with(it.clone())));
-            }
+            let (endpoint, route) = self.route(call, options, may_be_executed(&ticketed).then_some(&mut tries));
             let replied = match route {
                 Route::Leader(stub) => {
                     let attempt = Attempt { stub, batcher: may_batch(options, &tries).then_some(&endpoint.commands) };
@@ -278,9 +271,14 @@ impl ClusterTransport {
         })
     }
 
-    /// The endpoint to call, and how.
-    fn route(&self, call: &Call, options: Option<&CallOptions>) -> (Arc<Endpoint>, Route) {
-        let (endpoint, route) = self.router.route();
+    /// The endpoint to call, and how. `doubtful` are the tries of a command that may have taken effect.
+    fn route(
+        &self,
+        call: &Call,
+        options: Option<&CallOptions>,
+        doubtful: Option<&mut Tries>,
+    ) -> (Arc<Endpoint>, Route) {
+        let (endpoint, route) = self.router.route(doubtful);
         // Without a descriptor, only the nodes know whether this is a command.
         let route = if call.descriptor.is_some() { route } else { Route::Forwarded(endpoint.client.clone()) };
         let route = match (options, route) {

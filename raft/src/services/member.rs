@@ -65,7 +65,7 @@ pub trait Members: Send + Sync {
     }
 }
 
-/// Who leads after `member.transfer`.
+/// The leader after `member.transfer`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct TransferReply {

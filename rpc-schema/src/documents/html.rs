@@ -78,8 +78,9 @@ impl Catalogue {
         let version = self.info.version.as_ref().map(|it| format!("Version {}: ", escape(it))).unwrap_or_default();
         let token = if self.info.security().is_some() { TOKEN_FIELD } else { "" };
         format!(
-            "<header class=\"intro\"><h1>{}</h1>\n{}<p>{version}{}, {}, {}. Every method is <code>POST /method</code> with JSON \
-             arguments and a JSON reply.</p>\n{token}<p id=\"found\" class=\"found\" role=\"status\" hidden></p></header>",
+            "<header class=\"intro\"><h1>{}</h1>\n{}<p>{version}{}, {}, {}. Every method is \
+             <code>POST /method</code> with JSON arguments and a JSON reply.</p>\n{token}\
+             <p id=\"found\" class=\"found\" role=\"status\" hidden></p></header>",
             escape(&self.title()),
             description.unwrap_or_default(),
             counted(self.services().len(), "service"),

@@ -19,9 +19,9 @@ use crate::cli::output::{escaped, note, print_text};
 
 /// Print keys and values for `kv import`.
 ///
-/// Each line is a JSON object `{"key","value"}`. All keys are as they were at one revision. Keys with a lease are left
-/// out, since they would stay for ever after an import. The summary goes to standard error, and is an object
-/// `{"keys","leased","revision"}` with --json.
+/// Each line is a JSON object `{"key","value"}`. All keys are as they were at one revision, in no particular order.
+/// Keys with a lease are left out, since they would stay forever after an import. The summary goes to standard error,
+/// and is an object `{"keys","leased","revision"}` with --json.
 ///
 /// Exit codes: 0 done; 1 the call failed, and the output is incomplete; 2 wrong usage.
 #[derive(clap::Args)]

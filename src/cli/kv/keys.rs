@@ -59,7 +59,8 @@ pub(in crate::cli) struct Watch {
 /// `{"if":[{"key":"a","version":1}],"then":[{"put":{"key":"a","value":"x"}},{"delete":{"key":"b"}}],"else":[]}`. The
 /// output is the reply of the server as JSON.
 ///
-/// Exit codes: 0 the conditions were met; 1 the call failed; 2 wrong usage; 4 a condition was not met; 5 the transaction may or may not have been applied.
+/// Exit codes: 0 the conditions were met; 1 the call failed; 2 wrong usage; 4 a condition was not met; 5 the
+/// transaction may or may not have been applied.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Transaction {
     /// The file, `-` for standard input, or the JSON itself.
@@ -88,7 +89,8 @@ pub(super) fn write_failed(error: RpcError) -> Failure {
     if error.executed() == Executed::Unknown { Failure::write(&error) } else { failed(error) }
 }
 
-/// A condition whose number is null, which jq writes for a field that is missing. It would ask only that the key exists.
+/// A condition whose number is null, which jq writes for a field that is missing. It would ask only that the key
+/// exists.
 fn null_guard(txn: &serde_json::Value) -> Option<String> {
     txn["if"].as_array()?.iter().enumerate().find_map(|(place, condition)| {
         let guards = ["version", "revision", "fence"];

@@ -15,7 +15,8 @@ use crate::cli::output::{note, print_line};
 ///
 /// Keys that were put with a lease disappear when it ends: if it is revoked, or not renewed in time.
 ///
-/// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have been applied.
+/// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have been
+/// applied.
 #[derive(clap::Subcommand)]
 pub(in crate::cli) enum Lease {
     /// Begin a lease, and print its number for `traitwire kv put --lease`.
@@ -30,7 +31,8 @@ pub(in crate::cli) enum Lease {
     },
     /// Renew a lease for its full duration.
     ///
-    /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have been applied.
+    /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have
+    /// been applied.
     Renew {
         /// The lease.
         lease: u64,
@@ -51,7 +53,8 @@ pub(in crate::cli) enum Lease {
     },
     /// End a lease, and remove its keys.
     ///
-    /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have been applied.
+    /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have
+    /// been applied.
     Revoke {
         /// The lease.
         lease: u64,

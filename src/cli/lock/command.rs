@@ -25,7 +25,7 @@ use crate::cli::output::note;
 pub(super) const GRACE: Duration = Duration::from_secs(5);
 /// How often to check whether a process group has ended. The system does not report that.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The user is told if processes outlive the first one by this much.
+/// A note appears if processes outlive the first one by this much.
 const NOTE_AFTER: Duration = Duration::from_secs(1);
 /// The exit code for failures of `lock` itself, which differs from those that commands commonly use.
 pub(super) const OWN_FAILURE: u8 = 125;
@@ -59,7 +59,8 @@ impl Running {
         let deaf = |error| own_failure(format!("cannot receive signals: {error}"));
         let children = unix::signal(unix::SignalKind::child()).map_err(deaf)?;
         signals.listen_for_suspension().map_err(deaf)?;
-        // An orphan stays in its group until somebody has waited for it, and the first process of a container may never.
+        // An orphan stays in its group until somebody has waited for it, and the first process of a container may
+        // never.
         #[cfg(target_os = "linux")]
         let _adopts = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
         let mut process = Command::new(&command[0]);

@@ -29,9 +29,9 @@ pub(in crate::cli) struct NodeOptions {
     /// when they are needed.
     #[arg(long, value_name = "BYTES", value_parser = bytes::<usize>, default_value_t = LOG_CACHE_BYTES)]
     pub(super) log_cache_bytes: usize,
-    /// Refuse writes that would make the store larger than this, such as 2GB; deletes still work. Each key counts with 96 bytes
-    /// more. The lowest quota of all nodes applies, and 0 means none. The default is a third of the memory beyond 128
-    /// MiB.
+    /// Refuse writes that would make the store larger than this, such as 2GB; deletes still work. Each key counts with
+    /// 96 bytes more. The lowest quota of all nodes applies, and 0 means none. The default is a third of the memory
+    /// beyond 128 MiB.
     #[arg(long, value_name = "BYTES", value_parser = bytes::<u64>)]
     pub(super) quota_bytes: Option<u64>,
     /// Allow web pages of this origin to use the store, such as https://example.com. By default only the pages of the

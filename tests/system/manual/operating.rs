@@ -231,7 +231,12 @@ fn each_failure_of_status_has_its_remedy() {
 fn no_page_is_forgotten() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating");
     let index = std::fs::read_to_string(folder.join("README.md")).unwrap();
-    let tests = [include_str!("operating.rs"), include_str!("restore_page.rs"), include_str!("guide.rs")];
+    let tests = [
+        include_str!("operating.rs"),
+        include_str!("restore_page.rs"),
+        include_str!("guide.rs"),
+        include_str!("../program/page/console.rs"),
+    ];
     for entry in std::fs::read_dir(folder).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         if name != "README.md" {

@@ -182,7 +182,7 @@ async fn unreachable_nodes_are_skipped() {
     // A node that answers with an error is not away, and a call that may have been executed is not repeated.
     let broken = Router::new().fallback(|| async { StatusCode::INTERNAL_SERVER_ERROR });
     let first_broken = format!("{},{}", foreign(broken).await, server.url());
-    assert_eq!(traitwire(&first_broken, &put).await.0, 1);
+    assert_eq!(traitwire(&first_broken, &put).await.0, 5);
 }
 
 #[tokio::test]

@@ -63,9 +63,10 @@ fn a_sound_log_is_printed_and_left_alone() {
     assert_eq!((&command["index"], &command["term"], &command["bytes"]), (&2.into(), &1.into(), &27.into()));
     let place = usize::try_from(command["offset"].as_u64().unwrap()).unwrap();
     assert_eq!(&before[place + 24..place + 27], b"\"v\"");
-    assert_eq!(lines[10], serde_json::json!({"verdict": "sound", "unproven": false}));
+    assert_eq!(lines[10], serde_json::json!({"verdict": "sound", "last_index": 2, "last_term": 1, "unproven": false}));
     let (code, out, _) = debug_wal(folder.path(), &[]);
-    assert_eq!((code, out.lines().count()), (0, 11));
+    assert_eq!((code, out.lines().count()), (0, 12));
+    assert_eq!(out.lines().nth(10), Some("last entry: term 1, index 2"));
     assert!(out.contains("command    index 2        term 1      27 bytes, crc ok\n"), "{out}");
     assert!(out.ends_with("intact: the node would start with the whole log\n"), "{out}");
     assert_eq!(std::fs::read(log_file(&folder)).unwrap(), before);

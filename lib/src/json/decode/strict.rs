@@ -177,8 +177,8 @@ impl<'de, D: Deserializer<'de>, I: Integers> Deserializer<'de> for Strict<'_, D,
         visitor: V,
     ) -> Result<V::Value, D::Error> {
         if I::SCREENS {
-            let seen = self.seen;
-            return self.deserialize_map(Screened { visitor, known, seen });
+            let search = &self.seen.search;
+            return self.deserialize_map(Screened { visitor, known, search });
         }
         self.deserialize_map(visitor)
     }

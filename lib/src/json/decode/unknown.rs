@@ -1,6 +1,7 @@
 //! Finds the unknown fields that a service refuses. Most messages have none, so this is a second pass over those in
 //! which the decoder has skipped something.
 
+use std::cell::RefCell;
 use std::fmt;
 
 use serde::de::value::StringDeserializer;
@@ -8,7 +9,6 @@ use serde::de::{DeserializeSeed, MapAccess, Visitor};
 use traitwire_schema::{MethodDescriptor, resembles};
 
 use super::rules::rules;
-use super::strict::Seen;
 use crate::log::Excerpt;
 
 /// How many unknown fields of a message are compared with the known ones.
@@ -41,7 +41,7 @@ pub(super) struct Search {
 pub(super) struct Screened<'s, V> {
     pub(super) visitor: V,
     pub(super) known: &'static [&'static str],
-    pub(super) seen: &'s Seen,
+    pub(super) search: &'s RefCell<Search>,
 }
 
 impl<'de, V: Visitor<'de>> Visitor<'de> for Screened<'_, V> {
@@ -52,11 +52,11 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Screened<'_, V> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<V::Value, A::Error> {
-        let Self { visitor, known, seen } = self;
+        let Self { visitor, known, search } = self;
         let mut object = Object { known, left_out: known.to_vec(), unknown: Vec::new() };
-        seen.search.borrow_mut().depth += 1;
-        let visited = visitor.visit_map(Keys { map, object: &mut object, seen });
-        let mut search = seen.search.borrow_mut();
+        search.borrow_mut().depth += 1;
+        let visited = visitor.visit_map(Keys { map, object: &mut object, search });
+        let mut search = search.borrow_mut();
         search.depth -= 1;
         if search.refusal.is_none() {
             search.refusal = object.refusal(&search);
@@ -99,7 +99,7 @@ impl Object {
 struct Keys<'a, A> {
     map: A,
     object: &'a mut Object,
-    seen: &'a Seen,
+    search: &'a RefCell<Search>,
 }
 
 impl<'de, A: MapAccess<'de>> MapAccess<'de> for Keys<'_, A> {
@@ -107,7 +107,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Keys<'_, A> {
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
         let Some(name) = self.map.next_key::<String>()? else { return Ok(None) };
-        let mut search = self.seen.search.borrow_mut();
+        let mut search = self.search.borrow_mut();
         if self.object.known.contains(&name.as_str()) {
             self.object.left_out.retain(|known| *known != name);
         } else if search.compared < COMPARED_MAX {

@@ -17,13 +17,13 @@ use serde_json::value::RawValue;
 use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
-use super::pace::Pace;
 use super::replies::Reply;
 use crate::call::{Call, ReplyHeaders, TRACEPARENT, earlier};
 use crate::error::{Code, RpcError};
 use crate::handler::RunningHandler;
 use crate::jsonrpc::{self, Arguments, ErrorObject, ObjectRequest, Request, RequestId};
 use crate::log::brief;
+use crate::server::state::busy::BusyCalls;
 use crate::server::state::{ServerCall, ServerState};
 use crate::stream::StreamSlot;
 
@@ -47,7 +47,7 @@ pub(in crate::server) struct Envelope {
     /// The headers of the response, if it belongs to a single call.
     pub(in crate::server) reply_headers: Option<ReplyHeaders>,
     /// Set if calls that share a task may get their own.
-    pub(in crate::server) pace: Option<Arc<Pace>>,
+    pub(in crate::server) busy: Option<Arc<BusyCalls>>,
 }
 
 /// The elements of a batch that have not been started yet.
@@ -174,16 +174,16 @@ pub(in crate::server) struct RunningCall {
     pub(in crate::server) call: ServerCall,
     /// Where the handler puts its stream.
     pub(in crate::server) stream: Option<StreamSlot>,
-    pace: Option<Arc<Pace>>,
+    busy: Option<Arc<BusyCalls>>,
 }
 
 impl Future for RunningCall {
     type Output = Reply;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
-        let Self { call, pace, .. } = &mut *self;
-        let result = ready!(match pace {
-            Some(pace) => pace.poll(call, context),
+        let Self { call, busy, .. } = &mut *self;
+        let result = ready!(match busy {
+            Some(busy) => busy.poll(call, context),
             None => call.poll_unpin(context),
         });
         Poll::Ready(Reply { id: self.id.take(), method: self.method, result, stream: self.stream.take() })
@@ -208,7 +208,7 @@ pub(in crate::server) fn start(
     let id = RequestId::from_request(&request);
     let method = state.method(&request.method);
     let refuse = |id, error| {
-        Ok(RunningCall { id, method, call: RunningHandler::failed(error).into(), stream: None, pace: None })
+        Ok(RunningCall { id, method, call: RunningHandler::failed(error).into(), stream: None, busy: None })
     };
     if let Some(error) = full {
         return refuse(id, error.clone().not_executed().for_method(method));
@@ -224,7 +224,7 @@ pub(in crate::server) fn start(
             method,
             call: RunningHandler::plain(discovered).into(),
             stream: None,
-            pace: None,
+            busy: None,
         });
     }
     if envelope.is_peer && !state.is_for_peers(&request.method) {
@@ -246,12 +246,12 @@ pub(in crate::server) fn start(
     let stream = (accepts_streams && method.is_some_and(MethodDescriptor::is_stream)).then(StreamSlot::default);
     call.stream = stream.clone();
     let call = if is_positional { state.call_with_positional(call) } else { state.call(call) };
-    let call = match &envelope.pace {
+    let call = match &envelope.busy {
         // Many large replies at once would take more memory than a batch may.
-        Some(pace) if pace.is_apart() && !state.expects_large_replies() => pace.place(call),
+        Some(busy) if busy.is_apart() && !state.expects_large_replies() => busy.place(call),
         Some(_) | None => call,
     };
-    Ok(RunningCall { id, method, call, stream, pace: envelope.pace.clone() })
+    Ok(RunningCall { id, method, call, stream, busy: envelope.busy.clone() })
 }
 
 fn new_call(

@@ -64,7 +64,7 @@ pub(in crate::server) fn upgrade(
         arrived: Instant::now(),
         is_peer,
         reply_headers: None,
-        pace: state.pace(is_peer),
+        busy: state.busy(is_peer),
     };
     let state = state.clone();
     let connection = source.connection.map(Arc::downgrade);

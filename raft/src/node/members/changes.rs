@@ -245,8 +245,10 @@ impl<M: RawStateMachine> MemberService<M> {
 
 /// Asks the node at a URL to identify itself.
 async fn identify(raft: &crate::RaftHandle, url: &ServerUrl) -> Result<IdentifyReply, MemberErr> {
-    let client = node_client(raft.profile().http.as_ref(), raft.id(), url.as_str()).timeout(IDENTIFY_TIME).build();
-    RaftStub::new(client).identify().await.map_err(|error: RpcError| {
+    let client = node_client(raft.profile().http.as_ref(), raft.id(), url.as_str()).build();
+    // Only an option of the call replaces the timeout that the method declares.
+    let options = traitwire::CallOptions::new().timeout(IDENTIFY_TIME);
+    RaftStub::new(client).with(options).identify().await.map_err(|error: RpcError| {
         let url = url.to_string();
         match error.code() {
             Code::Unimplemented | Code::NotFound => MemberErr::Unsuitable {

@@ -88,9 +88,12 @@ async fn a_list_of_several_pages_has_all_of_a_transaction_or_nothing() {
     kv.stub().txn(write(0)).await.unwrap();
     let is_done = Arc::new(AtomicBool::new(false));
     let ends = is_done.clone();
+    // The client of a cluster would give up on a server that the lists keep busy for a second.
+    let direct = traitwire::RpcClient::new(server.url().to_owned(), 2);
+    let direct = traitwire_kv::services::kv::KvStub::new(direct).with(traitwire::CallOptions::new().timeout(PATIENCE));
     let writing = tokio::spawn(async move {
         for round in (1..).take_while(|_| !ends.load(Ordering::Relaxed)) {
-            kv.stub().txn(write(round)).await.unwrap();
+            direct.txn(write(round)).await.unwrap();
         }
     });
     for _ in 0..4 {

@@ -364,7 +364,7 @@ async fn invalid_messages_are_refused_by_every_method() {
         "\"text\"",
         "[1]",
         "[null]",
-        "\u{feff}{}",
+        "\u{feff}\u{feff}{}",
         "{}{}",
         "NaN",
         "'",

@@ -150,12 +150,15 @@ async fn a_node_that_goes_wrong_is_found_out() {
     cluster.stop_node(wrong).await;
     cluster.start_node(wrong, Count::wrong(1));
     let leader = cluster.leader().await;
-    let mut adding = JoinSet::new();
-    for _ in 0..10_000 {
-        let leader = leader.clone();
-        adding.spawn(async move { leader.submit_raw(&number(1), None).await.is_ok() });
+    // The nodes share their threads with these tasks. All at once would hold up their heartbeats.
+    for _ in 0..40 {
+        let mut adding = JoinSet::new();
+        for _ in 0..250 {
+            let leader = leader.clone();
+            adding.spawn(async move { leader.submit_raw(&number(1), None).await.map(drop) });
+        }
+        assert_eq!(adding.join_all().await.into_iter().find_map(Result::err), None);
     }
-    assert!(adding.join_all().await.into_iter().all(|is_ok| is_ok));
     let ended = tokio::time::timeout(PATIENCE, cluster.nodes[&wrong].join()).await.unwrap();
     assert!(matches!(ended.unwrap_err(), FatalError::Diverged { .. }));
     assert_eq!(leader.read(|count| count.count).await, Ok(10_001));

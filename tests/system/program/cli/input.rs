@@ -51,7 +51,6 @@ async fn files_from_windows_are_read() {
     let [_, marked, utf16] = saved(r#"{"key":"ü"}"#);
     assert_eq!(post(url, "get", marked).await["version"], 3);
     assert!(post(url, "get", utf16).await["message"].as_str().unwrap().contains("UTF-16"));
-    assert_eq!(post(url, "lease.list", "null").await, json!([]));
 }
 
 #[tokio::test]

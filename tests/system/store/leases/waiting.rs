@@ -134,7 +134,7 @@ async fn two_hundred_waiters_are_served_in_order_of_arrival() {
 async fn a_lock_that_was_seen_free_is_not_read_again() {
     let (lock, kv, calls) = slow_lock(usize::MAX);
     let lease = soon(kv.stub().grant_lease(3_600_000, None)).await.unwrap().lease;
-    soon(kv.with_lease(lease).put("lock/waiting/0", "", 0)).await.unwrap();
+    soon(kv.with_lease(lease).put(&format!("lock/waiting/{lease}"), "", 0)).await.unwrap();
     let waiter = line_up(&lock, TTL).await;
     calls.store(0, Ordering::SeqCst);
     assert!(soon(kv.stub().revoke_lease(lease, None)).await.unwrap());

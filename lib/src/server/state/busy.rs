@@ -11,9 +11,9 @@ use futures_util::FutureExt;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
+use super::{ServerCall, shutting_down};
 use crate::error::RpcResult;
 use crate::handler::RunningHandler;
-use crate::server::state::{ServerCall, shutting_down};
 
 /// A handler that runs this long without waiting is busy.
 const BUSY_TIME: Duration = Duration::from_millis(5);
@@ -22,16 +22,16 @@ const CALLS_APART: u32 = 256;
 
 /// How many more calls of a server get tasks of their own.
 #[derive(Default)]
-pub(in crate::server) struct Pace(AtomicU32);
+pub(in crate::server) struct BusyCalls(AtomicU32);
 
-impl Pace {
-    /// The pace, unless the runtime has a single thread, on which tasks would not help.
+impl BusyCalls {
+    /// This, unless the runtime has a single thread, on which tasks would not help.
     pub(in crate::server) fn if_useful(self: &Arc<Self>) -> Option<Arc<Self>> {
         (Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread).then(|| Arc::clone(self))
     }
 
     /// Polls a call, and notes whether it is busy.
-    pub(super) fn poll(&self, call: &mut ServerCall, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
+    pub(in crate::server) fn poll(&self, call: &mut ServerCall, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
         let began = Instant::now();
         let polled = call.poll_unpin(context);
         if began.elapsed() >= BUSY_TIME {
@@ -41,14 +41,14 @@ impl Pace {
     }
 
     /// Whether a recent call was busy, so that the next one needs a task of its own.
-    pub(super) fn is_apart(&self) -> bool {
+    pub(in crate::server) fn is_apart(&self) -> bool {
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
     /// Moves a call to a task of its own.
-    pub(super) fn place(self: &Arc<Self>, mut call: ServerCall) -> ServerCall {
-        let pace = Arc::clone(self);
-        let mut task = Task(tokio::spawn(std::future::poll_fn(move |context| pace.poll(&mut call, context))));
+    pub(in crate::server) fn place(self: &Arc<Self>, mut call: ServerCall) -> ServerCall {
+        let busy = Arc::clone(self);
+        let mut task = Task(tokio::spawn(std::future::poll_fn(move |context| busy.poll(&mut call, context))));
         let ended = async move { task.end().await };
         RunningHandler::plain(ended).into()
     }
