@@ -1706,7 +1706,7 @@ export interface TimeoutNowReply {
   campaigns: boolean;
 }
 
-/** Who leads after `member.transfer`. */
+/** The leader after `member.transfer`. */
 export interface TransferReply {
   /** The leader. */
   leader: WideInteger;

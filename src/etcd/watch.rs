@@ -88,10 +88,6 @@ impl KvWatch for Watching {
             }));
         }
         let (mut reports, current) = watch.begin(after).await?;
-        if after.is_some() && after <= self.lineage.lock().doubtful_until {
-            let message = "another etcd cluster has taken the place of the one that was watched: begin with `initial`";
-            return Err(RpcError::new(Code::OutOfRange, message));
-        }
         if let Some(after) = after.filter(|after| *after > current) {
             // The member may only be behind. A linearizable read has the revision of the cluster.
             let first_key = Span { key: watch.span.key.clone(), ..Span::default() };
@@ -168,6 +164,11 @@ impl Watch {
             let mut reports = Reports { response, member, read: Vec::new() };
             let created = reports.next().await?;
             self.lineage.lock().note(created.header);
+            if after.is_some() && after <= self.lineage.lock().doubtful_until {
+                let message =
+                    "another etcd cluster has taken the place of the one that was watched: begin with `initial`";
+                return Err(RpcError::new(Code::OutOfRange, message));
+            }
             RpcResult::Ok((reports, created.header.revision.0))
         };
         match create().await {

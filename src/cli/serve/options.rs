@@ -19,7 +19,8 @@ use crate::cli::logging::LogOptions;
 pub(in crate::cli) struct NodeOptions {
     /// Take a snapshot once the log reaches this size, or later as --snapshot-ratio says. A random part of up to a
     /// quarter is subtracted, so that the nodes do not all take snapshots at once. 0 disables snapshots.
-    #[arg(long, value_name = "BYTES", value_parser = bytes::<usize>, default_value_t = RsmConfig::default().snapshot_log_bytes)]
+    #[arg(long, value_name = "BYTES", value_parser = bytes::<usize>)]
+    #[arg(default_value_t = RsmConfig::default().snapshot_log_bytes)]
     pub(super) snapshot_log_bytes: usize,
     /// Let the log grow to this many times the size of the last snapshot. A larger ratio makes writes to a large store
     /// faster, but needs more disk and a longer start.
