@@ -2,5 +2,6 @@
 
 mod bytes;
 mod fuzz;
+mod other_clients;
 mod raw_http;
 mod unauthenticated;

@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::de::value::StringDeserializer;
 use serde::de::{DeserializeSeed, MapAccess, Visitor};
-use traitwire_schema::{MethodDescriptor, resembles};
+use traitwire_schema::{MethodDescriptor, nearest, resembles};
 
 use super::rules::rules;
 use crate::log::Excerpt;
@@ -79,7 +79,8 @@ impl Object {
         let rules = search.method.filter(|_| search.depth == 0).map(rules);
         let mistake = self.unknown.iter().find_map(|name| {
             let shown = Excerpt(name);
-            if let Some(meant) = left_out().find(|known| resembles(name, known)) {
+            let mut similar = left_out().filter(|known| resembles(name, known));
+            if let Some(meant) = nearest(name, similar.clone()).or_else(|| similar.next()) {
                 return Some(format!("`{shown}` is an unknown field; did you mean `{meant}`?"));
             }
             let list = left_out().find(|list| rules.as_ref().is_some_and(|rules| rules.items_have(list, name)))?;

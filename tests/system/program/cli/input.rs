@@ -60,6 +60,7 @@ async fn misspelt_guards_and_filters_are_refused() {
     for (method, arguments, expected) in [
         ("put", json!({ "key": "k", "value": "", "version": 0, "Fence": { "lock": "l", "token": 1 } }), "`fence`?"),
         ("put", json!({ "key": "k", "value": "", "version": 0, "lease_id": 7 }), "`lease`?"),
+        ("put", json!({ "key": "k", "value": "", "version": 0, "fense": null }), "`fence`?"),
         ("delete", json!({ "key": "k", "version": 1, "fenze": null }), "`fence`?"),
         ("range", json!({ "perfix": "a", "limit": 3 }), "`prefix`?"),
         ("range", json!({ "key": "a", "range_end": "b" }), "known fields are `prefix`"),
