@@ -170,9 +170,11 @@ impl Soak {
         let working = tokio::spawn(work(workers.collect(), seed, random.fork(), Arc::clone(&stop)));
         let contending = tokio::spawn(contend(locks, time));
         scenario.disturb(&mut self.cluster, &mut random, end).await;
+        // A slow network may let too few writes through for a snapshot. The clients then go on without it.
+        self.has_snapshot_after(newest_snapshot(&before), snapshot_timeout / 2).await;
+        self.cluster.set_network(&NetworkConfig::reliable());
         let has_snapshot = self.has_snapshot_after(newest_snapshot(&before), snapshot_timeout).await;
         stop.store(true, Ordering::Relaxed);
-        self.cluster.set_network(&NetworkConfig::reliable());
         self.cluster.heal();
         let healed = Instant::now();
         drained(working, healed).await;

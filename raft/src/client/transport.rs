@@ -17,6 +17,7 @@ use super::attempts::within;
 use super::batch::{Attempt, BATCH_CALLS_MIN};
 use super::discovery::Discovery;
 use super::endpoint::Endpoint;
+use super::forward::{forward, judged};
 use super::routing::{Route, Router, Tries};
 use super::session::{OpenTicket, Session};
 use crate::COMMAND_BYTES_MAX;
@@ -341,23 +342,6 @@ fn may_be_executed(ticketed: &Option<Ticketed>) -> bool {
 /// The error of a command that may have taken effect and must not be sent again.
 fn uncertain(why: &str) -> RpcError {
     RpcError::unavailable(format!("the command may have taken effect, and cannot be repeated: {why}")).maybe_executed()
-}
-
-/// Calls the service itself. The outer error is that of a node that cannot answer at the moment.
-async fn forward(client: &RpcClient, call: &Call) -> Result<RpcResult<Bytes>, ReplyErr> {
-    let arguments: &RawValue = serde_json::from_slice(&call.arguments)
-        .map_err(|error| ReplyErr::Invalid(format!("the arguments are not JSON: {error}")))?;
-    judged(client.try_call::<_, Box<RawValue>>(&call.method, arguments).await.map(bytes_of))
-}
-
-/// Separates a node's temporary failure (the outer error) from the result of the call.
-fn judged(replied: RpcResult<Bytes>) -> Result<RpcResult<Bytes>, ReplyErr> {
-    match replied {
-        Err(error) if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted) => {
-            Err(error.into())
-        }
-        replied => Ok(replied),
-    }
 }
 
 #[traitwire::async_trait]
