@@ -7,7 +7,6 @@ mod batch;
 mod discovery;
 mod endpoint;
 mod endpoints;
-mod forward;
 #[doc(hidden)]
 pub mod routing;
 #[doc(hidden)]

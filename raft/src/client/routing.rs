@@ -27,9 +27,6 @@ const TRIES_PER_NODE: usize = 3;
 /// gives it a single try. If they name it for longer, it is probably alive behind a network that loses calls.
 const SUSPECT_TIME: Duration = Duration::from_millis(400);
 
-/// How often a command that cannot be forwarded looks for a leader that seems out of reach.
-const SEARCHES_MAX: usize = 4;
-
 /// How often a client sees several clusters before its call fails, and the pause between.
 const REFUSALS_MAX: usize = 3;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
@@ -63,8 +60,6 @@ pub struct Tries {
     given_up: Option<(NodeId, Instant)>,
     /// The number of nodes in a row that have refused the call.
     refused: usize,
-    /// How often the call has looked for a leader that seemed out of reach.
-    searches: usize,
     /// Whether the next attempt goes to a node that is said to lead, and so needs no pause.
     has_hint: bool,
     /// The error of the last attempt that was not cut short by the deadline.
@@ -82,11 +77,6 @@ impl Tries {
     pub fn go_on_at_once(&mut self, nodes: usize) {
         self.refused += 1;
         self.has_hint = self.refused <= nodes;
-    }
-
-    fn searches_again(&mut self) -> bool {
-        self.searches += 1;
-        self.searches <= SEARCHES_MAX
     }
 
     /// Whether no attempt has failed yet.
@@ -161,11 +151,10 @@ impl Router {
         Ok(self.discovery.cluster_id())
     }
 
-    /// The endpoint to call, and how. A command that may have taken effect, whose tries are `doubtful`, cannot be
-    /// forwarded. So it looks for the leader a few more times, which may only be slow.
-    pub fn route(&self, doubtful: Option<&mut Tries>) -> (Arc<Endpoint>, Route) {
+    /// The endpoint to call, and how.
+    pub fn route(&self) -> (Arc<Endpoint>, Route) {
         let endpoint = self.discovery.current();
-        let route = if self.discovery.forwards(&endpoint) && !doubtful.is_some_and(Tries::searches_again) {
+        let route = if self.discovery.forwards(&endpoint) {
             Route::Forwarded(endpoint.client.clone())
         } else {
             Route::Leader(endpoint.rsm.clone())

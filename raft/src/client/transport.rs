@@ -17,7 +17,6 @@ use super::attempts::within;
 use super::batch::{Attempt, BATCH_CALLS_MIN};
 use super::discovery::Discovery;
 use super::endpoint::Endpoint;
-use super::forward::{forward, judged};
 use super::routing::{Route, Router, Tries};
 use super::session::{OpenTicket, Session};
 use crate::COMMAND_BYTES_MAX;
@@ -156,7 +155,7 @@ impl ClusterTransport {
         loop {
             self.router.settle(call.deadline).await?;
             let turn = self.turn(!tries.is_first(), call.deadline).await;
-            let (endpoint, route) = self.route(call, options, None);
+            let (endpoint, route) = self.route(call, options);
             let batcher = may_batch(options, &tries).then_some(&endpoint.queries);
             let asked = pin!(async {
                 match route {
@@ -202,7 +201,7 @@ impl ClusterTransport {
             }
             // A call without a ticket may have to wait for older ones, and must not keep their turn from them.
             let turn = self.turn(ticketed.is_some(), call.deadline).await;
-            let (endpoint, route) = self.route(call, options, may_be_executed(&ticketed).then_some(&mut tries));
+            let (endpoint, route) = self.route(call, options);
             let replied = match route {
                 Route::Leader(stub) => {
                     let attempt = Attempt { stub, batcher: may_batch(options, &tries).then_some(&endpoint.commands) };
@@ -272,14 +271,9 @@ impl ClusterTransport {
         })
     }
 
-    /// The endpoint to call, and how. `doubtful` are the tries of a command that may have taken effect.
-    fn route(
-        &self,
-        call: &Call,
-        options: Option<&CallOptions>,
-        doubtful: Option<&mut Tries>,
-    ) -> (Arc<Endpoint>, Route) {
-        let (endpoint, route) = self.router.route(doubtful);
+    /// The endpoint to call, and how.
+    fn route(&self, call: &Call, options: Option<&CallOptions>) -> (Arc<Endpoint>, Route) {
+        let (endpoint, route) = self.router.route();
         // Without a descriptor, only the nodes know whether this is a command.
         let route = if call.descriptor.is_some() { route } else { Route::Forwarded(endpoint.client.clone()) };
         let route = match (options, route) {
@@ -342,6 +336,23 @@ fn may_be_executed(ticketed: &Option<Ticketed>) -> bool {
 /// The error of a command that may have taken effect and must not be sent again.
 fn uncertain(why: &str) -> RpcError {
     RpcError::unavailable(format!("the command may have taken effect, and cannot be repeated: {why}")).maybe_executed()
+}
+
+/// Calls the service itself. The outer error is that of a node that cannot answer at the moment.
+async fn forward(client: &RpcClient, call: &Call) -> Result<RpcResult<Bytes>, ReplyErr> {
+    let arguments: &RawValue = serde_json::from_slice(&call.arguments)
+        .map_err(|error| ReplyErr::Invalid(format!("the arguments are not JSON: {error}")))?;
+    judged(client.try_call::<_, Box<RawValue>>(&call.method, arguments).await.map(bytes_of))
+}
+
+/// Separates a node's temporary failure (the outer error) from the result of the call.
+fn judged(replied: RpcResult<Bytes>) -> Result<RpcResult<Bytes>, ReplyErr> {
+    match replied {
+        Err(error) if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted) => {
+            Err(error.into())
+        }
+        replied => Ok(replied),
+    }
 }
 
 #[traitwire::async_trait]

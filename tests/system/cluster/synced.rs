@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
-use traitwire::KvClient;
+use traitwire::{KVError, KvClient};
 
 use crate::common::kv_cluster::Cluster;
 use crate::common::network::NetworkConfig;
@@ -18,7 +18,7 @@ use crate::common::wait::soon;
 
 /// How many clients put at the same time, and how often each of them.
 const CLIENTS: usize = 16;
-const PUTS: u64 = 20;
+const PUTS: usize = 20;
 
 /// Seconds since 1970.
 type Seconds = f64;
@@ -103,11 +103,19 @@ async fn a_majority_has_synced_each_put_before_it_is_acknowledged() {
     for place in 0..CLIENTS {
         let client = cluster.client();
         putting.spawn(async move {
-            let mut acknowledged = Vec::new();
-            for version in 0..PUTS {
-                let value = format!("<put {place}.{version}>");
-                soon(client.put(&format!("k{place}"), &value, version)).await.unwrap();
-                acknowledged.push((value, now()));
+            let (key, mut acknowledged, mut version) = (format!("k{place}"), Vec::new(), 0);
+            while acknowledged.len() < PUTS {
+                let value = format!("<put {place}.{version}.{}>", fastrand::u32(..));
+                let result = soon(client.put(&key, &value, version)).await;
+                if result.is_ok() {
+                    acknowledged.push((value, now()));
+                    version += 1;
+                } else {
+                    // A client that has not found a slow leader in time lets a follower pass its puts on. If such a put
+                    // is late too, it is not acknowledged, and may still take the version.
+                    assert!(matches!(result, Err(KVError::Maybe | KVError::Version)), "{result:?}");
+                    version = soon(client.get(&key)).await.map_or(0, |(_, version)| version);
+                }
             }
             acknowledged
         });
