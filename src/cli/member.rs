@@ -9,7 +9,7 @@ use serde_json::json;
 use traitwire::log::Excerpt;
 use traitwire_kv::services::member::{
     AddMemberArgs, ChangeStep, MemberChange, MemberErr, MemberIdArgs, MemberInfo, MemberList, MemberRole, Members as _,
-    MembersStub, ReplaceMemberArgs, TransferReply,
+    MembersStub, ReplaceMemberArgs, TransferArgs, TransferReply,
 };
 use traitwire_kv::services::raft::{Goal, NodeId};
 
@@ -228,7 +228,7 @@ impl Options {
     async fn transfer(&self, id: Option<NodeId>) -> Result<u8, Failure> {
         let mut calls = self.calls().await?;
         let TransferReply { leader, refusal, .. } =
-            calls.call(|stub| async move { stub.transfer(id).await }).await.map_err(failure)?;
+            calls.call(|stub| async move { stub.transfer(TransferArgs::to(id)).await }).await.map_err(failure)?;
         if let Some(refusal) = refusal {
             let refused = Failure::with_code(REFUSED, format_args!("node {leader} leads: {refusal}"));
             return Err(refused.with("code", "not_transferred").with("leader", leader));

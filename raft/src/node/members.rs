@@ -17,9 +17,9 @@ use crate::access::caller::WatchPermit;
 use crate::rsm::{RawStateMachine, RsmHandle, deadline_within};
 use crate::services::member::{
     AddMemberArgs, MemberErr, MemberIdArgs, MemberList, MemberReply, Members, MembersStub, ReplaceMemberArgs,
-    TransferReply,
+    TransferArgs, TransferReply,
 };
-use crate::services::raft::{Goal, Member, NodeId};
+use crate::services::raft::{Goal, Member};
 
 /// The pause before the leader is called again, if there was none or it was not ready.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -195,8 +195,8 @@ impl<M: RawStateMachine> Members for MemberService<M> {
         self.at_leader(CHANGE_TIME, || self.rejoin_as_leader(member.clone()), remote).await
     }
 
-    async fn transfer(&self, id: Option<NodeId>) -> Result<TransferReply, MemberErr> {
-        let remote = |stub: MembersStub| async move { stub.transfer(id).await };
-        self.at_leader(CHANGE_TIME, || self.transfer_as_leader(id), remote).await
+    async fn transfer(&self, args: TransferArgs) -> Result<TransferReply, MemberErr> {
+        let remote = |stub: MembersStub| async move { stub.transfer(args).await };
+        self.at_leader(CHANGE_TIME, || self.transfer_as_leader(args.id), remote).await
     }
 }

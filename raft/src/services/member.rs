@@ -54,14 +54,26 @@ pub trait Members: Send + Sync {
 
     /// Hands the leadership to another voter, and returns the node that leads then.
     #[rpc(timeout = "10s")]
-    async fn transfer(
-        &self,
-        /// The voter. Without one, the leader chooses a voter that has applied the log.
-        #[rpc(default)]
-        id: Option<NodeId>,
-    ) -> Result<TransferReply, MemberErr> {
-        let _unused = id;
+    async fn transfer(&self, args: TransferArgs) -> Result<TransferReply, MemberErr> {
+        let _unread = args;
         Err(RpcError::unimplemented("this node cannot hand over its leadership").into())
+    }
+}
+
+/// Which voter is to lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(example = TransferArgs::to(Some(1)))]
+#[non_exhaustive]
+pub struct TransferArgs {
+    /// Its id. Without one, the leader chooses a voter that has applied the log.
+    #[serde(default)]
+    pub id: Option<NodeId>,
+}
+
+impl TransferArgs {
+    /// A transfer to this voter, or to any.
+    pub fn to(id: Option<NodeId>) -> Self {
+        Self { id }
     }
 }
 
