@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use clap::builder::StringValueParser;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_raft::client::ClusterTransport;
 
 use super::load::{self, Figures, Load};
 use super::process::Server;
+use crate::cli::arguments::{List, ListOf, items};
 use crate::cli::failure::Failure;
 use crate::cli::http::HttpClient;
 
@@ -23,8 +25,8 @@ const CALL_TIME: Duration = Duration::from_secs(5);
 pub(crate) struct Kv {
     /// The URLs of the nodes to measure. Without them, the command starts a cluster in a temporary folder below the
     /// current one.
-    #[arg(long, value_name = "URL,…", value_delimiter = ',')]
-    endpoints: Vec<String>,
+    #[arg(long, value_name = "URL,…", value_parser = ListOf(StringValueParser::new()))]
+    endpoints: Vec<List<String>>,
     /// The number of nodes to start.
     #[arg(long, default_value_t = 3, conflicts_with = "endpoints")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=15))]
@@ -69,7 +71,7 @@ impl Kv {
             true => Some(Server::start_cluster(usize::from(self.nodes)).await?),
             false => None,
         };
-        let urls = server.as_ref().map_or_else(|| self.endpoints.clone(), Server::urls);
+        let urls = server.as_ref().map_or_else(|| items(&self.endpoints).cloned().collect(), Server::urls);
         // The certificates and the token are for the nodes at --endpoints, not for those that are started here.
         let http = if server.is_none() { self.http.clone() } else { HttpClient::default() };
         let connect = move |url: &str| http.apply(ClusterTransport::node_client(url)).client_id(1).build();

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::closed_loop;
 pub(super) use super::closed_loop::{Figures, Worker};
 use super::process::{self, Server};
+use crate::cli::arguments::{List, ListOf, items};
 use crate::cli::failure::Failure;
 use crate::cli::output::print_line;
 
@@ -15,9 +16,9 @@ use crate::cli::output::print_line;
 #[derive(clap::Args)]
 pub(super) struct Load {
     /// The number of concurrent calls, which share one client. Several numbers give several measurements.
-    #[arg(long, value_delimiter = ',', default_value = "1,16,64,256")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..=16_384))]
-    concurrency: Vec<u32>,
+    #[arg(long, default_value = "1,16,64,256")]
+    #[arg(value_parser = ListOf(clap::value_parser!(u32).range(1..=16_384)))]
+    concurrency: Vec<List<u32>>,
     /// The length of each measurement, in seconds.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
@@ -40,14 +41,14 @@ impl Load {
         cases: &[(&str, C)],
         mut round: impl AsyncFnMut(C, usize) -> Result<Figures, Failure>,
     ) -> Result<u8, Failure> {
-        let rounds = u64::from(self.rounds) * self.concurrency.len() as u64 * cases.len() as u64;
+        let rounds = u64::from(self.rounds) * items(&self.concurrency).count() as u64 * cases.len() as u64;
         // The bar is shown only on a terminal.
         let progress = ProgressBar::new(rounds)
             .with_style(ProgressStyle::with_template("{bar:30} {pos}/{len} {msg}").map_err(Failure::new)?);
         if !self.json {
             print_line(HEAD)?;
         }
-        for &concurrency in &self.concurrency {
+        for &concurrency in items(&self.concurrency) {
             let mut measured: Vec<Vec<Figures>> = vec![Vec::new(); cases.len()];
             for _ in 0..self.rounds {
                 // The cases take turns, so that noise from other processes affects all of them.

@@ -124,12 +124,17 @@ async fn at_one_revision(
         if report.restart {
             (keys, bytes) = (BTreeMap::new(), 0);
         }
-        let room = usize::try_from(limit).unwrap_or(usize::MAX) - keys.len();
-        for change in report.changes.into_iter().take(room) {
+        for change in report.changes {
             bytes += size(&change.key, change.value.as_deref());
             keys.insert(change.key.clone(), change);
+            // They come in any order.
+            if keys.len() as u64 > limit
+                && let Some((key, last)) = keys.pop_last()
+            {
+                bytes -= size(&key, last.value.as_deref());
+            }
         }
-        if report.revision.is_some() || keys.len() as u64 == limit {
+        if report.revision.is_some() {
             return Ok(Some(keys));
         }
     }

@@ -121,7 +121,9 @@ impl Running {
             self.send(Number::CONT);
             return false;
         }
-        self.terminal.is_some() && [SIGTSTP, SIGTTIN, SIGTTOU].contains(&signal)
+        // Some editors answer Ctrl-Z with STOP. The terminal must not stay with them.
+        let is_from_terminal = [SIGTSTP, SIGTTIN, SIGTTOU].contains(&signal);
+        self.terminal.as_ref().is_some_and(|terminal| is_from_terminal || terminal.is_with(self.group))
     }
 
     /// Suspends the command and this process, and returns when this process has been continued. The command waits for

@@ -28,9 +28,14 @@ impl Terminal {
     /// the group has it now.
     pub(super) fn lend(&mut self, group: Pid, has_asked: bool) -> bool {
         self.is_wanted |= has_asked;
-        if self.is_wanted && self.foreground() == Some(getpgrp()) {
+        if self.is_wanted && self.is_with(getpgrp()) {
             self.give(group);
         }
+        self.is_with(group)
+    }
+
+    /// Whether a group has the terminal.
+    pub(super) fn is_with(&self, group: Pid) -> bool {
         self.foreground() == Some(group)
     }
 

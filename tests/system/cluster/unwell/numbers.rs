@@ -96,9 +96,10 @@ async fn a_list_of_several_pages_has_all_of_a_transaction_or_nothing() {
             direct.txn(write(round)).await.unwrap();
         }
     });
+    kv.put("zz", "beyond the limit", 0).await.unwrap();
     for _ in 0..4 {
         let mut list = Command::new(traitwire());
-        list.args(["kv", "list", "--json", "--timeout", "30", "--endpoints", server.url()]);
+        list.args(["kv", "list", "--json", "--limit", "3", "--timeout", "30", "--endpoints", server.url()]);
         let out = String::from_utf8(soon(list.output()).await.unwrap().stdout).unwrap();
         let lines: Vec<serde_json::Value> = out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let [a, _, z] = &lines[..] else { panic!("{} lines", lines.len()) };

@@ -104,6 +104,10 @@ async fn a_command_is_suspended_and_continued_with_its_lock() {
     shell.enter("fg; echo code $?\ntwo\n", "got two").await;
     shell.enter("", "code 0").await;
 
+    shell.enter("tw lock l -- sh -c 'kill -STOP $$; echo went\\ on'\n", "Stopped").await;
+    shell.enter("fg > /dev/null\n", "went on\r\n").await;
+    until_listed(server.url(), str::is_empty).await;
+
     // It never needs the terminal, and ignores requests to stop.
     shell.enter("tw lock l -- sh -c 'trap \"\" TSTP; echo $$ > pid; echo began; exec sleep 60' &\n", "began").await;
     shell.enter("fg\n", "sleep 60").await;
