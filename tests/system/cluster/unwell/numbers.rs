@@ -85,6 +85,7 @@ async fn a_list_of_several_pages_has_all_of_a_transaction_or_nothing() {
         let put = |key: &str| Operation::Put { key: key.to_owned(), value: round.to_string(), lease };
         Txn { then: vec![put("a"), put("z")], ..Txn::default() }
     };
+    kv.put("zz", "beyond the limit", 0).await.unwrap();
     kv.stub().txn(write(0)).await.unwrap();
     let is_done = Arc::new(AtomicBool::new(false));
     let ends = is_done.clone();
@@ -96,7 +97,6 @@ async fn a_list_of_several_pages_has_all_of_a_transaction_or_nothing() {
             direct.txn(write(round)).await.unwrap();
         }
     });
-    kv.put("zz", "beyond the limit", 0).await.unwrap();
     for _ in 0..4 {
         let mut list = Command::new(traitwire());
         list.args(["kv", "list", "--json", "--limit", "3", "--timeout", "30", "--endpoints", server.url()]);
