@@ -11,8 +11,7 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 use traitwire::{KVError, KvClient};
 
-use crate::common::kv_cluster::Cluster;
-use crate::common::network::NetworkConfig;
+use crate::common::machines::Machines;
 use crate::common::process::signal;
 use crate::common::wait::soon;
 
@@ -92,16 +91,16 @@ fn now() -> Seconds {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs strace"]
 async fn a_majority_has_synced_each_put_before_it_is_acknowledged() {
-    let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
-    cluster.leader().await;
+    // Without proxies, which would run in this busy process and hold up traced nodes even more.
+    let machines = Machines::founded(3).await;
     let folder = tempfile::tempdir().unwrap();
     let mut tracers = Vec::new();
-    for node in cluster.machines.running.values() {
+    for node in machines.running.values() {
         tracers.push(Tracer::attach(node.pid(), &folder).await);
     }
     let mut putting = JoinSet::new();
     for place in 0..CLIENTS {
-        let client = cluster.client();
+        let client = machines.client(machines.ids());
         putting.spawn(async move {
             let (key, mut acknowledged, mut version) = (format!("k{place}"), Vec::new(), 0);
             while acknowledged.len() < PUTS {
@@ -127,7 +126,6 @@ async fn a_majority_has_synced_each_put_before_it_is_acknowledged() {
         nodes.push(synced_at(&tracer.end().await, &values));
     }
     assert_eq!(too_early(&acknowledged, &nodes, 2), Vec::<String>::new(), "acknowledged before a majority had it");
-    cluster.finish().await;
 }
 
 #[test]

@@ -156,7 +156,7 @@ async fn large_values_are_listed_and_watched() {
         let expected: Vec<_> = (0..6).map(|number| format!("k/{number}")).collect();
         // A watch gets them in two fragments.
         for (key, bytes) in expected.iter().zip([1, 750_000, 1, 750_000, 750_000, 1]) {
-            soon(etcd.client().put(key, &"x".repeat(bytes), 0)).await.unwrap();
+            etcd.client().with_timeout(PATIENCE).stub().put(key, &"x".repeat(bytes), 0, None, None).await.unwrap();
         }
         let page = kv.stub().range(Range::new(KeyRange::with_prefix("k/"))).await.unwrap();
         assert!(page.more && page.entries[0].key == "k/0");
