@@ -159,6 +159,7 @@ async fn a_status_is_there_to_be_read() {
         "leader",
         "quota_bytes",
         "refuses_growth",
+        "release",
         "role",
         "snapshot_index",
         "state_bytes",

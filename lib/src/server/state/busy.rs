@@ -17,6 +17,9 @@ use crate::handler::RunningHandler;
 
 /// A handler that runs this long without waiting is busy.
 const BUSY_TIME: Duration = Duration::from_millis(5);
+/// A call with a reply of this size does not count as busy. Such calls stay in turn, so that their batch can stop as
+/// soon as its replies reach their limit.
+const SIZABLE_REPLY_BYTES: usize = 32 << 10;
 /// How many calls after a busy one get tasks of their own.
 const CALLS_APART: u32 = 256;
 
@@ -34,7 +37,8 @@ impl BusyCalls {
     pub(in crate::server) fn poll(&self, call: &mut ServerCall, context: &mut Context<'_>) -> Poll<RpcResult<Bytes>> {
         let began = Instant::now();
         let polled = call.poll_unpin(context);
-        if began.elapsed() >= BUSY_TIME {
+        let is_sizable = matches!(&polled, Poll::Ready(Ok(reply)) if reply.len() >= SIZABLE_REPLY_BYTES);
+        if !is_sizable && began.elapsed() >= BUSY_TIME {
             self.0.store(CALLS_APART, Ordering::Relaxed);
         }
         polled
