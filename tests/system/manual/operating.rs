@@ -239,7 +239,7 @@ fn no_page_is_forgotten() {
     ];
     for entry in std::fs::read_dir(folder).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
-        if name != "README.md" {
+        if name != "README.md" && Path::new(&name).extension().is_some_and(|kind| kind == "md") {
             assert!(index.contains(&format!("]({name})")), "{name} is not listed");
             assert!(tests.iter().any(|test| test.contains(&*name)), "{name} is not tested");
         }

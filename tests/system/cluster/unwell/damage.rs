@@ -49,8 +49,12 @@ fn flip(folder: &Path, place: Place) {
 
 /// Nodes that each have a snapshot, and entries after it.
 async fn cluster(count: u64) -> Machines {
+    cluster_with(count, &OPTIONS).await
+}
+
+async fn cluster_with(count: u64, options: &[&str]) -> Machines {
     let mut machines = Machines::new(count);
-    machines.start_all(&OPTIONS).await;
+    machines.start_all(options).await;
     let (ids, kv) = (machines.ids(), machines.client(machines.ids()));
     machines.write(&ids, "early").await;
     soon(kv.put("large", &"v".repeat(1 << 20), 0)).await.unwrap();
@@ -116,7 +120,8 @@ async fn a_running_node_finds_damage_and_repairs_it_from_memory() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_node_replaces_files_that_were_removed() {
     let repaired = async |prefix| {
-        let mut machines = cluster(1).await;
+        // With the usual cache: a new entry that is neither in memory nor in a file is lost, and its node has to end.
+        let mut machines = cluster_with(1, &OPTIONS[..2]).await;
         machines.remove_files(1, prefix);
         machines.process(1).logged(&["the damage is repaired"]).await;
         machines.write(&[1], "after").await;

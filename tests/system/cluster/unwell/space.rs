@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::to_raw_value;
-use traitwire::{Code, Executed, RpcClient, RpcError, RpcResult};
+use traitwire::{Code, Executed, KVError, RpcClient, RpcError, RpcResult};
+use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::KvStub;
 use traitwire_raft::rsm::NodeConfig;
 use traitwire_raft::services::rsm::{Rsm as _, RsmStub, SubmitArgs, Ticket};
@@ -42,6 +43,18 @@ async fn fill(machines: &Machines, bytes: usize, count_max: usize) -> (usize, Rp
     panic!("{count} values of {bytes} bytes were accepted");
 }
 
+/// Deletes a key that exists. While the leader changes, the outcome of a call can be unknown. None may be refused.
+async fn delete(kv: &ClusterKvClient, key: &str) {
+    assert_eq!(kv.try_get(key, PATIENCE).await.unwrap().1, 1);
+    until(PATIENCE, "the key is deleted", async || {
+        if let Err(error) = kv.stub().delete(key, 1, None).await {
+            assert_eq!((error.code(), error.executed()), (Code::Unavailable, Executed::Unknown), "{error}");
+        }
+        kv.stub().get(key).await.unwrap().err.filter(|err| *err == KVError::NoKey)
+    })
+    .await;
+}
+
 /// Fills the cluster, restarts it, and makes room by deletes.
 async fn fills_and_recovers(machines: &mut Machines, bytes: usize, count_max: usize) -> (usize, RpcError) {
     let (count, refusal) = fill(machines, bytes, count_max).await;
@@ -53,7 +66,7 @@ async fn fills_and_recovers(machines: &mut Machines, bytes: usize, count_max: us
                 machines.crash_and_restart(id).await;
             }
         }
-        assert_eq!(kv.stub().delete(&format!("k{key}"), 1, None).await.unwrap().err, None);
+        delete(&kv, &format!("k{key}")).await;
     }
     kv.try_put("again", &"v".repeat(bytes), 0, PATIENCE).await.unwrap();
     machines.settled().await;
