@@ -16,6 +16,7 @@ const COMPARED_MAX: usize = 4_096;
 
 /// What a server does about fields that it does not know: the option `unknown_fields` of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum UnknownFields {
     /// Skips them.
     #[default]
