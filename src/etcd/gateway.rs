@@ -1,9 +1,10 @@
 //! HTTP requests to the members of an etcd cluster.
 
+mod pages;
 pub(super) mod replies;
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -18,9 +19,9 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use traitwire::{Code, Executed, RpcError, RpcResult};
 
-use self::replies::{is_too_large, read, refusal, unreachable};
-use super::messages::{Int, RangeReply, RangeRequest};
-use crate::services::kv::RANGE_KEYS_MAX;
+use self::pages::Pages;
+use self::replies::{read, refusal, unreachable};
+use super::messages::Int;
 
 /// How long it may take to open a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,8 +40,6 @@ const TRY_TIME: Duration = Duration::from_secs(1);
 const DOUBLED_MAX: u32 = 5;
 /// The pause after the first failed attempt, which also doubles.
 const PAUSE: Duration = Duration::from_millis(20);
-/// A page that was too large is asked for again with this many times fewer keys. Each such attempt may cost 64 MiB.
-const PAGE_SHRINK: u64 = 8;
 /// Stands for the member to ask while it is unknown which ones answer.
 const UNKNOWN: usize = usize::MAX;
 
@@ -54,8 +53,7 @@ pub(super) struct Gateway {
     preferred: AtomicUsize,
     /// Held by a call that looks for such a member, so that others wait for its result.
     finding: Mutex<()>,
-    /// The most keys of a page. etcd limits pages by their keys and replies by their size, so large values need fewer.
-    page_keys: AtomicU64,
+    pages: Pages,
 }
 
 /// A user of etcd.
@@ -114,14 +112,7 @@ impl Gateway {
         let client = http.cloned().map_or_else(default, Ok);
         let client = client.map_err(|error| RpcError::internal(format!("cannot set up an HTTP client: {error}")));
         let preferred = AtomicUsize::new(if urls.len() == 1 { 0 } else { UNKNOWN });
-        Self {
-            client,
-            urls,
-            user,
-            preferred,
-            finding: Mutex::new(()),
-            page_keys: AtomicU64::new(RANGE_KEYS_MAX.into()),
-        }
+        Self { client, urls, user, preferred, finding: Mutex::new(()), pages: Pages::default() }
     }
 
     /// Sends a request and reads the reply.
@@ -133,25 +124,6 @@ impl Gateway {
     ) -> RpcResult<T> {
         let (response, _) = self.open(path, request, terms).await?;
         read(response).await
-    }
-
-    /// Reads a page of keys. It has fewer than the request allows if their values are large.
-    pub(super) async fn page(&self, request: &RangeRequest, terms: Terms) -> RpcResult<RangeReply> {
-        loop {
-            let allowed = self.page_keys.load(Ordering::Relaxed);
-            let limit = request.limit.0.min(allowed);
-            match self.call("kv/range", &RangeRequest { limit: Int(limit), ..request.clone() }, terms).await {
-                Err(error) if is_too_large(&error) && limit > 1 => {
-                    self.page_keys.fetch_min(limit.div_ceil(PAGE_SHRINK), Ordering::Relaxed);
-                }
-                page => {
-                    if limit == allowed {
-                        self.page_keys.store((allowed + allowed / 4 + 1).min(RANGE_KEYS_MAX.into()), Ordering::Relaxed);
-                    }
-                    return page;
-                }
-            }
-        }
     }
 
     /// Lets the next request log in again. Returns whether there is a user who can.

@@ -65,7 +65,7 @@ pub(super) struct Header {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct KeyValue {
-    key: Bytes,
+    pub(super) key: Bytes,
     value: Bytes,
     pub(super) version: Int,
     pub(super) mod_revision: Int,
@@ -140,6 +140,13 @@ impl Span {
         Self { key: or_open(first), range_end: or_open(end) }
     }
 
+    /// The part of this span whose keys begin with the same `bytes` as its first one, unless that is all of it.
+    pub(super) fn within_prefix(&self, bytes: usize) -> Option<Self> {
+        let (last, rest) = self.key.0.get(..bytes)?.split_last()?;
+        let end = Bytes([rest, &[last.checked_add(1)?]].concat());
+        (self.range_end.0 == OPEN || end < self.range_end).then(|| Self { key: self.key.clone(), range_end: end })
+    }
+
     /// One span around all of these.
     pub(super) fn around(ranges: &[KeyRange]) -> Self {
         let spans = ranges.iter().map(Self::from_range);
@@ -175,6 +182,8 @@ pub(super) struct RangeReply {
     pub(super) header: Header,
     pub(super) kvs: Vec<KeyValue>,
     pub(super) more: bool,
+    /// How many keys the range has.
+    pub(super) count: Int,
 }
 
 impl RangeReply {

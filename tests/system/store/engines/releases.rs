@@ -14,7 +14,7 @@ use traitwire::stream::{RpcStream, StreamExt};
 use traitwire::{Code, KvClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::{LeasedLock, Released};
-use traitwire_kv::services::kv::{KeyRange, Range};
+use traitwire_kv::services::kv::{KeyRange, Operation, Range, Txn};
 use traitwire_kv::services::watch::{Changes, KvWatch as _};
 
 use super::etcd::{Etcd, programs};
@@ -163,6 +163,30 @@ async fn large_values_are_listed_and_watched() {
         assert_eq!(keys(&mut watch(&kv, None, true).await, 6).await, expected);
         assert_eq!(keys(&mut watch(&kv, Some(1), false).await, 6).await, expected);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
+async fn a_long_range_is_read_without_counting_it_for_each_page() {
+    let etcd = Etcd::start(&programs()[0], 1).await;
+    let mut expected: Vec<_> =
+        (0..30_000).map(|number| format!("k/{}/{number}", ["a", "b/long", "é"][number % 3])).collect();
+    let direct = etcd.client().with_timeout(PATIENCE);
+    for chunk in expected.chunks(100).chain([&["l".to_owned()][..]]) {
+        let put = |key: &String| Operation::Put { key: key.clone(), value: String::new(), lease: None };
+        direct.stub().txn(Txn { then: chunk.iter().map(put).collect(), ..Txn::default() }).await.unwrap();
+    }
+    let counted = Arc::new(AtomicUsize::new(0));
+    let count = counted.clone();
+    let rule = move |_: &str, _: &Value, reply: Value| {
+        count.fetch_add(reply["count"].as_str()?.parse().ok()?, Ordering::Relaxed);
+        None
+    };
+    let kv = ClusterKvClient::etcd([proxy(&etcd.urls[0], Arc::new(rule)).await]).with_timeout(PATIENCE);
+    expected.sort();
+    assert!(keys(&mut watch(&kv, None, true).await, expected.len()).await == expected);
+    // Counting to the end for each of the 30 pages would make 465,000.
+    assert!(counted.load(Ordering::Relaxed) < 300_000, "{counted:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
