@@ -26,7 +26,7 @@ const STYLE: &str = include_str!("html/page.css");
 
 /// What the page may do: run its own script and style, which the browser recognizes by their SHA-256, and call the
 /// server that it comes from. A test fails, and prints the new hashes, when `page.js` or `page.css` changes.
-const POLICY: &str = "default-src 'none'; script-src 'sha256-UxTGSG9kL+9UtoAOM9Q18X3ljUWEqV+GzhKVSeZLZfs='; \
+const POLICY: &str = "default-src 'none'; script-src 'sha256-6KkboY0rTnDBcKbx/PBA+tqkO2pj+YwdxyAQ07dAEts='; \
 style-src 'sha256-hOvgg416y/gQoR2x+vTE5ACZO6HrXGRbRY+L2D5pYME='; img-src data:; connect-src 'self'; \
 base-uri 'none'; form-action 'none'";
 

@@ -278,9 +278,20 @@ function refusal(article, text) {
   return reason === null ? null : JSON.stringify(reason);
 }
 
+/** The ids that replies have given out, by the prefix of their methods: `lease.grant` answers with a `lease`. */
+const givenIds = new Map();
+
+/** Finds the number in the outermost field of indented JSON that has the name of the method's prefix. */
+function idField(method) {
+  const prefix = method.match(/^(\w+)\./)?.[1];
+  return { prefix, pattern: prefix ? new RegExp(`(?<=^  "${prefix}": )\\d+`, "m") : /(?!)/ };
+}
+
 function form(server, article) {
   const { method } = article.dataset;
-  const example = $(".message.arguments pre.json", article).textContent;
+  const { prefix, pattern } = idField(method);
+  const printed = $(".message.arguments pre.json", article).textContent;
+  const example = printed.replace(pattern, (invented) => givenIds.get(prefix) ?? invented);
   const rows = Math.min(Math.max(example.split("\n").length, 3), 16);
   const input = element("textarea", { value: example, rows, spellcheck: false, name: "arguments" });
   const button = element("button", { type: "submit", className: "primary", textContent: "Send" });
@@ -338,6 +349,8 @@ function form(server, article) {
       const time = `${milliseconds.toFixed(1)} ms`;
       const reason = response.ok ? refusal(article, text) : null;
       if (reason === null) {
+        const id = response.ok && text.match(pattern)?.[0];
+        if (id) givenIds.set(prefix, id);
         say(response.ok ? "good" : "bad", status, time, text);
       } else {
         say("refused", `Refused: ${reason}`, `${status}, ${time}`, text);

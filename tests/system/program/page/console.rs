@@ -119,7 +119,9 @@ async fn tokens(browser: Arc<Browser>) {
     browser.click("nav a[href='_schema/docs']").await;
     browser.until("document.querySelector('#token')?.value.startsWith('tw_')").await;
     browser.fill("#token", &token).await;
-    for method in ["put", "get", "range", "delete", "txn", "lease.grant", "lease.list", "lease.revoke", "watch"] {
+    let keys = ["put", "get", "range", "delete", "txn", "watch"];
+    let leases = ["lease.grant", "lease.renew", "lease.list", "lease.revoke"];
+    for method in [&keys[..], &leases, &["member.list", "backup.begin", "backup.read", "backup.end"]].concat() {
         let article = format!("[id='method-{method}']");
         browser.click(&format!("{article} .try button")).await;
         browser.click(&format!("{article} button[type=submit]")).await;
