@@ -188,3 +188,17 @@ try:
 finally:
     node.kill()
     node.wait()
+
+# An authority whose name cannot be copied issues nothing, since nobody would find the issuer.
+(folder / "domains").mkdir()
+subprocess.run(
+    ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "ca.key"]
+    + ["-out", "ca.pem", "-subj", "/DC=org/DC=example/CN=Example"],
+    cwd=folder / "domains", check=True, capture_output=True,
+)
+issued = subprocess.run(
+    [program, "cert", "node", "1", "--host", "127.0.0.1", "--dir", "domains"],
+    cwd=folder, capture_output=True, text=True,
+)
+assert issued.returncode != 0 and "such as DC" in issued.stderr, issued
+assert not (folder / "domains" / "node-1.pem").exists()

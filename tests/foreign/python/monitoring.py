@@ -76,3 +76,26 @@ try:
     assert [(span["name"], span["parentSpanId"]) for span in own] == [("put", PARENT)], spans
 finally:
     node.kill()
+
+
+def services_of_spans(**variables):
+    """Makes a call of a node with these variables. Returns the services that have sent spans, and the log."""
+    env = {"OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{collector.server_port}", **variables}
+    command = [sys.argv[1], "serve", "--listen", "127.0.0.1:0", "--memory"]
+    with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as traced:
+        try:
+            address = json.loads(traced.stdout.readline())["url"]
+            urllib.request.urlopen(f"{address}/get", data=b'{"key":"k"}', timeout=PATIENCE_S).close()
+        finally:
+            traced.terminate()
+        log = traced.communicate(timeout=PATIENCE_S)[1]
+    sent = [json.loads(bodies.get()[1]) for _ in range(bodies.qsize())]
+    attributes = [it for body in sent for spans in body["resourceSpans"] for it in spans["resource"]["attributes"]]
+    return {it["value"]["stringValue"] for it in attributes if it["key"] == "service.name"}, log
+
+
+assert services_of_spans(OTEL_SERVICE_NAME="shop")[0] == {"shop"}
+assert services_of_spans(OTEL_SDK_DISABLED="TRUE")[0] == set()
+assert services_of_spans(OTEL_TRACES_EXPORTER="none")[0] == set()
+services, log = services_of_spans(OTEL_EXPORTER_OTLP_PROTOCOL="grpc")
+assert services == {"traitwire"} and "OTEL_EXPORTER_OTLP_PROTOCOL is ignored" in log, (services, log)

@@ -63,6 +63,21 @@ async fn nohup_keeps_a_node_alive() {
     assert!(!log.iter().any(|line| line.contains("SIGHUP")), "{log:#?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_tells_an_abstract_socket_that_it_is_ready() {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
+    let name = format!("traitwire-test-{}", fastrand::u64(..));
+    let manager = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+    manager.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+    command.args(["serve", "--listen", "127.0.0.1:0", "--memory"]).env("NOTIFY_SOCKET", format!("@{name}"));
+    let _node = start(&mut command);
+    let mut message = [0; 16];
+    let bytes = tokio::task::block_in_place(|| manager.recv(&mut message)).unwrap();
+    assert_eq!(&message[..bytes], b"READY=1\n");
+}
+
 /// The id of the process of a node, as `cluster` reports it.
 fn pid_of(line: &str) -> u32 {
     line.split_once("(pid ").unwrap().1.split_once(')').unwrap().0.parse().unwrap()
