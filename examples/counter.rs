@@ -51,7 +51,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let listener = tokio::net::TcpListener::bind(url.trim_start_matches("http://")).await?;
     let node = CounterReplica::open(&config, Counters::default())?;
     println!(r#"{{"event":"listening","id":{id},"url":"{url}"}}"#);
-    node.serve(listener, async { drop(tokio::signal::ctrl_c().await) }).await?;
+    let stop = async { drop(tokio::signal::ctrl_c().await) };
+    node.serve(listener, stop).await.map_err(|error| error.to_string())?;
     Ok(())
 }
 

@@ -50,6 +50,7 @@ async fn serve<R: Replicated<State: Default>>(config: &NodeConfig) -> Result<(),
     let node = Replica::<R>::open(config, R::State::default())?;
     let listener = tokio::net::TcpListener::bind(url.trim_start_matches("http://")).await?;
     println!(r#"{{"event":"listening","id":{id},"url":"{url}"}}"#);
-    node.serve(listener, async move { terminate.recv().await.unwrap_or_default() }).await?;
+    let stop = async move { terminate.recv().await.unwrap_or_default() };
+    node.serve(listener, stop).await.map_err(|error| error.to_string())?;
     Ok(())
 }

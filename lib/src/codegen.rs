@@ -16,7 +16,7 @@ pub use traitwire_schema::{
 };
 
 pub use crate::dispatch::{to_wire, unknown_method};
-pub use crate::json::decode::UnknownFields;
+pub use crate::json::decode::{UnknownFields, usual_form};
 pub use crate::json::text;
 pub use crate::layer::wrapped::WrappedLayers;
 pub use bounds::{

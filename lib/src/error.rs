@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use traitwire_schema::MethodDescriptor;
@@ -67,6 +68,8 @@ struct Inner {
     /// `None` for read-only methods, which have no effect that a request could have had.
     executed: Option<Executed>,
     details: Vec<Value>,
+    /// The JSON of the first typed error, if it has integers that a [`Value`] cannot hold.
+    exact: Option<String>,
 }
 
 /// The key of the detail that holds the error of a method with an error type of its own.
@@ -85,7 +88,8 @@ impl RpcError {
             Code::InvalidArgument | Code::Unimplemented | Code::Unauthenticated => Executed::No,
             _ => Executed::Unknown,
         };
-        Self { inner: Box::new(Inner { code, message: message.into(), executed: Some(executed), details: Vec::new() }) }
+        let inner = Inner { code, message: message.into(), executed: Some(executed), details: Vec::new(), exact: None };
+        Self { inner: Box::new(inner) }
     }
 
     /// The arguments are invalid.
@@ -218,16 +222,35 @@ impl RpcError {
     }
 
     /// Adds the error of a method with an error type of its own, as JSON.
-    #[must_use]
-    pub(crate) fn with_typed_error(mut self, typed: Value) -> Self {
+    pub(crate) fn with_typed_error(mut self, json: String) -> serde_json::Result<Self> {
+        let typed: Value = serde_json::from_str(&json)?;
+        self.inner.exact = is_rounded(&typed).then_some(json);
         // It goes first, because this error may already hold the typed error of another method.
         self.inner.details.insert(0, json!({ TYPED_ERROR: typed }));
-        self
+        Ok(self)
     }
 
     /// The error of a method with an error type of its own, if this error holds one.
     pub(crate) fn typed_error(&self) -> Option<&Value> {
         self.inner.details.iter().find_map(|detail| detail.get(TYPED_ERROR))
+    }
+
+    /// The typed error as its type, if this error holds one that fits it.
+    #[cold]
+    pub(crate) fn typed_as<E: DeserializeOwned>(&self) -> Option<E> {
+        let typed = self.typed_error()?;
+        let exact = || serde_json::from_str(self.inner.exact.as_deref()?).ok();
+        embedded::decode(self, || exact().or_else(|| E::deserialize(typed).ok()))
+    }
+}
+
+/// Whether a value has a number that may have been an integer of more than 64 bits.
+fn is_rounded(value: &Value) -> bool {
+    match value {
+        Value::Number(number) => number.is_f64() && number.as_f64().is_some_and(|it| it.abs() >= 2_f64.powi(63)),
+        Value::Array(items) => items.iter().any(is_rounded),
+        Value::Object(fields) => fields.values().any(is_rounded),
+        Value::Null | Value::Bool(_) | Value::String(_) => false,
     }
 }
 

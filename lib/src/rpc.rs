@@ -18,7 +18,7 @@ use traitwire_schema::MethodDescriptor;
 
 use self::pipeline::Pipeline;
 use crate::call::{Call, CallContext, deadline_after};
-use crate::error::{Executed, RpcError, RpcResult, embedded};
+use crate::error::{Executed, RpcError, RpcResult};
 use crate::json::decode;
 use crate::json::encode::{self, Unencodable};
 use crate::log::brief;
@@ -180,7 +180,7 @@ impl RpcClient {
         R: DeserializeOwned,
         E: From<RpcError> + DeserializeOwned,
     {
-        self.invoke(method, args).await.map_err(|error| decode_typed_error(&error).unwrap_or_else(|| error.into()))
+        self.invoke(method, args).await.map_err(|error| error.typed_as().unwrap_or_else(|| error.into()))
     }
 
     /// [`RpcClient::invoke`] with arguments that are encoded already. They must be valid JSON, or the other calls in
@@ -263,11 +263,4 @@ fn decode_reply<R: DeserializeOwned>(reply: &[u8]) -> RpcResult<R> {
         RpcError::internal(format!("the reply is not of the expected type: {}", brief(error)))
             .with_executed(Some(Executed::Unknown))
     })
-}
-
-/// The typed error inside `error`, if there is one that can be decoded.
-#[cold]
-pub(crate) fn decode_typed_error<E: DeserializeOwned>(error: &RpcError) -> Option<E> {
-    let typed = error.typed_error()?;
-    embedded::decode(error, || E::deserialize(typed)).ok()
 }

@@ -225,8 +225,9 @@ async fn invalid_calls_of_the_state_machine_get_an_error() {
             let request = http.post(format!("{}/{method}", server.url())).body(body.to_owned());
             let answer = soon(request.send()).await.expect("an answer");
             let (status, text) = (answer.status(), answer.text().await.unwrap());
-            // Methods without arguments accept any object.
-            if body == deep && status.is_success() && ["rsm.open_session", "rsm.status"].contains(&method) {
+            // Methods without arguments accept any object, and null.
+            let is_empty = body == deep || body == "null";
+            if is_empty && status.is_success() && ["rsm.open_session", "rsm.status"].contains(&method) {
                 continue;
             }
             let error: RpcError = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{method} {start}: {text}"));

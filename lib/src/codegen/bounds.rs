@@ -17,7 +17,7 @@ use super::respond::{ReplyFuture, respond, respond_typed, typed_error};
 use super::status::Status;
 use crate::error::{RpcError, RpcResult};
 use crate::json::decode::{self, UnknownFields};
-use crate::rpc::{RpcClient, decode_typed_error};
+use crate::rpc::RpcClient;
 
 /// What an `async` method of a trait returns when it is called through `dyn`.
 pub type BoxFuture<'a, Output> = Pin<Box<dyn Future<Output = Output> + Send + 'a>>;
@@ -34,6 +34,8 @@ pub trait Method<const INDEX: usize> {
     const UNKNOWN_FIELDS: UnknownFields = UnknownFields::Ignore;
     /// The option `validate` of the service.
     const VALIDATES: bool = false;
+    /// The name of the only parameter, if that is the whole message.
+    const PARAMETER: Option<&'static str> = None;
 }
 
 /// An error type that can be made from the error of a failed call.
@@ -119,9 +121,13 @@ pub(super) fn screened<M: Method<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     json: &str,
 ) -> RpcResult<M::Arguments> {
-    let decoded = decode::arguments(method, json);
-    screen::<M, INDEX>(method, json, decoded.as_ref().map_or(true, |(_, has_skipped)| *has_skipped))?;
-    decoded.map(|(arguments, _)| arguments)
+    let read = |json| {
+        let decoded = decode::arguments(method, json);
+        screen::<M, INDEX>(method, json, decoded.as_ref().map_or(true, |(_, has_skipped)| *has_skipped))?;
+        decoded.map(|(arguments, _)| arguments)
+    };
+    read(json)
+        .or_else(|error| decode::usual_form(method, M::PARAMETER, json).and_then(|usual| read(usual).ok()).ok_or(error))
 }
 
 /// Applies the options `unknown_fields` and `validate`. `has_skipped` says whether there may be unknown fields.
@@ -181,5 +187,5 @@ pub fn ask_typed<'a, M: Method<INDEX>, const INDEX: usize>(
 
 /// The typed error inside `error`, or else the variant for failed calls.
 pub(super) fn into_typed_error<E: FromFailedCall + DeserializeOwned>(error: RpcError) -> E {
-    decode_typed_error(&error).unwrap_or_else(|| E::from_failed_call(error))
+    error.typed_as().unwrap_or_else(|| E::from_failed_call(error))
 }

@@ -47,6 +47,9 @@ where
     }
 }
 
+/// How serde refuses a variant with `#[serde(skip)]`.
+const SKIPPED_VARIANT: &str = "cannot be serialized";
+
 /// Wraps a typed error, so that callers that do not know its type still get a code, a message and a promise about
 /// execution. These come from the type's own conversion, else from an [`RpcError`] inside the error, else from a
 /// default.
@@ -56,13 +59,16 @@ where
     E: DeserializeOwned + Serialize,
 {
     let (json, found) = embedded::encode(method, || encode::typed(&error));
-    let typed = match json.map(|json| serde_json::from_str(&json)) {
-        Ok(Ok(typed)) => typed,
-        Ok(Err(failed)) => return unencodable(method, "error", &failed),
+    let json = match json {
+        Ok(json) => json,
+        // A variant with `#[serde(skip)]` is sent as the plain error that it stands for.
+        Err(failed) if failed.to_string().contains(SKIPPED_VARIANT) => {
+            return status(error).unwrap_or_else(|| unencodable(method, "error", &failed));
+        }
         Err(failed) => return unencodable(method, "error", &failed),
     };
     let envelope = status(error).or(found).unwrap_or_else(RpcError::typed_error_envelope);
-    envelope.with_typed_error(typed)
+    envelope.with_typed_error(json).unwrap_or_else(|failed| unencodable(method, "error", &failed))
 }
 
 #[inline]

@@ -6,21 +6,41 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::{Code, Executed, Inner, RpcError, TYPED_ERROR, embedded};
+use super::{Code, Executed, Inner, RpcError, TYPED_ERROR, embedded, is_rounded};
 
 /// The prefix of the types of our own details: the entry about execution, a typed error, or anything else.
 const DETAIL_TYPE_PREFIX: &str = "traitwire.";
 
 /// The object that an error is on the wire.
 #[derive(Serialize, Deserialize)]
-struct WireError<'a> {
+struct WireError<'a, Detail> {
     code: Code,
     #[serde(default)]
     message: Cow<'a, str>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    details: Vec<Cow<'a, Value>>,
+    #[serde(default = "Vec::new", skip_serializing_if = "Vec::is_empty")]
+    details: Vec<Detail>,
+}
+
+/// A detail as it is sent.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum SentDetail<'a> {
+    Plain(Value),
+    /// A typed error with integers that a [`Value`] cannot hold.
+    Exact {
+        error: &'a RawValue,
+        r#type: String,
+        value: String,
+    },
+}
+
+/// The content of a detail with a typed error.
+#[derive(Deserialize)]
+struct TypedDetail {
+    error: Box<RawValue>,
 }
 
 impl RpcError {
@@ -40,15 +60,27 @@ impl Serialize for RpcError {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let executed = embedded::on_serialize(self).map(|executed| json!({ "executed": executed }));
         let details = executed.iter().chain(&self.inner.details);
-        let details = details.map(|detail| Cow::Owned(encode_detail(detail))).collect();
+        let mut exact = self.inner.exact.as_deref().and_then(|exact| serde_json::from_str::<&RawValue>(exact).ok());
+        let send = |detail: &Value| match exact.take_if(|_| detail.get(TYPED_ERROR).is_some()) {
+            Some(error) => {
+                let value = STANDARD_NO_PAD.encode(format!(r#"{{"{TYPED_ERROR}":{error}}}"#));
+                SentDetail::Exact { error, r#type: format!("{DETAIL_TYPE_PREFIX}Error"), value }
+            }
+            None => SentDetail::Plain(encode_detail(detail)),
+        };
+        let details = details.map(send).collect();
         WireError { code: self.inner.code, message: self.wire_message(), details }.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for RpcError {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let wire = WireError::deserialize(deserializer)?;
-        let mut details: Vec<Value> = wire.details.into_iter().map(Cow::into_owned).map(decode_detail).collect();
+        let wire = WireError::<Value>::deserialize(deserializer)?;
+        let typed = wire.details.iter().find(|entry| entry.get(TYPED_ERROR).is_some());
+        let exact = typed.filter(|entry| is_rounded(entry)).and_then(content);
+        let exact = exact.and_then(|json| serde_json::from_slice::<TypedDetail>(&json).ok());
+        let exact = exact.map(|detail| detail.error.get().to_owned());
+        let mut details: Vec<Value> = wire.details.into_iter().map(decode_detail).collect();
         let executed = details
             .first()
             .and_then(|first| first.get("executed"))
@@ -57,11 +89,12 @@ impl<'de> Deserialize<'de> for RpcError {
             details.remove(0);
         }
         let executed = embedded::on_deserialize(executed);
-        Ok(Self { inner: Box::new(Inner { code: wire.code, message: wire.message.into_owned(), executed, details }) })
+        let inner = Inner { code: wire.code, message: wire.message.into_owned(), executed, details, exact };
+        Ok(Self { inner: Box::new(inner) })
     }
 }
 
-/// A detail as it is sent.
+/// The entry of a detail.
 ///
 /// Clients of the Connect protocol recognize a detail by its `type` and read its content from `value`, the base64 of a
 /// message. Ours is the JSON of the detail. The detail's own keys are sent as well, for people and simple clients.
@@ -83,13 +116,14 @@ fn encode_detail(detail: &Value) -> Value {
 /// The detail in an entry that [`encode_detail`] made. Any other entry is a detail itself: other servers make such
 /// entries, and so do our own from before `type` and `value` were added.
 fn decode_detail(entry: Value) -> Value {
+    content(&entry).and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or(entry)
+}
+
+/// The JSON in the `value` of one of our entries.
+fn content(entry: &Value) -> Option<Vec<u8>> {
     let is_ours = entry.get("type").and_then(Value::as_str).is_some_and(|kind| kind.starts_with(DETAIL_TYPE_PREFIX));
-    let value = entry.get("value").and_then(Value::as_str).filter(|_| is_ours);
-    let json = value.and_then(|value| {
-        let unpadded = value.trim_end_matches('=');
-        STANDARD_NO_PAD.decode(unpadded).or_else(|_| STANDARD.decode(value)).ok()
-    });
-    json.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or(entry)
+    let value = entry.get("value").and_then(Value::as_str).filter(|_| is_ours)?;
+    STANDARD_NO_PAD.decode(value.trim_end_matches('=')).or_else(|_| STANDARD.decode(value)).ok()
 }
 
 impl JsonSchema for RpcError {

@@ -14,7 +14,7 @@ mod unknown;
 use std::borrow::Cow;
 
 use serde::Serialize;
-use serde::de::{Deserialize, DeserializeOwned, Deserializer, IgnoredAny};
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use traitwire_schema::{MethodDescriptor, Parameters};
@@ -43,6 +43,39 @@ fn message<'a>(method: &MethodDescriptor, json: &'a str) -> Cow<'a, str> {
             as_field(name, json).map_or(Cow::Borrowed(json), Cow::Owned)
         }
         Parameters::Fields(_) | Parameters::Message => Cow::Borrowed(json),
+    }
+}
+
+/// The usual form of refused arguments, if they have another one: `null` for a method without parameters, or
+/// `{"id":7}` for a `parameter` that is the whole message and not an object, such as an alias of `u64`.
+#[cold]
+pub fn usual_form<'a>(method: &MethodDescriptor, parameter: Option<&str>, json: &'a str) -> Option<&'a str> {
+    if matches!(method.parameters, Parameters::Fields([])) {
+        return (json.trim_ascii() == "null").then_some("{}");
+    }
+    let parameter = parameter?;
+    let mut deserializer = serde_json::Deserializer::from_str(json);
+    let value = deserializer.deserialize_map(OnlyField(parameter)).ok()?;
+    deserializer.end().ok()?;
+    Some(value).filter(|value| !value.starts_with('{'))
+}
+
+/// Reads the text of an object's only field, which must have this name.
+struct OnlyField<'a>(&'a str);
+
+impl<'de> Visitor<'de> for OnlyField<'_> {
+    type Value = &'de str;
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "an object with the field `{}`", self.0)
+    }
+
+    // The deserializer refuses fields that are left unread.
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<&'de str, A::Error> {
+        match fields.next_entry::<&str, &RawValue>()? {
+            Some((name, value)) if name == self.0 => Ok(value.get()),
+            _ => Err(A::Error::invalid_length(0, &self)),
+        }
     }
 }
 

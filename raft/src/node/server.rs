@@ -53,7 +53,8 @@ impl<M: RawStateMachine> Node<M> {
     /// leadership, and answers pending calls before it closes their connections.
     ///
     /// # Errors
-    /// The [`FatalError`](crate::FatalError) with which the node has failed.
+    /// The [`FatalError`](crate::FatalError) with which the node has failed. Print it with `{}`: returned from `main`,
+    /// an [`io::Error`] is printed inside `Custom { .. }`.
     pub fn serve<L: Listener, S: Future<Output = ()> + Send>(
         &self,
         server: HttpServer,

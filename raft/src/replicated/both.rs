@@ -70,6 +70,10 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
         }
     }
 
+    fn parameter(method: &str) -> Option<&'static str> {
+        A::parameter(method).or_else(|| B::parameter(method))
+    }
+
     fn run(
         Both(one, other): &mut Self::State,
         cx: &ApplyContext,

@@ -303,7 +303,7 @@ impl<R: Replicated> Server for Recorder<R> {
 
     async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
         let method = R::method(name).ok_or_else(|| unknown_method(&R::services(), name))?;
-        R::check(method.name, text(&args)?)?;
+        let args = super::checked::<R>(method, args)?;
         let (running, lines) = &mut *self.0.lock();
         if method.is_read_only() {
             let mut write = running.machine.answer(&running.context(), method.name, text(&args)?)??;

@@ -102,8 +102,8 @@ impl<R: Replicated> Server for LocalServer<R> {
 
     async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
         let method = R::method(name).ok_or_else(|| unknown_method(&R::services(), name))?;
+        let args = super::checked::<R>(method, args)?;
         let arguments = text(&args)?;
-        R::check(name, arguments)?;
         let mut inner = self.inner.lock();
         if method.is_read_only() {
             let answer = R::answer(&inner.state, &self.context(inner.revision), name, arguments)?;

@@ -91,8 +91,8 @@ mod machine;
 mod replica;
 pub(crate) mod ticket_header;
 
-use traitwire::codegen::Unwritten;
-use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
+use traitwire::codegen::{Unwritten, text, usual_form};
+use traitwire::{Bytes, MethodDescriptor, RpcResult, ServiceDescriptor};
 
 use crate::rsm::{ApplyContext, Snapshot};
 
@@ -142,9 +142,33 @@ pub trait Replicated: Send + 'static {
         false
     }
 
+    /// The name of the method's only parameter, if that is the whole message.
+    #[doc(hidden)]
+    fn parameter(method: &str) -> Option<&'static str> {
+        let _unread = method;
+        None
+    }
+
     /// Runs the `#[rpc(upgrade)]` method of the service with this [version name](ServiceDescriptor::version_name), if
     /// it has one.
     fn upgrade_service(state: &mut Self::State, cx: &ApplyContext, service: &str, to: u32) {
         let _unread = (state, cx, service, to);
     }
+}
+
+/// Gives the stub of a replicated service the constructor that other stubs have. It is in scope beside the service.
+///
+/// This is a trait so that a service can have a method with the same name.
+pub trait ConnectStub {
+    /// Calls the cluster of the node at `url`, like `cluster([url])`.
+    fn connect(url: impl Into<String>) -> Self;
+}
+
+/// Checks the arguments of a call, and returns them in the form that every release reads from a log.
+fn checked<R: Replicated>(method: &MethodDescriptor, arguments: Bytes) -> RpcResult<Bytes> {
+    let json = text(&arguments)?;
+    let Err(error) = R::check(method.name, json) else { return Ok(arguments) };
+    let usual = usual_form(method, R::parameter(method.name), json);
+    let usual = usual.filter(|usual| R::check(method.name, usual).is_ok());
+    usual.map(|usual| Bytes::copy_from_slice(usual.as_bytes())).ok_or(error)
 }

@@ -182,7 +182,7 @@ impl<R: Replicated> Server for ReplicaService<R> {
     async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
         let method = R::method(name).ok_or_else(|| unknown_method(&R::services(), name))?;
         // An invalid call gets its answer even if there is no leader.
-        R::check(method.name, text(&args)?)?;
+        let args = super::checked::<R>(method, args)?;
         if !method.is_read_only() {
             let ticket = CallContext::current().map_or(Ok(None), |context| ticket_header::read(&context.headers))?;
             return self.submit(method.name, &LoggedCall::write(method.name, &args)?, ticket).await;

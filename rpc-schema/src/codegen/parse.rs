@@ -217,6 +217,26 @@ fn check_supertraits(item: &mut ItemTrait, diagnostics: &mut Diagnostics) {
     item.supertraits.push(parse_quote!(::core::marker::Sync));
 }
 
+/// Whether only the compiler knows the text of this attribute, as in `#[doc = include_str!("..")]`.
+pub(super) fn is_computed_doc(attribute: &Attribute) -> bool {
+    attribute.path().is_ident("doc")
+        && attribute.meta.require_name_value().is_ok()
+        && text_value(attribute, "doc").is_none()
+}
+
+/// A constant expression for the doc comment. That is `known`, unless a part of it is computed.
+pub(super) fn docs_expression(attributes: &[Attribute], known: &str) -> TokenStream {
+    if !attributes.iter().any(is_computed_doc) {
+        return quote! { #known };
+    }
+    let docs = attributes.iter().filter(|attribute| attribute.path().is_ident("doc"));
+    let parts = docs.filter_map(|attribute| match text_value(attribute, "doc") {
+        Some(line) => Some(line.strip_prefix(' ').unwrap_or(&line).to_token_stream()),
+        None => Some(attribute.meta.require_name_value().ok()?.value.to_token_stream()),
+    });
+    quote! { ::core::concat!(#(#parts, "\n"),*).trim_ascii() }
+}
+
 /// The text of a doc comment, without the space after the slashes.
 pub(super) fn docs(attributes: &[Attribute]) -> String {
     let texts: Vec<String> = attributes.iter().filter_map(|attribute| text_value(attribute, "doc")).collect();

@@ -9,7 +9,7 @@ use syn::{Attribute, Data, DeriveInput, Field, Fields, LitStr, Path, parse_quote
 use super::attributes::ErrorAttributes;
 use super::diagnostics::Diagnostics;
 use super::names::{variant, words};
-use super::parse::docs;
+use super::parse::{docs, docs_expression};
 use crate::{Code, nearest};
 
 /// Expands `#[derive(ServiceError)]` on `item`, with a `compile_error!` for each mistake.
@@ -30,7 +30,7 @@ struct Case<'a> {
     /// `Self::Variant` or `Self`.
     path: TokenStream,
     /// What it says if it does not implement `Display`.
-    text: String,
+    text: TokenStream,
     shown: Shown<'a>,
 }
 
@@ -64,9 +64,9 @@ fn cases<'a>(item: &'a DeriveInput, diagnostics: &mut Diagnostics) -> Vec<Case<'
 }
 
 /// The doc comment, or the words of the name.
-fn text(ident: &Ident, attributes: &[Attribute]) -> String {
+fn text(ident: &Ident, attributes: &[Attribute]) -> TokenStream {
     let docs = docs(attributes);
-    if docs.is_empty() { words(ident) } else { docs }
+    docs_expression(attributes, &if docs.is_empty() { words(ident) } else { docs })
 }
 
 /// Reads the `#[rpc(..)]` of a variant or a struct.

@@ -22,6 +22,9 @@ impl ::traitwire::codegen::Method<1> for __KvMethods {
     type Arguments = PutArgs;
     type Reply = PutReply;
     type Error = ::traitwire::RpcError;
+    const PARAMETER: ::core::option::Option<&'static str> = ::core::option::Option::Some(
+        "args",
+    );
 }
 
 /// Describes the service [`Kv`]: its methods, their attributes and their schemas.

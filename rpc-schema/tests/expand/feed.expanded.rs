@@ -100,6 +100,9 @@ impl ::traitwire::codegen::Method<1> for __FeedMethods {
     type Arguments = Topic;
     type Reply = u8;
     type Error = FeedError;
+    const PARAMETER: ::core::option::Option<&'static str> = ::core::option::Option::Some(
+        "topic",
+    );
 }
 
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]

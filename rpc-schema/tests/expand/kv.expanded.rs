@@ -58,6 +58,9 @@ impl ::traitwire::codegen::Method<0> for __KvMethods {
     type Arguments = GetArgs;
     type Reply = GetReply;
     type Error = ::traitwire::RpcError;
+    const PARAMETER: ::core::option::Option<&'static str> = ::core::option::Option::Some(
+        "args",
+    );
 }
 
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
@@ -66,6 +69,9 @@ impl ::traitwire::codegen::Method<1> for __KvMethods {
     type Arguments = PutArgs;
     type Reply = PutReply;
     type Error = ::traitwire::RpcError;
+    const PARAMETER: ::core::option::Option<&'static str> = ::core::option::Option::Some(
+        "args",
+    );
 }
 
 /// Describes the service [`Kv`]: its methods, their attributes and their schemas.

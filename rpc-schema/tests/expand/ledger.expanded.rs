@@ -363,3 +363,13 @@ impl LedgerStub {
             .await
     }
 }
+
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+impl ::traitwire_raft::replicated::ConnectStub for LedgerStub {
+    fn connect(url: impl ::core::convert::Into<::std::string::String>) -> Self {
+        Self::cluster([url])
+    }
+}
+
+#[allow(unused_imports, unreachable_pub)]
+pub use ::traitwire_raft::replicated::ConnectStub as _;

@@ -16,6 +16,9 @@ impl ::traitwire::codegen::Method<1> for __SeatsMethods {
     type Arguments = Booking;
     type Reply = u32;
     type Error = ::traitwire::RpcError;
+    const PARAMETER: ::core::option::Option<&'static str> = ::core::option::Option::Some(
+        "booking",
+    );
 }
 
 #[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
@@ -144,6 +147,12 @@ for SeatsCalls<S> {
             }
         }
     }
+    fn parameter(method: &str) -> ::core::option::Option<&'static str> {
+        match method {
+            "seats.book" => ::core::option::Option::Some("booking"),
+            _ => ::core::option::Option::None,
+        }
+    }
     fn upgrade_service(
         state: &mut S,
         cx: &::traitwire_raft::rsm::ApplyContext,
@@ -225,3 +234,13 @@ impl SeatsStub {
             .await
     }
 }
+
+#[allow(dead_code, deprecated, unused_qualifications, clippy::all)]
+impl ::traitwire_raft::replicated::ConnectStub for SeatsStub {
+    fn connect(url: impl ::core::convert::Into<::std::string::String>) -> Self {
+        Self::cluster([url])
+    }
+}
+
+#[allow(unused_imports, unreachable_pub)]
+pub use ::traitwire_raft::replicated::ConnectStub as _;

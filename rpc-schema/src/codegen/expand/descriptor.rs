@@ -9,10 +9,12 @@ use super::methods::{error_probe, turbofish};
 use crate::codegen::fingerprint;
 use crate::codegen::model::{Extensions, Method, Parameter, ResumeFields, Service, Stream, WireName};
 use crate::codegen::names::variant;
+use crate::codegen::parse::docs_expression;
 
 /// The static descriptor of the service.
 pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { runtime, visibility, ident, docs, prefix, .. } = service;
+    let docs = docs_expression(&service.attributes, docs);
     let (name, descriptor, stub) = (&service.names.service, &service.names.descriptor, &service.names.stub);
     let methods = service.methods.iter().map(|Method { cfgs, constant, .. }| {
         quote! { #(#cfgs)* #stub::#constant }
@@ -86,6 +88,7 @@ fn arguments(service: &Service, extensions: &Extensions, method: &Method) -> Tok
 pub(super) fn method(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let Method { cfgs, constant, docs, detach, urgent, .. } = method;
+    let docs = docs_expression(&method.item.attrs, docs);
     let name = &method.wire_name.text;
     let aliases = texts(&method.aliases);
     let idempotency = variant(method.idempotency);

@@ -5,7 +5,7 @@ use proc_macro2::TokenStream;
 use quote::{ToTokens, format_ident, quote};
 
 use super::arguments;
-use crate::codegen::model::{Extensions, Method, ResumeFields, Screen, Service, Stream};
+use crate::codegen::model::{Extensions, Method, Parameter, ResumeFields, Screen, Service, Stream};
 
 /// A private type that knows the types of all methods.
 pub(super) fn methods(service: &Service, extensions: &Extensions) -> TokenStream {
@@ -32,12 +32,16 @@ fn types(service: &Service, method: &Method, screen: Screen) -> TokenStream {
         quote! { const UNKNOWN_FIELDS: #runtime::codegen::UnknownFields = #runtime::codegen::UnknownFields::#variant; }
     });
     let validates = screen.validates.then(|| quote! { const VALIDATES: bool = true; });
+    let parameter = whole_message(method).map(|name| {
+        quote! { const PARAMETER: ::core::option::Option<&'static str> = ::core::option::Option::Some(#name); }
+    });
     let types = quote! {
         type Arguments = #arguments;
         type Reply = #reply;
         type Error = #error;
         #unknown_fields
         #validates
+        #parameter
     };
     let implementation = |name: TokenStream, items: TokenStream| {
         let (methods, Method { cfgs, index, .. }, quiet) = (&service.names.methods, method, super::quiet());
@@ -57,6 +61,11 @@ fn types(service: &Service, method: &Method, screen: Screen) -> TokenStream {
         all.extend(implementation(quote! { InPlace }, quote! { type Borrowed<'a> = #borrowed; }));
     }
     all
+}
+
+/// The name of the only parameter, if that is the whole message.
+pub(super) fn whole_message(method: &Method) -> Option<String> {
+    method.parameters.list.first().filter(|_| method.parameters.arguments.is_none()).map(Parameter::wire_name)
 }
 
 /// How the method's stream continues after a broken connection.

@@ -4,7 +4,7 @@
 use proc_macro2::TokenStream;
 use quote::quote;
 
-use super::methods::turbofish;
+use super::methods::{turbofish, whole_message};
 use super::{arguments, descriptor, methods};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::model::{Extensions, Method, Parameter, Service, Upgrade};
@@ -50,6 +50,7 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let enter = quote! { cx.enter(&#descriptor, #version); };
     let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, method, &enter));
     let frees_space = frees_space(&extensions.freeing);
+    let parameter = parameter(service);
     let result = quote! { ::core::result::Result };
     let (text, error) = (quote! { ::std::string::String }, quote! { #runtime::RpcError });
     let quiet = super::quiet();
@@ -107,6 +108,7 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
             }
 
             #frees_space
+            #parameter
             #upgrade
         }
     }
@@ -136,6 +138,25 @@ fn upgrade(service: &Service, upgrade: &Upgrade, enter: &TokenStream) -> TokenSt
             }
         }
     }
+}
+
+/// The names of the parameters that are whole messages, if there are any.
+fn parameter(service: &Service) -> Option<TokenStream> {
+    let arm = |method: &Method| {
+        let (cfgs, name, parameter) = (&method.cfgs, &method.wire_name.text, whole_message(method)?);
+        Some(quote! { #(#cfgs)* #name => ::core::option::Option::Some(#parameter), })
+    };
+    let arms: Vec<_> = service.methods.iter().filter_map(arm).collect();
+    (!arms.is_empty()).then(|| {
+        quote! {
+            fn parameter(method: &str) -> ::core::option::Option<&'static str> {
+                match method {
+                    #(#arms)*
+                    _ => ::core::option::Option::None,
+                }
+            }
+        }
+    })
 }
 
 fn is_query(method: &Method) -> bool {
@@ -268,7 +289,21 @@ fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
             Self::new(::traitwire_raft::client::ClusterTransport::new(urls).into_client())
         }
     };
-    super::stub::declaration(service, extensions, &docs, &cluster, &methods)
+    let declaration = super::stub::declaration(service, extensions, &docs, &cluster, &methods);
+    let (stub, quiet) = (&service.names.stub, super::quiet());
+    quote! {
+        #declaration
+
+        #quiet
+        impl ::traitwire_raft::replicated::ConnectStub for #stub {
+            fn connect(url: impl ::core::convert::Into<::std::string::String>) -> Self {
+                Self::cluster([url])
+            }
+        }
+
+        #[allow(unused_imports, unreachable_pub)]
+        #visibility use ::traitwire_raft::replicated::ConnectStub as _;
+    }
 }
 
 fn stub_method(service: &Service, method: &Method) -> TokenStream {

@@ -3,7 +3,7 @@
 use syn::{FnArg, Pat, PatType, PathSegment, Signature, Type, parse_quote};
 
 use super::types::{Role, check_owned, is_plain_value, last_segment, owned, sized_form, type_text};
-use super::{Style, docs};
+use super::{Style, docs, is_computed_doc};
 use crate::codegen::attributes::ParameterAttributes;
 use crate::codegen::diagnostics::Diagnostics;
 use crate::codegen::model::Parameter;
@@ -92,7 +92,7 @@ fn parameter(input: &mut PatType, has_body: bool, style: Style, diagnostics: &mu
                 name,
                 default,
                 check,
-                schema,
+                schema: schema.into_iter().chain(attributes.iter().filter(|it| is_computed_doc(it)).cloned()).collect(),
             })
         }
         pattern => {
@@ -112,7 +112,7 @@ fn parameter(input: &mut PatType, has_body: bool, style: Style, diagnostics: &mu
 /// one day.
 pub(super) fn is_message(parameters: &[Parameter], diagnostics: &mut Diagnostics) -> bool {
     let [Parameter { ident, ty, docs, name: None, default: None, schema, .. }] = parameters else { return false };
-    let is_message = schema.is_empty() && !is_plain_value(ty);
+    let is_message = schema.iter().all(is_computed_doc) && !is_plain_value(ty);
     if is_message && !docs.is_empty() {
         let message = format_args!("`{ident}` is the whole message: document its type `{}` instead", type_text(ty));
         diagnostics.report(ident, message);

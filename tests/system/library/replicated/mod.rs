@@ -1,6 +1,7 @@
 //! Replicated services: one trait is the state machine, the node and the client.
 mod batches;
 mod consistency;
+mod forms;
 mod layers;
 mod processes;
 mod queries;
