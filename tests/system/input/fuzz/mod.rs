@@ -184,10 +184,12 @@ impl Target {
         }
     }
 
-    /// Why arguments do not fit their schema. The only argument of a method may come without its name.
+    /// Why arguments do not fit their schema. The only argument of a method may come without its name, and
+    /// null stands for no arguments.
     fn refusals(&self, method: &'static MethodDescriptor, arguments: &Value) -> Vec<SchemaViolation> {
         let named = match method.parameters {
             Parameters::Fields(&[name]) if !arguments.is_object() => json!({ name: arguments }),
+            Parameters::Fields([]) if arguments.is_null() => json!({}),
             _ => arguments.clone(),
         };
         let mut violations = check(&self.document(method, Part::Arguments).unwrap(), &named).unwrap();
