@@ -1,11 +1,11 @@
 //! Which node a call goes to, how, and what to do if it was the wrong one.
 
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use traitwire::{RpcClient, RpcError, RpcResult};
+use traitwire::{CallOptions, RpcClient, RpcError, RpcResult};
 
 use super::attempts::{Deadline, GivenUp, Pause, within};
 use super::discovery::Discovery;
@@ -16,6 +16,9 @@ use crate::services::rsm::{ReplyErr, Rsm as _, RsmStub};
 
 /// If a node does not answer within this time, the client tries another one.
 const TRY_TIME: Duration = Duration::from_secs(1);
+
+/// How often that time may double for a call whose node is slow but not gone, as with a large reply on a slow link.
+const DOUBLINGS_MAX: u32 = 6;
 
 /// How long a node forwards calls to a leader that the client cannot reach. Then the client looks for the leader again.
 const FORWARD_TIME: Duration = Duration::from_secs(10);
@@ -53,6 +56,10 @@ pub enum Route {
 pub struct Tries {
     /// How much longer than usual a node may take, because a large command is slow on slow links.
     more_time: Duration,
+    /// The endpoint of the last attempt that has used up its time.
+    slow: Weak<Endpoint>,
+    /// How often that has happened at the same endpoint again, because the call has found no better one.
+    doublings: u32,
     pause: Pause,
     /// The number of attempts that the current node has not answered.
     unanswered: usize,
@@ -70,6 +77,22 @@ impl Tries {
     /// Gives each attempt more time than usual.
     pub fn with_more_time(more_time: Duration) -> Self {
         Self { more_time, ..Self::default() }
+    }
+
+    /// How long the next attempt may take.
+    fn time(&self) -> Duration {
+        TRY_TIME * (1 << self.doublings) + self.more_time
+    }
+
+    /// The stub for the next attempt. Once its time has grown, it replaces the timeouts of the methods.
+    pub fn patient(&self, stub: RsmStub) -> RsmStub {
+        if self.doublings > 0 { stub.with(CallOptions::new().timeout(self.time())) } else { stub }
+    }
+
+    fn note_slow(&mut self, endpoint: &Arc<Endpoint>) {
+        if std::mem::replace(&mut self.slow, Arc::downgrade(endpoint)).ptr_eq(&self.slow) {
+            self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
+        }
     }
 
     /// Another node is said to be the right one. Nodes may point at each other, so only one hint for each node is
@@ -178,7 +201,7 @@ impl Router {
         call: Pin<&mut impl Future<Output = Result<T, ReplyErr>>>,
     ) -> Result<T, ReplyErr> {
         let began = Instant::now();
-        let soon = began + TRY_TIME + tries.more_time;
+        let soon = began + tries.time();
         let until = end.map_or(soon, |end| end.min(soon));
         // At the same time as the call: after it, the node may be gone, and with it the only way to learn where the
         // others are.
@@ -203,12 +226,13 @@ impl Router {
                 // A bad network also loses calls to the right node, which shows at once because the connection ends. A
                 // node that has used up all its time may hang.
                 tries.unanswered += 1;
+                let has_run_out = Instant::now() >= soon;
+                if has_run_out {
+                    tries.note_slow(endpoint);
+                }
                 let is_suspect =
                     |(node, since): (NodeId, Instant)| endpoint.id() == Some(node) && since.elapsed() < SUSPECT_TIME;
-                if tries.given_up.is_some_and(is_suspect)
-                    || tries.unanswered >= TRIES_PER_NODE
-                    || Instant::now() >= soon
-                {
+                if tries.given_up.is_some_and(is_suspect) || tries.unanswered >= TRIES_PER_NODE || has_run_out {
                     tries.unanswered = 0;
                     tries.given_up = tries.given_up.or(endpoint.id().map(|node| (node, Instant::now())));
                     self.discovery.move_on(endpoint);

@@ -155,7 +155,7 @@ impl ClusterTransport {
         loop {
             self.router.settle(call.deadline).await?;
             let turn = self.turn(!tries.is_first(), call.deadline).await;
-            let (endpoint, route) = self.route(call, options);
+            let (endpoint, route) = self.route(call, options, &tries);
             let batcher = may_batch(options, &tries).then_some(&endpoint.queries);
             let asked = pin!(async {
                 match route {
@@ -201,7 +201,7 @@ impl ClusterTransport {
             }
             // A call without a ticket may have to wait for older ones, and must not keep their turn from them.
             let turn = self.turn(ticketed.is_some(), call.deadline).await;
-            let (endpoint, route) = self.route(call, options);
+            let (endpoint, route) = self.route(call, options, &tries);
             let replied = match route {
                 Route::Leader(stub) => {
                     let attempt = Attempt { stub, batcher: may_batch(options, &tries).then_some(&endpoint.commands) };
@@ -272,13 +272,14 @@ impl ClusterTransport {
     }
 
     /// The endpoint to call, and how.
-    fn route(&self, call: &Call, options: Option<&CallOptions>) -> (Arc<Endpoint>, Route) {
+    fn route(&self, call: &Call, options: Option<&CallOptions>, tries: &Tries) -> (Arc<Endpoint>, Route) {
         let (endpoint, route) = self.router.route();
         // Without a descriptor, only the nodes know whether this is a command.
         let route = if call.descriptor.is_some() { route } else { Route::Forwarded(endpoint.client.clone()) };
         let route = match (options, route) {
+            (None, Route::Leader(stub)) => Route::Leader(tries.patient(stub)),
+            (Some(options), Route::Leader(stub)) => Route::Leader(tries.patient(stub.with(options.clone()))),
             (None, route) => route,
-            (Some(options), Route::Leader(stub)) => Route::Leader(stub.with(options.clone())),
             (Some(options), Route::Forwarded(client)) => Route::Forwarded(client.with(options.clone())),
         };
         (endpoint, route)

@@ -2,9 +2,13 @@
 //! default.
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
+use traitwire::KvClient;
+use traitwire_kv::kv_raft::client::ClusterKvClient;
+
 use crate::common::machines::Machines;
 use crate::common::shaper::{Link, LinkConfig};
-use crate::common::wait::until;
+use crate::common::wait::{soon, until};
 
 /// How long it may take until there is a leader.
 const LEADER_TIME: Duration = Duration::from_secs(10);
@@ -76,6 +80,17 @@ async fn a_large_put_over_slow_links_deposes_nobody() {
     })
     .await;
     assert_eq!(known_leader(&machines).await, leader);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_value_reaches_its_reader_over_a_slow_link() {
+    let (machines, _links) = start(link(0, 0), &[1, 2, 3], &[]).await;
+    // It takes 1.6 s, which is more than a first attempt has.
+    let large = "x".repeat(400_000);
+    assert_eq!(soon(machines.client([1, 2, 3]).put("large", &large, 0)).await, Ok(()));
+    let links = join_all([1, 2, 3].map(async |id| Link::start(&machines.url(id), link(5, 2_000_000)).await)).await;
+    let far = ClusterKvClient::new(links.iter().map(|link| link.url().to_owned()), 1);
+    assert_eq!(soon(far.get("large")).await, Ok((large, 1)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

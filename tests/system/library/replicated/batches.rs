@@ -180,6 +180,27 @@ async fn large_replies_are_fetched_alone_and_batches_return_later() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reply_that_takes_longer_than_a_first_attempt_arrives() {
+    /// Carries 1,000 bytes of replies a second.
+    struct Slow(Arc<Link>);
+
+    #[traitwire::async_trait]
+    impl Transport for Slow {
+        async fn send(&self, call: Call) -> RpcResult<Bytes> {
+            let reply = self.0.send(call).await?;
+            sleep(Duration::from_millis(reply.len() as u64)).await;
+            Ok(reply)
+        }
+    }
+
+    let node = RpcClient::with_transport(Arc::new(Slow(start(Fault::None).await.1))).build();
+    let tally = TallyStub::new(ClusterTransport::with_clients([node]).into_client());
+    let tally = tally.with(CallOptions::new().timeout(Duration::from_secs(100)));
+    assert_eq!(tally.add("", 20_000).await.map(|(count, text)| (count, text.len())), Ok((2, 20_000)));
+    assert_eq!(tally.read(20_000).await.map(|(count, text)| (count, text.len())), Ok((2, 20_000)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failure_is_the_same_as_alone_and_spares_its_neighbours() {
     let (tally, _) = start(Fault::None).await;
     let add = |caller| tally.add(if caller == 13 { "invalid" } else { "" }, 0);
