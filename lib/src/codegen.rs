@@ -24,10 +24,11 @@ pub use bounds::{
     ask_typed, error_response, error_schema, reply_schema, state_schema, unanswered,
 };
 pub use in_place::{InPlace, Text, Unwritten, check, query, query_typed, run, run_typed};
+pub use respond::encode_message;
 pub use status::{HasCodes, HasStatus, HasText, NoCodes, NoStatus, NoText, Probe, Shown, Status};
 pub use streams::{
-    Position, Streams, answer_with_stream, answer_with_stream_typed, ask_for_stream, ask_for_stream_typed, position_of,
-    set_position,
+    Position, Streams, answer_with_items, answer_with_stream, answer_with_stream_typed, ask_for_stream,
+    ask_for_stream_typed, last_position, position_of, set_position,
 };
 
 /// Emits its content if this crate has the feature `testing`.

@@ -129,3 +129,41 @@ pub mod health {
 
     seeded_bugs!(HealthBug);
 }
+
+/// Bugs of timers, events and callers.
+pub mod effects {
+    /// A bug in what a node does with the effects of commands, or with their callers.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    #[non_exhaustive]
+    pub enum EffectBug {
+        /// A timer stays set after it has run.
+        TimerRunsTwice,
+        /// An entry that only notes the time runs the first timer.
+        TimerRunsEarly,
+        /// Only the first leader runs timers.
+        TimerNeverRuns,
+        /// A snapshot does not hold the timers.
+        SnapshotForgetsTimers,
+        /// A node that restores a snapshot forgets the events, and does not admit it.
+        EventsAreLost,
+        /// A stream continues with the item that was sent last.
+        EventIsRepeated,
+        /// A node believes any client that names a caller.
+        CallerIsForged,
+    }
+
+    impl EffectBug {
+        /// All of them.
+        pub const ALL: &[Self] = &[
+            Self::TimerRunsTwice,
+            Self::TimerRunsEarly,
+            Self::TimerNeverRuns,
+            Self::SnapshotForgetsTimers,
+            Self::EventsAreLost,
+            Self::EventIsRepeated,
+            Self::CallerIsForged,
+        ];
+    }
+
+    seeded_bugs!(EffectBug);
+}

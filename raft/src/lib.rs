@@ -100,6 +100,7 @@ pub mod storage;
 pub mod url;
 
 pub use access::caller::{Caller, RequireCaller, WatchPermit};
+pub use access::caller_name::CALLER_BYTES_MAX;
 pub use driver::Status;
 pub use error::{ChangeError, FatalError, RaftError};
 pub use handle::snapshot_reader::{SnapshotReader, Superseded};

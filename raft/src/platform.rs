@@ -28,6 +28,7 @@ pub trait Simulator {
 #[cfg(feature = "bugs")]
 thread_local! {
     static SIMULATOR: RefCell<Option<Arc<dyn Simulator>>> = const { RefCell::new(None) };
+    static DATE: RefCell<Option<Box<dyn Fn() -> SystemTime>>> = const { RefCell::new(None) };
 }
 
 /// Puts a simulator in the place of this thread's machine, or removes it.
@@ -73,4 +74,19 @@ pub(crate) fn client(from: NodeId, url: &str) -> RpcClientBuilder {
 
 pub(crate) fn now() -> SystemTime {
     simulator().map_or_else(SystemTime::now, |simulator| simulator.now())
+}
+
+/// Replaces the system time that the leaders of this thread write into their entries.
+#[cfg(feature = "bugs")]
+pub fn simulate_date(date: impl Fn() -> SystemTime + 'static) {
+    DATE.set(Some(Box::new(date)));
+}
+
+/// The system time for entries.
+pub(crate) fn date() -> SystemTime {
+    #[cfg(feature = "bugs")]
+    if let Some(date) = DATE.with_borrow(|date| date.as_ref().map(|date| date())) {
+        return date;
+    }
+    SystemTime::now()
 }

@@ -20,12 +20,14 @@
 
 mod apply;
 mod budget;
+mod calendar;
 mod calls;
 mod clock;
 mod config;
 mod context;
 mod decision;
 pub(crate) mod digest;
+pub(crate) mod effects;
 mod entry;
 mod error;
 mod join;
@@ -81,6 +83,9 @@ pub(crate) use calls::limits::{deadline, deadline_within};
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use context::ApplyContext;
 pub use digest::Digest;
+#[doc(hidden)]
+pub use effects::Effect;
+pub use effects::{EVENT_BYTES_MAX, TIMERS_MAX};
 pub use error::OpenError;
 pub use program::program_versions;
 pub use state_machine::{InvalidInput, RawStateMachine, Snapshot, StateMachine};
@@ -204,6 +209,13 @@ impl<M: RawStateMachine> RsmHandle<M> {
         leads.then(|| Duration::from_millis(self.clock.stamp(term)))
     }
 
+    /// How long it is until the first timer, by the time of the last entry or by the clock of a leader.
+    pub(crate) fn next_timer_in(&self) -> Option<Duration> {
+        let now = self.log_time().unwrap_or(Duration::from_millis(self.clock.applied_ms()));
+        let due_ms = *self.effects().next_due_ms().borrow();
+        due_ms.map(|due_ms| Duration::from_millis(due_ms).saturating_sub(now))
+    }
+
     /// The Raft node.
     pub fn raft(&self) -> &Arc<RaftHandle> {
         &self.raft
@@ -238,6 +250,11 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// The number of commands that wait here for their replies.
     pub fn waiting(&self) -> usize {
         self.waiters.len()
+    }
+
+    /// The timers and the events of the state.
+    pub(crate) fn effects(&self) -> &effects::Effects {
+        &self.progress.effects
     }
 
     /// Hands the leadership over, if this node has it.

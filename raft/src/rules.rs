@@ -1,5 +1,6 @@
 //! Rules that state machines and their clients follow. Each holds unless a test has seeded the bug that breaks it.
 
+use crate::bugs::effects::{self, EffectBug};
 use crate::bugs::health::{self, HealthBug};
 use crate::bugs::versions::{self, VersionBug};
 use crate::bugs::{RsmBug, has};
@@ -97,4 +98,39 @@ pub(crate) fn tells_damage_from_torn_writes() -> bool {
 /// Whether a running node replaces the damaged files that it finds. Its next start would need the others.
 pub(crate) fn repairs_damage() -> bool {
     !health::has(HealthBug::DamageStays)
+}
+
+/// Whether a timer is removed when it runs.
+pub(crate) fn runs_each_timer_once() -> bool {
+    !effects::has(EffectBug::TimerRunsTwice)
+}
+
+/// Whether an entry runs a timer only if that is due. The one for which it was written may have been cancelled.
+pub(crate) fn runs_only_due_timers() -> bool {
+    !effects::has(EffectBug::TimerRunsEarly)
+}
+
+/// Whether the leader of a term runs the timers, whoever led when they were set.
+pub(crate) fn leaders_run_timers(term: u64) -> bool {
+    !effects::has(EffectBug::TimerNeverRuns) || term <= 1
+}
+
+/// Whether a snapshot includes the timers. The entries that have set them are gone with it.
+pub(crate) fn snapshots_include_timers() -> bool {
+    !effects::has(EffectBug::SnapshotForgetsTimers)
+}
+
+/// Whether a node takes the events from a snapshot. Subscribers of other nodes may continue here.
+pub(crate) fn snapshots_include_events() -> bool {
+    !effects::has(EffectBug::EventsAreLost)
+}
+
+/// Whether a stream continues after the revision that its subscriber names.
+pub(crate) fn resumes_after_the_position() -> bool {
+    !effects::has(EffectBug::EventIsRepeated)
+}
+
+/// Whether the header with the name of a caller counts only if a node has sent it.
+pub(crate) fn only_nodes_name_callers() -> bool {
+    !effects::has(EffectBug::CallerIsForged)
 }

@@ -13,7 +13,7 @@ use schemars::generate::SchemaSettings;
 use schemars::transform::Transform;
 use schemars::{Schema, SchemaGenerator};
 
-use crate::{SchemaOf, ServiceDescriptor};
+use crate::{MethodDescriptor, SchemaOf, ServiceDescriptor};
 
 /// What a service declares beyond the fields of its [`ServiceDescriptor`]. [`ServiceDescriptor::extensions`] returns
 /// it.
@@ -22,6 +22,7 @@ pub struct ServiceExtensions {
     version: u32,
     oldest: u32,
     state: Option<SchemaOf>,
+    timers: &'static [&'static MethodDescriptor],
 }
 
 impl ServiceDescriptor {
@@ -59,6 +60,18 @@ impl ServiceExtensions {
         self.state
     }
 
+    /// The methods with `#[rpc(timer)]`. The descriptor does not list them, since no client can call them.
+    pub fn timers(&self) -> &'static [&'static MethodDescriptor] {
+        self.timers
+    }
+
+    /// For generated code: sets the timers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_timers(self, timers: &'static [&'static MethodDescriptor]) -> Self {
+        Self { timers, ..self }
+    }
+
     /// For generated code: sets the versions.
     #[doc(hidden)]
     #[must_use]
@@ -85,7 +98,7 @@ impl ServiceExtensions {
 
 impl Default for ServiceExtensions {
     fn default() -> Self {
-        Self { version: 1, oldest: 1, state: None }
+        Self { version: 1, oldest: 1, state: None, timers: &[] }
     }
 }
 

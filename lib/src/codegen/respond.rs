@@ -79,7 +79,12 @@ where
     encode::typed(reply).map_err(|error| unencodable(method, "reply", &error))
 }
 
-/// The same, with an empty buffer for the text.
+/// Encodes a message that a command of a replicated service has made: an event, or the arguments of a timer.
+pub fn encode_message<T: DeserializeOwned + Serialize>(method: &MethodDescriptor, message: &T) -> RpcResult<String> {
+    encode::typed(message).map_err(|error| unencodable(method, "message", &error))
+}
+
+/// The same as [`encode_reply`], with an empty buffer for the text.
 pub(super) fn encode_reply_into<R>(method: &'static MethodDescriptor, reply: &R, buffer: String) -> RpcResult<String>
 where
     R: DeserializeOwned + Serialize,

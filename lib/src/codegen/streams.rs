@@ -4,6 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use futures_util::Stream;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,7 +18,7 @@ use crate::call::{CallContext, LAST_EVENT_ID};
 use crate::error::{RpcError, RpcResult};
 use crate::handler::panic_error;
 use crate::rpc::RpcClient;
-use crate::stream::{Items, RpcStream, StreamItem};
+use crate::stream::{RpcStream, StreamItem};
 
 /// A method whose reply is a stream of [`Method::Reply`]s.
 pub trait Streams<const INDEX: usize>: Method<INDEX> {
@@ -76,6 +77,25 @@ pub async fn answer_with_stream_typed<'a, M: Streams<INDEX>, const INDEX: usize>
     Ok(send::<M, INDEX>(method, items, context))
 }
 
+/// The id of the last item that a browser has received, if it connects again.
+///
+/// # Errors
+/// If the call does not want a stream.
+pub fn last_position(method: &MethodDescriptor) -> RpcResult<Option<String>> {
+    let context = stream_context(method)?;
+    Ok(context.headers.get(&LAST_EVENT_ID).map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned()))
+}
+
+/// Answers a call with items that are JSON already, each after its position.
+pub fn answer_with_items(
+    method: &'static MethodDescriptor,
+    items: RpcStream<(Option<u64>, Bytes)>,
+) -> RpcResult<Bytes> {
+    let encode = |(id, json): (Option<u64>, _)| Ok(StreamItem { id: id.map(|id| id.to_string()), json: Some(json) });
+    leave(method, items, encode, stream_context(method)?);
+    Ok(Bytes::new())
+}
+
 /// The context of a call that wants a stream.
 fn stream_context(method: &MethodDescriptor) -> RpcResult<CallContext> {
     CallContext::current().filter(|context| context.stream.is_some()).ok_or_else(|| {
@@ -105,39 +125,44 @@ fn stream_arguments<M: Streams<INDEX>, const INDEX: usize>(
 fn send<M: Streams<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     items: RpcStream<M::Reply>,
-    mut context: CallContext,
+    context: CallContext,
 ) -> String {
-    if let Some(slot) = context.stream.take() {
-        // The deadline was for the call, which has ended.
-        context.deadline = None;
-        slot.put(encode(method, items, M::position().map(|position| position.of), context));
-    }
+    let position = M::position().map(|position| position.of);
+    let encode = move |item: M::Reply| {
+        let id = position.and_then(|position| position(&item));
+        Ok(StreamItem { id, json: Some(encode_reply(method, &item)?.into()) })
+    };
+    leave(method, items, encode, context);
     String::new()
 }
 
-fn encode<T: DeserializeOwned + Serialize + Send + 'static>(
+fn leave<T: Send + 'static>(
     method: &'static MethodDescriptor,
     items: RpcStream<T>,
-    position: Option<fn(&T) -> Option<String>>,
-    context: CallContext,
-) -> Items {
-    Box::pin(Encoded { method, items: Some(items), position, context })
+    encode: impl Fn(T) -> RpcResult<StreamItem> + Send + Unpin + 'static,
+    mut context: CallContext,
+) {
+    if let Some(slot) = context.stream.take() {
+        // The deadline was for the call, which has ended.
+        context.deadline = None;
+        slot.put(Box::pin(Encoded { method, items: Some(items), encode, context }));
+    }
 }
 
 /// The items of a handler as JSON. The handler's code sees its context, and a panic becomes an error.
-struct Encoded<T> {
+struct Encoded<T, E> {
     method: &'static MethodDescriptor,
     /// `None` after the end.
     items: Option<RpcStream<T>>,
-    position: Option<fn(&T) -> Option<String>>,
+    encode: E,
     context: CallContext,
 }
 
-impl<T: DeserializeOwned + Serialize> Stream for Encoded<T> {
+impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
     type Item = RpcResult<StreamItem>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<RpcResult<StreamItem>>> {
-        let Self { method, items, position, context: call } = &mut *self;
+        let Self { method, items, encode, context: call } = &mut *self;
         let Some(stream) = items else { return Poll::Ready(None) };
         let polled = std::panic::catch_unwind(AssertUnwindSafe(|| {
             call.clone().sync_scope(|| stream.as_mut().poll_next(context))
@@ -147,11 +172,7 @@ impl<T: DeserializeOwned + Serialize> Stream for Encoded<T> {
             Ok(Poll::Ready(item)) => item,
             Err(panic) => Some(Err(panic_error("the handler", &panic))),
         };
-        let encoded = item.map(|item| {
-            let item = item?;
-            let id = position.and_then(|position| position(&item));
-            Ok(StreamItem { id, json: Some(encode_reply(method, &item)?.into()) })
-        });
+        let encoded = item.map(|item| encode(item?));
         if !matches!(encoded, Some(Ok(_))) {
             *items = None;
         }

@@ -55,7 +55,7 @@ impl Caller {
     }
 
     /// The caller whom a layer has recognized, or else the owner of the certificate.
-    fn from_extensions<'a>(extensions: &'a Extensions, cluster: &str) -> Option<Cow<'a, Self>> {
+    pub(super) fn from_extensions<'a>(extensions: &'a Extensions, cluster: &str) -> Option<Cow<'a, Self>> {
         if let Some(caller) = extensions.get::<Self>() {
             return Some(Cow::Borrowed(caller));
         }

@@ -12,6 +12,7 @@ use traitwire::{Call, CallOptions, RpcError};
 
 use super::currency::Currency;
 use super::others::Others;
+use crate::access::caller_name;
 use crate::rsm::{RawStateMachine, RsmHandle, StateMachine, deadline, undecodable};
 use crate::rules;
 use crate::services::raft::Index;
@@ -132,7 +133,9 @@ impl<M: RawStateMachine> LeaderClient<M> {
             leader if raft.problems().misplaced(leader).is_some() => None,
             Some(leader) => {
                 let stub = self.others.rsm(leader)?;
-                let options = raft.profile().http.is_none().then(headers_for_layers).flatten();
+                let has_certificates = raft.profile().http.is_some();
+                let options =
+                    if has_certificates { caller_name::pass_on(raft.cluster()) } else { headers_for_layers() };
                 Some(Leader::Remote(match options {
                     Some(options) => stub.with(options),
                     None => stub,

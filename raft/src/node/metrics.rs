@@ -38,6 +38,7 @@ pub(super) fn register<M: RawStateMachine>(parts: &Arc<Parts<M>>, registry: &mut
         count(status.last_index.saturating_sub(status.snapshot_index))
     });
     gauge("proposals_pending", "Commands that wait for their replies", |parts| count(parts.rsm.waiting() as u64));
+    gauge("timers_pending", "Timers that have not run yet", |parts| count(parts.rsm.effects().timer_count() as u64));
     gauge("behind_seconds", "For how long the node has lacked entries that its leader had committed", |parts| {
         parts.currency.lag.behind(Instant::now(), parts.rsm.applied_index()).as_secs_f64()
     });

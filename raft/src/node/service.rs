@@ -30,10 +30,13 @@ pub(super) struct StatusPage {
     versions: VersionsReply,
     #[serde(flatten)]
     space: SpaceReply,
+    pending_timers: usize,
+    next_timer_ms: Option<u128>,
 }
 
 pub(super) fn status_page<M: RawStateMachine>(rsm: &RsmHandle<M>) -> StatusPage {
-    StatusPage { status: status(rsm), versions: rsm.versions(), space: rsm.space() }
+    let (pending_timers, next_timer_ms) = (rsm.effects().timer_count(), rsm.next_timer_in().map(|it| it.as_millis()));
+    StatusPage { status: status(rsm), versions: rsm.versions(), space: rsm.space(), pending_timers, next_timer_ms }
 }
 
 /// The status of a node.

@@ -80,9 +80,9 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
         method: &str,
         arguments: &str,
     ) -> RpcResult<RpcResult<String>> {
-        match A::method(method) {
-            Some(_) => A::run(one, cx, method, arguments),
-            None => B::run(other, cx, method, arguments),
+        match A::method(method).is_some() || A::is_timer(method) {
+            true => A::run(one, cx, method, arguments),
+            false => B::run(other, cx, method, arguments),
         }
     }
 
@@ -96,6 +96,10 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
             Some(_) => A::answer(one, cx, method, arguments),
             None => B::answer(other, cx, method, arguments),
         }
+    }
+
+    fn is_timer(method: &str) -> bool {
+        A::is_timer(method) || B::is_timer(method)
     }
 
     fn frees_space(method: &str) -> bool {

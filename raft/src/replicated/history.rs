@@ -16,7 +16,9 @@ use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcResult, Server, ServiceDe
 
 use super::call::{LoggedCall, read_outcome};
 use super::{Machine, Replicated};
+use crate::access::caller_name;
 use crate::rsm::digest::{DIGEST_FORMAT, Sums, difference};
+use crate::rsm::effects::Effects;
 use crate::rsm::program::Program;
 use crate::rsm::version::Versions;
 use crate::rsm::{ApplyContext, Digest, MACHINERY, RawStateMachine, Snapshot};
@@ -41,6 +43,8 @@ enum Line {
     },
     Command {
         call: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        caller: Option<String>,
         reply: String,
         reply_digest: Sums,
         state_digest: Sums,
@@ -56,7 +60,8 @@ enum Line {
 /// `calls` uses the service through a client, beginning with the state that `first` returns. Let it reach each rule of
 /// each command. If `folder` has no history of these commands at the current version, the test fails and says how to
 /// record one: with `TRAITWIRE_TEST_RECORD=1`. Commit the files, and never change them. Those of versions below
-/// `oldest` are passed over. Each command happens one second after the one before.
+/// `oldest` are passed over. Each command happens one second after the one before, and so does each timer
+/// that is due by then.
 ///
 /// ```no_run
 /// # #[traitwire::service(prefix = "counter", replicated)]
@@ -183,11 +188,12 @@ struct Running<R: Replicated> {
     machine: Machine<R>,
     versions: Versions,
     index: u64,
+    effects: Effects,
 }
 
 impl<R: Replicated> Running<R> {
     fn new(state: R::State, versions: Versions) -> Self {
-        Self { machine: Machine::new(state), versions, index: 0 }
+        Self { machine: Machine::new(state), versions, index: 0, effects: Effects::default() }
     }
 
     fn context(&self) -> ApplyContext {
@@ -195,11 +201,19 @@ impl<R: Replicated> Running<R> {
     }
 
     /// Returns the reply to a command, and its digest.
-    fn run(&mut self, call: &str) -> Result<(String, Sums), String> {
+    fn run(&mut self, call: &str, caller: Option<&str>) -> Result<(String, Sums), String> {
         self.index += 1;
-        let (cx, mut digest) = (self.context(), None);
+        let (cx, mut digest) = (caller.into_iter().fold(self.context(), ApplyContext::with_caller), None);
         let reply = cx.digesting(&mut digest, || self.machine.apply_raw(&cx, call)).map_err(|error| error.0)?;
+        self.effects.take_from(&cx);
         Ok((reply, digest.unwrap_or_default().sums()))
+    }
+
+    /// Runs a command, and adds its line. Returns its reply.
+    fn record(&mut self, lines: &mut Vec<Line>, call: String, caller: Option<String>) -> RpcResult<String> {
+        let (reply, reply_digest) = self.run(&call, caller.as_deref()).map_err(traitwire::RpcError::internal)?;
+        lines.push(Line::Command { call, caller, reply: reply.clone(), reply_digest, state_digest: self.digest() });
+        Ok(reply)
     }
 
     fn digest(&self) -> Sums {
@@ -223,10 +237,13 @@ fn replay<R: Replicated>(file: &File, first: &dyn Fn() -> R::State) -> Result<Ru
     for line in &file.lines {
         match line {
             Line::Header { .. } => {}
-            Line::Command { call, reply, reply_digest, state_digest } => {
+            Line::Command { call, caller, reply, reply_digest, state_digest } => {
                 let unread = |error| format!("{call} can no longer be run, but logs hold such calls: {error}");
-                let (now, digest) = running.run(call).map_err(unread)?;
-                if differs(&digest, reply_digest).is_some() {
+                let (now, digest) = running.run(call, caller.as_deref()).map_err(unread)?;
+                if let Some(field) = differs(&digest, reply_digest) {
+                    if now == *reply {
+                        return Err(format!("{call} now has another effect in `{field}`: {ADVICE}"));
+                    }
                     return Err(format!("{call} was answered with {reply}, and now with {now}: {ADVICE}"));
                 }
                 if let Some(field) = differs(&running.digest(), state_digest) {
@@ -310,9 +327,13 @@ impl<R: Replicated> Server for Recorder<R> {
             return write(String::new()).map(Bytes::from);
         }
         let call = LoggedCall::write(method.name, &args)?.get().to_owned();
-        let (reply, reply_digest) = running.run(&call).map_err(traitwire::RpcError::internal)?;
-        let outcome = serde_json::value::RawValue::from_string(reply.clone());
-        lines.push(Line::Command { call, reply, reply_digest, state_digest: running.digest() });
+        // The time is fixed first, so that a timer which sets itself again cannot keep this going.
+        let now_ms = (running.index + 1) * 1_000;
+        while let Some(timer) = running.effects.take_due(now_ms) {
+            running.record(lines, timer.call().to_owned(), None)?;
+        }
+        let reply = running.record(lines, call, caller_name::current(""))?;
+        let outcome = serde_json::value::RawValue::from_string(reply);
         read_outcome(outcome.map_err(|error| traitwire::RpcError::internal(error.to_string()))?)
     }
 

@@ -1,15 +1,23 @@
 //! Replicated services in a single process.
 
 use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, SystemTime};
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use traitwire::codegen::{text, to_wire, unknown_method};
 use traitwire::sync::Mutex;
-use traitwire::{Bytes, MethodDescriptor, RpcResult, Server, ServiceDescriptor};
+use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcError, RpcResult, Server, ServiceDescriptor};
 
-use super::Replicated;
-use crate::rsm::ApplyContext;
+use super::call::LoggedCall;
+use super::follow::{Answer, Emits, Emitted, Followed, LiveQueries, follow};
+use super::{Replicated, event_streams};
+use crate::rsm::effects::Effects;
+use crate::rsm::{ApplyContext, TIMERS_MAX};
+
+/// The longest sleep of a stream that waits for the next timer.
+const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 /// Replicated services without a log or a disk, for tests and for programs with a single server. The generated
 /// `CounterServer` is this type for the service `Counter`.
@@ -36,24 +44,46 @@ use crate::rsm::ApplyContext;
 /// assert_eq!(server.peek(|count| count.0), 7);
 /// # }
 /// ```
-pub struct LocalServer<R: Replicated> {
+///
+/// Its timers run when a call, a stream or [`LocalServer::peek`] looks at the state, each with the time at which it was
+/// due. A test lets time pass with [`LocalServer::advance`].
+pub struct LocalServer<R: Replicated>(Arc<Shared<R>>);
+
+struct Shared<R: Replicated> {
     inner: Mutex<Inner<R::State>>,
-    began: Instant,
+    began: (Instant, SystemTime),
+    effects: AssertUnwindSafe<Effects>,
+    live: LiveQueries,
+    /// Callers are recognized by layers alone, since the server belongs to no cluster.
+    cluster: Arc<str>,
 }
 
 struct Inner<S> {
     state: S,
     /// Grows with each command.
     revision: u64,
+    time_ms: u64,
+    advanced: Duration,
+    /// The revision of the last event that a test has taken.
+    taken: u64,
 }
 
 impl<R: Replicated> LocalServer<R> {
     /// Serves `state` from memory. Revisions begin with the time in microseconds, so that they also grow when the
     /// program starts again.
     pub fn local(state: R::State) -> Self {
-        let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let began = (Instant::now(), SystemTime::now());
+        let time = began.1.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let revision = u64::try_from(time.as_micros()).unwrap_or_default();
-        Self { inner: Mutex::new(Inner { state, revision }), began: Instant::now() }
+        let inner = Mutex::new(Inner { state, revision, time_ms: 0, advanced: Duration::ZERO, taken: revision });
+        let effects = AssertUnwindSafe(Effects::default());
+        effects.begin_at(revision);
+        Self(Arc::new(Shared { inner, began, effects, live: LiveQueries::default(), cluster: "".into() }))
+    }
+
+    /// A client of this server, for the stub of its service.
+    pub fn client(&self) -> RpcClient {
+        RpcClient::in_process(Self(self.0.clone()))
     }
 
     /// Looks at the state.
@@ -63,13 +93,123 @@ impl<R: Replicated> LocalServer<R> {
 
     /// The same, with the revision of the last command.
     pub fn peek_at<T>(&self, look: impl FnOnce(u64, &R::State) -> T) -> T {
-        let inner = self.inner.lock();
+        let inner = self.0.now();
         look(inner.revision, &inner.state)
     }
 
-    fn context(&self, revision: u64) -> ApplyContext {
-        let passed = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        ApplyContext::new(revision, Duration::from_millis(passed), fastrand::u64(..))
+    /// Moves the clock forward, and runs the timers that become due.
+    pub fn advance(&self, time: Duration) {
+        self.0.inner.lock().advanced += time;
+        drop(self.0.now());
+    }
+
+    /// The number of timers that have not run yet.
+    pub fn pending_timers(&self) -> usize {
+        let _current = self.0.now();
+        self.0.effects.timer_count()
+    }
+}
+
+impl<R: Emits> LocalServer<R> {
+    /// The events since the last call of this method.
+    ///
+    /// # Panics
+    /// If they have more than [`EVENT_BYTES_MAX`](crate::rsm::EVENT_BYTES_MAX), or cannot be read from their JSON.
+    pub fn take_events(&self) -> Vec<R::Event> {
+        let (mut inner, mut all) = (self.0.now(), Vec::new());
+        let stream = event_streams::<R>().next().unwrap_or_default();
+        loop {
+            let page = self.0.effects.events_after(stream, inner.taken).unwrap_or_else(|error| panic!("{error}"));
+            let Some((last, _)) = page.last() else { return all };
+            inner.taken = *last;
+            let read = |item| serde_json::from_slice::<Emitted<_>>(item).unwrap_or_else(|error| panic!("{error}"));
+            all.extend(page.iter().flat_map(|(_, item)| read(item).events));
+        }
+    }
+}
+
+impl<R: Replicated> Shared<R> {
+    /// The state at the current time, after all timers up to that.
+    fn now(&self) -> MutexGuard<'_, Inner<R::State>> {
+        let mut inner = self.inner.lock();
+        let now_ms = u64::try_from((self.began.0.elapsed() + inner.advanced).as_millis()).unwrap_or(u64::MAX);
+        let mut left = None;
+        while let Some(timer) = self.effects.take_due(now_ms) {
+            // A millisecond has room for the timers that are pending when it begins. So time passes even if a timer
+            // sets itself again without a wait.
+            let time_ms = timer.due_ms.max(inner.time_ms + u64::from(left == Some(0)));
+            left = left.filter(|_| time_ms == inner.time_ms).map(|left| left - 1).or(Some(self.effects.timer_count()));
+            inner.time_ms = time_ms;
+            if let Ok((method, arguments)) = LoggedCall::parts(timer.call()) {
+                let _nobody_waits = self.run(&mut inner, None, method, arguments);
+            }
+        }
+        inner.time_ms = inner.time_ms.max(now_ms);
+        inner
+    }
+
+    fn context(&self, inner: &Inner<R::State>, cluster: Option<&Arc<str>>) -> ApplyContext {
+        let time = Duration::from_millis(inner.time_ms);
+        let cx = ApplyContext::new(inner.revision, time, fastrand::u64(..));
+        cx.with_wall_time(self.began.1 + time).for_current_call(cluster.cloned())
+    }
+
+    fn run(
+        &self,
+        inner: &mut Inner<R::State>,
+        cluster: Option<&Arc<str>>,
+        method: &str,
+        arguments: &str,
+    ) -> RpcResult<String> {
+        inner.revision += 1;
+        let cx = self.context(inner, cluster);
+        let reply = R::run(&mut inner.state, &cx, method, arguments);
+        self.effects.take_from(&cx);
+        self.effects.note_changes(inner.revision);
+        reply?
+    }
+
+    fn answer(&self, method: &str, arguments: &str) -> Answer {
+        let inner = self.now();
+        let cx = self.context(&inner, Some(&self.cluster));
+        let answer = R::answer(&inner.state, &cx, method, arguments);
+        drop(inner);
+        let json = answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from);
+        Answer { json, is_personal: cx.is_personal() }
+    }
+}
+
+#[traitwire::async_trait]
+impl<R: Replicated> Followed for Shared<R> {
+    fn effects(&self) -> &Effects {
+        &self.effects
+    }
+
+    fn live(&self) -> &LiveQueries {
+        &self.live
+    }
+
+    fn revision(&self) -> u64 {
+        self.now().revision
+    }
+
+    async fn catch_up(&self) -> RpcResult<()> {
+        Ok(())
+    }
+
+    fn try_answer(&self, method: &str, arguments: &str) -> Option<Answer> {
+        Some(self.answer(method, arguments))
+    }
+
+    /// Never completes, and runs the timers for as long as a stream waits for that.
+    async fn outdated(&self) -> RpcError {
+        let mut next_due = self.effects.next_due_ms();
+        loop {
+            let now_ms = self.now().time_ms;
+            let due_ms = next_due.borrow_and_update().unwrap_or(u64::MAX);
+            let wait = Duration::from_millis(due_ms.saturating_sub(now_ms).max(1)).min(SLEEP_MAX);
+            let _has_changed = timeout(wait, next_due.changed()).await;
+        }
     }
 }
 
@@ -103,16 +243,18 @@ impl<R: Replicated> Server for LocalServer<R> {
     async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
         let method = R::method(name).ok_or_else(|| unknown_method(&R::services(), name))?;
         let args = super::checked::<R>(method, args)?;
-        let arguments = text(&args)?;
-        let mut inner = self.inner.lock();
-        if method.is_read_only() {
-            let answer = R::answer(&inner.state, &self.context(inner.revision), name, arguments)?;
-            drop(inner);
-            return answer?(String::new()).map(Bytes::from);
+        if method.is_stream() {
+            return Box::pin(follow::<R>(self.0.clone(), method, &args)).await;
         }
-        inner.revision += 1;
-        let cx = self.context(inner.revision);
-        R::run(&mut inner.state, &cx, name, arguments)?.map(Bytes::from)
+        if method.is_read_only() {
+            return self.0.answer(name, text(&args)?).json;
+        }
+        let mut inner = self.0.now();
+        if self.0.effects.is_full() && !R::frees_space(method.name) {
+            let message = format!("{TIMERS_MAX} timers are pending, which is the limit");
+            return Err(RpcError::resource_exhausted(message).not_executed());
+        }
+        self.0.run(&mut inner, Some(&self.0.cluster), name, text(&args)?).map(Bytes::from)
     }
 
     fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {

@@ -111,6 +111,10 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
         R::services().into_iter().map(versions).collect()
     }
 
+    fn emits_events() -> bool {
+        super::event_streams::<R>().next().is_some()
+    }
+
     fn upgrade_service(&mut self, cx: &ApplyContext, service: &str, to: u32) {
         R::upgrade_service(&mut self.state, cx, service, to);
     }
@@ -128,7 +132,7 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
 
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {
-            if !rules::refuses_unknown_commands() && R::method(name).is_none() {
+            if !rules::refuses_unknown_commands() && R::method(name).is_none() && !R::is_timer(name) {
                 return Ok("null".to_owned());
             }
             let result = R::run(&mut self.state, cx, name, arguments).map_err(invalid)?;

@@ -64,6 +64,12 @@
 //! A method returns a value, or a `Result` with an error type of the service, as in any other service. A command that
 //! returns an error has run, and may have changed the state.
 //!
+//! # Effects
+//!
+//! A command can set [timers](Timer) and emit [events](Emitted), callers can follow the answer of a query, and the
+//! leader can [work](Replica::while_leading) outside the cluster. The page "Timers, events and live queries" of the
+//! guide shows them together.
+//!
 //! # What the log holds
 //!
 //! An entry is a call: `{"counter.add":{"name":"visits","by":2}}`. Logs and snapshots outlive versions of a program, so
@@ -84,12 +90,15 @@
 mod both;
 mod call;
 mod consistency;
+mod follow;
 mod history;
 mod layered;
+mod leading;
 mod local;
 mod machine;
 mod replica;
 pub(crate) mod ticket_header;
+mod timer;
 
 use traitwire::codegen::{Unwritten, text, usual_form};
 use traitwire::{Bytes, MethodDescriptor, RpcResult, ServiceDescriptor};
@@ -99,10 +108,15 @@ use crate::rsm::{ApplyContext, Snapshot};
 pub use self::both::Both;
 pub(crate) use self::call::{LoggedCall, bytes_of, read_outcome};
 pub use self::consistency::{CONSISTENCY, Consistency};
+pub use self::follow::{Emits, Emitted, LIVE_QUERIES_MAX};
 pub use self::history::assert_history_holds;
+pub use self::leading::Leading;
 pub use self::local::LocalServer;
 pub use self::machine::Machine;
 pub use self::replica::Replica;
+#[doc(hidden)]
+pub use self::timer::Due;
+pub use self::timer::Timer;
 
 /// The methods of replicated services over their state. `#[traitwire::service(replicated)]` generates the
 /// implementation for one service.
@@ -142,6 +156,13 @@ pub trait Replicated: Send + 'static {
         false
     }
 
+    /// Whether a method with `#[rpc(timer)]` has this name. [`Replicated::run`] knows those, and nothing else does.
+    #[doc(hidden)]
+    fn is_timer(method: &str) -> bool {
+        let _unread = method;
+        false
+    }
+
     /// The name of the method's only parameter, if that is the whole message.
     #[doc(hidden)]
     fn parameter(method: &str) -> Option<&'static str> {
@@ -162,6 +183,12 @@ pub trait Replicated: Send + 'static {
 pub trait ConnectStub {
     /// Calls the cluster of the node at `url`, like `cluster([url])`.
     fn connect(url: impl Into<String>) -> Self;
+}
+
+/// The names of the streams of events.
+fn event_streams<R: Replicated>() -> impl Iterator<Item = &'static str> {
+    let methods = R::services().into_iter().flat_map(|service| service.methods);
+    methods.filter(|method| method.is_stream() && !method.name.ends_with(".live")).map(|method| method.name)
 }
 
 /// Checks the arguments of a call, and returns them in the form that every release reads from a log.

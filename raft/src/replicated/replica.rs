@@ -12,9 +12,11 @@ use traitwire::{
 };
 
 use super::call::{LoggedCall, bytes_of, read_outcome};
+use super::follow::{Answer, Followed, LiveQueries, follow};
 use super::layered::Layered;
 use super::{Consistency, Machine, Replicated, ticket_header};
 use crate::node::{Leader, LeaderClient, Node};
+use crate::rsm::effects::Effects;
 use crate::rsm::{ApplyContext, NodeConfig, OpenError, RsmHandle};
 use crate::services::raft::NodeId;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, SubmitArgs, Ticket};
@@ -26,11 +28,12 @@ use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, SubmitArgs, Ticket};
 pub struct Replica<R: Replicated> {
     node: Node<Machine<R>>,
     beside: Vec<Arc<dyn Server>>,
+    live: LiveQueries,
 }
 
 impl<R: Replicated> Clone for Replica<R> {
     fn clone(&self) -> Self {
-        Self { node: self.node.clone(), beside: self.beside.clone() }
+        Self { node: self.node.clone(), beside: self.beside.clone(), live: self.live.clone() }
     }
 }
 
@@ -55,7 +58,7 @@ impl<R: Replicated> Replica<R> {
     /// # Errors
     /// See [`OpenError`].
     pub fn open_machine(config: &NodeConfig, machine: Machine<R>) -> Result<Self, OpenError> {
-        Ok(Self { node: Node::open(config, machine)?, beside: Vec::new() })
+        Ok(Self::new(Node::open(config, machine)?))
     }
 
     /// Returns a node over a state machine that already runs. It reaches the other nodes through these clients.
@@ -63,7 +66,11 @@ impl<R: Replicated> Replica<R> {
         rsm: Arc<RsmHandle<Machine<R>>>,
         others: impl IntoIterator<Item = (NodeId, RpcClient)>,
     ) -> Self {
-        Self { node: Node::with_clients(rsm, others), beside: Vec::new() }
+        Self::new(Node::with_clients(rsm, others))
+    }
+
+    fn new(node: Node<Machine<R>>) -> Self {
+        Self { node, beside: Vec::new(), live: LiveQueries::default() }
     }
 
     /// Adds an ordinary service, which the node serves beside the replicated ones. It can read the state through
@@ -96,7 +103,7 @@ impl<R: Replicated> Replica<R> {
     /// The services themselves, which any node answers, and those through which the nodes reach each other.
     pub fn services(&self) -> Services {
         let replica_service: ReplicaService<R> =
-            ReplicaService { rsm: self.node.rsm().clone(), leader: self.node.leader() };
+            ReplicaService { rsm: self.node.rsm().clone(), leader: self.node.leader(), live: self.live.clone() };
         let services = self.beside.iter().cloned().fold(Services::new().mount(replica_service), Services::mount);
         self.node.mount_with(services, |rsm| Arc::new(Layered::<R, _>::new(rsm, self.node.rsm().raft().cluster())))
     }
@@ -117,6 +124,37 @@ impl<R: Replicated> Replica<R> {
 struct ReplicaService<R: Replicated> {
     rsm: Arc<RsmHandle<Machine<R>>>,
     leader: LeaderClient<Machine<R>>,
+    live: LiveQueries,
+}
+
+#[traitwire::async_trait]
+impl<R: Replicated> Followed for ReplicaService<R> {
+    fn effects(&self) -> &Effects {
+        self.rsm.effects()
+    }
+
+    fn live(&self) -> &LiveQueries {
+        &self.live
+    }
+
+    fn revision(&self) -> u64 {
+        self.rsm.applied_index()
+    }
+
+    async fn catch_up(&self) -> RpcResult<()> {
+        let failed = |error| RpcError::unavailable(format!("this node cannot confirm that it is current: {error}"));
+        self.leader.catch_up().await.map_err(|error| failed(error).not_executed())
+    }
+
+    fn try_answer(&self, method: &str, arguments: &str) -> Option<Answer> {
+        let (answer, is_personal) =
+            self.rsm.try_peek(|cx, machine| (machine.answer(cx, method, arguments), cx.is_personal()))?;
+        Some(Answer { json: answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from), is_personal })
+    }
+
+    async fn outdated(&self) -> RpcError {
+        self.leader.outdated().await
+    }
 }
 
 impl<R: Replicated> ReplicaService<R> {
@@ -183,6 +221,10 @@ impl<R: Replicated> Server for ReplicaService<R> {
         let method = R::method(name).ok_or_else(|| unknown_method(&R::services(), name))?;
         // An invalid call gets its answer even if there is no leader.
         let args = super::checked::<R>(method, args)?;
+        if method.is_stream() {
+            let state = Self { rsm: self.rsm.clone(), leader: self.leader.clone(), live: self.live.clone() };
+            return Box::pin(follow::<R>(Arc::new(state), method, &args)).await;
+        }
         if !method.is_read_only() {
             let ticket = CallContext::current().map_or(Ok(None), |context| ticket_header::read(&context.headers))?;
             return self.submit(method.name, &LoggedCall::write(method.name, &args)?, ticket).await;

@@ -101,7 +101,9 @@ impl<M: RawStateMachine> Applier<M> {
     pub(super) fn new(raft: Arc<RaftHandle>, start: Start<M>, waiters: Waiters, config: RsmConfig) -> Self {
         let Start { mut replica, initial, answers, failure, holds_version } = start;
         replica.known.history_end = raft.status().last_index;
-        let progress = Arc::new(Progress::new(replica.program.clone()));
+        replica.cluster = Some(raft.cluster().into());
+        let (effects, calendar) = (replica.effects.clone(), replica.calendar.clone());
+        let progress = Arc::new(Progress::new(replica.program.clone(), effects, calendar));
         progress.holds_version.store(holds_version, Ordering::Relaxed);
         progress.set_rebuilding(failure.is_some());
         progress.applied.advance(replica.applied);
@@ -289,6 +291,8 @@ impl<M: RawStateMachine> Applier<M> {
         if replica.is_used {
             self.progress.has_begun.store(true, Ordering::Release);
         }
+        self.progress.set_has_effects(replica.versions.has_effects());
+        replica.effects.note_changes(replica.changes);
         let mut view = self.progress.view.lock();
         view.versions.clone_from(&replica.versions);
         view.marked.clone_from(&replica.ledger.marked);

@@ -1,14 +1,20 @@
-//! What a command may take from outside its arguments.
+//! What a command may take from outside its arguments, and where it records its effects.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::fmt;
-use std::time::Duration;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use serde::Serialize;
-use traitwire::{RpcResult, ServiceDescriptor};
+use serde::de::DeserializeOwned;
+use traitwire::codegen::encode_message;
+use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 
 use super::digest::{Digest, mix};
+use super::effects::Effect;
 use super::version::Versions;
+use crate::access::caller_name;
 use crate::services::raft::Index;
 
 /// What a command may take from outside its arguments. It is the same on every node.
@@ -30,15 +36,20 @@ pub struct ApplyContext {
     version: Cell<u32>,
     /// The versions in the log. Without a log, each service has the version of its program.
     versions: Option<Versions>,
+    date_ms: u64,
+    caller: OnceCell<Option<String>>,
+    /// For a query: the cluster of its caller, who is looked up only if the query asks.
+    cluster: Option<Arc<str>>,
     replies: Replies,
 }
 
-/// The digest of the replies, which a context borrows from its node so that a reply is added with its type. A copy of
-/// the context has none.
+/// The digest of the replies, which a context borrows from its node so that a reply is added with its type, and the
+/// effects. A copy of the context has neither.
 #[derive(Default)]
 struct Replies {
     digest: Cell<Option<Box<Digest>>>,
     is_added: Cell<bool>,
+    effects: Cell<Vec<Effect>>,
 }
 
 impl Clone for Replies {
@@ -57,7 +68,20 @@ impl ApplyContext {
     /// A context for tests. `seed` determines the random numbers.
     pub fn new(revision: u64, time: Duration, seed: u64) -> Self {
         let (random, version) = (Cell::new(seed), Cell::new(1));
-        Self { revision, time, random, version, versions: None, replies: Replies::default() }
+        let (date_ms, caller, replies) = (millis(time), OnceCell::new(), Replies::default());
+        Self { revision, time, random, version, versions: None, date_ms, caller, cluster: None, replies }
+    }
+
+    /// The same context with a [caller](ApplyContext::caller), for a test that calls a method directly.
+    #[must_use]
+    pub fn with_caller(self, name: impl Into<String>) -> Self {
+        Self { caller: Some(name.into()).into(), ..self }
+    }
+
+    /// The same context with a [date](ApplyContext::wall_time), for a test that calls a method directly.
+    #[must_use]
+    pub fn with_wall_time(self, time: SystemTime) -> Self {
+        self.with_date_ms(millis(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()))
     }
 
     /// The same context with another [`ApplyContext::version`] than 1, for a test that calls a method directly.
@@ -87,6 +111,22 @@ impl ApplyContext {
     /// is the time of the last command, or up to 10 s later.
     pub fn time(&self) -> Duration {
         self.time
+    }
+
+    /// The date and time, to within 10 ms of the leader's system time when it received the command. It never goes back,
+    /// but it jumps while there is no leader. Use it for what people read, and [`ApplyContext::time`] for waits. In a
+    /// query, it is that of the last command.
+    ///
+    /// It counts from 1970 with the time of the log until all nodes of the cluster know dates.
+    pub fn wall_time(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_millis(self.date_ms)
+    }
+
+    /// The name of the [client or admin](crate::Caller) that a certificate, a token or a layer has established. No
+    /// client can claim another one. A timer has no caller, and neither has a command before all nodes of the cluster
+    /// know callers.
+    pub fn caller(&self) -> Option<&str> {
+        self.caller.get_or_init(|| caller_name::current(self.cluster.as_deref()?)).as_deref()
     }
 
     /// The next random number of this command (SplitMix64 by Steele, Lea and Flood, 2014). Clients may be able to
@@ -126,6 +166,36 @@ impl ApplyContext {
         result
     }
 
+    /// Runs a method with the typed context of its service, and takes over what that has recorded.
+    pub fn lend<Typed: From<Self> + Deref<Target = Self>, T>(&self, run: impl FnOnce(&Typed) -> T) -> T {
+        let lent = Typed::from(self.clone());
+        let exchange = || {
+            self.replies.digest.swap(&lent.replies.digest);
+            self.replies.effects.swap(&lent.replies.effects);
+        };
+        exchange();
+        let done = run(&lent);
+        exchange();
+        self.random.set(lent.random.get());
+        done
+    }
+
+    /// Adds an event to the stream of a method.
+    ///
+    /// # Panics
+    /// If JSON cannot hold the event. The command has no effect then.
+    pub fn emit_event<T: Serialize + DeserializeOwned>(&self, stream: &MethodDescriptor, event: &T) {
+        let json = encode_message(stream, event).unwrap_or_else(|error| panic!("{error}"));
+        self.record(Effect::Emit { stream: stream.name, json }, stream.name, event);
+    }
+
+    /// The effects so far, for a simulator that checks them.
+    pub fn peek_effects(&self, mut look: impl FnMut(&Effect)) {
+        let effects = self.take_effects();
+        effects.iter().for_each(&mut look);
+        self.replies.effects.set(effects);
+    }
+
     /// The context of a query at another place in the log, with the versions of this one.
     #[must_use]
     pub fn moved_to(&self, revision: u64, time: Duration) -> Self {
@@ -134,6 +204,47 @@ impl ApplyContext {
 }
 
 impl ApplyContext {
+    pub(crate) fn with_date_ms(self, date_ms: u64) -> Self {
+        Self { date_ms, ..self }
+    }
+
+    /// The same context for the call that this task serves, in a cluster with this name.
+    pub(crate) fn for_current_call(self, cluster: Option<Arc<str>>) -> Self {
+        Self { cluster, ..self }
+    }
+
+    /// Whether a query has asked who calls.
+    pub(crate) fn is_personal(&self) -> bool {
+        self.caller.get().is_some()
+    }
+
+    pub(crate) fn time_ms(&self) -> u64 {
+        millis(self.time)
+    }
+
+    pub(crate) fn set_timer(&self, method: &str, key: String, due_ms: u64, call: String) {
+        self.record(Effect::Set { key: key.clone(), due_ms, call }, method, &(key, due_ms));
+    }
+
+    pub(crate) fn cancel_timer(&self, key: String) {
+        self.record(Effect::Cancel { key: key.clone() }, CANCELLED, &key);
+    }
+
+    /// Records an effect, and adds what nodes compare of it to the digest of the replies.
+    fn record(&self, effect: Effect, name: &str, compared: &impl Serialize) {
+        let mut effects = self.take_effects();
+        effects.push(effect);
+        self.replies.effects.set(effects);
+        if let Some(mut digest) = self.replies.digest.take() {
+            digest.add_reply(name, self.revision, compared);
+            self.replies.digest.set(Some(digest));
+        }
+    }
+
+    pub(super) fn take_effects(&self) -> Vec<Effect> {
+        self.replies.effects.take()
+    }
+
     /// The same context with the versions of a log.
     pub(crate) fn in_log(self, versions: Versions) -> Self {
         Self { versions: Some(versions), ..self }
@@ -170,6 +281,13 @@ impl ApplyContext {
         }
     }
 }
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The name in digests of the timers that commands cancel.
+const CANCELLED: &str = "cancel";
 
 /// The name in digests of the commands of a state machine without methods.
 pub(super) const UNNAMED: &str = "command";

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::digest::Sums;
 use crate::services::raft::{Command, Entry, Index, NodeId, Payload, Term};
 
-/// The newest format of entries. One without a number has format 1.
-pub(super) const ENTRY_FORMAT: u32 = 2;
+/// The format of entries that are decisions.
+const FORMAT: u32 = 2;
 
 const BEGINNING: &str = r#"{"format":2,"#;
 
@@ -74,7 +74,7 @@ impl Decision {
     /// The entry of a leader in `term`, whose clock shows `at`.
     pub(super) fn encode(self, term: Term, at: u64) -> Command {
         let raises = matches!(self, Self::Begin(_) | Self::Raise { .. });
-        let envelope = Envelope { format: ENTRY_FORMAT, term, at, decision: self };
+        let envelope = Envelope { format: FORMAT, term, at, decision: self };
         let mut json = serde_json::to_string(&envelope).expect("it has string keys and no other way to fail");
         if raises {
             json.pop();

@@ -1,4 +1,7 @@
-//! The entries of format 1, which callers cause: commands and sessions. Those of format 2 are in `decision.rs`.
+//! The entries that callers and timers cause: commands and sessions.
+//!
+//! They have format 1, without a number, or format 3 if they name a caller, have a date or run a timer. Those of format
+//! 2 are in `decision.rs`.
 
 use std::fmt::{self, Write as _};
 
@@ -6,10 +9,13 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::decision::{Decision, ENTRY_FORMAT};
+use super::decision::Decision;
 use crate::services::raft::{Command, Index, NodeId};
 use crate::services::rsm::Ticket;
 use crate::storage::format::{self, FormatError};
+
+/// The newest format of entries.
+const ENTRY_FORMAT: u32 = 3;
 
 /// One entry.
 #[derive(Debug, Serialize, Deserialize)]
@@ -22,6 +28,11 @@ pub(super) struct Entry<'a> {
     /// The time of the log when the leader received the entry, in milliseconds.
     #[serde(default)]
     pub(super) at: u64,
+    /// See [`Stamp`].
+    #[serde(default)]
+    pub(super) wall: Option<u64>,
+    #[serde(default)]
+    pub(super) by: Option<String>,
     /// The action.
     #[serde(borrow)]
     pub(super) action: Action<'a>,
@@ -40,6 +51,8 @@ pub(super) enum Action<'a> {
         #[serde(borrow)]
         command: &'a RawValue,
     },
+    /// Runs the first timer, if that is due.
+    Timer,
     /// Begins a session.
     OpenSession,
     /// States that every voter understands these commands.
@@ -76,11 +89,45 @@ impl<'a> Entry<'a> {
     }
 }
 
+/// What a leader adds to a command.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Stamp<'a> {
+    /// The time of the log, in milliseconds.
+    pub(super) at: u64,
+    /// The system time in milliseconds since 1970, if the calendar needs a correction.
+    pub(super) wall: Option<u64>,
+    /// The name of the caller.
+    pub(super) by: Option<&'a str>,
+}
+
+impl Stamp<'_> {
+    /// Writes an entry up to its action.
+    fn write(self, id: u64, is_timer: bool, text: &mut String) -> fmt::Result {
+        let Self { at, wall, by } = self;
+        text.write_str(if is_timer || wall.is_some() || by.is_some() { r#"{"format":3,"# } else { "{" })?;
+        write!(text, r#""id":{id},"at":{at},"#)?;
+        if let Some(wall) = wall {
+            write!(text, r#""wall":{wall},"#)?;
+        }
+        if let Some(by) = by {
+            write!(text, r#""by":{},"#, serde_json::to_string(by).map_err(|_| fmt::Error)?)?;
+        }
+        text.write_str(r#""action":"#)
+    }
+}
+
+/// An entry that runs the first timer, if that is due.
+pub(super) fn timer(id: u64, stamp: Stamp<'_>) -> Command {
+    let mut text = String::new();
+    stamp.write(id, true, &mut text).expect("writing to a string cannot fail");
+    Command::from_json(text + r#""timer"}"#).expect("it is JSON")
+}
+
 /// An entry that runs a command, which nearly all entries do.
 #[derive(Debug, PartialEq)]
 pub(super) struct RunEntry<'a> {
     pub(super) id: u64,
-    pub(super) at: u64,
+    pub(super) stamp: Stamp<'a>,
     pub(super) ticket: Option<Ticket>,
     pub(super) command: &'a str,
 }
@@ -102,7 +149,8 @@ impl<'a> RunEntry<'a> {
     }
 
     fn write_head(&self, text: &mut String) -> fmt::Result {
-        write!(text, r#"{{"id":{},"at":{},"action":{{"run":{{"#, self.id, self.at)?;
+        self.stamp.write(self.id, false, text)?;
+        text.write_str(r#"{"run":{"#)?;
         if let Some(Ticket { session, number, answered_below }) = self.ticket {
             write!(text, r#""ticket":{{"session":{session},"number":{number},"answered_below":{answered_below}}},"#)?;
         }
@@ -114,9 +162,15 @@ impl<'a> RunEntry<'a> {
     ///
     /// If other members follow the command, they end up in `command`, which is then not valid JSON.
     pub(super) fn recognize(entry: &'a Command) -> Option<Self> {
-        let mut rest = entry.json();
-        let id = number_after(r#"{"id":"#, &mut rest)?;
+        let mut rest = entry.json().strip_prefix('{')?;
+        rest = rest.strip_prefix(r#""format":3,"#).unwrap_or(rest);
+        let id = number_after(r#""id":"#, &mut rest)?;
         let at = number_after(r#","at":"#, &mut rest)?;
+        let mut stamp = Stamp { at, wall: number_after(r#","wall":"#, &mut rest), by: None };
+        if let Some(named) = rest.strip_prefix(r#","by":""#) {
+            let (name, after) = named.split_once('"').filter(|(name, _)| !name.contains('\\'))?;
+            (stamp.by, rest) = (Some(name), after);
+        }
         rest = rest.strip_prefix(r#","action":{"run":{"#)?;
         let mut ticket = None;
         if let Some(session) = number_after(r#""ticket":{"session":"#, &mut rest) {
@@ -126,7 +180,7 @@ impl<'a> RunEntry<'a> {
             ticket = Some(Ticket { session, number, answered_below });
         }
         let command = rest.strip_prefix(r#""command":"#)?.strip_suffix("}}}")?.trim_ascii();
-        Some(Self { id, at, ticket, command })
+        Some(Self { id, stamp, ticket, command })
     }
 }
 
@@ -145,7 +199,7 @@ fn number_after(prefix: &str, text: &mut &str) -> Option<u64> {
 pub(crate) fn runs_command(entry: &Command) -> bool {
     match Entry::read(entry, true) {
         _ if Decision::is_in(entry) => Decision::read(entry, 0).is_err(),
-        Ok(Some(entry)) => matches!(entry.action, Action::Run { .. }),
+        Ok(Some(entry)) => matches!(entry.action, Action::Run { .. } | Action::Timer),
         Ok(None) | Err(_) => true,
     }
 }
@@ -176,23 +230,31 @@ mod tests {
             (id, at) in any::<(u64, u64)>(),
             ticket in any::<Option<[u64; 3]>>(),
             text in ".{0,12}",
+            (wall, by) in (any::<Option<u64>>(), prop::option::of("[a-zä\"\\\\]{0,4}")),
             inserted in prop::sample::select(vec![" ", "-", "0", ".5", "e1", "99999", r#","x":1"#, r#"},"x":{"#]),
         ) {
             let ticket = ticket.map(|[session, number, answered_below]| Ticket { session, number, answered_below });
             let command = serde_json::value::to_raw_value(&serde_json::json!({ "put": { "key": text } })).unwrap();
             let entry = encode(id, None, at, &Action::Run { ticket, command: &command });
-            let run = || RunEntry { id, at, ticket, command: command.get() };
+            let run = || RunEntry { id, stamp: Stamp { at, ..Stamp::default() }, ticket, command: command.get() };
             prop_assert_eq!(RunEntry::recognize(&entry), Some(run()));
             prop_assert_eq!(RunEntry::encode(&[run(), run()]), [entry.clone(), entry.clone()]);
+            let stamp = Stamp { at, wall, by: by.as_deref() };
+            let entry = RunEntry::encode(&[RunEntry { stamp, ..run() }]).remove(0);
+            let read = Entry::read(&entry, true).unwrap().unwrap();
+            prop_assert_eq!(Stamp { at: read.at, wall: read.wall, by: read.by.as_deref() }, stamp);
+            let is_escaped = by.iter().any(|name| name.contains(['"', '\\']));
+            prop_assert_eq!(RunEntry::recognize(&entry), (!is_escaped).then(|| RunEntry { stamp, ..run() }));
             for (place, _) in entry.json().char_indices() {
                 let mut changed = entry.json().to_owned();
                 changed.insert_str(place, inserted);
                 let Ok(changed) = Command::from_json(changed) else { continue };
                 let is_json = |run: &RunEntry<'_>| serde_json::from_str::<&RawValue>(run.command).is_ok();
                 let Some(run) = RunEntry::recognize(&changed).filter(is_json) else { continue };
-                let Entry { id, at, action, .. } = serde_json::from_str(changed.json()).unwrap();
+                let Entry { id, at, wall, by, action, .. } = serde_json::from_str(changed.json()).unwrap();
                 let Action::Run { ticket, command } = action else { panic!("{changed:?} runs no command") };
-                prop_assert_eq!(run, RunEntry { id, at, ticket, command: command.get() });
+                let stamp = Stamp { at, wall, by: by.as_deref() };
+                prop_assert_eq!(run, RunEntry { id, stamp, ticket, command: command.get() });
             }
         }
     }

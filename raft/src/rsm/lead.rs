@@ -1,10 +1,12 @@
 //! What the state machine of a leader does of its own accord: it gives a new cluster its versions, raises them,
 //! compares the nodes, and decides about commands that have panicked. Each result is a [`Decision`] in the log.
+//! It also lets the timers run.
 
 mod checks;
 mod poll;
 mod successor;
 mod tally;
+mod timers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,7 +67,7 @@ impl Lead {
         while self.begin().await.is_err() || !self.progress.seen.reach(self.raft.status().last_index).await {
             sleep(RETRY_PAUSE).await;
         }
-        tokio::join!(self.check_nodes(term), self.raise_versions(term));
+        tokio::join!(self.check_nodes(term), self.raise_versions(term), self.run_timers(term));
     }
 
     /// Makes sure that the log has the versions of a new cluster. Commands must wait for that.

@@ -10,6 +10,8 @@ use traitwire::sync::Mutex;
 
 use self::applied::Applied;
 use super::budget::{Budget, Measured};
+use super::calendar::Calendar;
+use super::effects::Effects;
 use super::program::Program;
 use super::version::Versions;
 use crate::services::raft::{Index, MarkDigests, NodeReport};
@@ -17,6 +19,10 @@ use crate::services::rsm::{StateCheck, VersionsReply};
 
 pub(super) struct Progress {
     pub(super) program: Program,
+    pub(super) effects: Effects,
+    pub(super) calendar: Calendar,
+    /// See [`Versions::has_effects`].
+    has_effects: AtomicBool,
     pub(super) applied: Applied,
     /// The last entry whose decision is known. It is ahead of `applied` while a command that has panicked waits for
     /// one.
@@ -59,9 +65,12 @@ pub(super) struct View {
 }
 
 impl Progress {
-    pub(super) fn new(program: Program) -> Self {
+    pub(super) fn new(program: Program, effects: Effects, calendar: Calendar) -> Self {
         Self {
             program,
+            effects,
+            calendar,
+            has_effects: AtomicBool::new(false),
             applied: Applied::default(),
             seen: Applied::default(),
             is_rebuilding: AtomicBool::new(false),
@@ -87,6 +96,14 @@ impl Progress {
 
     pub(super) fn view(&self) -> View {
         self.view.lock().clone()
+    }
+
+    pub(super) fn has_effects(&self) -> bool {
+        self.has_effects.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_has_effects(&self, has_effects: bool) {
+        self.has_effects.store(has_effects, Ordering::Release);
     }
 
     pub(super) fn is_rebuilding(&self) -> bool {

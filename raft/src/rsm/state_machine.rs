@@ -193,6 +193,15 @@ pub trait RawStateMachine: Snapshot {
         Vec::new()
     }
 
+    /// Whether commands emit events, which snapshots then hold.
+    #[doc(hidden)]
+    fn emits_events() -> bool
+    where
+        Self: Sized,
+    {
+        false
+    }
+
     /// Runs once on every node, at the entry that raises the version of a service to `to`.
     fn upgrade_service(&mut self, cx: &ApplyContext, service: &str, to: u32) {
         let _unread = (cx, service, to);

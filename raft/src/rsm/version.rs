@@ -49,4 +49,9 @@ impl Versions {
     pub(crate) fn has_checks(&self) -> bool {
         self.get(MACHINERY) >= 2
     }
+
+    /// Whether entries may have callers and dates or run timers, and snapshots may hold events.
+    pub(crate) fn has_effects(&self) -> bool {
+        self.get(MACHINERY) >= 3
+    }
 }

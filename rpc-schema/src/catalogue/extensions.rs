@@ -1,5 +1,5 @@
-//! The extensions of services as data, for contracts and the fingerprint: versions, the schema of the state, and the
-//! codes of errors.
+//! The extensions of services as data, for contracts and the fingerprint: versions, the schemas of the state and of
+//! the timers, and the codes of errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +24,9 @@ pub(crate) struct RecordedExtensions {
     pub(crate) codes: BTreeMap<String, BTreeMap<String, String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) state: Option<State>,
+    /// The arguments of the timers, by wire names and aliases. Snapshots hold them, as they do the state.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) timers: BTreeMap<String, State>,
 }
 
 /// The shape of a replicated state.
@@ -47,7 +50,7 @@ pub(crate) struct StateSchema {
 
 impl Default for RecordedExtensions {
     fn default() -> Self {
-        Self { version: 1, oldest: 1, codes: BTreeMap::new(), state: None }
+        Self { version: 1, oldest: 1, codes: BTreeMap::new(), state: None, timers: BTreeMap::new() }
     }
 }
 
@@ -94,12 +97,17 @@ impl Catalogue {
 
     fn record(&self, service: &ServiceDescriptor) -> Option<RecordedExtensions> {
         let extensions = service.extensions();
-        if extensions.version() == 1 && extensions.state().is_none() {
+        if extensions.version() == 1 && extensions.state().is_none() && extensions.timers().is_empty() {
             return None;
         }
         let commands = service.methods.iter().filter(|method| !method.is_read_only());
         let codes = commands.map(|method| (method.name.to_owned(), self.codes_by_variant(method)));
+        let timers = extensions.timers().iter().flat_map(|timer| {
+            let names = timer.aliases.iter().chain([&timer.name]);
+            names.map(|name| ((*name).to_owned(), State::new(timer.arguments)))
+        });
         Some(RecordedExtensions {
+            timers: timers.collect(),
             version: extensions.version(),
             oldest: extensions.oldest(),
             codes: codes.filter(|(_, codes)| !codes.is_empty()).collect(),

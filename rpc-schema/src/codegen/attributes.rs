@@ -21,7 +21,7 @@ use super::diagnostics::Diagnostics;
 use crate::nearest;
 
 pub(super) use error::ErrorAttributes;
-pub(super) use method::{MethodAttributes, conditional, is_rpc, reject_conditional, upgrade_options};
+pub(super) use method::{MethodAttributes, conditional, has_option, is_rpc, reject_conditional, upgrade_options};
 pub(super) use parameter::ParameterAttributes;
 pub(super) use service::ServiceAttributes;
 
@@ -35,6 +35,7 @@ const SERVICE_OPTIONS: &[&str] = &[
     "version",
     "oldest",
     "state",
+    "events",
     "crate",
     "reserved",
     "unknown_fields",
@@ -56,6 +57,8 @@ const METHOD_OPTIONS: &[&str] = &[
     "heartbeat",
     "upgrade",
     "frees_space",
+    "timer",
+    "live",
 ];
 
 /// The options of `#[rpc(..)]` on an error type and its variants.
@@ -75,6 +78,7 @@ fn usage(option: &str) -> &'static str {
         "version" => "`version = 2`",
         "oldest" => "`oldest = 2`",
         "state" => "`state = Counters`, with the type of the state",
+        "events" => "`events = JobEvent`, with the type of the events",
         "aliases" => "`aliases(\"old_name\")`",
         "timeout" => "`timeout = \"2s\"`",
         "retry" => "`retry = 3`",
@@ -120,7 +124,7 @@ impl Setting {
             (Form::List, values.into_iter().collect())
         } else if input.peek(Token![=]) {
             input.parse::<Token![=]>()?;
-            let value = if name == "state" { type_or_expression(input)? } else { input.parse()? };
+            let value = if name == "state" || name == "events" { type_or_expression(input)? } else { input.parse()? };
             match value {
                 Expr::Array(array) => (Form::List, array.elems.into_iter().collect()),
                 value => (Form::Value, vec![value]),

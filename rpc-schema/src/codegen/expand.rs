@@ -6,6 +6,7 @@
 mod arguments;
 mod contract;
 mod descriptor;
+mod effects;
 mod methods;
 mod mock;
 mod replicated;

@@ -45,6 +45,9 @@ fn canonical(service: &Service, extensions: &Extensions) -> String {
     if let Some(upgrade) = &extensions.upgrade {
         fact("upgrade", &upgrade.item.sig.ident);
     }
+    for timer in &extensions.timers {
+        fact("timer", timer);
+    }
     fact("reserved", &joined(&service.reserved));
     for method in &service.methods {
         method_facts(method, &mut fact);

@@ -35,7 +35,7 @@ pub struct Service {
     pub is_replicated: bool,
     /// Wire names that must not be used again.
     pub reserved: Vec<WireName>,
-    /// The methods without errors, in the order of the trait.
+    /// The methods without errors, in the order of the trait. The streams of a replicated service follow them.
     pub methods: Vec<Method>,
     /// The methods with errors. They stay in the trait as they are written, and the stub and the mock implement them
     /// without a real body, so that the compiler reports no second error.
@@ -53,6 +53,15 @@ pub(crate) struct Extensions {
     pub(crate) oldest: u32,
     /// The type of the replicated state.
     pub(crate) state: Option<Type>,
+    /// The type of the events.
+    pub(crate) events: Option<Type>,
+    /// The name of the typed context, `KvContext`. Only a service with events or timers has one, so that other programs
+    /// can go on using the name.
+    pub(crate) context: Option<Ident>,
+    /// Whether any method has the option `timer`, even one with an error.
+    pub(crate) has_timers: bool,
+    /// The wire names of the methods that only timers call.
+    pub(crate) timers: Vec<String>,
     /// The method that runs when the version rises.
     pub(crate) upgrade: Option<Upgrade>,
     /// The wire names of the commands that stay allowed when space is short.
@@ -72,7 +81,11 @@ pub(crate) struct Screen {
 impl Extensions {
     /// Whether the descriptor has anything to say beyond its fields.
     pub(crate) fn extend_the_descriptor(&self) -> bool {
-        self.version > 1 || self.state.is_some()
+        self.version > 1 || self.state.is_some() || !self.timers.is_empty()
+    }
+
+    pub(crate) fn is_timer(&self, method: &Method) -> bool {
+        self.timers.contains(&method.wire_name.text)
     }
 }
 
@@ -86,7 +99,7 @@ pub(crate) struct Upgrade {
 }
 
 /// One method.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Method {
     /// The position among all methods of the trait, by which the generated code identifies the types of the method.
     pub index: Literal,
@@ -129,7 +142,7 @@ pub struct Method {
 }
 
 /// A reply that is a stream.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Stream {
     /// How a client continues after a broken connection.
     pub resume: Option<ResumeFields>,
@@ -147,7 +160,7 @@ pub struct ResumeFields {
 }
 
 /// The parameters after `&self`, and how they become one JSON value.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ParameterList {
     /// The parameters in order.
     pub list: Vec<Parameter>,
@@ -159,7 +172,7 @@ pub struct ParameterList {
 }
 
 /// One parameter.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Parameter {
     /// Its `mut`, which only a default body can have.
     pub mutability: Option<Token![mut]>,
@@ -182,7 +195,7 @@ pub struct Parameter {
 }
 
 /// The value of a parameter that a caller omits.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum ParameterDefault {
     /// The default of its type.
     OfType,

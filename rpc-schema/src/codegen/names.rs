@@ -54,6 +54,11 @@ pub(super) fn arguments(service: &Ident, method: &Ident) -> Ident {
     format_ident!("{}{}Args", service.unraw(), method_name, span = method.span())
 }
 
+/// The name of the typed context: `KvContext`.
+pub(super) fn context(service: &Ident) -> Ident {
+    format_ident!("{}Context", service.unraw(), span = service.span())
+}
+
 /// The name of the method that sets a mock's answer: `on_get`.
 pub(super) fn mock_setter(method: &Ident) -> Ident {
     format_ident!("on_{}", method.unraw(), span = method.span())

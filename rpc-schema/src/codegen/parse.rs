@@ -1,6 +1,7 @@
 //! Tokens -> model: the trait as a whole. Errors are reported, and everything that can be understood still gets into
 //! the model.
 
+mod effects;
 mod method;
 mod output;
 mod parameters;
@@ -11,12 +12,14 @@ use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote};
 use syn::{Attribute, ImplItem, Item, ItemImpl, ItemTrait, Path, TraitItem, TypeParamBound, parse_quote};
 
-use super::attributes::{ServiceAttributes, conditional, is_rpc, text_value};
+use super::attributes::{ServiceAttributes, conditional, has_option, is_rpc, text_value};
 use super::cfg::cfgs;
 use super::diagnostics::Diagnostics;
 use super::model::{Extensions, Names, Service};
-use super::names::is_named;
+use super::names::{self, is_named};
 use super::validate::validate;
+pub(super) use effects::takes_typed_context;
+use method::Owner;
 use upgrade::UpgradeSearch;
 
 /// How the methods of a trait are written.
@@ -88,24 +91,29 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     if style == Style::Async {
         check_supertraits(&mut item, diagnostics);
     }
-    let extensions = match attributes.versions.any().filter(|_| style == Style::Async) {
+    let mut extensions = match attributes.versions.any().filter(|_| style == Style::Async) {
         Some(option) => {
             diagnostics
                 .report(option, format_args!("`{option}` is for replicated services: add `replicated`, or remove it"));
-            attributes.versions.into_extensions(&mut Diagnostics::default())
+            Extensions { events: None, ..attributes.versions.into_extensions(&mut Diagnostics::default()) }
         }
         None => attributes.versions.into_extensions(diagnostics),
     };
+    let is_timer = |member: &TraitItem| matches!(member, TraitItem::Fn(it) if has_option(&it.attrs, "timer"));
+    extensions.has_timers = style == Style::Replicated && item.items.iter().any(is_timer);
+    let context = (extensions.has_timers || extensions.events.is_some()).then(|| names::context(&item.ident));
+    let owner = Owner { name: &item.ident, prefix: &attributes.prefix, style, context: context.as_ref() };
     let mut upgrade = UpgradeSearch::default();
-    let mut methods = Vec::new();
-    let (mut broken, mut freeing) = (Vec::new(), Vec::new());
+    let (mut methods, mut broken, mut live) = (Vec::new(), Vec::new(), Vec::new());
     for (index, member) in item.items.iter_mut().enumerate() {
         if let TraitItem::Fn(member) = member
-            && !upgrade.take(member, style, diagnostics)
+            && !upgrade.take(member, owner, diagnostics)
         {
-            match method::parse(index, member, &item.ident, &attributes.prefix, style, diagnostics) {
-                Some((method, frees_space)) => {
-                    freeing.extend(frees_space.then(|| method.wire_name.text.clone()));
+            match method::parse(index, member, owner, diagnostics) {
+                Some((method, flags)) => {
+                    extensions.freeing.extend(flags.frees_space.then(|| method.wire_name.text.clone()));
+                    extensions.timers.extend(flags.is_timer.then(|| method.wire_name.text.clone()));
+                    live.extend(flags.is_live.then(|| method.ident().clone()));
                     methods.push(method);
                 }
                 None => broken.push(member.clone()),
@@ -115,8 +123,12 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     if !shape {
         return Parsed::TraitOnly(Box::new(item), attributes.runtime);
     }
-    if upgrade.found.is_some() && item.items.len() == 1 {
+    let members = item.items.len();
+    if upgrade.found.is_some() && members == 1 {
         let message = format_args!("the service `{}` has only an upgrade method: add a command or a query", item.ident);
+        diagnostics.report(&item.ident, message);
+    } else if extensions.has_timers && extensions.timers.len() + usize::from(upgrade.found.is_some()) == members {
+        let message = format_args!("no client can call the service `{}`: add a command or a query", item.ident);
         diagnostics.report(&item.ident, message);
     }
     broken.append(&mut upgrade.broken);
@@ -137,9 +149,10 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
         broken,
     };
     validate(&mut service, diagnostics);
+    effects::add_streams(&mut service, extensions.events.as_ref(), &live, members, diagnostics);
     Parsed::Service(
         Box::new(service),
-        Box::new(Extensions { upgrade: upgrade.found, freeing, screen: attributes.screen, ..extensions }),
+        Box::new(Extensions { upgrade: upgrade.found, context, screen: attributes.screen, ..extensions }),
     )
 }
 

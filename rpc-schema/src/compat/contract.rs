@@ -10,7 +10,7 @@ use crate::catalogue::extensions::RecordedExtensions;
 use crate::catalogue::fingerprint::ordered;
 use crate::{Catalogue, Compat, Idempotency, MethodDescriptor, Parameters, SchemaError, ServiceDescriptor};
 
-/// The format of a contract document, unless a service has a `version` above 1 or a `state`. Then the format is 2.
+/// The format of a contract document, unless a service has a `version` above 1, a `state` or timers. Then it is 2.
 pub const CONTRACT_FORMAT: u32 = 1;
 
 /// The format of a contract that records extensions, and of its lock. Programs that would ignore them refuse it.

@@ -1,7 +1,8 @@
 //! The part of a snapshot before that of the state machine: its length in 8 bytes (little-endian), and JSON.
 //!
 //! The head has format 1, without a number, while everything has version 1. Format 2 adds `versions` and `panics`. The
-//! versions in it are also those of what follows: the sessions, and the state of each service.
+//! versions in it are also those of what follows: the sessions, and the state of each service. Format 3 adds `calendar`
+//! and `effects`, whose records follow the head.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -10,10 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use super::panics::Panics;
 use super::sessions::Sessions;
+use crate::rsm::calendar::Setting;
+use crate::rsm::effects::Outline;
 use crate::rsm::version::Versions;
 use crate::storage::format;
 
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 
 /// The greatest length. The sessions take far less, since their replies have at most 64 MiB.
 const HEAD_BYTES_MAX: u64 = 256 << 20;
@@ -35,6 +38,10 @@ pub(super) struct Head {
     pub(super) versions: Versions,
     #[serde(default, skip_serializing_if = "Panics::is_empty")]
     pub(super) panics: Panics,
+    #[serde(default, skip_serializing_if = "Setting::is_unset")]
+    pub(super) calendar: Setting,
+    #[serde(default, skip_serializing_if = "Outline::is_empty")]
+    pub(super) effects: Outline,
     pub(super) sessions: Sessions,
 }
 
@@ -46,14 +53,15 @@ enum FirstDigest {
 }
 
 impl Head {
-    /// A head with these versions, and with the digest of format 1 if all are 1.
-    pub(super) fn new(versions: Versions, first_digest: u32) -> Self {
-        let (format, digest) = match versions.is_empty() {
+    /// A head of the lowest format that holds all this. Only format 1 has `first_digest`.
+    pub(super) fn new(versions: Versions, first_digest: u32, calendar: Setting, effects: Outline) -> Self {
+        let format = if calendar.is_unset() && effects.is_empty() { 2 } else { FORMAT };
+        let (format, digest) = match versions.is_empty() && format < FORMAT {
             true => (None, FirstDigest::Checksum(first_digest)),
-            false => (Some(FORMAT), FirstDigest::Gone(STOPS_FORMAT_1.to_owned())),
+            false => (Some(format), FirstDigest::Gone(STOPS_FORMAT_1.to_owned())),
         };
         let (panics, sessions) = Default::default();
-        Self { format, digest, time_ms: 0, commands: None, versions, panics, sessions }
+        Self { format, digest, time_ms: 0, commands: None, versions, panics, calendar, effects, sessions }
     }
 
     pub(super) fn first_digest(&self) -> u32 {

@@ -60,6 +60,12 @@ impl Panics {
         (seconds > 0).then(|| format!("`{method}` has panicked {count} times, and is refused for another {seconds} s"))
     }
 
+    /// Until when the method of a command is refused, if that is after now.
+    pub(super) fn refused_until(&self, command: &str, now_ms: u64) -> Option<u64> {
+        let streak = (!self.is_empty()).then(|| self.0.get(&self.method_of(command))).flatten()?;
+        (streak.refused_until_ms > now_ms).then_some(streak.refused_until_ms)
+    }
+
     /// The only key of a command, or its text if it is a string. That is the method of a call, or the variant of an
     /// enum.
     fn method_of(&self, command: &str) -> String {

@@ -122,5 +122,5 @@ pub(crate) fn check_state<M: RawStateMachine>(state: &mut dyn Read) -> io::Resul
 
 /// Skips the part of a snapshot before the state machine.
 pub(crate) fn skip_head(state: &mut dyn Read) -> io::Result<()> {
-    Head::read(state).map(drop)
+    Head::read(&mut *state)?.effects.skip(state)
 }

@@ -45,6 +45,26 @@ impl<M: RawStateMachine> Replica<M> {
         Ok(outcome)
     }
 
+    /// Runs the first timer, if that is due. One that panics is gone, and others of its method wait while that is
+    /// refused.
+    pub(super) fn run_timer(&mut self, cx: &ApplyContext) -> Result<(), Halt> {
+        let (index, now_ms) = (cx.revision(), cx.time_ms());
+        let due = self.effects.take_due(if rules::runs_only_due_timers() { now_ms } else { u64::MAX });
+        let Some(timer) = due else { return Ok(()) };
+        self.note(index, &timer.key());
+        if let Some(until_ms) = self.panics.refused_until(timer.call(), now_ms) {
+            self.effects.put_back(&timer, until_ms);
+            return Ok(());
+        }
+        if !rules::runs_each_timer_once() && index % 8 == 0 {
+            self.effects.put_back(&timer, timer.due_ms);
+        }
+        if self.run(cx, timer.call())?.starts_with(NOT_RUN) && index > self.known.history_end {
+            tracing::error!(index, "a timer has panicked, and is gone without effect: {}", Excerpt(timer.call()));
+        }
+        Ok(())
+    }
+
     fn run(&mut self, cx: &ApplyContext, command: &str) -> Result<String, Halt> {
         let index = cx.revision();
         self.check_used(index)?;
@@ -61,14 +81,21 @@ impl<M: RawStateMachine> Replica<M> {
         let reply = reply.map_err(|_| Halt::Panicked { index, command: Excerpt(command).to_string() })?;
         let reply = reply.map_err(|error| Halt::Unknown { index, reason: error.0 })?;
         self.note_text(&reply);
+        self.finish(cx);
         Ok(reply)
+    }
+
+    /// Notes that the state may have changed, and carries out what was recorded meanwhile.
+    pub(super) fn finish(&mut self, cx: &ApplyContext) {
+        self.changes += 1;
+        self.effects.take_from(cx);
     }
 
     fn reason_not_to_run(&mut self, cx: &ApplyContext, command: &str) -> Option<String> {
         if self.panics.is_empty() && self.known.void.is_empty() {
             return None;
         }
-        let now_ms = u64::try_from(cx.time().as_millis()).unwrap_or(u64::MAX);
+        let now_ms = cx.time_ms();
         let refusal = self.panics.refusal(command, now_ms);
         refusal.or_else(|| self.known.void.contains(&cx.revision()).then(|| self.panics.note(command, now_ms)))
     }

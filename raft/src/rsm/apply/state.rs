@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::time::Duration;
 
 use traitwire::log::{Excerpt, LogThrottle};
@@ -13,9 +14,11 @@ use super::ledger::Ledger;
 use super::outcome::CommandOutcome;
 use super::panics::Panics;
 use super::sessions::{Opening, SessionNames, Sessions};
+use crate::rsm::calendar::Calendar;
 use crate::rsm::clock::LogClock;
 use crate::rsm::decision::Decision;
-use crate::rsm::entry::{Action, Entry, RunEntry};
+use crate::rsm::effects::Effects;
+use crate::rsm::entry::{Action, Entry, RunEntry, Stamp};
 use crate::rsm::known_commands::KnownCommands;
 use crate::rsm::program::Program;
 use crate::rsm::version::{MACHINERY, Versions};
@@ -37,6 +40,12 @@ pub(in crate::rsm) struct Replica<M> {
     pub(super) panics: Panics,
     pub(in crate::rsm) versions: Versions,
     pub(in crate::rsm) clock: LogClock,
+    pub(super) calendar: Calendar,
+    pub(super) effects: Effects,
+    /// How often the state has changed in this process.
+    pub(super) changes: u64,
+    /// The name of the cluster, by which queries recognize their callers.
+    pub(super) cluster: Option<Arc<str>>,
     pub(in crate::rsm) commands: KnownCommands,
     pub(in crate::rsm) applied: Index,
     /// The term of that entry.
@@ -84,6 +93,10 @@ impl<M: RawStateMachine> Replica<M> {
             panics: Panics::default(),
             versions: Versions::default(),
             clock: LogClock::default(),
+            calendar: Calendar::default(),
+            effects: Effects::default(),
+            changes: 0,
+            cluster: None,
             commands: KnownCommands::default(),
             applied: 0,
             applied_term: 0,
@@ -142,18 +155,18 @@ impl<M: RawStateMachine> Replica<M> {
     }
 
     fn apply_command(&mut self, index: Index, command: &Command) -> Result<Option<(u64, CommandOutcome)>, Halt> {
-        if let Some(RunEntry { id, at, ticket, command }) = RunEntry::recognize(command) {
-            let cx = self.context_at(index, self.clock.applied_ms().max(at), id);
+        if let Some(RunEntry { id, stamp, ticket, command }) = RunEntry::recognize(command) {
+            let cx = self.stamped(index, stamp, id);
             let outcome = self.run_once(&cx, ticket.as_ref(), command);
             // A command that is not JSON has not run: its entry has more members, and needs the parser below.
             let has_run = matches!(outcome, Ok(CommandOutcome::Reply(_)) | Err(Halt::Panicked { .. }));
             if has_run || serde_json::from_str::<serde::de::IgnoredAny>(command).is_ok() {
-                self.clock.advance(at);
+                self.clock.advance(stamp.at);
                 return Ok(Some((id, outcome?)));
             }
         }
         let read = Entry::read(command, self.versions.has_checks()).map_err(|error| Halt::unknown(index, &error))?;
-        let Some(Entry { id, owner, at, action }) = read else {
+        let Some(Entry { id, owner, at, wall, by, action }) = read else {
             if let Some(suppressed) = SKIPPED_LOG.permit() {
                 tracing::error!(
                     index,
@@ -165,9 +178,14 @@ impl<M: RawStateMachine> Replica<M> {
             self.note_skipped(index);
             return Ok(None);
         };
-        let cx = self.context_at(index, self.clock.advance(at), id);
+        let cx = self.stamped(index, Stamp { at, wall, by: by.as_deref() }, id);
+        self.clock.advance(at);
         let outcome = match action {
             Action::Run { ticket, command } => self.run_once(&cx, ticket.as_ref(), command.get())?,
+            Action::Timer => {
+                self.run_timer(&cx)?;
+                CommandOutcome::Reply("null".to_owned())
+            }
             Action::KnowCommands(names) => {
                 self.is_used |= !names.is_empty();
                 self.commands.add(names);
@@ -230,7 +248,9 @@ impl<M: RawStateMachine> Replica<M> {
         catch_unwind(AssertUnwindSafe(upgrade)).map_err(|_| {
             let reason = format!("the upgrade of `{service}` to version {to} has panicked: correct it");
             Halt::Version { index, reason }
-        })
+        })?;
+        self.finish(&cx);
+        Ok(())
     }
 
     /// Notes that the initial state is about to change, and checks that this program has the rules for that.
@@ -268,6 +288,20 @@ impl<M: RawStateMachine> Replica<M> {
         // A new cluster is about to get the versions of its program.
         let versions = if self.is_used { self.versions.clone() } else { self.program.newest() };
         self.context_with(versions, self.applied, self.clock.applied_ms(), self.applied)
+            .for_current_call(self.cluster.clone())
+    }
+
+    /// Corrects the calendar as an entry says, and returns the context of its command.
+    fn stamped(&self, index: Index, Stamp { at, wall, by }: Stamp<'_>, seed: u64) -> ApplyContext {
+        let before_ms = self.clock.applied_ms();
+        if let Some(wall) = wall {
+            self.calendar.correct(before_ms, at, wall);
+        }
+        let cx = self.context_at(index, before_ms.max(at), seed);
+        match by {
+            Some(name) => cx.with_caller(name),
+            None => cx,
+        }
     }
 
     fn context_at(&self, index: Index, time_ms: u64, seed: u64) -> ApplyContext {
@@ -277,12 +311,15 @@ impl<M: RawStateMachine> Replica<M> {
 
     fn context_with(&self, versions: Versions, index: Index, time_ms: u64, seed: u64) -> ApplyContext {
         let first = self.program.services().next().map_or(1, |service| versions.get(service));
-        ApplyContext::new(index, Duration::from_millis(time_ms), seed).with_version(first).in_log(versions)
+        let cx = ApplyContext::new(index, Duration::from_millis(time_ms), seed).with_version(first);
+        cx.in_log(versions).with_date_ms(self.calendar.date_ms(time_ms))
     }
 
     /// The current state, to be read later.
     pub(in crate::rsm) fn snapshot(&self) -> impl Read + Send + use<M> {
-        let mut head = Head::new(self.versions.clone(), self.first_digest);
+        let has_events = self.versions.has_effects() && M::emits_events();
+        let (outline, records) = self.effects.save(has_events.then_some(self.applied));
+        let mut head = Head::new(self.versions.clone(), self.first_digest, self.calendar.setting(), outline);
         if !rules::snapshots_include_versions() {
             self.program.services().for_each(|service| head.versions.set(service, 1));
         }
@@ -291,13 +328,15 @@ impl<M: RawStateMachine> Replica<M> {
         }
         (head.time_ms, head.commands, head.panics) =
             (self.clock.applied_ms(), self.commands.get(), self.panics.clone());
-        head.write().chain(self.machine.snapshot())
+        head.write().chain(records).chain(self.machine.snapshot())
     }
 
     /// Checks that a snapshot can be restored, without restoring it.
     pub(in crate::rsm) fn check(snapshot: &mut dyn Read) -> io::Result<()> {
         let mut snapshot = io::BufReader::new(snapshot);
-        Program::new::<M>().can_run(&Head::read(&mut snapshot)?.versions).map_err(invalid)?;
+        let head = Head::read(&mut snapshot)?;
+        Program::new::<M>().can_run(&head.versions).map_err(invalid)?;
+        head.effects.skip(&mut snapshot)?;
         M::check_snapshot(&mut snapshot)
     }
 
@@ -308,7 +347,11 @@ impl<M: RawStateMachine> Replica<M> {
         if index > 0 {
             self.program.can_run(&head.versions).map_err(invalid)?;
         }
+        let effects = head.effects.read(&mut snapshot)?;
         self.machine.restore(&mut snapshot)?;
+        self.effects.restore(effects, index);
+        self.calendar.restore(head.calendar);
+        self.changes += 1;
         self.machine.note_restored(index);
         self.first_digest = head.first_digest();
         let Head { time_ms, commands, versions, panics, sessions, .. } = head;

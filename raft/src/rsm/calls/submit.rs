@@ -6,11 +6,12 @@ use std::time::Duration;
 use serde_json::value::RawValue;
 
 use crate::RaftError;
+use crate::access::caller_name::{self, CALLER_BYTES_MAX};
 use crate::core::ProposalResult;
 use crate::rsm::budget::{Admitted, COMMAND_OVERHEAD_BYTES};
-use crate::rsm::entry::{self, Action, RunEntry};
+use crate::rsm::entry::{self, Action, RunEntry, Stamp};
 use crate::rsm::waiters::NoPlace;
-use crate::rsm::{RawStateMachine, RsmHandle, deadline, deadline_within, entry_id, refused, stopping};
+use crate::rsm::{RawStateMachine, RsmHandle, TIMERS_MAX, deadline, deadline_within, entry_id, refused, stopping};
 use crate::services::raft::{Command, Index};
 use crate::services::rsm::{BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
 
@@ -47,8 +48,9 @@ impl<M: RawStateMachine> RsmHandle<M> {
             Err(_) if ticket.is_some_and(|it| self.whole().is_some_and(|replica| replica.has_reply(&it))) => None,
             admitted => admitted?,
         };
-        let id = entry_id();
-        let entries = RunEntry::encode(&[RunEntry { id, at: self.now_ms(), ticket, command: command.get() }]);
+        let (id, caller) = (entry_id(), self.caller()?);
+        let entries =
+            RunEntry::encode(&[RunEntry { id, stamp: self.stamp(caller.as_deref()), ticket, command: command.get() }]);
         only_outcome(self.propose(vec![id], entries).await?)
     }
 
@@ -67,10 +69,11 @@ impl<M: RawStateMachine> RsmHandle<M> {
         }
         let session = self.session(session).await?;
         let _admitted = self.admit(&commands, |numbered| numbered.command.get()).await?;
-        let at = self.now_ms();
+        let caller = self.caller()?;
+        let stamp = self.stamp(caller.as_deref());
         let entries = commands.iter().map(|NumberedCommand { number, command }| {
             let ticket = Some(Ticket { session, number: *number, answered_below });
-            RunEntry { id: entry_id(), at, ticket, command: command.get() }
+            RunEntry { id: entry_id(), stamp, ticket, command: command.get() }
         });
         let entries: Vec<_> = entries.collect();
         let (ids, entries) = (entries.iter().map(|entry| entry.id).collect(), RunEntry::encode(&entries));
@@ -81,11 +84,15 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// Refuses commands for which the quota or a disk has no room, unless all of them free space.
     async fn admit<C: Sync>(&self, commands: &[C], text: fn(&C) -> &str) -> Result<Option<Admitted<'_>>, ReplyErr> {
         let bytes = commands.iter().map(|command| text(command).len() as u64 + COMMAND_OVERHEAD_BYTES).sum();
-        let admitted = self.progress.budget.try_take(bytes);
+        let has_room_for_timers = !self.progress.effects.is_full();
+        let admitted = self.progress.budget.try_take(bytes).filter(|_| has_room_for_timers);
         let free_space = |_: &_, machine: &M| commands.iter().all(|command| machine.frees_space_raw(text(command)));
         // The log of a node that does not lead refuses them, and names the leader.
         if admitted.is_some() || !self.raft.get_state().1 || self.try_peek(free_space) == Some(true) {
             return Ok(admitted);
+        }
+        if !has_room_for_timers {
+            return Err(ReplyErr::Exhausted(format!("{TIMERS_MAX} timers are pending, which is the limit")));
         }
         Box::pin(self.progress.budget.take(bytes, deadline_within(SPACE_WAIT_MAX))).await.map(Some)
     }
@@ -121,6 +128,21 @@ impl<M: RawStateMachine> RsmHandle<M> {
         // A new leader may not have applied the entry that opened it yet.
         Box::pin(self.confirm_read()).await?;
         self.sessions.find(name).ok_or(ReplyErr::NoSession)
+    }
+
+    /// The name of the current caller, if entries may have one.
+    fn caller(&self) -> Result<Option<String>, ReplyErr> {
+        match self.progress.has_effects().then(|| caller_name::current(self.raft.cluster())).flatten() {
+            Some(name) if name.len() > CALLER_BYTES_MAX => {
+                Err(ReplyErr::Invalid(format!("the name of the caller has more than {CALLER_BYTES_MAX} bytes")))
+            }
+            name => Ok(name),
+        }
+    }
+
+    fn stamp<'a>(&self, by: Option<&'a str>) -> Stamp<'a> {
+        let at = self.now_ms();
+        Stamp { at, wall: self.progress.has_effects().then(|| self.progress.calendar.correction(at)).flatten(), by }
     }
 
     /// The time for a new entry.

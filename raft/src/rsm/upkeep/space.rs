@@ -93,7 +93,8 @@ impl<M: RawStateMachine> SpaceKeeper<M> {
     /// Acts on a measurement. `unsaved` is the size of the entries that no snapshot contains.
     fn judge(&mut self, usage: Usage, unsaved: u64) -> Measured {
         let rsm = self.rsm.clone();
-        self.estimate = rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate()).unwrap_or(self.estimate);
+        let estimate = rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
+        self.estimate = estimate.map_or(self.estimate, |bytes| Some(bytes? + rsm.effects().timer_bytes()));
         let state_bytes = self.estimate.unwrap_or(usage.snapshot_bytes);
         // Without an estimate, all of the log may have become state.
         let state_max = self.estimate.unwrap_or(usage.snapshot_bytes + unsaved);

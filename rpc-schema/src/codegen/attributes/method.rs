@@ -25,6 +25,10 @@ pub(crate) struct MethodAttributes {
     pub(crate) hedge_ms: Option<u64>,
     pub(crate) deprecated: Option<LitStr>,
     pub(crate) frees_space: Option<Ident>,
+    pub(crate) timer: Option<Ident>,
+    pub(crate) live: Option<Ident>,
+    /// The names of all known options that are set.
+    pub(crate) names: Vec<Ident>,
     read_only: Option<Ident>,
     idempotent: Option<Ident>,
     detach: Option<bool>,
@@ -98,7 +102,9 @@ impl MethodAttributes {
     }
 
     fn set(&mut self, setting: Setting, diagnostics: &mut Diagnostics) {
-        match setting.name.to_string().as_str() {
+        let name = setting.name.to_string();
+        self.names.extend(METHOD_OPTIONS.contains(&name.as_str()).then(|| setting.name.clone()));
+        match name.as_str() {
             "name" => self.name = setting.text(diagnostics),
             "aliases" => self.aliases = wire_names(setting.texts(diagnostics), diagnostics),
             "read_only" => self.read_only = setting.flag(diagnostics),
@@ -115,6 +121,8 @@ impl MethodAttributes {
             "detach" => self.detach = setting.switch(diagnostics),
             "urgent" => self.urgent = setting.flag(diagnostics),
             "frees_space" => self.frees_space = setting.flag(diagnostics),
+            "timer" => self.timer = setting.flag(diagnostics),
+            "live" => self.live = setting.flag(diagnostics),
             "resume" => {
                 self.resume = setting.pair(diagnostics).map(|(argument, item)| ResumeFields { argument, item });
             }
@@ -153,6 +161,11 @@ pub(crate) fn upgrade_options(attributes: &[Attribute], diagnostics: &mut Diagno
         errors.into_iter().for_each(|error| diagnostics.push(error));
     }
     Some((upgrade.flag(diagnostics)?, all.into_iter().map(|setting| setting.name).collect()))
+}
+
+/// Whether a method has an option, whatever errors its attributes have.
+pub(crate) fn has_option(attributes: &[Attribute], option: &str) -> bool {
+    MethodAttributes::parse(attributes, &mut Diagnostics::default()).names.iter().any(|name| name == option)
 }
 
 /// Whether this is `#[rpc]`, with any path.

@@ -63,7 +63,7 @@ impl ServiceAttributes {
                     attributes.screen.unknown_fields = text.and_then(|text| unknown_fields(&text, diagnostics));
                 }
                 "validate" => attributes.screen.validates = setting.flag(diagnostics).is_some(),
-                "version" | "oldest" | "state" => attributes.versions.set(&setting, diagnostics),
+                "version" | "oldest" | "state" | "events" => attributes.versions.set(&setting, diagnostics),
                 _ => unknown(&setting.name, "service", SERVICE_OPTIONS, diagnostics),
             }
         }

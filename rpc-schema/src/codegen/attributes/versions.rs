@@ -1,4 +1,4 @@
-//! The options `version`, `oldest` and `state` of a replicated service.
+//! The options `version`, `oldest`, `state` and `events` of a replicated service.
 
 use syn::{Ident, Type};
 
@@ -12,15 +12,17 @@ pub(crate) struct VersionAttributes {
     version: Option<(Ident, Option<u32>)>,
     oldest: Option<(Ident, Option<u32>)>,
     state: Option<(Ident, Option<Type>)>,
+    events: Option<(Ident, Option<Type>)>,
 }
 
 impl VersionAttributes {
-    /// Reads one of the three options.
+    /// Reads one of the four options.
     pub(super) fn set(&mut self, setting: &Setting, diagnostics: &mut Diagnostics) {
         let name = setting.name.clone();
         match name.to_string().as_str() {
             "version" => self.version = Some((name, version(setting, diagnostics))),
             "oldest" => self.oldest = Some((name, version(setting, diagnostics))),
+            "events" => self.events = Some((name, setting.ty(diagnostics))),
             _ => self.state = Some((name, setting.ty(diagnostics))),
         }
     }
@@ -28,7 +30,7 @@ impl VersionAttributes {
     /// The name of one of the options that are set.
     pub(crate) fn any(&self) -> Option<&Ident> {
         let numbers = self.version.iter().chain(&self.oldest).map(|(name, _)| name);
-        numbers.chain(self.state.iter().map(|(name, _)| name)).next()
+        numbers.chain(self.state.iter().chain(&self.events).map(|(name, _)| name)).next()
     }
 
     /// The values, with defaults for those that are absent or invalid. Reports an `oldest` above `version`.
@@ -48,6 +50,10 @@ impl VersionAttributes {
             version,
             oldest,
             state: self.state.and_then(|(_, state)| state),
+            events: self.events.and_then(|(_, events)| events),
+            context: None,
+            has_timers: false,
+            timers: Vec::new(),
             upgrade: None,
             freeing: Vec::new(),
             screen: Screen::default(),

@@ -15,10 +15,8 @@ use crate::codegen::parse::docs_expression;
 pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { runtime, visibility, ident, docs, prefix, .. } = service;
     let docs = docs_expression(&service.attributes, docs);
-    let (name, descriptor, stub) = (&service.names.service, &service.names.descriptor, &service.names.stub);
-    let methods = service.methods.iter().map(|Method { cfgs, constant, .. }| {
-        quote! { #(#cfgs)* #stub::#constant }
-    });
+    let (name, descriptor) = (&service.names.service, &service.names.descriptor);
+    let methods = constants(service, |method| !extensions.is_timer(method));
     let reserved = texts(&service.reserved);
     let (is_internal, is_replicated) = (service.is_internal, service.is_replicated);
     let fingerprint =
@@ -42,7 +40,7 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
             compat: #runtime::codegen::Compat::#compat,
             is_internal: #is_internal,
             is_replicated: #is_replicated,
-            methods: &[#(#methods),*],
+            methods: #methods,
             reserved: &[#(#reserved),*],
             fingerprint: #fingerprint,
             file: #file,
@@ -51,8 +49,19 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     }
 }
 
+/// The descriptors of some methods, as a slice.
+fn constants(service: &Service, is_wanted: impl Fn(&Method) -> bool) -> TokenStream {
+    let stub = &service.names.stub;
+    let methods = service.methods.iter().filter(|method| is_wanted(method));
+    let methods = methods.map(|Method { cfgs, constant, .. }| quote! { #(#cfgs)* #stub::#constant });
+    quote! { &[#(#methods),*] }
+}
+
 /// The function that returns what the descriptor has no fields for.
-fn extensions(service: &Service, Extensions { version, oldest, state, .. }: &Extensions) -> TokenStream {
+fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
+    let Extensions { version, oldest, state, .. } = extensions;
+    let timers = constants(service, |method| extensions.is_timer(method));
+    let timers = extensions.has_timers.then(|| quote! { .with_timers(#timers) });
     let (runtime, methods) = (&service.runtime, &service.names.methods);
     let state = state.as_ref().map(|state| quote! { .with_state(#runtime::codegen::state_schema::<#state>) });
     let quiet = super::quiet();
@@ -63,6 +72,7 @@ fn extensions(service: &Service, Extensions { version, oldest, state, .. }: &Ext
                 <#runtime::codegen::ServiceExtensions as ::core::default::Default>::default()
                     .with_versions(#oldest, #version)
                     #state
+                    #timers
             }
         }
     }

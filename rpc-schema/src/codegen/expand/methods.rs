@@ -72,6 +72,13 @@ pub(super) fn whole_message(method: &Method) -> Option<String> {
 fn position(service: &Service, stream: &Stream) -> TokenStream {
     let runtime = &service.runtime;
     let position = match &stream.resume {
+        // A live query continues with its current answer.
+        None if service.is_replicated => quote! {
+            ::core::option::Option::Some(#runtime::codegen::Position {
+                set: |_, _| ::core::result::Result::Ok(()),
+                of: |_| ::core::option::Option::None,
+            })
+        },
         None => quote! { ::core::option::Option::None },
         Some(ResumeFields { argument, item }) => quote! {
             ::core::option::Option::Some(#runtime::codegen::Position {

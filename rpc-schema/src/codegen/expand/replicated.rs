@@ -5,7 +5,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 
 use super::methods::{turbofish, whole_message};
-use super::{arguments, descriptor, methods};
+use super::{arguments, descriptor, effects, methods};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::model::{Extensions, Method, Parameter, Service, Upgrade};
 
@@ -18,14 +18,15 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     let calls = calls(service, extensions);
     let nodes = nodes(service);
     let stub = stub(service, extensions);
-    quote! { #contract #arguments #methods #descriptor #calls #nodes #stub }
+    let context = effects::context(service, extensions);
+    quote! { #contract #arguments #methods #descriptor #calls #nodes #stub #context }
 }
 
 /// The trait as it is written, without `#[rpc]`.
 fn contract(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { attributes, visibility, ident, supertraits, broken, .. } = service;
     let colon = (!supertraits.is_empty()).then(|| quote! { : });
-    let methods = service.methods.iter().map(|method| &method.item);
+    let methods = written(service).map(|method| &method.item);
     let upgrade = extensions.upgrade.as_ref().map(|upgrade| &upgrade.item);
     quote! {
         #(#attributes)*
@@ -37,20 +38,30 @@ fn contract(service: &Service, extensions: &Extensions) -> TokenStream {
     }
 }
 
+/// The methods of the trait, without the streams that are generated.
+fn written(service: &Service) -> impl Iterator<Item = &Method> {
+    service.methods.iter().filter(|method| method.stream.is_none())
+}
+
+/// The methods that clients can call.
+fn offered<'a>(service: &'a Service, extensions: &Extensions) -> impl Iterator<Item = &'a Method> {
+    service.methods.iter().filter(|method| !extensions.is_timer(method))
+}
+
 /// The dispatch of calls by name, for requests and for entries of the log.
 fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
     let Service { ident, runtime, visibility, .. } = service;
     let (name, calls, descriptor) = (&service.names.service, &service.names.calls, &service.names.descriptor);
     let docs = format!(" The methods of [`{name}`] over its state.");
-    let checks = service.methods.iter().map(|method| check(service, method));
-    let (queries, commands): (Vec<_>, Vec<_>) = service.methods.iter().partition(|method| is_query(method));
-    let commands = commands.into_iter().map(|method| run(service, method));
-    let queries = queries.into_iter().map(|method| run(service, method));
+    let checks = offered(service, extensions).map(|method| check(service, method));
+    let (queries, commands): (Vec<_>, Vec<_>) = written(service).partition(|method| is_query(method));
+    let commands = commands.into_iter().map(|method| run(service, extensions, method));
+    let queries = queries.into_iter().map(|method| run(service, extensions, method));
     let version = extensions.version;
     let enter = quote! { cx.enter(&#descriptor, #version); };
-    let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, method, &enter));
+    let upgrade = extensions.upgrade.as_ref().map(|method| upgrade(service, extensions, method, &enter));
     let frees_space = frees_space(&extensions.freeing);
-    let parameter = parameter(service);
+    let (parameter, is_timer) = (parameter(service), effects::is_timer(service, extensions));
     let result = quote! { ::core::result::Result };
     let (text, error) = (quote! { ::std::string::String }, quote! { #runtime::RpcError });
     let quiet = super::quiet();
@@ -108,6 +119,7 @@ fn calls(service: &Service, extensions: &Extensions) -> TokenStream {
             }
 
             #frees_space
+            #is_timer
             #parameter
             #upgrade
         }
@@ -125,16 +137,18 @@ fn frees_space(names: &[String]) -> Option<TokenStream> {
 }
 
 /// The call of the upgrade method. `enter` tells the context which service is running.
-fn upgrade(service: &Service, upgrade: &Upgrade, enter: &TokenStream) -> TokenStream {
+fn upgrade(service: &Service, extensions: &Extensions, upgrade: &Upgrade, enter: &TokenStream) -> TokenStream {
     let (contract, descriptor) = (&service.ident, &service.names.descriptor);
     let (ident, cfgs) = (&upgrade.item.sig.ident, cfgs(&upgrade.item.attrs));
     let context = upgrade.has_context.then(|| quote! { cx, });
+    let call = quote! { <S as #contract>::#ident(state, #context to) };
+    let call = effects::with_context(extensions, &upgrade.item.sig, call);
     quote! {
         #(#cfgs)*
         fn upgrade_service(state: &mut S, cx: &::traitwire_raft::rsm::ApplyContext, service: &str, to: u32) {
             if service == #descriptor.version_name() {
                 #enter
-                <S as #contract>::#ident(state, #context to);
+                #call;
             }
         }
     }
@@ -202,7 +216,7 @@ fn value(method: &Method, parameter: &Parameter) -> TokenStream {
     }
 }
 
-fn run(service: &Service, method: &Method) -> TokenStream {
+fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
     let Service { ident: contract, runtime, .. } = service;
     let stub = &service.names.stub;
     let Method { cfgs, constant, .. } = method;
@@ -215,6 +229,7 @@ fn run(service: &Service, method: &Method) -> TokenStream {
     });
     let context = method.parameters.has_context.then(|| quote! { cx, });
     let call = quote! { <S as #contract>::#ident(state, #context #(#values),*) };
+    let call = effects::with_context(extensions, &method.item.sig, call);
     let call = if method.is_infallible {
         quote! { ::core::result::Result::Ok(#call) }
     } else {
@@ -276,7 +291,7 @@ fn nodes(service: &Service) -> TokenStream {
 fn stub(service: &Service, extensions: &Extensions) -> TokenStream {
     let (name, visibility) = (&service.names.service, &service.visibility);
     let docs = format!(" The client of [`{name}`]. Its methods are those of the trait, made as calls.");
-    let methods = service.methods.iter().map(|method| stub_method(service, method)).collect();
+    let methods = offered(service, extensions).map(|method| stub_method(service, method)).collect();
     let cluster = quote! {
         /// Calls a cluster, of which it needs the URL of one node. The client finds the leader, and a command takes
         /// effect once, however often it has to be sent.
@@ -310,10 +325,30 @@ fn stub_method(service: &Service, method: &Method) -> TokenStream {
     let Service { runtime, visibility, .. } = service;
     let Method { reply, constant, .. } = method;
     let (ident, attributes) = (method.ident(), &method.item.attrs);
-    let parameters = method.parameters.list.iter().map(|parameter| {
-        let (ident, written) = (&parameter.ident, &parameter.written);
-        quote! { #ident: #written }
-    });
+    let (parameters, arguments) = (parameters(method), message(method));
+    let failed = quote! { #runtime::RpcError };
+    let (ask, reply, error) = match (&method.stream, &method.error) {
+        (Some(_), _) => (quote! { ask_for_stream }, quote! { #runtime::RpcStream<#reply> }, failed),
+        (None, None) => (quote! { ask }, quote! { #reply }, failed),
+        (None, Some(error)) => (quote! { ask_typed }, quote! { #reply }, quote! { #error }),
+    };
+    let types = turbofish(service, method);
+    quote! {
+        #(#attributes)*
+        #visibility async fn #ident(&self, #parameters) -> ::core::result::Result<#reply, #error> {
+            #runtime::codegen::#ask #types(&self.client, Self::#constant, #arguments).await
+        }
+    }
+}
+
+/// The parameters of a method as they are written, without its context.
+pub(super) fn parameters(method: &Method) -> TokenStream {
+    let parameters = method.parameters.list.iter().map(|Parameter { ident, written, .. }| quote! { #ident: #written });
+    quote! { #(#parameters),* }
+}
+
+/// The expression that makes the arguments from those parameters.
+pub(super) fn message(method: &Method) -> TokenStream {
     let values = method.parameters.list.iter().map(|parameter| {
         let ident = &parameter.ident;
         if is_borrowed(parameter) {
@@ -322,22 +357,11 @@ fn stub_method(service: &Service, method: &Method) -> TokenStream {
             quote! { #ident }
         }
     });
-    let arguments = match &method.parameters.arguments {
+    match &method.parameters.arguments {
         None => quote! { #(#values)* },
         Some(arguments) => {
             let fields = method.parameters.list.iter().map(|parameter| &parameter.ident);
             quote! { #arguments { #(#fields: #values),* } }
-        }
-    };
-    let (ask, error) = match &method.error {
-        None => (quote! { ask }, quote! { #runtime::RpcError }),
-        Some(error) => (quote! { ask_typed }, quote! { #error }),
-    };
-    let types = turbofish(service, method);
-    quote! {
-        #(#attributes)*
-        #visibility async fn #ident(&self, #(#parameters),*) -> ::core::result::Result<#reply, #error> {
-            #runtime::codegen::#ask #types(&self.client, Self::#constant, #arguments).await
         }
     }
 }

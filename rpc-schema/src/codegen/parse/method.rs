@@ -9,7 +9,7 @@ use syn::{
 use super::output::{is_stream, output, plain_output, without_tonic};
 use super::parameters::{is_message, parameters};
 use super::types::{Role, check_owned, owned};
-use super::{Style, docs};
+use super::{Style, docs, effects};
 use crate::Idempotency;
 use crate::codegen::attributes::{MethodAttributes, is_rpc, reject_conditional, text_value};
 use crate::codegen::cfg::cfgs;
@@ -17,16 +17,31 @@ use crate::codegen::diagnostics::Diagnostics;
 use crate::codegen::model::{Method, ParameterList, WireName};
 use crate::codegen::names;
 
+/// What a method needs to know of its trait.
+#[derive(Clone, Copy)]
+pub(super) struct Owner<'a> {
+    pub(super) name: &'a Ident,
+    pub(super) prefix: &'a str,
+    pub(super) style: Style,
+    /// The name of its typed context, if it has one.
+    pub(super) context: Option<&'a Ident>,
+}
+
+/// The options of a method that its model has no fields for.
+pub(super) struct Flags {
+    pub(super) frees_space: bool,
+    pub(super) is_timer: bool,
+    pub(super) is_live: bool,
+}
+
 /// Parses a method and removes what does not belong on the emitted trait. `None` if the signature is invalid. Invalid
-/// attributes are reported and otherwise ignored. The flag says whether the method has `frees_space`.
+/// attributes are reported and otherwise ignored.
 pub(super) fn parse(
     index: usize,
     item: &mut TraitItemFn,
-    service: &Ident,
-    prefix: &str,
-    style: Style,
+    Owner { name: service, prefix, style, context }: Owner<'_>,
     diagnostics: &mut Diagnostics,
-) -> Option<(Method, bool)> {
+) -> Option<(Method, Flags)> {
     reject_conditional(&mut item.attrs, diagnostics);
     let attributes = MethodAttributes::parse(&item.attrs, diagnostics);
     item.attrs.retain(|attribute| !is_rpc(attribute));
@@ -42,7 +57,7 @@ pub(super) fn parse(
     check_qualifiers(&mut item.sig, style, diagnostics);
     let is_command = check_receiver(&item.sig, style, diagnostics);
     let has_body = item.default.is_some();
-    let (parameters, has_context) = parameters(&mut item.sig, has_body, style, diagnostics);
+    let (parameters, has_context) = parameters(&mut item.sig, has_body, style, context, diagnostics);
     let (output, is_infallible) = match style {
         Style::Async => (output(&item.sig, diagnostics), false),
         Style::Replicated => plain_output(&item.sig, diagnostics),
@@ -51,6 +66,8 @@ pub(super) fn parse(
     if diagnostics.count() > before {
         return None;
     }
+    effects::check(&item.sig, &attributes, (style, is_command), context, diagnostics);
+    let is_valid = diagnostics.count() == before;
     let (reply, error) = output?;
     let arguments = (!is_message(&parameters, diagnostics)).then(|| names::arguments(service, &item.sig.ident));
     if let Some(resume) = stream.as_ref().and_then(|stream| stream.resume.as_ref())
@@ -65,7 +82,11 @@ pub(super) fn parse(
     if let Some(option) = frees_space.filter(|_| style == Style::Async || !is_command) {
         diagnostics.report(option, "`frees_space` is for the `&mut self` methods of replicated services: remove it");
     }
-    let frees_space = frees_space.is_some();
+    let flags = Flags {
+        frees_space: frees_space.is_some(),
+        is_timer: attributes.timer.is_some() && style == Style::Replicated,
+        is_live: attributes.live.is_some() && is_valid,
+    };
     let method = Method {
         index: proc_macro2::Literal::usize_unsuffixed(index),
         cfgs: cfgs(&item.attrs),
@@ -87,7 +108,7 @@ pub(super) fn parse(
         error,
         is_infallible,
     };
-    Some((method, frees_space))
+    Some((method, flags))
 }
 
 /// Reports parameters of an implementation that are borrowed, which those of the trait never are.

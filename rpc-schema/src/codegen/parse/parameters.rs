@@ -1,6 +1,6 @@
 //! Tokens -> model: the parameters of a method.
 
-use syn::{FnArg, Pat, PatType, PathSegment, Signature, Type, parse_quote};
+use syn::{FnArg, Ident, Pat, PatType, PathSegment, Signature, Type, parse_quote};
 
 use super::types::{Role, check_owned, is_plain_value, last_segment, owned, sized_form, type_text};
 use super::{Style, docs, is_computed_doc};
@@ -13,13 +13,14 @@ pub(super) fn parameters(
     signature: &mut Signature,
     has_body: bool,
     style: Style,
+    typed: Option<&Ident>,
     diagnostics: &mut Diagnostics,
 ) -> (Vec<Parameter>, bool) {
     let mut parameters = Vec::new();
     let mut has_context = false;
     for (place, input) in signature.inputs.iter_mut().enumerate() {
         let FnArg::Typed(input) = input else { continue };
-        if style == Style::Replicated && is_context(&input.ty) {
+        if style == Style::Replicated && is_context(&input.ty, typed) {
             has_context = true;
             if place != 1 {
                 diagnostics.report(input, "the context comes right after `self`");
@@ -32,9 +33,10 @@ pub(super) fn parameters(
 }
 
 /// Whether a parameter of a replicated method is what the node adds to a call, and not a part of the message.
-pub(super) fn is_context(ty: &Type) -> bool {
+/// `typed` is the name of the service's own context, if it has one.
+pub(super) fn is_context(ty: &Type, typed: Option<&Ident>) -> bool {
     let Type::Reference(reference) = ty else { return false };
-    last_segment(&reference.elem).is_some_and(|it| it.ident == "ApplyContext")
+    last_segment(&reference.elem).is_some_and(|it| it.ident == "ApplyContext" || Some(&it.ident) == typed)
 }
 
 /// Types whose values differ from node to node.

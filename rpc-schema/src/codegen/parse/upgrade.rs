@@ -4,6 +4,7 @@ use quote::ToTokens;
 use syn::{FnArg, Ident, Receiver, ReceiverKind, ReturnType, Safety, Signature, TraitItemFn, Type};
 
 use super::Style;
+use super::method::Owner;
 use super::parameters::is_context;
 use super::types::last_segment;
 use crate::codegen::attributes::{is_rpc, reject_conditional, upgrade_options};
@@ -23,13 +24,13 @@ pub(super) struct UpgradeSearch {
 
 impl UpgradeSearch {
     /// Takes `item` if it has the option `upgrade`, and returns whether it has. Reports at most one error of its form.
-    pub(super) fn take(&mut self, item: &mut TraitItemFn, style: Style, diagnostics: &mut Diagnostics) -> bool {
+    pub(super) fn take(&mut self, item: &mut TraitItemFn, owner: Owner<'_>, diagnostics: &mut Diagnostics) -> bool {
         let Some((option, others)) = upgrade_options(&item.attrs, diagnostics) else { return false };
         reject_conditional(&mut item.attrs, diagnostics);
         item.attrs.retain(|attribute| !is_rpc(attribute));
         let attribute = take_parameter_attributes(&mut item.sig);
         let (name, before) = (&item.sig.ident, diagnostics.count());
-        if style == Style::Async {
+        if owner.style == Style::Async {
             let message =
                 "only a replicated service has versions: remove `upgrade`, or add `replicated` to `#[service]`";
             diagnostics.report(option, message);
@@ -43,7 +44,7 @@ impl UpgradeSearch {
         } else if let Some(attribute) = attribute {
             diagnostics
                 .report(attribute, "the parameters of an upgrade method are not a message: remove this attribute");
-        } else if let Some(wrong) = wrong_part(&item.sig) {
+        } else if let Some(wrong) = wrong_part(&item.sig, owner.context) {
             let message = format_args!(
                 "an upgrade method must be written `fn {name}(&mut self, to: u32)` or \
                  `fn {name}(&mut self, cx: &ApplyContext, to: u32)`"
@@ -74,7 +75,7 @@ fn take_parameter_attributes(signature: &mut Signature) -> Option<syn::Attribute
 }
 
 /// The first part of `signature` that an upgrade method cannot have.
-fn wrong_part(signature: &Signature) -> Option<&dyn ToTokens> {
+fn wrong_part<'a>(signature: &'a Signature, typed: Option<&Ident>) -> Option<&'a dyn ToTokens> {
     let Signature { constness, asyncness, safety, abi, generics, variadic, inputs, output, .. } = signature;
     let takes_mut_self =
         matches!(signature.receiver(), Some(Receiver { kind: ReceiverKind::Reference(_, None, Some(_)), .. }));
@@ -84,7 +85,7 @@ fn wrong_part(signature: &Signature) -> Option<&dyn ToTokens> {
     });
     let parameters_fit = match types.collect::<Vec<_>>()[..] {
         [to] => is_u32(to),
-        [cx, to] => is_context(cx) && matches!(cx, Type::Reference(it) if it.mutability.is_none()) && is_u32(to),
+        [cx, to] => is_context(cx, typed) && matches!(cx, Type::Reference(it) if it.mutability.is_none()) && is_u32(to),
         _ => false,
     };
     let is_plain = constness.is_none()

@@ -71,6 +71,7 @@ impl Comparison<'_> {
             return;
         }
         self.report_judged(subject, step.iter().flat_map(|step| step.state(&format!("{}.state", service.name))));
+        self.report_judged(subject, step.iter().flat_map(|step| step.timers()));
         for method in &service.methods {
             let subject = Subject { method: Some(&method.name), step: step.filter(|_| method.is_logged), ..subject };
             let gone: Vec<&str> = method.names().filter(|name| self.new.method(name).is_none()).collect();

@@ -16,19 +16,42 @@ impl Step<'_> {
     /// The changes of the state that matter. `path` names the state.
     pub(super) fn state(&self, path: &str) -> Vec<(Change, Verdict)> {
         match (&self.old.state, &self.new.state) {
-            (Some(old), Some(new)) if old != new => {
-                let mut changes = self.old_snapshots(path, old, new);
-                let mut more = self.new_snapshots(path, old, new);
-                more.retain(|(change, _)| changes.iter().all(|(known, _)| known.path != change.path));
-                changes.append(&mut more);
-                changes
-            }
+            (Some(old), Some(new)) if old != new => self.stored(path, old, new),
             (Some(_), None) => {
                 let change = Change::new(Rule::LevelLowered, Effect::Forbidden, path, "the option `state` is gone");
                 vec![(change, Verdict::error("nothing checks that snapshots stay readable: name the type again"))]
             }
             _ => Vec::new(),
         }
+    }
+
+    /// The changes of the timers that matter.
+    pub(super) fn timers(&self) -> Vec<(Change, Verdict)> {
+        let mut changes = Vec::new();
+        for (name, old) in &self.old.timers {
+            match self.new.timers.get(name) {
+                Some(new) if new == old => {}
+                Some(new) => changes.extend(self.stored(name, old, new)),
+                None => {
+                    let change = Change::new(Rule::Removed, Breaks::BACKWARD, name, "the timer is gone");
+                    changes.push((change, self.needs_oldest("a pending timer would stop every node")));
+                }
+            }
+        }
+        for name in self.new.timers.keys().filter(|name| !self.old.timers.contains_key(*name)) {
+            let change = Change::new(Rule::CallChanged, Breaks::FORWARD, name, "the timer is new");
+            changes.push((change, self.needs_version(Severity::Note, "the old program neither sets nor runs it")));
+        }
+        changes
+    }
+
+    /// The changes of a type that snapshots hold.
+    fn stored(&self, path: &str, old: &State, new: &State) -> Vec<(Change, Verdict)> {
+        let mut changes = self.old_snapshots(path, old, new);
+        let mut more = self.new_snapshots(path, old, new);
+        more.retain(|(change, _)| changes.iter().all(|(known, _)| known.path != change.path));
+        changes.append(&mut more);
+        changes
     }
 
     /// Compares what both programs read. What the old one writes is not enough: it may have found an older snapshot.

@@ -1,0 +1,60 @@
+//! The name of the caller, as commands and queries see it, and how it gets from one node to another.
+//!
+//! A node that forwards a call names the caller in a header. That counts only with the certificate of a node. Without
+//! certificates, the layers of the leader recognize the caller again by its own headers.
+
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode, utf8_percent_encode};
+use traitwire::http::{HeaderName, HeaderValue};
+use traitwire::{CallContext, CallOptions};
+
+use super::caller::Caller;
+use crate::rules;
+
+static CALLER: HeaderName = HeaderName::from_static("x-traitwire-caller");
+
+/// The longest name of a caller. Each command has it in its entry.
+pub const CALLER_BYTES_MAX: usize = 1_024;
+
+/// The name of the caller of the call that this task serves.
+pub(crate) fn current(cluster: &str) -> Option<String> {
+    let context = CallContext::current()?;
+    let passed_on = || Some(percent_decode(context.headers.get(&CALLER)?.as_bytes()).decode_utf8().ok()?.into_owned());
+    if !rules::only_nodes_name_callers() && context.headers.contains_key(&CALLER) {
+        return passed_on();
+    }
+    match &*Caller::from_extensions(&context.extensions, cluster)? {
+        Caller::Admin(name) | Caller::Client(name) => Some(name.clone()),
+        Caller::Node(_) => passed_on(),
+    }
+}
+
+/// What tells another node of that caller.
+pub(crate) fn pass_on(cluster: &str) -> Option<CallOptions> {
+    let name = utf8_percent_encode(&current(cluster)?, NON_ALPHANUMERIC).to_string();
+    Some(CallOptions::new().header(CALLER.clone(), HeaderValue::try_from(name).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use traitwire::Call;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_node_can_name_another_caller() {
+        let ada = || Some(Caller::Client("ada".to_owned()));
+        for (caller, header, expected) in [
+            (None, Some("bob"), None),
+            (ada(), Some("bob"), Some("ada")),
+            (ada(), None, Some("ada")),
+            (Some(Caller::Admin("root".to_owned())), Some("bob"), Some("root")),
+            (Some(Caller::Node(2)), Some("b%C3%B6b"), Some("böb")),
+            (Some(Caller::Node(2)), None, None),
+        ] {
+            let mut call = Call::new("jobs.take", "{}");
+            caller.into_iter().for_each(|caller| call.set_extension(caller));
+            header.into_iter().for_each(|name| call.set_header(CALLER.clone(), HeaderValue::from_static(name)));
+            assert_eq!(CallContext::from(&call).scope(async { current("jobs") }).await.as_deref(), expected);
+        }
+    }
+}

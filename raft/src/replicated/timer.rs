@@ -1,0 +1,69 @@
+//! What `cx.timer(key)` returns in a service with timers.
+
+use std::fmt::{self, Display};
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use traitwire::codegen::{Method, encode_message};
+use traitwire::{MethodDescriptor, ServiceDescriptor};
+
+use super::call::member;
+use crate::rsm::ApplyContext;
+
+/// The timer with a key. `Methods` is generated, and has the methods with `#[rpc(timer)]`.
+///
+/// Setting a timer replaces any with the same key. Each service has its own keys.
+#[must_use = "this does nothing without `after`, `at` or `cancel`"]
+pub struct Timer<'a, Methods> {
+    cx: &'a ApplyContext,
+    key: String,
+    methods: PhantomData<fn() -> Methods>,
+}
+
+impl<'a, Methods: From<Due<'a>>> Timer<'a, Methods> {
+    #[doc(hidden)]
+    pub fn new(cx: &'a ApplyContext, service: &ServiceDescriptor, key: impl Display) -> Self {
+        Self { cx, key: format!("{} {key}", service.version_name()), methods: PhantomData }
+    }
+
+    /// Sets the timer to this long after the current command. The method that is called next says what runs then.
+    pub fn after(self, wait: Duration) -> Methods {
+        let time = self.cx.time().saturating_add(wait);
+        self.at(time)
+    }
+
+    /// Sets the timer to a [time of the log](ApplyContext::time). One in the past runs next.
+    pub fn at(self, time: Duration) -> Methods {
+        let due_ms = u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+        Due { cx: self.cx, key: self.key, due_ms }.into()
+    }
+
+    /// Removes the timer, if it is set.
+    pub fn cancel(self) {
+        self.cx.cancel_timer(self.key);
+    }
+}
+
+impl<Methods> fmt::Debug for Timer<'_, Methods> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Timer").field("key", &self.key).finish_non_exhaustive()
+    }
+}
+
+/// A timer that has its time, and no method yet.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Due<'a> {
+    cx: &'a ApplyContext,
+    key: String,
+    due_ms: u64,
+}
+
+impl Due<'_> {
+    /// # Panics
+    /// If JSON cannot hold the arguments. The command has no effect then.
+    pub fn call<M: Method<INDEX>, const INDEX: usize>(self, method: &MethodDescriptor, arguments: &M::Arguments) {
+        let arguments = encode_message(method, arguments).unwrap_or_else(|error| panic!("{error}"));
+        self.cx.set_timer(method.name, self.key, self.due_ms, member(method.name, &arguments));
+    }
+}

@@ -1,0 +1,82 @@
+//! The date and time that all nodes share.
+//!
+//! It is the time of the log and an offset. A leader writes its system time into an entry only if that sum is off, so
+//! most entries have none.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+
+use crate::platform;
+
+/// How far the calendar may be from the system time of the leader.
+const TOLERANCE_MS: u64 = 10;
+
+/// The calendar of a state. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Calendar(Arc<[AtomicU64; 2]>);
+
+/// What a snapshot holds of a calendar, in milliseconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Setting {
+    /// The date at which the time of the log was 0.
+    offset_ms: u64,
+    /// The latest date by an earlier offset. If a leader's clock is behind that, the calendar waits for it.
+    floor_ms: u64,
+}
+
+impl Calendar {
+    pub(super) fn setting(&self) -> Setting {
+        let [offset_ms, floor_ms] = self.0.each_ref().map(|number| number.load(Ordering::Relaxed));
+        Setting { offset_ms, floor_ms }
+    }
+
+    pub(super) fn restore(&self, Setting { offset_ms, floor_ms }: Setting) {
+        self.0[0].store(offset_ms, Ordering::Relaxed);
+        self.0[1].store(floor_ms, Ordering::Relaxed);
+    }
+
+    /// The date at a time of the log.
+    pub(super) fn date_ms(&self, time_ms: u64) -> u64 {
+        let Setting { offset_ms, floor_ms } = self.setting();
+        time_ms.saturating_add(offset_ms).max(floor_ms)
+    }
+
+    /// The system time, if an entry with this time of the log needs it.
+    pub(super) fn correction(&self, at_ms: u64) -> Option<u64> {
+        let now = platform::date().duration_since(SystemTime::UNIX_EPOCH).ok()?;
+        let now_ms = u64::try_from(now.as_millis()).ok()?;
+        (now_ms.saturating_sub(at_ms).abs_diff(self.setting().offset_ms) > TOLERANCE_MS).then_some(now_ms)
+    }
+
+    /// Applies the correction in an entry with the time `at_ms`. The log had the time `before_ms` until then.
+    pub(super) fn correct(&self, before_ms: u64, at_ms: u64, date_ms: u64) {
+        self.restore(Setting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: self.date_ms(before_ms) });
+    }
+}
+
+impl Setting {
+    pub(super) fn is_unset(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_calendar_follows_each_leader_and_never_goes_back() {
+        let calendar = Calendar::default();
+        calendar.correct(0, 100, 50_000);
+        assert_eq!([100, 400].map(|time| calendar.date_ms(time)), [50_000, 50_300]);
+        // The clock of the next leader is a second behind.
+        calendar.correct(400, 500, 49_400);
+        assert_eq!([500, 1_400, 1_500].map(|time| calendar.date_ms(time)), [50_300, 50_300, 50_400]);
+        // Nobody has led for an hour.
+        calendar.correct(1_500, 1_500, 3_650_400);
+        assert_eq!(calendar.date_ms(1_500), 3_650_400);
+    }
+}

@@ -1,0 +1,158 @@
+//! What commands set in motion: timers and events. A command records them in its context, and they count once it has
+//! returned. So a command that panics has none.
+
+mod events;
+mod saved;
+mod timers;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use traitwire::RpcResult;
+use traitwire::sync::Mutex;
+
+pub use self::events::EVENT_BYTES_MAX;
+use self::events::Events;
+pub(super) use self::saved::{Outline, Saved};
+pub use self::timers::TIMERS_MAX;
+pub(crate) use self::timers::Timer;
+use self::timers::Timers;
+use super::ApplyContext;
+use crate::services::raft::Index;
+
+/// What a command has recorded.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum Effect {
+    /// Sets a timer, in place of any with its key. `call` has the form of a command.
+    Set {
+        key: String,
+        due_ms: u64,
+        call: String,
+    },
+    Cancel {
+        key: String,
+    },
+    /// Adds an event to the stream with this name.
+    Emit {
+        stream: &'static str,
+        json: String,
+    },
+}
+
+/// The pending timers and the latest events of a state. Clones share them, so that nobody needs the lock of the state
+/// to read them.
+#[derive(Clone, Default)]
+pub(crate) struct Effects(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    timers: Mutex<Timers>,
+    is_full: AtomicBool,
+    next_due_ms: watch::Sender<Option<u64>>,
+    events: Mutex<Events>,
+    emitted: watch::Sender<()>,
+    /// Grows whenever the state may have changed.
+    changes: watch::Sender<u64>,
+}
+
+impl Effects {
+    /// Carries out what a command has recorded.
+    pub(crate) fn take_from(&self, cx: &ApplyContext) {
+        let effects = cx.take_effects();
+        if effects.is_empty() {
+            return;
+        }
+        let mut emitted: Vec<(&str, Vec<String>)> = Vec::new();
+        self.change_timers(|timers| {
+            for effect in effects {
+                match effect {
+                    Effect::Set { key, due_ms, call } => timers.set(&key, due_ms, &call),
+                    Effect::Cancel { key } => timers.cancel(&key),
+                    Effect::Emit { stream, json } => match emitted.iter_mut().find(|(name, _)| *name == stream) {
+                        Some((_, events)) => events.push(json),
+                        None => emitted.push((stream, vec![json])),
+                    },
+                }
+            }
+        });
+        for (stream, events) in emitted {
+            self.0.events.lock().add(stream, cx.revision(), &events);
+            self.0.emitted.send_replace(());
+        }
+    }
+
+    fn change_timers<T>(&self, change: impl FnOnce(&mut Timers) -> T) -> T {
+        let mut timers = self.0.timers.lock();
+        let done = change(&mut timers);
+        self.0.is_full.store(timers.len() >= TIMERS_MAX, Ordering::Relaxed);
+        let next = timers.next_due_ms();
+        self.0.next_due_ms.send_if_modified(|known| std::mem::replace(known, next) != next);
+        done
+    }
+
+    /// Removes the first timer, if it is due at this time of the log.
+    pub(crate) fn take_due(&self, now_ms: u64) -> Option<Arc<Timer>> {
+        let is_due = self.0.next_due_ms.borrow().is_some_and(|due_ms| due_ms <= now_ms);
+        is_due.then(|| self.change_timers(|timers| timers.take_due(now_ms))).flatten()
+    }
+
+    /// Sets a timer again that was taken.
+    pub(super) fn put_back(&self, timer: &Timer, due_ms: u64) {
+        self.change_timers(|timers| timers.set(timer.key(), due_ms, timer.call()));
+    }
+
+    /// How many timers are due at this time of the log, up to `most`.
+    pub(super) fn count_due(&self, now_ms: u64, most: usize) -> usize {
+        self.0.timers.lock().iter().take_while(|timer| timer.due_ms <= now_ms).take(most).count()
+    }
+
+    /// When the first timer is due.
+    pub(crate) fn next_due_ms(&self) -> watch::Receiver<Option<u64>> {
+        self.0.next_due_ms.subscribe()
+    }
+
+    pub(crate) fn timer_count(&self) -> usize {
+        self.0.timers.lock().len()
+    }
+
+    /// About how much memory the timers take.
+    pub(super) fn timer_bytes(&self) -> u64 {
+        self.0.timers.lock().bytes()
+    }
+
+    /// Whether [`TIMERS_MAX`] timers are pending.
+    pub(crate) fn is_full(&self) -> bool {
+        self.0.is_full.load(Ordering::Relaxed)
+    }
+
+    /// The next items of a stream after a revision, each with its own revision.
+    ///
+    /// # Errors
+    /// If some events after that revision are gone.
+    pub(crate) fn events_after(&self, stream: &str, revision: Index) -> RpcResult<Vec<(Index, Bytes)>> {
+        self.0.events.lock().after(stream, revision)
+    }
+
+    /// Changes with each new event.
+    pub(crate) fn emitted(&self) -> watch::Receiver<()> {
+        self.0.emitted.subscribe()
+    }
+
+    /// Notes that nothing is known of the events up to a revision.
+    pub(crate) fn begin_at(&self, revision: Index) {
+        *self.0.events.lock() = Events::beginning_at(revision);
+    }
+
+    /// Notes how often the state has changed in this process.
+    pub(crate) fn note_changes(&self, count: u64) {
+        self.0.changes.send_if_modified(|known| std::mem::replace(known, count) != count);
+    }
+
+    /// That count.
+    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
+        self.0.changes.subscribe()
+    }
+}

@@ -1,0 +1,179 @@
+//! Timers and events in a snapshot.
+//!
+//! The head of the snapshot has an [`Outline`], and records follow it: the timers in the order in which they run, and
+//! then the events. A record is a number and two texts, each text after its length. These three numbers have 8 bytes
+//! (little-endian). A timer has its time, its key and its call; an item has its revision, its stream and its JSON.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+
+use bytes::Buf;
+use serde::{Deserialize, Serialize};
+
+use super::Effects;
+use super::events::Events;
+use super::timers::Timers;
+use crate::rules;
+use crate::services::raft::Index;
+
+/// What the records are.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(in crate::rsm) struct Outline {
+    timers: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    events: Option<EventsOutline>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct EventsOutline {
+    items: u64,
+    beginning: Index,
+    /// The index of the snapshot. A restored backup gets another one, and its events belong to another cluster.
+    end: Index,
+    dropped: BTreeMap<String, Index>,
+}
+
+/// What a snapshot holds.
+pub(in crate::rsm) struct Saved {
+    timers: Timers,
+    /// With the index of the snapshot.
+    events: Option<(Index, Events)>,
+}
+
+impl Effects {
+    /// The timers as they are now, and the events if `index` is that of the snapshot.
+    pub(in crate::rsm) fn save(&self, index: Option<Index>) -> (Outline, impl Read + Send + use<>) {
+        let timers = self.0.timers.lock().iter().filter(|_| rules::snapshots_include_timers()).cloned().collect();
+        let (timers, events): (Vec<_>, _) = (timers, index.map(|end| (end, self.0.events.lock().clone())));
+        let outline = events.as_ref().map(|(end, Events { beginning, streams })| EventsOutline {
+            items: streams.values().map(|stream| stream.items.len() as u64).sum(),
+            beginning: *beginning,
+            end: *end,
+            dropped: streams.iter().map(|(name, stream)| (name.clone(), stream.dropped)).collect(),
+        });
+        let outline = Outline { timers: timers.len() as u64, events: outline };
+        let timers = timers.into_iter().map(|timer| record(timer.due_ms, timer.key(), timer.call().as_bytes()));
+        let streams = events.into_iter().flat_map(|(_, events)| events.streams);
+        let items = streams.flat_map(|(name, stream)| {
+            stream.items.into_iter().map(move |(revision, item)| record(revision, &name, &item))
+        });
+        (outline, Records { rest: timers.chain(items), current: bytes::Bytes::new() })
+    }
+
+    /// Replaces everything by what the snapshot at `index` holds.
+    pub(in crate::rsm) fn restore(&self, Saved { timers, events }: Saved, index: Index) {
+        let _dropped_without_the_lock = self.change_timers(|own| std::mem::replace(own, timers));
+        let mut events = match events {
+            Some((end, events)) if end == index => events,
+            Some(_) | None => Events::beginning_at(index),
+        };
+        if !rules::snapshots_include_events() {
+            events = Events::default();
+        }
+        *self.0.events.lock() = events;
+        self.0.emitted.send_replace(());
+    }
+}
+
+impl Outline {
+    pub(in crate::rsm) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Reads the records.
+    pub(in crate::rsm) fn read(&self, snapshot: &mut dyn Read) -> io::Result<Saved> {
+        let mut timers = Timers::default();
+        for _ in 0..self.timers {
+            let (due_ms, key, call) = read_record(snapshot)?;
+            timers.set(&key, due_ms, &call);
+        }
+        let Some(outline) = &self.events else { return Ok(Saved { timers, events: None }) };
+        let mut events = Events::beginning_at(outline.beginning);
+        for (name, dropped) in &outline.dropped {
+            events.streams.entry(name.clone()).or_default().dropped = *dropped;
+        }
+        for _ in 0..outline.items {
+            let (revision, name, item) = read_record(snapshot)?;
+            events.streams.entry(name).or_default().push(revision, item.into_bytes().into());
+        }
+        Ok(Saved { timers, events: Some((outline.end, events)) })
+    }
+
+    /// Checks the records, and keeps nothing.
+    pub(in crate::rsm) fn skip(&self, snapshot: &mut dyn Read) -> io::Result<()> {
+        let items = self.events.as_ref().map_or(0, |events| events.items);
+        (0..self.timers.saturating_add(items)).try_for_each(|_| read_record(snapshot).map(drop))
+    }
+}
+
+fn record(number: u64, name: &str, text: &[u8]) -> Vec<u8> {
+    let [number, name_bytes, text_bytes] = [number, name.len() as u64, text.len() as u64].map(u64::to_le_bytes);
+    [&number, &name_bytes, name.as_bytes(), &text_bytes, text].concat()
+}
+
+fn read_record(snapshot: &mut dyn Read) -> io::Result<(u64, String, String)> {
+    Ok((read_number(snapshot)?, read_text(snapshot)?, read_text(snapshot)?))
+}
+
+fn read_number(snapshot: &mut dyn Read) -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    snapshot.read_exact(&mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
+}
+
+fn read_text(snapshot: &mut dyn Read) -> io::Result<String> {
+    let (length, mut text) = (read_number(snapshot)?, String::new());
+    snapshot.take(length).read_to_string(&mut text)?;
+    if text.len() as u64 == length { Ok(text) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+}
+
+/// Writes each record only when it is read, which happens while commands continue.
+struct Records<I> {
+    rest: I,
+    current: bytes::Bytes,
+}
+
+impl<I: Iterator<Item = Vec<u8>>> Read for Records<I> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut filled = 0;
+        while filled < buffer.len() {
+            if self.current.is_empty() {
+                let Some(next) = self.rest.next() else { break };
+                self.current = next.into();
+            }
+            filled += (&mut self.current).reader().read(&mut buffer[filled..])?;
+        }
+        Ok(filled)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use traitwire::Code;
+
+    use super::*;
+
+    #[test]
+    fn timers_and_events_return_from_a_snapshot_and_a_backup_loses_the_events() {
+        let effects = Effects::default();
+        for (key, due_ms) in [("b", 9), ("ä", 9), ("c", 3)] {
+            effects.change_timers(|timers| timers.set(key, due_ms, &key.repeat(5_000)));
+        }
+        effects.0.events.lock().add("jobs.events", 6, &["true".to_owned()]);
+        let (outline, mut records) = effects.save(Some(7));
+        let mut bytes = Vec::new();
+        records.read_to_end(&mut bytes).unwrap();
+        for (index, events) in [(7, effects.events_after("jobs.events", 0).ok()), (1 << 40, None)] {
+            let restored = Effects::default();
+            restored.restore(outline.read(&mut &bytes[..]).unwrap(), index);
+            let timers = std::iter::from_fn(|| restored.take_due(9)).map(|it| (it.key().to_owned(), it.call().len()));
+            assert!(timers.eq([("c", 5_000), ("b", 5_000), ("ä", 10_000)].map(|(key, bytes)| (key.to_owned(), bytes))));
+            let found = restored.events_after("jobs.events", 0).map_err(|error| error.code());
+            assert_eq!(found, events.ok_or(Code::OutOfRange));
+        }
+        assert!(outline.skip(&mut &bytes[..]).is_ok());
+        for end in (0..bytes.len()).step_by(997).chain([bytes.len() - 1]) {
+            assert!(outline.read(&mut &bytes[..end]).is_err() && outline.skip(&mut &bytes[..end]).is_err(), "{end}");
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! The typed context of a replicated service with timers or events.
+
+use proc_macro2::TokenStream;
+use quote::{format_ident, quote};
+use syn::ext::IdentExt;
+use syn::{Ident, Signature};
+
+use super::methods::turbofish;
+use super::replicated::{message, parameters};
+use crate::codegen::model::{Extensions, Method, Service};
+use crate::codegen::parse::takes_typed_context;
+
+/// The context and the type with the timers, if the service has effects.
+pub(super) fn context(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
+    let (context, visibility) = (extensions.context.as_ref()?, &service.visibility);
+    let plain = quote! { ::traitwire_raft::rsm::ApplyContext };
+    let docs =
+        format!(" The context of a command of [`{}`]: an `ApplyContext`, and its effects.", service.names.service);
+    let (emit, timers, quiet) = (emit(service, extensions), timers(service, extensions, context), super::quiet());
+    Some(quote! {
+        #[doc = #docs]
+        #quiet
+        #[derive(::core::fmt::Debug)]
+        #visibility struct #context(#plain);
+
+        #[automatically_derived]
+        impl ::core::convert::From<#plain> for #context {
+            fn from(cx: #plain) -> Self {
+                Self(cx)
+            }
+        }
+
+        #[automatically_derived]
+        impl ::core::ops::Deref for #context {
+            type Target = #plain;
+
+            fn deref(&self) -> &#plain {
+                &self.0
+            }
+        }
+
+        #emit
+        #timers
+    })
+}
+
+/// `call`, in which `cx` is the context that a method with this signature takes.
+pub(super) fn with_context(extensions: &Extensions, signature: &Signature, call: TokenStream) -> TokenStream {
+    match extensions.context.as_ref().filter(|typed| takes_typed_context(signature, typed)) {
+        Some(context) => quote! { cx.lend(|cx: &#context| #call) },
+        None => call,
+    }
+}
+
+fn emit(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
+    let (event, context) = (extensions.events.as_ref()?, extensions.context.as_ref()?);
+    let Service { ident, visibility, .. } = service;
+    let (stub, calls, quiet) = (&service.names.stub, &service.names.calls, super::quiet());
+    // The stream is missing if another method has its name.
+    let has_stream = service.methods.iter().any(|method| method.stream.is_some() && method.ident() == "events");
+    let body = has_stream.then(|| quote! { self.0.emit_event(#stub::EVENTS, &event); });
+    Some(quote! {
+        #quiet
+        #[allow(unused_variables)]
+        impl #context {
+            /// Adds an event to the stream of the service. Subscribers get it once the command has returned.
+            #visibility fn emit(&self, event: #event) {
+                #body
+            }
+        }
+
+        #[automatically_derived]
+        impl<S: #ident + ::traitwire_raft::rsm::Snapshot> ::traitwire_raft::replicated::Emits for #calls<S> {
+            type Event = #event;
+        }
+    })
+}
+
+fn timers(service: &Service, extensions: &Extensions, context: &Ident) -> Option<TokenStream> {
+    let Service { ident, visibility, .. } = service;
+    let timers = format_ident!("{}Timers", ident.unraw(), span = ident.span());
+    let methods = service.methods.iter().filter(|method| extensions.is_timer(method));
+    let methods: Vec<_> = methods.map(|method| timer(service, method)).collect();
+    let (descriptor, raft, quiet) =
+        (&service.names.descriptor, quote! { ::traitwire_raft::replicated }, super::quiet());
+    let docs = format!(" The methods of [`{}`] that a timer can run.", service.names.service);
+    extensions.has_timers.then(|| {
+        quote! {
+            #[doc = #docs]
+            #quiet
+            #[derive(::core::fmt::Debug)]
+            #[must_use = "the timer is set by calling the method that it is to run"]
+            #visibility struct #timers<'a>(#raft::Due<'a>);
+
+            #[automatically_derived]
+            impl<'a> ::core::convert::From<#raft::Due<'a>> for #timers<'a> {
+                fn from(due: #raft::Due<'a>) -> Self {
+                    Self(due)
+                }
+            }
+
+            #quiet
+            impl #timers<'_> {
+                #(#methods)*
+            }
+
+            #quiet
+            impl #context {
+                /// The timer with this key, to set or to cancel it.
+                #visibility fn timer(&self, key: impl ::core::fmt::Display) -> #raft::Timer<'_, #timers<'_>> {
+                    #raft::Timer::new(&self.0, &#descriptor, key)
+                }
+            }
+        }
+    })
+}
+
+fn timer(service: &Service, method: &Method) -> TokenStream {
+    let (visibility, stub, types) = (&service.visibility, &service.names.stub, turbofish(service, method));
+    let (ident, attributes, constant) = (method.ident(), &method.item.attrs, &method.constant);
+    let (parameters, message) = (parameters(method), message(method));
+    quote! {
+        #(#attributes)*
+        #[allow(missing_docs)]
+        #visibility fn #ident(self, #parameters) {
+            self.0.call #types(#stub::#constant, &#message);
+        }
+    }
+}
+
+/// The test for the names of the timers, if there are any.
+pub(super) fn is_timer(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
+    let timers = service.methods.iter().filter(|method| extensions.is_timer(method));
+    let names: Vec<_> = timers.flat_map(Method::wire_names).map(|name| &name.text).collect();
+    (!names.is_empty()).then(|| {
+        quote! {
+            fn is_timer(method: &str) -> bool {
+                [#(#names),*].contains(&method)
+            }
+        }
+    })
+}
