@@ -1,15 +1,7 @@
-//! A replicated service: named counters that survive the loss of a node.
-//!
-//! One node is a cluster: `cargo run --example counter`, then
-//! `curl http://127.0.0.1:7301/counter.add -d '{"name": "visits", "by": 2}'`. For a cluster of three, start
-//! `cargo run --example counter -- FOLDER ID URL URL URL` with a folder for each node, the ids 1, 2 and 3, and the same
-//! three URLs. Any node answers.
+//! Named counters that survive the loss of a node. `cargo run --example counter -- cluster` starts three nodes, and
+//! `curl http://127.0.0.1:7101/counter.add -d '{"name": "visits", "by": 2}'` calls one.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-
-use serde::{Deserialize, Serialize};
-use traitwire_raft::rsm::NodeConfig;
 
 /// Named counters.
 #[traitwire::service(prefix = "counter", replicated)]
@@ -21,7 +13,7 @@ trait Counter {
     fn value(&self, name: &str) -> Option<i64>;
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, serde::Serialize, serde::Deserialize)]
 struct Counters(BTreeMap<String, i64>);
 
 impl Counter for Counters {
@@ -36,24 +28,8 @@ impl Counter for Counters {
     }
 }
 
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut arguments = std::env::args().skip(1);
-    let data = arguments.next().map_or_else(|| std::env::temp_dir().join("traitwire-counter"), PathBuf::from);
-    let id: u64 = arguments.next().as_deref().unwrap_or("1").parse()?;
-    let mut urls: Vec<String> = arguments.collect();
-    if urls.is_empty() {
-        urls.push("http://127.0.0.1:7301".to_owned());
-    }
-    let config = NodeConfig::new("counter", id, data);
-    let config = (1..).zip(&urls).fold(config, |config, (node, url)| config.peer(node, url.clone()));
-    let url = urls.get(usize::try_from(id)? - 1).ok_or("there is no URL for this id")?;
-    let listener = tokio::net::TcpListener::bind(url.trim_start_matches("http://")).await?;
-    let node = CounterReplica::open(&config, Counters::default())?;
-    println!(r#"{{"event":"listening","id":{id},"url":"{url}"}}"#);
-    let stop = async { drop(tokio::signal::ctrl_c().await) };
-    node.serve(listener, stop).await.map_err(|error| error.to_string())?;
-    Ok(())
+fn main() -> std::process::ExitCode {
+    CounterReplica::main(Counters::default)
 }
 
 /// Later releases must run the calls of this one as it does.

@@ -1,35 +1,60 @@
-//! A job queue that survives the loss of a node: a replicated service with errors of its own and time limits.
+//! A job queue that survives the loss of a node. `cargo run --example jobs -- cluster` starts three nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use traitwire::{RpcError, ServiceError};
-use traitwire_raft::rsm::{ApplyContext, NodeConfig};
+use traitwire::stream::StreamExt;
+use traitwire::{OrInternal, RpcError, RpcResult, ServiceError};
+use traitwire_raft::replicated::Leading;
+use traitwire_raft::rsm::ApplyContext;
 
 /// A job queue. Each job is finished once, whatever happens to its workers.
-#[traitwire::service(prefix = "jobs", replicated)]
+#[traitwire::service(prefix = "jobs", replicated, events = JobEvent)]
 trait Jobs {
     /// Adds a job and returns its number.
-    fn add(&mut self, task: String) -> u64;
+    fn add(&mut self, cx: &JobsContext, task: String) -> u64;
 
     /// Takes the oldest free job. It becomes free again if it is not finished in time.
-    fn take(&mut self, cx: &ApplyContext, seconds: u32) -> Option<Job>;
+    fn take(&mut self, cx: &JobsContext, seconds: u32) -> Option<Job>;
 
-    /// Finishes a job.
-    fn finish(&mut self, number: u64, attempt: u32) -> Result<(), JobError>;
+    /// Finishes a job. Only the worker that has it can.
+    fn finish(&mut self, cx: &JobsContext, number: u64, attempt: u32, result: String) -> Result<(), JobError>;
+
+    /// Frees a job that is late.
+    #[rpc(timer)]
+    fn give_back(&mut self, cx: &JobsContext, number: u64);
 
     /// The number of jobs that are not finished.
+    #[rpc(live)]
     fn open(&self) -> usize;
+
+    /// The oldest results that the webhook has not received, by the numbers of their jobs.
+    fn outbox(&self) -> Vec<(u64, String)>;
+
+    /// Removes a result from the outbox. Only the nodes themselves can.
+    #[rpc(frees_space)]
+    fn delivered(&mut self, cx: &ApplyContext, number: u64);
 }
 
-/// A job that a worker has taken.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 struct Job {
     number: u64,
     task: String,
     /// How often the job has been taken.
     attempt: u32,
+    /// Who has taken it last. Without certificates, nobody has a name.
+    worker: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum JobEvent {
+    Added(u64),
+    Taken(u64),
+    Late(u64),
+    Finished(u64),
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema, ServiceError)]
@@ -37,9 +62,9 @@ enum JobError {
     /// There is no such job, or it is finished.
     #[rpc(code = "not_found", not_executed)]
     NotOpen,
-    /// The worker took too long, and another one has the job now.
+    /// The caller does not have the job: it has taken too long, or never had it.
     #[rpc(code = "failed_precondition", not_executed)]
-    Late,
+    NotYours,
     /// The call failed.
     #[rpc(transparent)]
     Call(RpcError),
@@ -48,62 +73,98 @@ enum JobError {
 #[derive(Default, Serialize, Deserialize)]
 struct Queue {
     added: u64,
-    open: BTreeMap<u64, OpenJob>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct OpenJob {
-    task: String,
-    attempt: u32,
-    /// Until then, in milliseconds of log time, only its worker has it.
-    taken_until: u64,
+    open: BTreeMap<u64, Job>,
+    free: BTreeSet<u64>,
+    outbox: BTreeMap<u64, String>,
 }
 
 impl Jobs for Queue {
-    fn add(&mut self, task: String) -> u64 {
+    fn add(&mut self, cx: &JobsContext, task: String) -> u64 {
         self.added += 1;
-        self.open.insert(self.added, OpenJob { task, attempt: 0, taken_until: 0 });
+        self.open.insert(self.added, Job { number: self.added, task, attempt: 0, worker: None });
+        self.free.insert(self.added);
+        cx.emit(JobEvent::Added(self.added));
         self.added
     }
 
-    fn take(&mut self, cx: &ApplyContext, seconds: u32) -> Option<Job> {
-        // All nodes must agree on the time, so it comes from the log.
-        let now = cx.time().as_millis() as u64;
-        let (number, job) = self.open.iter_mut().find(|(_, job)| job.taken_until <= now)?;
-        job.attempt += 1;
-        job.taken_until = now + u64::from(seconds) * 1_000;
-        Some(Job { number: *number, task: job.task.clone(), attempt: job.attempt })
+    fn take(&mut self, cx: &JobsContext, seconds: u32) -> Option<Job> {
+        let job = self.open.get_mut(&self.free.pop_first()?)?;
+        (job.attempt, job.worker) = (job.attempt + 1, cx.caller().map(str::to_owned));
+        cx.timer(job.number).after(Duration::from_secs(seconds.into())).give_back(job.number);
+        cx.emit(JobEvent::Taken(job.number));
+        Some(job.clone())
     }
 
-    fn finish(&mut self, number: u64, attempt: u32) -> Result<(), JobError> {
+    fn finish(&mut self, cx: &JobsContext, number: u64, attempt: u32, result: String) -> Result<(), JobError> {
         let job = self.open.get(&number).ok_or(JobError::NotOpen)?;
-        if job.attempt != attempt {
-            return Err(JobError::Late);
+        if self.free.contains(&number) || (job.attempt, job.worker.as_deref()) != (attempt, cx.caller()) {
+            return Err(JobError::NotYours);
         }
         self.open.remove(&number);
+        self.outbox.insert(number, result);
+        cx.timer(number).cancel();
+        cx.emit(JobEvent::Finished(number));
         Ok(())
+    }
+
+    fn give_back(&mut self, cx: &JobsContext, number: u64) {
+        self.free.insert(number);
+        cx.emit(JobEvent::Late(number));
     }
 
     fn open(&self) -> usize {
         self.open.len()
     }
+
+    fn outbox(&self) -> Vec<(u64, String)> {
+        self.outbox.iter().take(20).map(|(number, result)| (*number, result.clone())).collect()
+    }
+
+    fn delivered(&mut self, cx: &ApplyContext, number: u64) {
+        if cx.caller().is_none() {
+            self.outbox.remove(&number);
+        }
+    }
 }
 
-#[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [folder, id, urls @ ..] = &arguments[..] else { return Err("usage: jobs FOLDER ID URL..".into()) };
-    let mut config = NodeConfig::new("jobs", id.parse()?, folder);
-    for (id, url) in (1..).zip(urls) {
-        config = config.peer(id, url);
+/// Posts each result to the webhook, at least once.
+async fn deliver(leading: Leading) -> RpcResult<()> {
+    let Some(url) = traitwire_raft::cli::setting("webhook") else { return Ok(()) };
+    let (jobs, http) = (JobsStub::new(leading.client()), reqwest::Client::new());
+    // The first item comes at once, and each later result comes with an event.
+    let mut events = jobs.events(None).await?;
+    while let Some(item) = events.next().await.transpose()? {
+        let mut is_due = item.events.iter().all(|event| matches!(event, JobEvent::Finished(_)));
+        while std::mem::take(&mut is_due) {
+            for (number, result) in jobs.outbox().await? {
+                let body = serde_json::json!({ "number": number, "result": result, "token": leading.token() });
+                let posted = http.post(url).json(&body).timeout(Duration::from_secs(10)).send().await;
+                posted.and_then(reqwest::Response::error_for_status).or_internal()?;
+                jobs.delivered(number).await?;
+                is_due = true;
+            }
+        }
     }
-    let url = config.peers.get(&config.id).ok_or("there is no URL for this id")?;
-    let listener = tokio::net::TcpListener::bind(url.trim_start_matches("http://")).await?;
-    let node = JobsReplica::open(&config, Queue::default())?;
-    println!(r#"{{"event":"listening","id":{id},"url":"{url}"}}"#);
-    let stop = async { drop(tokio::signal::ctrl_c().await) };
-    node.serve(listener, stop).await.map_err(|error| error.to_string())?;
     Ok(())
+}
+
+const PAGE: &str = include_str!("jobs.html");
+const WEBHOOK: &str = "Post the results of jobs to this URL";
+
+fn main() -> std::process::ExitCode {
+    JobsReplica::program(Queue::default).setting("webhook", WEBHOOK).page("queue", PAGE).while_leading(deliver).run()
+}
+
+#[tokio::test]
+async fn a_late_job_goes_to_the_next_worker() {
+    let server = JobsServer::local(Queue::default());
+    let jobs = JobsStub::new(server.client());
+    let number = jobs.add("print".to_owned()).await.unwrap();
+    jobs.take(60).await.unwrap();
+    server.advance(Duration::from_secs(60));
+    assert_eq!(server.take_events(), [JobEvent::Added(number), JobEvent::Taken(number), JobEvent::Late(number)]);
+    assert!(matches!(jobs.finish(number, 1, "done".to_owned()).await, Err(JobError::NotYours)));
+    assert_eq!(jobs.take(60).await.unwrap().unwrap().attempt, 2);
 }
 
 /// Later releases must run the calls of this one as it does.
@@ -117,7 +178,8 @@ fn the_history_holds() {
             jobs.take(seconds).await.unwrap();
         }
         for attempt in [1, 2, 2] {
-            let _recorded = jobs.finish(number, attempt).await;
+            let _recorded = jobs.finish(number, attempt, "done".to_owned()).await;
         }
+        jobs.delivered(number).await.unwrap();
     });
 }

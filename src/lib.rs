@@ -75,6 +75,8 @@ mod guide {
     mod compatibility {}
     #[doc = include_str!("../docs/replicated.md")]
     mod replicated {}
+    #[doc = include_str!("../docs/effects.md")]
+    mod effects {}
     #[doc = include_str!("../docs/store.md")]
     mod store {}
     #[doc = include_str!("../docs/raft.md")]

@@ -7,6 +7,7 @@ use super::COMMAND_BYTES_MAX;
 use super::core::{ChangeRefusal, ClientRefusal};
 use super::services::raft::{Index, NodeId};
 use super::storage::StorageError;
+use crate::shared::program_name::program_name;
 
 /// Why a node has stopped by itself. The content of its disk is unknown until it is opened again.
 ///
@@ -66,7 +67,8 @@ pub enum FatalError {
     /// A command has panicked here and not on a majority, or before the cluster could declare commands void.
     #[error(
         "the command at index {index} has panicked: {command}. Start a version of this program in which it does not \
-         panic. If it has stopped every node, each can also skip it: `traitwire debug recover DIR --skip-entry {index}`"
+         panic. If it has stopped every node, each can also skip it: `{} debug recover DIR --skip-entry {index}`",
+        program_name()
     )]
     CommandPanicked {
         /// The index of the command.

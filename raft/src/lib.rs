@@ -42,6 +42,7 @@
 //! - `rsm/` runs a state machine on the log, and `node/` is a whole node of it, with its services and health checks.
 //! - `replicated` makes a node from an annotated trait, and `client/` finds the leader for its callers.
 //! - `backup/` writes and restores backups.
+//! - `cli/`, with the feature `cli`, is the command line of a node.
 //!
 //! # Why it is safe
 //!
@@ -80,6 +81,8 @@
 mod access;
 pub mod backup;
 pub mod bugs;
+#[cfg(feature = "cli")]
+pub mod cli;
 pub mod client;
 pub mod core;
 mod deprecated;

@@ -219,3 +219,33 @@ fn every_mistake_is_reported_in_one_run() {
     "#]]
     .assert_eq(&found);
 }
+
+#[test]
+fn each_mistake_in_the_effects_is_one_error() {
+    let of = |methods: &str| {
+        diagnostics("prefix = \"jobs\", replicated, events = Vec<u8>", &format!("trait Jobs {{ {methods} }}"))
+    };
+    let ordinary = |options: &str, option: &str| {
+        let method = format!("#[rpc({option})] async fn late(&self) -> RpcResult<()>;");
+        diagnostics(options, &format!("trait Jobs: Send + Sync {{ {method} }}"))
+    };
+    let right = "fn add(&mut self, cx: &JobsContext); #[rpc(upgrade)] fn up(&mut self, cx: &JobsContext, to: u32);";
+    assert_eq!(of(right), "none");
+    let found = [
+        of("fn add(&mut self); #[rpc(timer)] fn late(&self);"),
+        of("fn add(&mut self); #[rpc(timer)] fn late(&mut self) -> bool;"),
+        of("fn add(&mut self); #[rpc(timer, timeout = \"2s\")] fn late(&mut self);"),
+        of("fn add(&mut self); #[rpc(timer = 5)] fn late(&mut self);"),
+        of("#[rpc(timer)] fn late(&mut self);"),
+        of("#[rpc(live)] fn add(&mut self);"),
+        of("fn open(&self, cx: &JobsContext) -> u64;"),
+        of("fn events(&self) -> u64;"),
+        of("#[rpc(live)] fn open(&self) -> u64; fn open_live(&self) -> u64;"),
+        diagnostics("replicated, events", "trait Jobs { fn add(&mut self); }"),
+        ordinary("events = u64", "read_only"),
+        ordinary("", "timer"),
+        ordinary("", "live"),
+    ];
+    assert!(found.iter().all(|errors| errors.matches('\n').count() == 1), "{found:#?}");
+    expect![[r#""#]].assert_eq(&found.concat());
+}

@@ -27,7 +27,7 @@ use self::keys::{Transaction, Watch, failed};
 pub(super) use self::lease::Lease;
 use self::list::List;
 use self::put::Put;
-use super::arguments::{Endpoints, key, seconds};
+use super::arguments::{Endpoints, Store, key, seconds};
 use super::failure::{Failure, MAYBE, USAGE};
 use super::output::{note, print_line, print_text};
 

@@ -18,7 +18,7 @@ use traitwire_kv::lock::{Broken, LeasedLock, LockError, LockGuard, NotALock, Rel
 use self::command::{Event, GRACE, OWN_FAILURE, Running, own_failure};
 use self::signals::Signals;
 use self::terminal::from_background;
-use super::arguments::{Endpoints, lock_name, seconds, seconds_or_zero};
+use super::arguments::{Endpoints, Store, lock_name, seconds, seconds_or_zero};
 use super::failure::{Failure, MAYBE};
 use super::output::note;
 

@@ -1,82 +1,33 @@
-//! The command line. Each command has a file.
+//! The command line: that of every node, and the commands for keys. Each of those has a file.
 
 #![deny(clippy::disallowed_macros)]
 
 mod arguments;
-mod backup;
 mod bench;
-mod call;
-mod cert;
-mod child;
-mod cluster;
-mod credentials;
-mod debug;
 mod demo;
-mod files;
-mod generate;
 mod kv;
 mod lock;
-mod logging;
-mod member;
-mod restore;
-mod serve;
-mod signals;
-mod status;
-mod token;
-mod variables;
-mod version;
+mod node;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
-use traitwire::cli::{SchemaCommand, failure, fetch, http, output};
-use traitwire_kv::index::SERVICES;
+use clap::Subcommand;
+use traitwire::cli::{failure, http, output};
+use traitwire_kv::kv_raft::server::KvNode;
+use traitwire_kv::services::kv::KvCalls;
+use traitwire_kv::state::KvState;
+use traitwire_raft::cli::{Failure, Program, backup, child, signals};
 
-use self::failure::Failure;
-
-/// A replicated key-value store and lock over JSON and HTTP
-///
-/// Every option has an environment variable, which the help of its command names: TRAITWIRE_KV_PUT_TIMEOUT is --timeout
-/// of `kv put`. Commands share only TRAITWIRE_ENDPOINTS, TRAITWIRE_CA, TRAITWIRE_CERT, TRAITWIRE_KEY,
-/// TRAITWIRE_TOKEN_FILE and TRAITWIRE_TOKENS. An option on the command line overrides its variable, and an empty
-/// variable is an error. Flags take true or false.
-///
-/// --endpoints, --ca, --cert, --key and --token-file may also stand before the command.
-#[derive(Parser)]
-#[command(name = "traitwire", version)]
-struct Cli {
-    #[command(subcommand)]
-    command: Command,
-}
-
-/// The commands. Their help texts stand with their arguments, because clap shows only one of the two places.
+// Their help texts stand with their arguments, because clap shows only one of the two places.
 #[derive(Subcommand)]
 enum Command {
-    Serve(serve::Serve),
-    Cluster(cluster::Cluster),
-    Status(status::Status),
     #[command(subcommand)]
     Kv(kv::Kv),
     #[command(subcommand)]
     Lease(kv::Lease),
-    #[command(subcommand)]
-    Member(member::Member),
     Lock(lock::LockCommand),
-    Call(call::Call),
-    Schema(SchemaCommand),
     #[command(subcommand)]
     Bench(bench::Bench),
-    Backup(backup::Backup),
-    Restore(restore::Restore),
-    #[command(subcommand)]
-    Cert(cert::Cert),
-    #[command(subcommand)]
-    Token(token::Token),
-    #[command(subcommand)]
-    Debug(debug::Debug),
-    #[command(subcommand)]
-    Generate(generate::Generate),
-    Version(version::Version),
     /// Try everything in a few seconds: a cluster, reads and writes, a killed leader, and the lock.
     ///
     /// The three nodes are processes on this machine. They keep their data in a temporary folder, which is removed at
@@ -86,51 +37,68 @@ enum Command {
     Demo,
 }
 
+impl Command {
+    async fn run(self) -> Result<u8, Failure> {
+        match self {
+            Self::Kv(command) => command.run().await,
+            Self::Lease(command) => command.run().await,
+            Self::Lock(command) => command.run().await,
+            Self::Bench(command) => signals::or_signal(command.run()).await,
+            Self::Demo => signals::or_signal(demo::run()).await,
+        }
+    }
+}
+
+fn program() -> Program<KvCalls<KvState>> {
+    KvNode::program(KvState::default)
+        .name("traitwire")
+        .version(env!("CARGO_PKG_VERSION"))
+        .about("A replicated key-value store and lock over JSON and HTTP")
+        .commands(Command::run)
+        .extras(node::extras())
+}
+
 /// Runs the command that the arguments name.
 pub(crate) fn run() -> ExitCode {
-    let arguments: Vec<_> = std::env::args_os().collect();
-    let (cli, json) = match variables::parse(&arguments) {
-        Ok(parsed) => parsed,
-        Err(code) => return code,
-    };
-    logging::start(match &cli.command {
-        Command::Serve(command) => command.options.log,
-        Command::Cluster(command) => command.node.log,
-        _ => logging::LogOptions::default(),
-    });
-    let is_node = matches!(cli.command, Command::Serve(_));
-    for unknown in variables::unknown().iter().filter(|unknown| is_node || unknown.meant.is_some()) {
-        tracing::warn!("{unknown}");
-    }
-    // A single thread is faster: a call takes less time than waking another thread for it (see `bench rpc`).
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            return output::report(Failure::new(format_args!("cannot start: {error}")), json);
+    program().run()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use clap::Command;
+
+    /// Collects the options that each variable sets.
+    fn collect(command: &Command, path: &str, options: &mut BTreeMap<String, Vec<String>>) {
+        for option in command.get_arguments().filter(|option| !option.is_positional()) {
+            let name = format!("{path}--{}", option.get_long().unwrap());
+            let variable = option.get_env().unwrap_or_else(|| panic!("`{name}` has no variable"));
+            assert!(option.is_hide_env_values_set(), "the help shows the value of `{name}`");
+            assert!(!option.is_hide_env_set(), "the help hides the variable of `{name}`");
+            options.entry(variable.display().to_string()).or_default().push(name);
         }
-    };
-    let result = runtime.block_on(async {
-        let code = match cli.command {
-            Command::Serve(command) => command.run().await,
-            Command::Cluster(command) => command.run().await,
-            Command::Status(command) => command.run().await,
-            Command::Kv(command) => command.run().await,
-            Command::Lease(command) => command.run().await,
-            Command::Member(command) => command.run().await,
-            Command::Lock(command) => command.run().await,
-            Command::Call(command) => command.run().await,
-            Command::Schema(command) => return Ok(command.run(SERVICES, env!("CARGO_PKG_VERSION"))),
-            Command::Bench(command) => signals::or_signal(command.run()).await,
-            Command::Backup(command) => signals::or_signal(command.run()).await,
-            Command::Restore(command) => command.run(),
-            Command::Cert(command) => command.run(),
-            Command::Token(command) => command.run(),
-            Command::Debug(command) => command.run(),
-            Command::Generate(command) => command.run(),
-            Command::Version(command) => command.run(),
-            Command::Demo => signals::or_signal(demo::run()).await,
-        };
-        code.map(ExitCode::from)
-    });
-    result.unwrap_or_else(|failure| output::report(failure, json))
+        for command in command.get_subcommands() {
+            collect(command, &format!("{path}{} ", command.get_name()), options);
+        }
+    }
+
+    #[test]
+    fn every_option_has_a_variable_and_only_the_documented_ones_are_shared() {
+        let command = || super::program().into_command();
+        command().debug_assert();
+        let mut options = BTreeMap::new();
+        collect(&command(), "", &mut options);
+        assert_eq!(options["TRAITWIRE_DATA"], ["serve --data"]);
+        assert_eq!(options["TRAITWIRE_KV_PUT_TIMEOUT"], ["kv put --timeout"]);
+        assert!(!options.contains_key("TRAITWIRE_LOCK_TOKEN"), "`lock` sets this one for its command");
+        let is_portable = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
+        assert!(options.keys().all(|variable| variable.bytes().all(is_portable)), "{options:?}");
+
+        options.retain(|_, options| options.len() > 1);
+        let shared = ["CA", "CERT", "ENDPOINTS", "KEY", "TOKENS", "TOKEN_FILE"].map(|name| format!("TRAITWIRE_{name}"));
+        assert!(options.keys().eq(&shared), "{options:?}");
+        let help = command().render_long_help().to_string();
+        assert!(shared.iter().all(|variable| help.contains(variable)), "{help}");
+    }
 }

@@ -76,6 +76,7 @@ impl Cluster {
             fronts.insert(id, Proxy::start(&machines.url(id), in_front.clone()).await);
         }
         machines.start_all(arguments).await;
+        machines.founding_is_known().await;
         let arguments = arguments.iter().map(Into::into).collect();
         Self { links, fronts, arguments, ..Self::without_networks(machines) }
     }

@@ -48,6 +48,8 @@ pub(crate) enum Program {
     SmallStore(u64),
     /// The example `raft_log`.
     RaftLog,
+    /// An example that has the command line of a node.
+    Example(&'static str),
     /// The example of a replicated service with this name.
     Service(&'static str),
 }
@@ -165,7 +167,11 @@ impl Machines {
         let peers = self.ids().into_iter().filter(|to| *to != id || !matches!(self.program, Program::RaftLog));
         let arguments: Vec<_> = match self.program {
             Program::Service(_) => [id.to_string()].into_iter().chain(peers.map(url)).collect(),
-            Program::Store(_) | Program::LimitedStore(_) | Program::SmallStore(_) | Program::RaftLog => {
+            Program::Store(_)
+            | Program::LimitedStore(_)
+            | Program::SmallStore(_)
+            | Program::Example(_)
+            | Program::RaftLog => {
                 let peers = peers.map(|to| format!("--peers={to}={}", url(to)));
                 [format!("--id={id}")].into_iter().chain(peers).collect()
             }
@@ -187,6 +193,15 @@ impl Machines {
             self.start_with_peers(id, &peers, &[]).await;
         }
         self.leader().await;
+        self.founding_is_known().await;
+    }
+
+    /// Waits until each node that runs knows that the first membership is committed. Until then, only the founder can
+    /// be elected, so a test must not take it away.
+    pub(crate) async fn founding_is_known(&self) {
+        for id in self.ids_running() {
+            self.status_when(id, "one that has applied an entry", |status| status.applied_index > 0).await;
+        }
     }
 
     /// The machines whose nodes run.
@@ -233,6 +248,7 @@ impl Machines {
             Program::Store(program) => (program.clone(), [vec!["serve".into()], place].concat()),
             Program::LimitedStore(descriptors) => limited(format!("-n {descriptors}")),
             Program::SmallStore(bytes) => limited(format!("-d {}", bytes / 1_024)),
+            Program::Example(name) => (example(name), [vec!["serve".into()], place].concat()),
             Program::RaftLog => (example("raft_log"), place),
             Program::Service(name) => (example(name), vec![self.data(id).into()]),
         };

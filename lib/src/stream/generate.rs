@@ -78,9 +78,11 @@ impl<T> Stream for Generated<T> {
                     self.producer = None;
                     self.failed = result.err();
                 }
-                // It may wait because it has just sent an item.
-                Poll::Pending if self.items.is_empty() => return Poll::Pending,
-                Poll::Pending => {}
+                // It may wait because it has just sent an item. `poll_recv` hides that item once the task has used up
+                // its turn.
+                Poll::Pending => {
+                    return self.items.try_recv().map_or(Poll::Pending, |item| Poll::Ready(Some(Ok(item))));
+                }
             }
         }
     }
@@ -107,6 +109,17 @@ mod tests {
         assert_eq!(items.len(), 101);
         assert!(items[..100].iter().enumerate().all(|(at, item)| *item == Ok(at as u32)));
         assert_eq!(items[100], Err(RpcError::internal("done")));
+    }
+
+    #[tokio::test]
+    async fn an_item_arrives_that_was_sent_at_the_end_of_a_turn_of_the_task() {
+        let mut stream = generate(async |items| {
+            items.send(1).await?;
+            loop {
+                tokio::task::coop::consume_budget().await;
+            }
+        });
+        assert_eq!(stream.next().await, Some(Ok(1)));
     }
 
     #[tokio::test]

@@ -11,6 +11,7 @@ use traitwire::stream::{self, ItemSender, RpcStream};
 use traitwire::{Bytes, Call, CallContext, ClientCertificate, Code, Layer, Next, RpcError, RpcResult};
 
 use crate::services::raft::NodeId;
+use crate::shared::program_name::program_name;
 
 /// The owner of a certificate of a cluster. A URI in the certificate names it, as SPIFFE does.
 ///
@@ -129,9 +130,10 @@ impl RequireCaller {
         let Some(caller) = Caller::from_extensions(&call.extensions, &self.cluster) else {
             self.log_unknown(call);
             let message = format!(
-                "a certificate of the cluster `{}` is needed, or a token if this node accepts them: see `traitwire \
-                 cert` and `traitwire token`",
-                self.cluster
+                "a certificate of the cluster `{}` is needed, or a token if this node accepts them: see `{program} \
+                 cert` and `{program} token`",
+                self.cluster,
+                program = program_name()
             );
             return Err(RpcError::new(Code::Unauthenticated, message));
         };

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use crate::FatalError;
 use crate::services::raft::Index;
+use crate::shared::program_name::program_name;
 use crate::storage::StorageError;
 
 /// Why a backup cannot be read or restored, or why a data folder cannot be recovered.
@@ -78,7 +79,8 @@ pub enum BackupError {
     },
     /// The folder contains an unfinished restore.
     #[error(
-        "{path}: a restore into this folder has not finished: run `traitwire restore` again, with the same folder",
+        "{path}: a restore into this folder has not finished: run `{program} restore` again, with the same folder",
+        program = program_name(),
         path = path.display()
     )]
     UnfinishedRestore {

@@ -26,7 +26,7 @@ impl<'a> LoggedCall<'a> {
     }
 
     /// The method and the arguments of a call.
-    pub(super) fn parts(text: &'a str) -> Result<(&'a str, &'a str), InvalidInput> {
+    pub(crate) fn parts(text: &'a str) -> Result<(&'a str, &'a str), InvalidInput> {
         let call = serde_json::from_str::<Self>(text);
         let call = call.map_err(|error| InvalidInput(format!("this is not a call: {error}")))?;
         Ok((call.method, call.arguments.get()))

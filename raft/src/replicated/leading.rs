@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use traitwire::log::Excerpt;
 use traitwire::{RpcClient, RpcResult};
 
-use super::{Machine, Replica, Replicated};
+use super::{LocalServer, Machine, Replica, Replicated};
 use crate::core::RaftRole;
 use crate::rsm::RsmHandle;
 use crate::services::raft::Term;
@@ -70,6 +70,17 @@ impl<R: Replicated> Replica<R> {
             }
         };
         tokio::spawn(run).abort_handle()
+    }
+}
+
+impl<R: Replicated> LocalServer<R> {
+    /// Runs a task as [`Replica::while_leading`] does. This server always leads, so only the returned handle ends that.
+    pub fn while_leading<F>(&self, task: impl Fn(Leading) -> F + Send + Sync + 'static) -> AbortHandle
+    where
+        F: Future<Output = RpcResult<()>> + Send + 'static,
+    {
+        let leading = Leading { term: 1, token: self.peek_at(|revision, _| revision), client: self.client() };
+        tokio::spawn(async move { repeat(&task, leading).await }).abort_handle()
     }
 }
 

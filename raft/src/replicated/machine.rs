@@ -4,11 +4,13 @@ use std::fmt;
 use std::io::{self, Read};
 use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use traitwire::codegen::Unwritten;
 use traitwire::{MethodDescriptor, RpcError, RpcResult};
 
 use super::call::{LoggedCall, first_member, write_outcome};
+use super::counts::CallCounts;
 use super::{Replicated, ServiceDescriptor};
 use crate::rsm::{ApplyContext, Digest, InvalidInput, RawStateMachine, Snapshot};
 use crate::rules;
@@ -18,12 +20,18 @@ pub struct Machine<R: Replicated> {
     state: R::State,
     prefetch: fn(&R::State, &mut dyn Iterator<Item = &str>),
     frees_space: fn(&R::State, &str, &str) -> bool,
+    pub(super) counts: Arc<CallCounts>,
 }
 
 impl<R: Replicated> Machine<R> {
     /// Creates a machine with this initial state.
     pub fn new(state: R::State) -> Self {
-        Self { state, prefetch: |_, _| {}, frees_space: |_, _, _| false }
+        Self {
+            state,
+            prefetch: |_, _| {},
+            frees_space: |_, _, _| false,
+            counts: Arc::new(CallCounts::new(&R::services())),
+        }
     }
 
     /// Sets a function that sees the JSON arguments of the next calls before they are checked and run. See
@@ -77,6 +85,7 @@ impl<R: Replicated> Machine<R> {
 
     /// Answers a query. A panic is returned as the answer, because retrying would not help.
     pub(super) fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>> {
+        self.counts.add(method);
         // A query changes nothing, so that nothing is left half done.
         let answered = catch_unwind(AssertUnwindSafe(|| R::answer(&self.state, cx, method, arguments)));
         answered.unwrap_or_else(|_| Ok(Err(RpcError::internal(format!("`{method}` has panicked")))))
@@ -135,6 +144,7 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
             if !rules::refuses_unknown_commands() && R::method(name).is_none() && !R::is_timer(name) {
                 return Ok("null".to_owned());
             }
+            self.counts.add(name);
             let result = R::run(&mut self.state, cx, name, arguments).map_err(invalid)?;
             if let Err(error) = &result {
                 cx.add_reply(name, error.code().as_str());

@@ -90,6 +90,7 @@
 mod both;
 mod call;
 mod consistency;
+mod counts;
 mod follow;
 mod history;
 mod layered;
@@ -187,7 +188,13 @@ pub trait ConnectStub {
 
 /// The names of the streams of events.
 fn event_streams<R: Replicated>() -> impl Iterator<Item = &'static str> {
-    let methods = R::services().into_iter().flat_map(|service| service.methods);
+    event_streams_of(R::services())
+}
+
+pub(crate) fn event_streams_of(
+    services: impl IntoIterator<Item = &'static ServiceDescriptor>,
+) -> impl Iterator<Item = &'static str> {
+    let methods = services.into_iter().filter(|service| service.is_replicated).flat_map(|service| service.methods);
     methods.filter(|method| method.is_stream() && !method.name.ends_with(".live")).map(|method| method.name)
 }
 

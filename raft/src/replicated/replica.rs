@@ -12,6 +12,7 @@ use traitwire::{
 };
 
 use super::call::{LoggedCall, bytes_of, read_outcome};
+use super::counts::Reported;
 use super::follow::{Answer, Followed, LiveQueries, follow};
 use super::layered::Layered;
 use super::{Consistency, Machine, Replicated, ticket_header};
@@ -97,7 +98,9 @@ impl<R: Replicated> Replica<R> {
     /// The HTTP server of [`Replica::serve`], for other settings: `replica.node().serve(server, ..)` serves it. See
     /// [`Node::server`].
     pub fn server(&self) -> HttpServer {
-        self.node.server(self.services())
+        let rsm = self.node.rsm().clone();
+        let counts = Reported(move || rsm.try_peek(|_, machine| machine.counts.clone()));
+        self.node.server(self.services()).metrics(|registry| registry.register_collector(Box::new(counts)))
     }
 
     /// The services themselves, which any node answers, and those through which the nodes reach each other.

@@ -15,7 +15,7 @@ use traitwire::sync::Mutex;
 
 pub use self::events::EVENT_BYTES_MAX;
 use self::events::Events;
-pub(super) use self::saved::{Outline, Saved};
+pub(super) use self::saved::Outline;
 pub use self::timers::TIMERS_MAX;
 pub(crate) use self::timers::Timer;
 use self::timers::Timers;

@@ -21,6 +21,7 @@ use super::config::NodeConfig;
 use crate::core::{MembershipChange, RaftRole};
 use crate::services::member::{MemberErr, Members as _};
 use crate::services::raft::{ClusterId, Goal, Member, NodeId};
+use crate::shared::program_name::program_name;
 use crate::storage::{IdentityFile, NodeIdentity};
 use crate::{FatalError, KnownMembership, ProblemKind, RaftHandle};
 
@@ -121,11 +122,17 @@ impl Keeper {
             };
             if let MemberErr::NoMember { .. } = refused {
                 let add = self.url.as_deref().unwrap_or("URL");
-                self.raft.problems().report(self.id, ProblemKind::Expelled, format!(
-                    "the cluster {cluster} has no node {}: add this one with `traitwire member add {}`, after starting \
-                     it with an empty folder and --join",
-                    self.id, Excerpt(add)
-                ));
+                self.raft.problems().report(
+                    self.id,
+                    ProblemKind::Expelled,
+                    format!(
+                        "the cluster {cluster} has no node {}: add this one with `{} member add {}`, after starting it \
+                     with an empty folder and --join",
+                        self.id,
+                        program_name(),
+                        Excerpt(add)
+                    ),
+                );
                 return;
             }
             if let MemberErr::Exists { .. } = refused
@@ -226,7 +233,8 @@ impl Keeper {
         if self.was_member {
             let text = format!(
                 "this node is not a member of its cluster any more: it was removed. Stop it; to add it again, start it \
-                 with an empty folder and `--join`, and run `traitwire member add {}`",
+                 with an empty folder and `--join`, and run `{} member add {}`",
+                program_name(),
                 Excerpt(self.url.as_deref().unwrap_or("URL"))
             );
             self.raft.problems().report(self.id, ProblemKind::Expelled, text);
@@ -351,8 +359,9 @@ fn waits_to_be_added(cluster_id: Option<ClusterId>, url: Option<&str>) -> String
     let cluster = cluster_id.map_or_else(String::new, |it| format!(" {it}"));
     let url = url.unwrap_or("URL");
     format!(
-        "this node waits to be added to the cluster{cluster}: run `traitwire member add {url}`, or `traitwire member \
+        "this node waits to be added to the cluster{cluster}: run `{program} member add {url}`, or `{program} member \
          replace ID {url}` if it takes the place of node ID, and name one of the cluster's nodes with --endpoints",
+        program = program_name(),
         url = Excerpt(url)
     )
 }

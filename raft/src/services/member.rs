@@ -6,6 +6,7 @@ use traitwire::log::Excerpt;
 use traitwire::{Code, Executed, RpcError, RpcStream};
 
 use super::raft::{ClusterId, Goal, Incarnation, Index, Member, NodeId};
+use crate::shared::program_name::program_name;
 
 /// The members of a cluster. Any node takes these calls and passes them on to the leader.
 ///
@@ -262,9 +263,10 @@ pub enum MemberErr {
     InvalidUrl(String),
     /// The new node does not answer. Nothing has changed.
     #[error(
-        "the node at {} does not answer: {reason}; start it with `traitwire serve --join`, and check that the leader \
+        "the node at {} does not answer: {reason}; start it with `{} serve --join`, and check that the leader \
          can reach that URL",
-        Excerpt(url)
+        Excerpt(url),
+        program_name()
     )]
     Unreachable {
         /// Its URL.
@@ -302,8 +304,8 @@ pub enum MemberErr {
 }
 
 fn no_answer(message: &str, submitted: bool) -> String {
-    let hint = if submitted { "; see `traitwire member list` for the outcome of the change" } else { "" };
-    format!("{message}{hint}")
+    let hint = submitted.then(|| format!("; see `{} member list` for the outcome of the change", program_name()));
+    format!("{message}{}", hint.unwrap_or_default())
 }
 
 fn not_leader(leader: Option<&MemberAddress>) -> String {

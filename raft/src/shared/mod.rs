@@ -5,3 +5,4 @@ pub(crate) mod membership;
 pub(crate) mod metrics;
 pub(crate) mod problems;
 pub(crate) mod profile;
+pub(crate) mod program_name;

@@ -8,6 +8,7 @@ use traitwire::log::Excerpt;
 
 use super::disk::{LOCK_NAME, MARK_NAME, TEMPORARY_MARK_NAME};
 use super::{Disk, StorageError, format};
+use crate::shared::program_name::program_name;
 
 /// The most that is read of a mark.
 const MARK_BYTES_MAX: usize = 4 << 10;
@@ -85,14 +86,13 @@ impl Unfinished {
 
     /// Refuses a folder with a mark.
     pub(crate) fn refuse(disk: &dyn Disk) -> Result<(), StorageError> {
-        let what = match Self::read(disk)? {
+        let (what, command, how) = match Self::read(disk)? {
             None => return Ok(()),
-            Some(Self::Restore) => {
-                "a restore into this folder has not finished: run `traitwire restore` again, with the same folder"
-            }
-            Some(Self::Recovery) => "a recovery of this folder has not finished: run `traitwire debug recover` again",
+            Some(Self::Restore) => ("a restore into", "restore", ", with the same folder"),
+            Some(Self::Recovery) => ("a recovery of", "debug recover", ""),
         };
-        Err(StorageError::Foreign { path: disk.path(""), what: what.to_owned() })
+        let what = format!("{what} this folder has not finished: run `{} {command}` again{how}", program_name());
+        Err(StorageError::Foreign { path: disk.path(""), what })
     }
 }
 

@@ -20,6 +20,8 @@ pub(super) struct Program {
     pub(super) version: u32,
     pub(super) oldest: u32,
     pub(super) state: Option<SchemaOf>,
+    /// The arguments of the timer `expire`, if there is one.
+    pub(super) timer: Option<SchemaOf>,
     pub(super) method: &'static str,
     pub(super) idempotency: Idempotency,
     pub(super) parameters: Parameters,
@@ -36,6 +38,7 @@ pub(super) const FIRST: Program = Program {
     version: 1,
     oldest: 1,
     state: None,
+    timer: None,
     method: "book",
     idempotency: Idempotency::None,
     parameters: Parameters::Message,
@@ -50,8 +53,10 @@ thread_local! {
 }
 
 fn offer(generator: &mut SchemaGenerator) -> Schema {
-    let Program { name, version, oldest, state, .. } = CURRENT.get();
-    let extensions = ServiceExtensions::default().with_versions(oldest, version);
+    let Program { name, version, oldest, state, timer, .. } = CURRENT.get();
+    let timer = timer.map(|arguments| &*Box::leak(Box::new(MethodDescriptor { name: "expire", arguments, ..METHOD })));
+    let extensions =
+        ServiceExtensions::default().with_versions(oldest, version).with_timers(Vec::from_iter(timer).leak());
     state.into_iter().fold(extensions, ServiceExtensions::with_state).offer(name, generator);
     schema_of::<()>(generator)
 }

@@ -187,3 +187,16 @@ fn two() -> u32 {
 fn is_zero(number: &u32) -> bool {
     *number == 0
 }
+
+#[test]
+fn pending_timers_are_a_part_of_the_state() {
+    let with = |timer: Option<SchemaOf>| Program { timer, ..FIRST };
+    let old: Option<SchemaOf> = Some(schema! { struct T { a: u32 } });
+    let cases = [
+        case("a new timer", with(None), with(old)),
+        case("a timer is gone", with(old), with(None)),
+        case("a new argument", with(old), with(Some(schema! { struct T { a: u32, b: u32 } }))),
+        case("an optional one", with(old), with(Some(schema! { struct T { a: u32, b: Option<u32> } }))),
+    ];
+    expect_file!["replicated/timers.txt"].assert_eq(&cases.concat());
+}

@@ -12,6 +12,7 @@ use traitwire_schema::text::is_utf16;
 
 use super::keys::{changed_since, failed, write_failed};
 use super::{Options, STANDARD_INPUT, check_size, failure, lock_and_token, read_bounded, read_file};
+use crate::cli::arguments::Store;
 use crate::cli::arguments::{key, seconds};
 use crate::cli::failure::Failure;
 use crate::cli::output::{note, print_line};

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod bank;
+mod effects;
 mod elections;
 mod links;
 mod logs;

@@ -8,8 +8,9 @@ use crate::common::process::{example, free_ports};
 use crate::common::script::{local_script, run_script, run_script_within};
 
 /// The pages whose commands are run here, each in a folder of its own.
-const PAGES: [&str; 7] = [
+const PAGES: [&str; 8] = [
     "change-a-service.md",
+    "job-queue.md",
     "clients.md",
     "documents.md",
     "compatibility.md",
@@ -91,6 +92,31 @@ async fn change_a_service() {
     for block in page.split("```rust,ignore\n").skip(1).map(|rest| rest.split_once("\n```").unwrap().0) {
         assert!(sources.contains(&trimmed(block)), "{block} is not in the example");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn job_queue() {
+    let (port, folder) = (free_ports(3), tempfile::tempdir().unwrap());
+    // A program has the name of its file. A copy that this process writes could be busy when it is started.
+    let install = format!("mkdir bin; cp {} bin/queue; PATH=$PWD/bin:$PATH\n", example("jobs").display());
+    let help = "queue --help; queue serve --help; queue token add --help\n";
+    let script = install + &local_script(&read("docs/job-queue.md"), port) + help;
+    let (out, _) = run_script(&script, folder.path(), port).await;
+    let compact: String = out.lines().map(|line| line.trim().replace("\": ", "\":")).collect();
+    let parts = [
+        r#""task":"print the invoices","attempt":1,"worker":"ada""#,
+        "not Bob's job",
+        "`ada` may not call `jobs.add`",
+        r#"[[1,"printed"]]"#,
+        "start the node with: queue serve",
+        r#""task":"send the reminders","attempt":2,"worker":null"#,
+        "A job queue.",
+        "QUEUE_WEBHOOK",
+        "./queue-data",
+    ];
+    assert_contains(&compact, &parts);
+    let help = out.split_once("A job queue.").unwrap().1;
+    assert!(!help.to_lowercase().contains("traitwire") && !help.contains("--write"), "{help}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

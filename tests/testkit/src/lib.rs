@@ -7,7 +7,7 @@
 //! - [`wait`]: waits with a bound, which say what they waited for.
 //!
 //! `traitwire cluster`, `demo` and `bench` start processes too. They are part of the product, which cannot depend on
-//! this crate, so they have a harness of their own (`src/cli/child.rs`): its servers stop in order when the command
+//! this crate, so they have a harness of their own (`raft/src/cli/child.rs`): its servers stop when the command
 //! ends, and errors are messages for a user. Here a process is killed, and errors fail a test.
 
 mod built;

@@ -6,6 +6,7 @@ use crate::PROTOCOL;
 use crate::outbound::protocol::Protocols;
 use crate::services::member::MemberErr;
 use crate::services::raft::{Goal, IdentifyReply, Member, Membership, NodeId};
+use crate::shared::program_name::program_name;
 use crate::url::ServerUrl;
 
 /// What the leader does to add a node.
@@ -51,7 +52,7 @@ pub(super) fn admit(
         )));
     }
     let Some(incarnation) = node.incarnation else {
-        return Err(unsuitable("it has no data folder; start it with `traitwire serve --join`".to_owned()));
+        return Err(unsuitable(format!("it has no data folder; start it with `{} serve --join`", program_name())));
     };
     // The incarnation names the data folder, and so the node itself, whatever its id and URL are.
     let members = &cluster.membership.members;

@@ -13,7 +13,7 @@ use crate::services::raft::{Index, NodeId};
 /// How to deal with a damaged folder.
 const ADVICE: &str = "Start the node while the others have a leader: it then fetches their data. Or bring back the \
     bytes that were written here. An older copy of the folder may break what this node has promised to the others. \
-    `traitwire debug wal` shows what is there";
+    The command `debug wal` shows what is there";
 
 /// A new segment is written in this many steps, each with a sync, so that none of them delays the log for long.
 const STEPS: u64 = 8;

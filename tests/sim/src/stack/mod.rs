@@ -19,10 +19,12 @@
 //! to the tests with real processes.
 
 mod alike;
+mod effects;
 mod history;
 mod host;
 mod load;
 mod log;
+mod outcome;
 mod plan;
 mod program;
 mod run;
@@ -35,9 +37,11 @@ mod watched;
 mod watchers;
 mod wire;
 mod witness;
+mod workers;
 mod world;
 
+pub use outcome::{Failure, Summary};
 pub use plan::{SCENARIOS, Scenario, StackPlan};
 pub use run::{Outcome, Totals, run_plan, run_with_bug};
-pub use simulate::{Failure, Simulation, Summary, simulate};
+pub use simulate::{Simulation, simulate};
 pub use world::{FaultKind, World};

@@ -1,6 +1,7 @@
 //! The program that the simulated machines run: any replicated service, without its type.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::value::RawValue;
 use traitwire::{RpcClient, Services};
@@ -35,6 +36,9 @@ pub(super) trait Node: Send + Sync {
 
     fn applied_index(&self) -> Index;
 
+    /// The time of the log, if this node leads.
+    fn log_time(&self) -> Option<Duration>;
+
     /// The number of commands that wait here.
     fn waiting(&self) -> usize;
 
@@ -58,12 +62,7 @@ pub(super) trait Node: Send + Sync {
     async fn ended(&self) -> String;
 }
 
-/// Nodes of these services, with the first state that `first` returns.
-pub(super) fn nodes_of<R: Replicated>(first: impl Fn(NodeId) -> R::State + Send + Sync + 'static) -> Program {
-    nodes_with(first, |replica: Replica<R>| replica)
-}
-
-/// The same, with what `add` adds to each node.
+/// Nodes of these services, with the first state that `first` returns, and with what `add` adds to each.
 pub(super) fn nodes_with<R: Replicated>(
     first: impl Fn(NodeId) -> R::State + Send + Sync + 'static,
     add: impl Fn(Replica<R>) -> Replica<R> + Send + Sync + 'static,
@@ -91,6 +90,10 @@ impl<R: Replicated> Node for Running<R> {
 
     fn applied_index(&self) -> Index {
         self.rsm.applied_index()
+    }
+
+    fn log_time(&self) -> Option<Duration> {
+        self.rsm.log_time()
     }
 
     fn waiting(&self) -> usize {

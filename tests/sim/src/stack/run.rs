@@ -159,6 +159,8 @@ pub fn run_with_bug(plan: &StackPlan, bug: SeededBug, with_lines: bool) -> Outco
 /// from `seed`.
 pub(super) fn in_virtual_time<T>(seed: u64, run: impl Future<Output = T>) -> T {
     fastrand::seed(seed);
+    // The calendar stays at the time of the log, unless a run has a use for dates.
+    traitwire_raft::platform::simulate_date(|| std::time::UNIX_EPOCH);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.expect("a runtime without I/O asks nothing of the system").block_on(run)
 }

@@ -8,29 +8,30 @@ use std::time::Duration;
 use fastrand::Rng;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep};
-use traitwire::{Retry, RpcClient};
-use traitwire_raft::client::ClusterTransport;
-use traitwire_raft::replicated::Replicated;
+use traitwire::{RpcClient, RpcResult};
+use traitwire_raft::replicated::{Leading, Replicated};
 use traitwire_raft::rsm::MACHINERY;
 use traitwire_raft::services::rsm::VersionInfo;
 
+use super::effects::{LATE_MAX, Subscriber};
 use super::log::RunLog;
+use super::outcome::{Failure, SEED, Summary};
 use super::plan::StackPlan;
-use super::program::{Program, nodes_of};
+use super::program::{Program, nodes_with};
 use super::run::{converge, in_virtual_time, live};
 use super::saved::SavedState;
 use super::watched::{Watched, WatchedState};
-use super::witness::{Expects, WatchedClient, Witness};
+use super::witness::{Expects, Witness};
+use super::workers::{Task, Worker, add_task, subscribe, workers};
 use super::world::World;
-use crate::network::Span;
 use crate::trace::Trace;
 use crate::violation::{Rule, Violation, ensure};
 
-/// Repeats a single seed, with its trace.
-const SEED: &str = "TRAITWIRE_TEST_SEED";
+/// The date at which a run begins, since 1970.
+const FIRST_DATE: Duration = Duration::from_secs(1_800_000_000);
 
-/// How long a client waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long subscribers may take to catch up once the faults have ended.
+const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 
 /// How long a cluster runs its first version before an upgrade. A leader names the commands of that version meanwhile.
 const BEFORE_UPGRADE: Duration = Duration::from_secs(1);
@@ -95,6 +96,8 @@ const UPGRADE_ADVICE: &str = "If only the upgrade fails, the new program cannot 
 /// - each command has taken effect once, and none without a call,
 /// - the clients' replies are linearizable: a single copy of the service, which runs the same commands one after the
 ///   other, gives the same ones,
+/// - each timer has run once, in its turn and not early, and subscribers have received each event once and in order,
+/// - no command has had another caller than its own,
 /// - the cluster recovers, no node ends by itself, and no command panics,
 /// - `work` does not panic, so it can make assertions of its own.
 ///
@@ -115,6 +118,7 @@ pub fn simulate<R: Replicated>(
             }
         }),
         older: None,
+        tasks: Vec::new(),
         expects: Expects::default(),
         first,
     }
@@ -138,6 +142,7 @@ pub struct Simulation<R: Replicated> {
     check: Check,
     begin_work: BeginWork,
     older: Option<MakeNodes>,
+    tasks: Vec<Task>,
     expects: Expects,
 }
 
@@ -146,46 +151,6 @@ impl<R: Replicated> fmt::Debug for Simulation<R> {
         formatter.debug_struct("Simulation").finish_non_exhaustive()
     }
 }
-
-/// What happened in a simulation.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Summary {
-    /// How many seeds were run.
-    pub seeds: u64,
-    /// How many calls the clients made.
-    pub calls: u64,
-    /// How many of them were answered. The others failed, since nodes were down or the network lost messages.
-    pub answered: u64,
-    /// How long the clusters ran, in simulated time.
-    pub simulated: Duration,
-}
-
-/// A run that broke a rule. Its text has the command that repeats it.
-#[derive(Clone, Debug)]
-pub struct Failure {
-    /// The seed of the run.
-    pub seed: u64,
-    /// The rule, and how it was broken.
-    pub violation: Violation,
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, violation } = self;
-        write!(formatter, "seed {seed} breaks a rule: {violation}\n\nThis repeats it, and prints its trace:\n")?;
-        write!(formatter, "{SEED}={seed} cargo test")?;
-        if let Ok(package) = std::env::var("CARGO_PKG_NAME") {
-            write!(formatter, " --package {package}")?;
-        }
-        // Tests run in threads that have their names.
-        match std::thread::current().name() {
-            Some(test) if test != "main" => write!(formatter, " {test} -- --exact --nocapture"),
-            _ => write!(formatter, " -- --nocapture"),
-        }
-    }
-}
-
-impl std::error::Error for Failure {}
 
 impl<R: Replicated> Simulation<R> {
     /// Compares the replies with those of another implementation of the same methods, such as a simpler one, instead of
@@ -204,8 +169,18 @@ impl<R: Replicated> Simulation<R> {
     /// one of them has.
     pub fn upgraded_from<Old: Replicated>(self, first: impl Fn() -> Old::State + Send + Sync + 'static) -> Self {
         let first: First<Old> = Arc::new(first);
-        let older: MakeNodes = Box::new(move |witness| watched_nodes::<Old>(first.clone(), witness));
+        let older: MakeNodes = Box::new(move |witness| watched_nodes::<Old>(first.clone(), Vec::new(), witness));
         Self { older: Some(older), expects: Expects { upgrade: true, ..self.expects }, ..self }
+    }
+
+    /// Lets each leader run a task, as [`Replica::while_leading`](traitwire_raft::replicated::Replica::while_leading)
+    /// does. Its calls are checked like those of clients, and each leader must have a greater token than the last.
+    pub fn while_leading<F>(mut self, task: impl Fn(Leading) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = RpcResult<()>> + Send + 'static,
+    {
+        self.tasks.push(Arc::new(move |leading| Box::pin(task(leading))));
+        self
     }
 
     /// Lets commands panic. Each that does must have no effect.
@@ -253,6 +228,8 @@ impl<R: Replicated> Simulation<R> {
 
     fn run(&self, seed: u64, trace: Trace) -> (Result<Summary, Violation>, Vec<String>) {
         in_virtual_time(seed, async {
+            let began = Instant::now();
+            traitwire_raft::platform::simulate_date(move || std::time::UNIX_EPOCH + FIRST_DATE + began.elapsed());
             let log = RunLog::new(trace);
             let witness = Witness::new(log.clone(), self.expects);
             let result = LocalSet::new().run_until(self.run_cluster(seed, &witness)).await;
@@ -274,7 +251,13 @@ impl<R: Replicated> Simulation<R> {
         let promises_hold = plan.promises_hold();
         let mut world = World::new(plan, self.program(witness), witness.log.clone())?;
         let mut working = JoinSet::new();
-        (self.begin_work)(workers(&world, witness), &mut working);
+        let streams = event_streams::<R>();
+        let has_timers = R::services().iter().any(|service| !service.extensions().timers().is_empty());
+        let has_effects = has_timers || !streams.is_empty() || !self.tasks.is_empty();
+        // Calls with names share no batches, so only some runs have them.
+        (self.begin_work)(workers(&world, witness, has_effects && seed % 2 == 1), &mut working);
+        // The earlier version may have no events.
+        let (subscribers, _following) = subscribe(&world, if self.older.is_some() { &[] } else { &streams });
         let mut before = None;
         if self.older.is_some() {
             world.leader_besides(&[]).await?;
@@ -286,12 +269,23 @@ impl<R: Replicated> Simulation<R> {
         if lived.is_ok() && self.older.is_some() {
             lived = finish_upgrade(&mut world, witness, before).await;
         }
+        if lived.is_ok() && has_effects {
+            lived = self.check_effects(&world, witness, &subscribers).await;
+        }
         // A node that has ended explains what the others do afterwards.
         witness.log.check().and(world.check_alive().await)?;
+        witness.check_effects()?;
+        // Timers and tasks may go on, so there is no pause between this and the look at the state.
+        let end = Instant::now() + CATCH_UP_MAX;
+        while lived.is_ok() && world.nodes().all(|node| node.applied_index() < witness.last_index()) {
+            lived = ensure(Instant::now() < end, Rule::Liveness, || "no node has all commands".to_owned());
+            sleep(Duration::from_millis(1)).await;
+        }
         // What clients saw matters more than a call that hangs.
         let alone = (self.check)(witness, promises_hold)?;
         lived?;
-        let state = world.nodes().next().map(|node| node.state()).transpose()?;
+        let state = world.nodes().find(|node| node.applied_index() >= witness.last_index());
+        let state = state.map(|node| node.state()).transpose()?;
         if let Some(difference) = alone.zip(state).and_then(|(alone, state)| alone.difference(&state)) {
             return Err(Violation::new(
                 Rule::EqualReplicas,
@@ -302,8 +296,25 @@ impl<R: Replicated> Simulation<R> {
         Ok(Summary { seeds: 1, calls, answered, simulated: Duration::from_micros(witness.log.now_us()) })
     }
 
+    /// Checks that a cluster without faults runs its timers, and that its events reach the subscribers.
+    async fn check_effects(&self, world: &World, witness: &Witness, all: &[Subscriber]) -> Result<(), Violation> {
+        sleep(3 * LATE_MAX).await;
+        let (through, end) = (witness.last_index(), Instant::now() + CATCH_UP_MAX);
+        loop {
+            let expected = witness.check_effects()?;
+            if let Some(now) = world.nodes().find_map(|node| node.log_time()).filter(|_| !self.expects.panics) {
+                expected.check_timers(now)?;
+            }
+            let received = all.iter().try_for_each(|subscriber| expected.check_events(subscriber, through));
+            if received.is_ok() || Instant::now() >= end {
+                return received;
+            }
+            sleep(LATE_MAX).await;
+        }
+    }
+
     fn program(&self, witness: &Arc<Witness>) -> Program {
-        let new = watched_nodes::<R>(self.first.clone(), witness.clone());
+        let new = watched_nodes::<R>(self.first.clone(), self.tasks.clone(), witness.clone());
         match &self.older {
             None => new,
             Some(older) => {
@@ -345,37 +356,16 @@ async fn finish_upgrade(
     converge(world).await
 }
 
-fn watched_nodes<R: Replicated>(first: First<R>, witness: Arc<Witness>) -> Program {
-    nodes_of::<Watched<R>>(move |node| WatchedState { state: first(), node, witness: witness.clone() })
-}
-
-/// A client that works until the faults end.
-struct Worker {
-    client: RpcClient,
-    random: Rng,
-    think_us: Span,
-    end: Instant,
-}
-
-fn workers(world: &World, witness: &Arc<Witness>) -> Vec<Worker> {
-    let plan = &world.plan;
-    let end = Instant::now() + Duration::from_micros(plan.busy_us);
-    let mut random = Rng::with_seed(!plan.seed);
-    let ids = (1..=plan.clients).map(|number| plan.nodes + number);
-    ids.map(|id| {
-        let transport = Arc::new(ClusterTransport::with_clients(world.net.clients(id)));
-        let builder = RpcClient::with_transport(transport).retry(Retry::only_declared()).timeout(PATIENCE);
-        let client = builder.layer(WatchedClient { client: id, witness: witness.clone() }).build();
-        Worker { client, random: random.fork(), think_us: plan.think_us, end }
+fn watched_nodes<R: Replicated>(first: First<R>, tasks: Vec<Task>, witness: Arc<Witness>) -> Program {
+    let of_tasks = witness.clone();
+    let first = move |node| WatchedState { state: first(), node, witness: witness.clone() };
+    nodes_with::<Watched<R>>(first, move |replica| {
+        tasks.iter().for_each(|task| add_task(&replica, task.clone(), of_tasks.clone()));
+        replica
     })
-    .collect()
 }
 
-impl Worker {
-    async fn repeat(mut self, work: &impl AsyncFn(RpcClient, Rng)) {
-        while Instant::now() < self.end {
-            work(self.client.clone(), self.random.fork()).await;
-            sleep(Duration::from_micros(self.think_us.draw(&mut self.random))).await;
-        }
-    }
+fn event_streams<R: Replicated>() -> Vec<&'static str> {
+    let methods = R::services().into_iter().flat_map(|service| service.methods);
+    methods.filter(|method| method.stream.is_some_and(|it| it.resume.is_some())).map(|method| method.name).collect()
 }

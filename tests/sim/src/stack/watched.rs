@@ -8,7 +8,7 @@ use std::sync::Arc;
 use traitwire::codegen::Unwritten;
 use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 use traitwire_raft::replicated::Replicated;
-use traitwire_raft::rsm::{ApplyContext, Digest, Snapshot};
+use traitwire_raft::rsm::{ApplyContext, Digest, Effect, Snapshot};
 use traitwire_raft::services::raft::NodeId;
 
 use super::witness::{Step, Witness};
@@ -38,6 +38,10 @@ impl<R: Replicated> Replicated for Watched<R> {
         R::check(method, arguments)
     }
 
+    fn is_timer(method: &str) -> bool {
+        R::is_timer(method)
+    }
+
     fn run(
         WatchedState { state, node, witness }: &mut Self::State,
         cx: &ApplyContext,
@@ -51,7 +55,8 @@ impl<R: Replicated> Replicated for Watched<R> {
                 resume_unwind(panic)
             })?;
         let (method, arguments) = (method.to_owned(), arguments.to_owned());
-        witness.applied(*node, before, Step::Command { method, arguments, outcome: outcome.clone() }, state);
+        let step = Step::Command { is_timer: R::is_timer(&method), method, arguments, outcome: outcome.clone() };
+        witness.applied(*node, before, (step, effects_in(cx)), state);
         Ok(outcome)
     }
 
@@ -63,7 +68,7 @@ impl<R: Replicated> Replicated for Watched<R> {
     ) {
         let before = cx.clone();
         R::upgrade_service(state, cx, service, to);
-        witness.applied(*node, before, Step::Upgrade { service: service.to_owned(), to }, state);
+        witness.applied(*node, before, (Step::Upgrade { service: service.to_owned(), to }, effects_in(cx)), state);
     }
 
     fn answer(
@@ -74,6 +79,12 @@ impl<R: Replicated> Replicated for Watched<R> {
     ) -> RpcResult<RpcResult<Unwritten>> {
         R::answer(state, &witness.context(cx), method, arguments)
     }
+}
+
+fn effects_in(cx: &ApplyContext) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    cx.peek_effects(|effect| effects.push(effect.clone()));
+    effects
 }
 
 impl<S: Snapshot> Snapshot for WatchedState<S> {

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use traitwire::{Bytes, Call, Executed, Layer, Next, RpcResult};
 use traitwire_raft::replicated::Replicated;
-use traitwire_raft::rsm::{ApplyContext, Digest, Snapshot};
+use traitwire_raft::rsm::{ApplyContext, Digest, Effect, Snapshot};
 use traitwire_raft::services::raft::{Index, NodeId};
 
 use super::alike;
+use super::effects::{Expected, Tokens};
 use super::log::RunLog;
 use super::saved::digest_of;
 use crate::violation::{Rule, Violation};
@@ -26,6 +27,7 @@ type Moment = u64;
 /// The records of a run.
 pub(super) struct Witness {
     pub(super) log: Arc<RunLog>,
+    pub(super) tokens: Tokens,
     expects: Expects,
     records: Mutex<Records>,
 }
@@ -60,6 +62,7 @@ struct Applied {
     at: Moment,
     cx: ApplyContext,
     step: Step,
+    effects: Vec<Effect>,
     /// The state after it, in an upgrade.
     state: Option<Digest>,
 }
@@ -67,14 +70,14 @@ struct Applied {
 /// What an entry has done to a service.
 #[derive(Clone, PartialEq)]
 pub(super) enum Step {
-    Command { method: String, arguments: String, outcome: RpcResult<String> },
+    Command { method: String, arguments: String, outcome: RpcResult<String>, is_timer: bool },
     Upgrade { service: String, to: u32 },
 }
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Command { method, arguments, outcome } => write!(f, "{method} {arguments}: {outcome:?}"),
+            Self::Command { method, arguments, outcome, .. } => write!(f, "{method} {arguments}: {outcome:?}"),
             Self::Upgrade { service, to } => write!(f, "the upgrade of `{service}` to version {to}"),
         }
     }
@@ -88,9 +91,10 @@ impl Expects {
     /// How a step and the state after it differ from those of the first node.
     fn difference(self, first: &Applied, step: &Step, state: &impl Snapshot) -> Option<String> {
         let is_same = match (&first.step, step) {
-            (Step::Command { method, arguments, outcome }, Step::Command { method: m, arguments: a, outcome: o }) => {
-                (method, arguments) == (m, a) && (outcome == o || (self.upgrade && alike::outcomes(outcome, o)))
-            }
+            (
+                Step::Command { method, arguments, outcome, .. },
+                Step::Command { method: m, arguments: a, outcome: o, .. },
+            ) => (method, arguments) == (m, a) && (outcome == o || (self.upgrade && alike::outcomes(outcome, o))),
             (one, other) => one == other,
         };
         let ran = || format!("at index {}, node {} ran {}", first.cx.revision(), first.node, first.step);
@@ -114,7 +118,7 @@ struct ClientCall {
 
 impl Witness {
     pub(super) fn new(log: Arc<RunLog>, expects: Expects) -> Arc<Self> {
-        Arc::new(Self { log, expects, records: Mutex::default() })
+        Arc::new(Self { log, tokens: Tokens::default(), expects, records: Mutex::default() })
     }
 
     fn records(&self) -> MutexGuard<'_, Records> {
@@ -129,12 +133,18 @@ impl Witness {
     }
 
     /// Notes a step that a node has taken, and the state after it. All nodes must see the same.
-    pub(super) fn applied(&self, node: NodeId, cx: ApplyContext, step: Step, state: &impl Snapshot) {
+    pub(super) fn applied(
+        &self,
+        node: NodeId,
+        cx: ApplyContext,
+        (step, effects): (Step, Vec<Effect>),
+        state: &impl Snapshot,
+    ) {
         let mut records = self.records();
         let at = records.next_moment();
         let Some(first) = records.applied.get(&cx.revision()) else {
             let state = self.expects.upgrade.then(|| digest_of(state));
-            records.applied.insert(cx.revision(), Applied { node, at, cx, step, state });
+            records.applied.insert(cx.revision(), Applied { node, at, cx, step, effects, state });
             return;
         };
         let difference = self.expects.difference(first, &step, state);
@@ -142,6 +152,24 @@ impl Witness {
         if let Some(what) = difference {
             self.log.broken(Violation::new(Rule::EqualReplicas, format!("{what} (node {node})")));
         }
+    }
+
+    /// The index of the last step.
+    pub(super) fn last_index(&self) -> Index {
+        self.records().applied.last_key_value().map_or(0, |(index, _)| *index)
+    }
+
+    /// Checks that each timer has run once and in its turn. Returns what is still to come.
+    pub(super) fn check_effects(&self) -> Result<Expected, Violation> {
+        let mut expected = Expected::default();
+        for (index, Applied { cx, step, effects, .. }) in &self.records().applied {
+            // A timer that panics leaves no step, and delays others.
+            if let (Step::Command { method, arguments, is_timer: true, .. }, false) = (step, self.expects.panics) {
+                expected.ran(cx, method, arguments)?;
+            }
+            expected.add(*index, effects);
+        }
+        Ok(expected)
     }
 
     pub(super) fn has_upgraded(&self, service: &str, to: u32) -> bool {
@@ -187,11 +215,13 @@ fn match_commands(records: &Records, expects: Expects, promises_hold: bool) -> R
     }
     let mut answered = Vec::new();
     for (index, applied) in &records.applied {
-        let Step::Command { method, arguments, outcome } = &applied.step else { continue };
+        let Step::Command { method, arguments, outcome, is_timer: false } = &applied.step else { continue };
+        // A node that forwards a call may not know its caller.
+        let is_caller = |client| applied.cx.caller().is_none_or(|name| name == caller_name(client));
         let calls = open.get_mut(&(method.as_str(), arguments.as_str()));
         // An answer ties a call to commands with this outcome, and the one that ended first has the fewest left.
         let rank = |call: &ClientCall| match (&call.ended, outcome) {
-            _ if call.began > applied.at => None,
+            _ if call.began > applied.at || !is_caller(call.client) => None,
             (Some((end, Ok(reply))), Ok(outcome)) => {
                 (*end > applied.at && expects.is_same_reply(reply, outcome)).then_some((0, *end))
             }
@@ -206,7 +236,8 @@ fn match_commands(records: &Records, expects: Expects, promises_hold: bool) -> R
             Some(calls.swap_remove(place))
         });
         let Some(call) = best else {
-            let what = format!("{method} {arguments} ran too often: no call explains index {index} ({outcome:?})");
+            let by = applied.cx.caller().map(|name| format!(" of the caller `{name}`")).unwrap_or_default();
+            let what = format!("{method} {arguments} ran too often: no call{by} explains index {index} ({outcome:?})");
             return Err(Violation::new(Rule::AppliedOnce, what));
         };
         answered.extend(call.ended.iter().filter(|(_, result)| result.is_ok()).map(|(end, _)| (*end, *index)));
@@ -237,7 +268,7 @@ fn replay<M: Replicated>(
         missed(&open, applied.at)?;
         let (cx, mut alone) = (applied.cx.clone(), applied.step.clone());
         match &mut alone {
-            Step::Command { method, arguments, outcome } => {
+            Step::Command { method, arguments, outcome, .. } => {
                 *outcome = M::run(&mut state, &cx, method, arguments).flatten();
             }
             Step::Upgrade { service, to } => M::upgrade_service(&mut state, &cx, service, *to),
@@ -298,6 +329,11 @@ fn missed(open: &[OpenQuery<'_>], now: Moment) -> Result<(), Violation> {
     Err(Violation::new(Rule::Linearizable, what))
 }
 
+/// The name by which the nodes know a client, if they do.
+pub(super) fn caller_name(client: u64) -> String {
+    format!("client-{client}")
+}
+
 /// A client whose calls are recorded.
 pub(super) struct WatchedClient {
     pub(super) client: u64,
@@ -307,6 +343,9 @@ pub(super) struct WatchedClient {
 #[traitwire::async_trait]
 impl Layer for WatchedClient {
     async fn call(&self, call: Call, next: Next<'_>) -> RpcResult<Bytes> {
+        if call.wants_stream() {
+            return next.run(call).await;
+        }
         let Self { client, witness } = self;
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let (method, arguments) = (call.method.to_string(), text(&call.arguments));

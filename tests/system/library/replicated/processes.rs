@@ -1,14 +1,11 @@
-//! The examples as clusters of three processes, whose leaders are killed.
-use std::collections::BTreeSet;
+//! The example `counter` as a cluster of three processes, whose leaders are killed.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::task::JoinSet;
-use traitwire::{CallOptions, Executed, RpcError, ServiceError};
+use traitwire::{CallOptions, Executed};
 use traitwire_testkit::wait::{soon, until};
 
 use crate::common::machines::{Machines, Program};
@@ -17,7 +14,7 @@ const LEADER_TIME: Duration = Duration::from_secs(60);
 
 /// Starts an example on three machines.
 async fn start(example: &'static str) -> Machines {
-    let mut machines = Machines::with_room(3, Program::Service(example)).await;
+    let mut machines = Machines::with_room(3, Program::Example(example)).await;
     machines.start_all(&[]).await;
     machines
 }
@@ -88,86 +85,4 @@ async fn each_command_takes_effect_once_although_leaders_die() {
     println!("{acknowledged} acknowledged, {uncertain} uncertain, {count} counted after {kills} kills");
     let count = count.unsigned_abs();
     assert!((acknowledged..=acknowledged + uncertain).contains(&count), "{acknowledged} + {uncertain}: {count}");
-}
-
-/// The service of the example `jobs`.
-#[traitwire::service(prefix = "jobs", replicated)]
-trait Jobs {
-    fn add(&mut self, task: String) -> u64;
-    fn take(&mut self, seconds: u32) -> Option<Job>;
-    fn finish(&mut self, number: u64, attempt: u32) -> Result<(), JobError>;
-    fn open(&self) -> usize;
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-struct Job {
-    number: u64,
-    task: String,
-    attempt: u32,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema, ServiceError)]
-enum JobError {
-    #[rpc(code = "not_found", not_executed)]
-    NotOpen,
-    #[rpc(code = "failed_precondition", not_executed)]
-    Late,
-    #[rpc(transparent)]
-    Call(RpcError),
-}
-
-/// What a worker has done.
-#[derive(Default)]
-struct Done {
-    numbers: Vec<u64>,
-    /// Calls that may have taken effect.
-    uncertain: usize,
-}
-
-/// Takes and finishes jobs until none is left.
-async fn work(jobs: JobsStub, finished: Arc<AtomicU64>) -> Done {
-    let mut done = Done::default();
-    loop {
-        let outcome = match jobs.take(60).await {
-            Ok(None) => return done,
-            Ok(Some(job)) => jobs.finish(job.number, job.attempt).await.map(|()| done.numbers.push(job.number)),
-            Err(error) => Err(error.into()),
-        };
-        match outcome {
-            Ok(()) => drop(finished.fetch_add(1, Ordering::SeqCst)),
-            Err(JobError::Call(error)) if error.executed() == Executed::Unknown => done.uncertain += 1,
-            Err(error) => panic!("{error:?}"),
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn each_job_is_finished_once_although_the_leader_dies() {
-    const JOBS: usize = 1_000;
-    let mut cluster = start("jobs").await;
-    let jobs = JobsStub::cluster(cluster.urls()).with(patient());
-    let adding: JoinSet<_> = (0..JOBS)
-        .map(|task| {
-            let jobs = jobs.clone();
-            async move { jobs.add(task.to_string()).await.unwrap() }
-        })
-        .collect();
-    let added: BTreeSet<u64> = soon(adding.join_all()).await.into_iter().collect();
-    assert_eq!(added, (1..=JOBS as u64).collect());
-
-    let finished = Arc::new(AtomicU64::new(0));
-    let worker = || work(JobsStub::cluster(cluster.urls()).with(patient()), finished.clone());
-    let workers: JoinSet<_> = (0..4).map(|_| worker()).collect();
-    progress(&finished).await;
-    kill_leader(&mut cluster).await;
-    progress(&finished).await;
-    let (mut once, mut uncertain) = (BTreeSet::new(), 0);
-    for done in soon(workers.join_all()).await {
-        uncertain += done.uncertain;
-        assert!(done.numbers.into_iter().all(|number| once.insert(number)), "a job was finished twice");
-    }
-    println!("{} jobs finished, {uncertain} calls uncertain", once.len());
-    assert!((JOBS - uncertain..=JOBS).contains(&once.len()), "{} and {uncertain}", once.len());
-    let refused = soon(jobs.finish(once.pop_first().unwrap(), 1)).await.unwrap_err();
-    assert!(matches!(refused, JobError::NotOpen), "{refused:?}");
 }

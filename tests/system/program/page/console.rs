@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use serde_json::json;
+use traitwire::RpcClient;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::LeasedLock;
 
 use super::{Browser, with_browser};
 use crate::cluster::secure::Secured;
-use crate::common::machines::{Machines, PATIENCE};
+use crate::common::machines::{Machines, PATIENCE, Program};
 
 /// An expression for whether an element shows a text.
 fn shows(selector: &str, text: &str) -> String {
@@ -19,6 +20,30 @@ fn shows(selector: &str, text: &str) -> String {
 #[ignore = "needs a browser"]
 async fn the_console_shows_the_cluster_and_its_keys() {
     with_browser(cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a browser"]
+async fn the_pages_of_another_service_follow_its_events() {
+    with_browser(queue).await;
+}
+
+async fn queue(browser: Arc<Browser>) {
+    let mut machines = Machines::with_room(1, Program::Example("jobs")).await;
+    machines.start_all(&[]).await;
+    let url = machines.url(machines.leader().await);
+    browser.open(&format!("{url}/queue")).await;
+    browser.until(&shows("#open", "0")).await;
+    browser.fill("input", "print").await;
+    browser.click("button").await;
+    browser.until(&format!("{} && {}", shows("#open", "1"), shows("#events", "Job 1: added"))).await;
+
+    browser.open(&url).await;
+    browser.until(&format!("{} && {}", shows("#title", "jobs"), shows("#tail-state", "New events"))).await;
+    let _: serde_json::Value = RpcClient::new(url, 0).try_call("jobs.take", &json!({ "seconds": 600 })).await.unwrap();
+    browser.until(&shows("#tail", r#"{"taken":1}"#)).await;
+    browser.until(&format!("{} && {}", shows("#tiles", "Pending timers1"), shows("#methods", "jobs.take"))).await;
+    assert_eq!(browser.console().await, Vec::<String>::new());
 }
 
 async fn cluster(browser: Arc<Browser>) {

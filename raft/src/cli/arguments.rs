@@ -1,0 +1,154 @@
+//! Arguments that several commands share, and the parsers for their values.
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
+use tokio::time::Instant;
+pub use traitwire::cli::quantities::{List, ListOf, bytes, items, seconds, seconds_or_zero};
+use traitwire::{RpcClient, RpcClientBuilder};
+
+use super::application::application;
+use super::extras::Foreign;
+use super::failure::Failure;
+use super::http::HttpClient;
+use crate::client::ClusterTransport;
+use crate::services::raft::ClusterId;
+use crate::url::{InvalidUrl, ServerUrl};
+
+/// The time limit of a call without a deadline.
+const UNBOUNDED: Duration = Duration::from_secs(u64::MAX / 1_000);
+
+/// The options with which a command reaches a cluster: its URLs, certificates and token. Add them to a command with
+/// `#[command(flatten)]`.
+#[derive(Args, Clone)]
+#[command(about = None, long_about = None)]
+pub struct Endpoints {
+    /// The URLs of one or more nodes, separated by commas.
+    #[arg(
+        id = "urls",
+        long = "endpoints",
+        value_name = "URL,…",
+        env = "TRAITWIRE_ENDPOINTS",
+        default_value = "http://127.0.0.1:7101",
+        value_parser = ListOf(EndpointParser)
+    )]
+    lists: Vec<List<String>>,
+    #[command(flatten)]
+    http: HttpClient,
+    /// The cluster to which all calls belong, once it is known.
+    #[arg(skip)]
+    cluster_id: Option<ClusterId>,
+}
+
+impl fmt::Debug for Endpoints {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Endpoints").finish_non_exhaustive()
+    }
+}
+
+impl Endpoints {
+    /// A client of the cluster, for the stub of its service.
+    pub fn cluster(&self) -> RpcClient {
+        ClusterTransport::connecting(self.urls().cloned(), self.connect()).into_client()
+    }
+
+    /// Makes the client of one node.
+    #[doc(hidden)]
+    pub fn connect(&self) -> impl Fn(&str) -> RpcClient + Send + Sync + use<> {
+        let (id, http) = (std::process::id() as usize, self.http.clone());
+        move |url| http.apply(ClusterTransport::node_client(url)).client_id(id).build()
+    }
+
+    #[doc(hidden)]
+    pub fn urls(&self) -> impl Iterator<Item = &String> {
+        items(&self.lists)
+    }
+
+    /// Refuses other servers for a command that needs nodes. Their URLs may contain a password, so none is shown.
+    pub(super) fn refuse_foreign(&self) -> Result<(), Failure> {
+        let refused = self.urls().find_map(|url| foreign(url));
+        refused.map_or(Ok(()), |foreign| Err(Failure::usage(format_args!("--endpoints: {}", foreign.refusal))))
+    }
+
+    /// The same servers, once it is certain that they belong to one cluster. Nodes of other clusters then refuse the
+    /// calls.
+    pub(super) async fn in_one_cluster(&self) -> Result<Self, Failure> {
+        self.refuse_foreign()?;
+        if self.urls().count() == 1 {
+            return Ok(self.clone());
+        }
+        let http = self.http.clone();
+        let nodes = ClusterTransport::connecting(self.urls().cloned(), move |url| http.client(url).build());
+        let cluster_id = nodes.cluster_id().await.map_err(|error| Failure::rpc(&error))?;
+        Ok(Self { cluster_id, ..self.clone() })
+    }
+
+    /// Returns a client for each node. Its calls end at the deadline.
+    pub(super) fn clients(&self, deadline: Option<Instant>) -> impl Iterator<Item = (String, RpcClient)> {
+        // The id tells a proxy which calls belong to one command.
+        let id = std::process::id() as usize;
+        self.urls().map(move |url| {
+            let left = deadline.map_or(UNBOUNDED, |deadline| deadline.saturating_duration_since(Instant::now()));
+            (url.clone(), self.client(url).client_id(id).timeout(left).build())
+        })
+    }
+
+    /// The HTTP client that fetches documents.
+    #[doc(hidden)]
+    pub fn http(&self) -> &HttpClient {
+        &self.http
+    }
+
+    /// The settings of a client for another member of the cluster.
+    pub(super) fn client(&self, url: &str) -> RpcClientBuilder {
+        let client = self.http.client(url);
+        match self.cluster_id {
+            Some(cluster_id) => ClusterTransport::in_cluster(client, cluster_id),
+            None => client,
+        }
+    }
+}
+
+/// Parses an endpoint. With a plain function as the parser, clap would repeat an invalid URL with its password.
+#[derive(Clone)]
+struct EndpointParser;
+
+impl TypedValueParser for EndpointParser {
+    type Value = String;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        arg: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<String, clap::Error> {
+        // A comma in a password splits the URL before its `@`.
+        let scheme = application().extras.foreign.as_ref().map(|foreign| foreign.scheme);
+        let may_be_secret = |text: &&str| text.contains('@') || scheme.is_some_and(|scheme| text.starts_with(scheme));
+        let Some(text) = value.to_str().filter(may_be_secret) else {
+            return endpoint.parse_ref(command, arg, value);
+        };
+        endpoint(text).map_err(|InvalidUrl { problem, .. }| {
+            let message = format!("one of --endpoints is not a valid server URL: {problem}\n");
+            clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
+        })
+    }
+}
+
+/// The kind of the server at a URL, unless it is a node.
+fn foreign(url: &str) -> Option<&'static Foreign> {
+    application().extras.foreign.as_ref().filter(|it| url.split_once("://").is_some_and(|(own, _)| own == it.scheme))
+}
+
+fn endpoint(text: &str) -> Result<String, InvalidUrl> {
+    foreign(text).map_or_else(|| server_url(text), |foreign| (foreign.check)(text).map(|()| text.to_owned()))
+}
+
+/// Checks the URL of a server.
+pub fn server_url(text: &str) -> Result<String, InvalidUrl> {
+    text.parse::<ServerUrl>().map(|url| url.to_string())
+}

@@ -1,0 +1,235 @@
+//! `call METHOD [JSON]`: calls any method of a running server. Checks the arguments first.
+
+use std::cell::Cell;
+use std::io::Read;
+use std::time::Duration;
+
+use serde_json::Value;
+use serde_json::value::RawValue;
+use tokio::time::Instant;
+use traitwire::stream::{RpcStream, StreamExt};
+use traitwire::{Code, Executed, Idempotency, RpcError};
+use traitwire_schema::{check, nearest, text};
+
+use super::arguments::{Endpoints, seconds};
+use super::failure::Failure;
+use super::fetch::{NoDocument, fetch};
+use super::output::{note, print_line};
+
+/// How long the server may take to send each of its documents, unless a third of the whole time is longer.
+const DOCUMENT_TIME_MIN: Duration = Duration::from_secs(3);
+/// How many methods an error lists if none has a similar name.
+const METHODS_SHOWN_MAX: usize = 20;
+/// Stands for standard input in place of the arguments.
+const STANDARD_INPUT: &str = "-";
+
+/// Call any method of a running server.
+///
+/// The arguments are first checked against the schema that the server publishes for the method. Invalid arguments are
+/// not sent; that includes unknown fields, which are most likely misspelled. If the server publishes no schemas, the
+/// call is sent unchecked.
+///
+/// If the reply is a stream, each item is printed on a line of its own as it arrives. Ctrl-C ends the stream.
+///
+/// The nodes of --endpoints are tried one after the other until one can be reached.
+///
+/// Exit codes: 0 the reply is on standard output; 1 the call failed; 2 the call was not sent because the method does
+/// not exist, the arguments are invalid, or the usage is wrong; 5 the call may or may not have changed something.
+#[derive(clap::Args)]
+pub(super) struct Call {
+    /// The name of the method on the wire, such as `get`.
+    method: String,
+    /// The arguments as JSON, or `-` to read them from standard input.
+    #[arg(default_value = "{}")]
+    json: String,
+    /// Send the call without checking the arguments.
+    #[arg(long)]
+    no_check: bool,
+    /// How long to wait for the reply or the beginning of a stream, including all attempts, such as 5, 0.5 or 500ms.
+    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
+    timeout: Duration,
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+/// What a server says about a call.
+enum Checked {
+    /// It may be sent.
+    Good(Kind),
+    /// The server does not answer.
+    Unreachable(String),
+}
+
+/// What a server publishes about a method.
+struct Published {
+    arguments: Result<Value, NoDocument>,
+    kind: Kind,
+}
+
+/// The kind of a method, as far as it is known.
+#[derive(Clone, Copy, Default)]
+struct Kind {
+    is_stream: bool,
+    is_read_only: bool,
+}
+
+enum Reply {
+    Single(Value),
+    Stream(RpcStream<Box<RawValue>>),
+}
+
+impl Call {
+    pub(super) async fn run(self) -> Result<u8, Failure> {
+        let arguments = self.arguments()?;
+        // A deadline that is too far away to be represented counts as no deadline.
+        let deadline = Instant::now().checked_add(self.timeout);
+        let may_change = Cell::new(false);
+        let called = self.call(&arguments, deadline, &may_change);
+        let reply = match deadline {
+            Some(deadline) => {
+                tokio::time::timeout_at(deadline, called).await.unwrap_or_else(|_| Err(self.late(may_change.get())))
+            }
+            None => called.await,
+        };
+        match reply? {
+            Reply::Single(reply) => print_line(format_args!("{reply:#}"))?,
+            Reply::Stream(mut items) => {
+                while let Some(item) = items.next().await {
+                    print_line(item.map_err(|error| Failure::rpc(&error))?)?;
+                }
+            }
+        }
+        Ok(0)
+    }
+
+    /// The failure of a call whose time is over.
+    fn late(&self, may_change: bool) -> Failure {
+        let error = RpcError::deadline_exceeded(format!("no reply within {:?}", self.timeout));
+        if may_change { Failure::write(&error) } else { Failure::rpc(&error.not_executed()) }
+    }
+
+    /// `may_change` is set while a call is under way that may change something.
+    async fn call(
+        &self,
+        arguments: &RawValue,
+        deadline: Option<Instant>,
+        may_change: &Cell<bool>,
+    ) -> Result<Reply, Failure> {
+        let mut reasons = Vec::new();
+        for (url, client) in self.endpoints.in_one_cluster().await?.clients(deadline) {
+            may_change.set(false);
+            let Kind { is_stream, is_read_only } = match self.check(&url, arguments).await? {
+                Checked::Good(kind) => kind,
+                Checked::Unreachable(why) => {
+                    reasons.push(why);
+                    continue;
+                }
+            };
+            may_change.set(!is_read_only);
+            let replied = if is_stream {
+                client.stream(&self.method, arguments).await.map(Reply::Stream)
+            } else {
+                client.try_call(&self.method, arguments).await.map(Reply::Single)
+            };
+            match replied {
+                Ok(reply) => return Ok(reply),
+                // Another node may be up, and this one has certainly not executed the call.
+                Err(error) if error.code() == Code::Unavailable && error.executed() == Executed::No => {
+                    reasons.push(error.to_string());
+                }
+                Err(error) if is_read_only => return Err(Failure::rpc(&error)),
+                Err(error) => return Err(Failure::write(&error)),
+            }
+        }
+        Err(Failure::new(reasons.join("\n")).with("code", Code::Unavailable.as_str()))
+    }
+
+    /// The arguments as text: parsing and printing them could change numbers between the check and the call.
+    fn arguments(&self) -> Result<Box<RawValue>, Failure> {
+        let mut input = Vec::new();
+        let json = if self.json == STANDARD_INPUT {
+            let read = std::io::stdin().read_to_end(&mut input).and_then(|_| text::decode(&input));
+            read.map_err(|error| not_sent(format!("cannot read the arguments: {error}")))?
+        } else {
+            self.json.as_str().into()
+        };
+        serde_json::from_str(&json).map_err(|error| not_sent(format!("the arguments are not JSON: {error}")))
+    }
+
+    /// Checks the call against the schemas of the server at `url`.
+    async fn check(&self, url: &str, arguments: &RawValue) -> Result<Checked, Failure> {
+        let published = self.published(url.trim_end_matches('/')).await;
+        if self.no_check {
+            return Ok(Checked::Good(published.map(|method| method.kind).unwrap_or_default()));
+        }
+        let Published { arguments: document, kind } = published?;
+        let document = match document {
+            Ok(document) => document,
+            Err(NoDocument::NoAnswer(why)) => return Ok(Checked::Unreachable(why)),
+            Err(NoDocument::Other(why)) => {
+                note(format_args!("traitwire: the arguments are not checked: {why}"));
+                return Ok(Checked::Good(kind));
+            }
+        };
+        let value: Value = serde_json::from_str(arguments.get())
+            .map_err(|error| not_sent(format!("the arguments are not JSON: {error}")))?;
+        match check(&document, &value) {
+            Ok(violations) if violations.is_empty() => {}
+            Ok(violations) => {
+                let mut text = format!("the arguments of `{}` are invalid and were not sent:", self.method);
+                violations.iter().for_each(|violation| text += &format!("\n  {violation}"));
+                return Err(not_sent(text));
+            }
+            Err(why) => note(format_args!("traitwire: the arguments are not checked: {why}")),
+        }
+        Ok(Checked::Good(kind))
+    }
+
+    /// What the server publishes about the method. Fails if the method does not exist.
+    async fn published(&self, url: &str) -> Result<Published, Failure> {
+        let nothing = |why| Ok(Published { arguments: Err(why), kind: Kind::default() });
+        let document_time = DOCUMENT_TIME_MIN.max(self.timeout / 3);
+        let index = match fetch(self.endpoints.http(), &format!("{url}/_schema"), document_time).await {
+            Ok(index) => index,
+            Err(error) => return nothing(error),
+        };
+        let list = |value: &Value, name: &str| value[name].as_array().cloned().unwrap_or_default();
+        let methods: Vec<Value> =
+            list(&index, "services").iter().flat_map(|service| list(service, "methods")).collect();
+        if methods.is_empty() {
+            return nothing(NoDocument::Other(format!("{url} publishes no schemas")));
+        }
+        let answers = |method: &&Value| {
+            method["name"] == *self.method || list(method, "aliases").iter().any(|alias| *alias == *self.method)
+        };
+        let Some(method) = methods.iter().find(answers) else {
+            return Err(not_sent(self.unknown_method(url, &methods)));
+        };
+        let document = method["arguments"]["href"].as_str().filter(|href| href.starts_with("_schema/"));
+        let arguments = match document {
+            Some(href) if !self.no_check => fetch(self.endpoints.http(), &format!("{url}/{href}"), document_time).await,
+            _ => Err(NoDocument::Other(format!("{url} publishes no schema of `{}`", self.method))),
+        };
+        let is_read_only = method["idempotency"] == Idempotency::ReadOnly.as_str();
+        Ok(Published { arguments, kind: Kind { is_stream: method["stream"].is_object(), is_read_only } })
+    }
+
+    fn unknown_method(&self, url: &str, methods: &[Value]) -> String {
+        let names = || methods.iter().filter_map(|method| method["name"].as_str());
+        let method = &self.method;
+        match nearest(method, names()) {
+            Some(near) => format!("{url} has no method `{method}`; did you mean `{near}`?"),
+            None => {
+                let shown: Vec<_> = names().take(METHODS_SHOWN_MAX).map(|name| format!("`{name}`")).collect();
+                let more = names().count().saturating_sub(METHODS_SHOWN_MAX);
+                let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+                format!("{url} has no method `{method}`; its methods are {}{more}", shown.join(", "))
+            }
+        }
+    }
+}
+
+/// The method does not exist or the arguments are invalid, so that nothing was sent.
+fn not_sent(message: impl std::fmt::Display) -> Failure {
+    Failure::usage(message)
+}

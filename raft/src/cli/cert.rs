@@ -1,0 +1,303 @@
+//! `cert`: creates the certificates with which nodes, operators and clients identify themselves.
+
+mod authority;
+
+use std::fs::DirBuilder;
+use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use clap::{Args, Subcommand};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
+    PKCS_ECDSA_P256_SHA256, SanType,
+};
+use serde_json::json;
+
+use self::authority::Authority;
+use super::arguments::{List, ListOf, items};
+use super::failure::Failure;
+use super::files::{cannot_write, replace};
+use super::output::print_line;
+use crate::Caller;
+use crate::shared::program_name::program_name;
+
+/// A certificate is valid from a little earlier, because clocks differ.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(60 * 60);
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// How long an authority is valid by default, and everything that it signs.
+pub(super) const AUTHORITY_DAYS: u32 = 3_650;
+pub(super) const DAYS: u32 = 365;
+
+/// The name of an authority is this, followed by that of its cluster.
+const AUTHORITY_PREFIX: &str = "traitwire cluster ";
+
+/// The longest name of a client, in bytes.
+const NAME_BYTES_MAX: usize = 64;
+
+/// Create the certificates with which the nodes and clients of a cluster identify themselves.
+///
+/// First create the authority with `cert ca`, and then a certificate for each node and each client. `serve` and all
+/// commands that call a cluster take the files as --ca, --cert and --key.
+///
+/// Exit codes: 0 created; 1 not created; 2 wrong usage.
+#[derive(Subcommand)]
+pub(super) enum Cert {
+    Ca(Ca),
+    Node(Node),
+    Client(Client),
+    Revoke(Revoke),
+}
+
+/// Create the authority of a cluster, which signs all other certificates.
+///
+/// Writes `ca.pem`, which every node and client needs, and `ca.key`, which signs certificates for anybody: keep it on a
+/// machine that is not a node.
+///
+/// Exit codes: 0 created; 1 the folder already has an authority, or cannot be written; 2 wrong usage.
+#[derive(Args)]
+pub(super) struct Ca {
+    #[command(flatten)]
+    common: Common,
+    /// How long the authority is valid.
+    #[arg(long, default_value_t = AUTHORITY_DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    days: u32,
+}
+
+/// Create the certificate of a node, or renew it.
+///
+/// Writes `node-ID.pem` and `node-ID.key`. Copy both to the node, together with `ca.pem`. A running node uses new files
+/// within a second.
+///
+/// Exit codes: 0 created; 1 there is no authority, or the folder cannot be written; 2 wrong usage.
+#[derive(Args)]
+pub(super) struct Node {
+    /// The id of the node.
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    id: u64,
+    /// The host names and IP addresses at which the node is called, as they are in its URLs.
+    #[arg(long, value_name = "HOST,…", required = true, value_parser = ListOf(host))]
+    host: Vec<List<String>>,
+    #[command(flatten)]
+    common: Common,
+    /// How long the certificate is valid.
+    #[arg(long, default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    days: u32,
+}
+
+/// Create the certificate of a client, or renew it.
+///
+/// Writes `NAME.pem` and `NAME.key`. A client may call all methods of the service. With --admin it may also change the members
+/// and take backups.
+///
+/// Exit codes: 0 created; 1 there is no authority, or the folder cannot be written; 2 wrong usage.
+#[derive(Args)]
+pub(super) struct Client {
+    /// The name of the client: letters, digits, `.`, `_` and `-`.
+    #[arg(value_parser = name)]
+    name: String,
+    /// Let the client change the members and take backups.
+    #[arg(long)]
+    admin: bool,
+    #[command(flatten)]
+    common: Common,
+    /// How long the certificate is valid.
+    #[arg(long, default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    days: u32,
+}
+
+/// Revoke a certificate whose key may be known to others.
+///
+/// Adds it to the list of revoked certificates in `ca.pem`. Copy that file to all nodes: within a second they refuse
+/// the certificate, also on connections that are open. They also stop sending to a node that has it.
+///
+/// Exit codes: 0 revoked; 1 there is no authority, it has not issued the certificate, or the folder cannot be written;
+/// 2 wrong usage.
+#[derive(Args)]
+pub(super) struct Revoke {
+    /// The certificate, such as `traitwire-certs/ada.pem`.
+    certificate: PathBuf,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Args)]
+struct Common {
+    /// The folder with the authority, and for new files.
+    #[arg(long, value_name = "DIR", default_value = "./traitwire-certs")]
+    dir: PathBuf,
+    /// The name of the cluster: letters, digits, `.`, `_` and `-`. Its nodes take it from their certificates. The
+    /// default is the cluster of the authority, or `traitwire`.
+    #[arg(long, value_parser = name)]
+    cluster: Option<String>,
+    /// Print the paths of the files as a JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Common {
+    /// The cluster for which a certificate is meant.
+    fn cluster(&self) -> Result<String, Failure> {
+        let of_authority = Authority::read(&self.dir)?.cluster;
+        Ok(self.cluster.clone().or(of_authority).unwrap_or_else(|| program_name().to_owned()))
+    }
+}
+
+impl Cert {
+    pub(super) fn run(self) -> Result<u8, Failure> {
+        let (common, files) = match self {
+            Self::Ca(Ca { common, days }) => {
+                let files = create_authority(&common.dir, common.cluster.as_deref().unwrap_or(program_name()), days)?;
+                (common, files)
+            }
+            Self::Node(Node { id, host, common, days }) => {
+                let hosts: Vec<_> = items(&host).cloned().collect();
+                let files = create(&common.dir, &common.cluster()?, &Caller::Node(id), &hosts, days)?;
+                (common, files)
+            }
+            Self::Client(Client { name, admin, common, days }) => {
+                let caller = if admin { Caller::Admin(name) } else { Caller::Client(name) };
+                let files = create(&common.dir, &common.cluster()?, &caller, &[], days)?;
+                (common, files)
+            }
+            Self::Revoke(Revoke { certificate, common }) => {
+                let list = Authority::read(&common.dir)?.revoke(&certificate)?;
+                if common.json {
+                    print_line(json!({ "revoked": certificate, "list": list }))?;
+                } else {
+                    let (certificate, list) = (certificate.display(), list.display());
+                    print_line(format_args!("revoked {certificate}: copy {list} to all nodes"))?;
+                }
+                return Ok(0);
+            }
+        };
+        if common.json {
+            print_line(json!({ "certificate": files.certificate, "key": files.key }))?;
+        } else {
+            print_line(format_args!("created {} and {}", files.certificate.display(), files.key.display()))?;
+        }
+        Ok(0)
+    }
+}
+
+/// A certificate and its key.
+pub(super) struct Files {
+    pub(super) certificate: PathBuf,
+    pub(super) key: PathBuf,
+}
+
+impl Files {
+    fn new(folder: &Path, name: &str) -> Self {
+        Self { certificate: folder.join(format!("{name}.pem")), key: folder.join(format!("{name}.key")) }
+    }
+
+    /// The certificate of a caller.
+    pub(super) fn for_caller(folder: &Path, caller: &Caller) -> Self {
+        match caller {
+            Caller::Node(id) => Self::new(folder, &format!("node-{id}")),
+            Caller::Admin(name) | Caller::Client(name) => Self::new(folder, name),
+        }
+    }
+
+    /// The authority in a folder.
+    pub(super) fn for_authority(folder: &Path) -> Self {
+        Self::new(folder, "ca")
+    }
+}
+
+/// Creates an authority in a folder that has none.
+pub(super) fn create_authority(folder: &Path, cluster: &str, days: u32) -> Result<Files, Failure> {
+    let files = Files::for_authority(folder);
+    for path in [&files.certificate, &files.key] {
+        if path.exists() {
+            let path = path.display();
+            return Err(Failure::new(format!(
+                "{path} exists: create another authority in a folder of its own (--dir)"
+            )));
+        }
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| cannot_write(folder, &error))?;
+    let mut params = params(format!("{AUTHORITY_PREFIX}{cluster}"), days);
+    // A list of revoked certificates applies to all authorities with the name of its issuer. If a successor had the
+    // same name, all its certificates would be refused, because it has not signed the list.
+    params.distinguished_name.push(DnType::OrganizationalUnitName, format!("{:016x}", fastrand::u64(..)));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(Failure::new)?;
+    let certificate = params.self_signed(&key).map_err(Failure::new)?;
+    write(&files, &certificate.pem(), &key)?;
+    Ok(files)
+}
+
+/// Creates the certificate of a caller, which is valid for a server at `hosts` too. Replaces an earlier one.
+pub(super) fn create(
+    folder: &Path,
+    cluster: &str,
+    caller: &Caller,
+    hosts: &[String],
+    days: u32,
+) -> Result<Files, Failure> {
+    let authority = Authority::read(folder)?;
+    let mut params = params(caller.to_string(), days);
+    let uri = caller.uri(cluster).try_into().map_err(Failure::new)?;
+    params.subject_alt_names.push(SanType::URI(uri));
+    for host in hosts {
+        params.subject_alt_names.push(match host.parse::<IpAddr>() {
+            Ok(address) => SanType::IpAddress(address),
+            Err(_) => SanType::DnsName(host.as_str().try_into().map_err(Failure::new)?),
+        });
+    }
+    params.use_authority_key_identifier_extension = true;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+    if !hosts.is_empty() {
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+    }
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(Failure::new)?;
+    let certificate = params.signed_by(&key, &authority.issuer).map_err(Failure::new)?;
+    authority.check_issued(certificate.der())?;
+    let files = Files::for_caller(folder, caller);
+    write(&files, &certificate.pem(), &key)?;
+    Ok(files)
+}
+
+fn params(name: String, days: u32) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    let now = SystemTime::now();
+    params.not_before = (now - CLOCK_TOLERANCE).into();
+    params.not_after = (now + DAY * days).into();
+    params
+}
+
+fn write(files: &Files, certificate: &str, key: &KeyPair) -> Result<(), Failure> {
+    // The key comes first: without its certificate it is of no use to anybody.
+    replace(&files.key, 0o600, &key.serialize_pem())?;
+    replace(&files.certificate, 0o644, certificate)
+}
+
+/// Checks a host for a certificate.
+fn host(text: &str) -> Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-*".contains(&byte);
+    if text.parse::<IpAddr>().is_ok() || !text.is_empty() && text.bytes().all(is_allowed) {
+        return Ok(text.to_owned());
+    }
+    Err("write a host name or an IP address, without a scheme or a port".to_owned())
+}
+
+/// Checks a name that becomes a part of a URI and of a path.
+pub(super) fn name(text: &str) -> Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    // Some file systems do not distinguish capital letters.
+    let file = text.to_lowercase();
+    let is_reserved = file == "ca" || file.starts_with("node-") || file.starts_with('.');
+    match text {
+        _ if text.is_empty() || text.len() > NAME_BYTES_MAX => Err(format!("a name has 1 to {NAME_BYTES_MAX} bytes")),
+        _ if !text.bytes().all(is_allowed) => Err("a name has letters, digits, `.`, `_` and `-` only".to_owned()),
+        _ if is_reserved => Err("this name is reserved".to_owned()),
+        _ => Ok(text.to_owned()),
+    }
+}

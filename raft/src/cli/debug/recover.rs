@@ -1,0 +1,103 @@
+//! `debug recover`: makes a new cluster from the data of the last node that is left, or lets a node pass over
+//! a command that it cannot apply.
+
+use std::path::PathBuf;
+
+use serde_json::json;
+use traitwire::log::Excerpt;
+
+use crate::backup::{Recovered, skip_entry};
+use crate::cli::application::Service;
+use crate::cli::failure::Failure;
+use crate::cli::output::print_line;
+
+/// Turn a node's data folder into a new cluster of one node. Use this only if a majority of the nodes is lost forever.
+///
+/// The new cluster keeps everything that the folder contains. Writes that were acknowledged but never reached this node
+/// are lost, so choose the folder with the newest entries; `traitwire debug wal` shows them. Nodes of the old cluster
+/// cannot join with their data: start them with empty folders.
+///
+/// Stop the node first, and copy its folder in case you want to try something else later. If the recovery is
+/// interrupted, run it again; the node does not start before.
+///
+/// With --skip-entry, the cluster stays as it is, and the node passes over one command of the log. That is the way out
+/// if a command stops every node, and no program can run it. Stop all nodes, and run it with the same index for the
+/// folder of each: nodes that pass over different commands have different states, and end.
+///
+/// Exit codes: 0 the node can be started; 1 the folder cannot be used; 2 wrong usage.
+#[derive(clap::Args)]
+pub(crate) struct Recover {
+    /// The data folder of the node.
+    #[arg(value_name = "DIR")]
+    folder: PathBuf,
+    /// Confirm that the old cluster is given up.
+    #[arg(long, conflicts_with = "skip_entry")]
+    force_new_cluster: bool,
+    /// Pass over the command with this index in the log, and change nothing else.
+    #[arg(long, value_name = "INDEX")]
+    skip_entry: Option<u64>,
+    /// Print a JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Recover {
+    pub(super) fn run(self, service: &dyn Service) -> Result<u8, Failure> {
+        if let Some(index) = self.skip_entry {
+            return self.skip(index);
+        }
+        if !self.force_new_cluster {
+            return Err(Failure::usage(
+                "this gives up the old cluster: writes that were acknowledged but never reached this node are lost, \
+                 and the other nodes cannot return with their data. If a majority of the nodes can still be started, \
+                 start them instead. To continue, add --force-new-cluster",
+            ));
+        }
+        let recovered = service.recover(&self.folder).map_err(Failure::new)?;
+        let Recovered { cluster, node, cluster_id_before, members_before, .. } = &recovered;
+        let Recovered { last_index, last_term, committed_index, cluster_id, snapshot, .. } = &recovered;
+        if self.json {
+            print_line(json!({
+                "data": self.folder.display().to_string(), "id": node, "cluster": cluster,
+                "cluster_id": cluster_id, "cluster_id_before": cluster_id_before, "members_before": members_before,
+                "last_index_before": last_index, "last_term_before": last_term,
+                "committed_index_before": committed_index, "revision": snapshot.last_index,
+            }))?;
+            return Ok(0);
+        }
+        let before = cluster_id_before.map_or_else(|| "without an id".to_owned(), |id| id.to_string());
+        let members: Vec<_> = members_before.iter().map(ToString::to_string).collect();
+        print_line(format_args!(
+            "{}: node {node} of cluster `{}` now forms the new cluster {cluster_id}",
+            self.folder.display(),
+            Excerpt(cluster)
+        ))?;
+        let members = if members.is_empty() { "unknown".to_owned() } else { members.join(", ") };
+        print_line(format_args!("old cluster: {before}, nodes: {members}"))?;
+        print_line(format_args!(
+            "kept: all entries up to index {last_index} of term {last_term}. The latest of them may never have been \
+             acknowledged"
+        ))?;
+        print_line(format_args!(
+            "lost: everything that the other nodes have acknowledged after index {last_index}. To add them to the new \
+             cluster, \
+             start them with empty folders"
+        ))?;
+        Ok(0)
+    }
+
+    fn skip(&self, index: u64) -> Result<u8, Failure> {
+        let command = skip_entry(&self.folder, index).map_err(Failure::new)?;
+        if self.json {
+            print_line(json!({ "data": self.folder.display().to_string(), "skipped": index, "command": command }))?;
+            return Ok(0);
+        }
+        print_line(format_args!(
+            "{}: the node will skip the command at index {index}: {}",
+            self.folder.display(),
+            Excerpt(&command)
+        ))?;
+        print_line("Do the same for every other node of the cluster before you start them")?;
+        Ok(0)
+    }
+}

@@ -1,0 +1,103 @@
+//! `debug snapshot`: checks and describes the file of a backup or a snapshot.
+
+use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
+
+use httpdate::fmt_http_date;
+use serde_json::json;
+use traitwire::log::Excerpt;
+
+use crate::backup::{BackupError, Contents, Kind};
+use crate::cli::application::{Service, application};
+use crate::cli::failure::Failure;
+use crate::cli::output::print_line;
+use crate::services::raft::Membership;
+
+/// The years of dates have four digits.
+const YEAR_10000_MS: u64 = 253_402_300_800_000;
+
+/// Check and describe the file of a backup or a snapshot.
+///
+/// Snapshots are in the data folder of a node. The command checks every byte of the file.
+///
+/// Exit codes: 0 the file is intact; 1 it is damaged or cannot be read; 2 wrong usage.
+#[derive(clap::Args)]
+pub(crate) struct Snapshot {
+    /// The file.
+    file: PathBuf,
+    /// Print a JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Snapshot {
+    pub(super) fn run(self, service: &dyn Service) -> Result<u8, Failure> {
+        let Contents { kind, state_bytes, state: keys } = self.read(service).map_err(|error| {
+            let failure = Failure::new(format!("{}: {error}", self.file.display()));
+            match error.offset() {
+                Some(offset) => failure.with("offset", offset),
+                None => failure,
+            }
+        })?;
+        let (name, index, term, membership) = match &kind {
+            Kind::Backup(header) => ("backup", header.revision, header.term, &header.membership),
+            Kind::Snapshot(meta) => ("snapshot", meta.last_index, meta.last_term, &*meta.membership),
+        };
+        if self.json {
+            let mut line = json!({
+                "kind": name, "revision": index, "term": term, "membership": membership,
+                "state_bytes": state_bytes,
+            });
+            if let Some(keys) = keys {
+                line["keys"] = json!(keys);
+            }
+            if let Kind::Backup(header) = &kind {
+                line["cluster"] = json!(header.cluster);
+                line["node"] = json!(header.node);
+                line["time_ms"] = json!(header.time_ms);
+            }
+            print_line(line)?;
+            return Ok(0);
+        }
+        print_line(format_args!("kind        {name}, intact"))?;
+        if let Kind::Backup(header) = &kind {
+            print_line(format_args!("cluster     {}", Excerpt(&header.cluster)))?;
+            print_line(format_args!("made by     node {}, {}", header.node, date(header.time_ms)))?;
+        }
+        let id = membership.cluster_id.map_or("none".to_owned(), |id| id.to_string());
+        print_line(format_args!("cluster id  {id}"))?;
+        print_line(format_args!("revision    {index}, term {term}"))?;
+        print_line(format_args!("members     {}", members(membership)))?;
+        keys.map_or(Ok(()), |keys| print_line(format_args!("keys        {keys}")))?;
+        print_line(format_args!("state       {state_bytes} bytes"))?;
+        Ok(0)
+    }
+
+    /// Checks the file, and counts its keys if the program has any.
+    fn read(&self, service: &dyn Service) -> Result<Contents<Option<u64>>, BackupError> {
+        let Some(count_keys) = application().extras.count_keys else {
+            return Contents::read(&self.file, |state| service.check_state(state).map(|()| None));
+        };
+        let Contents { kind, state_bytes, state } = count_keys(&self.file)?;
+        Ok(Contents { kind, state_bytes, state: Some(state) })
+    }
+}
+
+/// The date of a time in milliseconds after 1970.
+fn date(time_ms: u64) -> String {
+    match time_ms {
+        ..YEAR_10000_MS => fmt_http_date(UNIX_EPOCH + Duration::from_millis(time_ms)),
+        _ => format!("{time_ms} ms after 1970"),
+    }
+}
+
+fn members(membership: &Membership) -> String {
+    let members = membership.nodes().into_iter().map(|id| {
+        let member = membership.members.iter().find(|member| member.id == id);
+        match member.filter(|member| !member.url.is_empty()) {
+            Some(member) => format!("{id}={}", Excerpt(&member.url)),
+            None => id.to_string(),
+        }
+    });
+    members.collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,92 @@
+//! What the store adds to the commands of a node, and other programs have no use for. Nothing here is part of the API.
+#![allow(missing_debug_implementations)]
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use traitwire::{Bytes, Call, HttpServer, RpcResult, ServiceDescriptor};
+
+use crate::backup::{BackupError, Contents};
+use crate::node::Node;
+use crate::rsm::{NodeConfig, OpenError, RawStateMachine};
+use crate::url::InvalidUrl;
+use crate::{FatalError, RaftHandle};
+
+/// Starts a node, or without a configuration a server that keeps its state in memory.
+pub type Start = fn(Option<&NodeConfig>) -> Result<Started, OpenError>;
+
+/// Reads the file of a backup or a snapshot, and counts its keys.
+pub type CountKeys = fn(&Path) -> Result<Contents<u64>, BackupError>;
+
+/// Makes the rights of a token from the prefixes that it may read, and those that it may write.
+pub type MakeKeyRights = fn(Vec<String>, Vec<String>) -> Box<dyn KeyRights>;
+
+#[derive(Default)]
+pub struct Extras {
+    pub start: Option<Start>,
+    /// The services for `schema` and `version`, if those are more than the program's own.
+    pub services: Option<Vec<&'static ServiceDescriptor>>,
+    pub count_keys: Option<CountKeys>,
+    pub key_rights: Option<MakeKeyRights>,
+    /// A method and its arguments, which show whether a server without a status serves.
+    pub probe: Option<(&'static str, &'static str)>,
+    pub foreign: Option<Foreign>,
+    pub console: Option<Console>,
+    /// Variables that are no options, without their prefix.
+    pub variables: &'static [&'static str],
+    /// A command, the path and the arguments of a call, and the options of a token, for `cluster --secure` to show.
+    pub examples: Option<[&'static str; 4]>,
+}
+
+/// The rights of a token to keys.
+#[traitwire::async_trait]
+pub trait KeyRights: Send + Sync {
+    /// Returns the arguments with which a call of this caller may go on.
+    async fn check(&self, caller: &str, call: &Call) -> RpcResult<Bytes>;
+}
+
+/// Servers of another kind, which some commands of the program accept in `--endpoints`.
+pub struct Foreign {
+    /// What their URLs begin with, without `://`.
+    pub scheme: &'static str,
+    /// Checks such a URL. The error must not repeat a password.
+    pub check: fn(&str) -> Result<(), InvalidUrl>,
+    /// Continues the help of `--endpoints`.
+    pub help: &'static str,
+    /// What the other commands say.
+    pub refusal: &'static str,
+}
+
+/// The part of the console that is about the service.
+#[derive(Clone, Copy)]
+pub struct Console {
+    pub main: &'static str,
+    pub side: &'static str,
+    pub dialogs: &'static str,
+    pub script: &'static str,
+}
+
+/// A server that is ready to listen.
+pub struct Started {
+    pub(super) server: HttpServer,
+    pub(super) node: Option<RunningNode>,
+}
+
+pub(super) struct RunningNode {
+    pub(super) raft: Arc<RaftHandle>,
+    pub(super) stop: BoxFuture<'static, ()>,
+    pub(super) failed: BoxFuture<'static, FatalError>,
+}
+
+impl Started {
+    pub fn node<M: RawStateMachine>(node: &Node<M>, server: HttpServer) -> Self {
+        let (raft, [stopped, failing]) = (node.rsm().raft().clone(), [node.clone(), node.clone()]);
+        let (stop, failed) = (async move { stopped.stop().await }, async move { failing.failed().await });
+        Self { server, node: Some(RunningNode { raft, stop: Box::pin(stop), failed: Box::pin(failed) }) }
+    }
+
+    pub fn memory(server: HttpServer) -> Self {
+        Self { server: server.metrics(|_| {}), node: None }
+    }
+}

@@ -1,0 +1,54 @@
+//! `generate`: what a package or a shell needs to know about the command line.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use clap_complete::Shell;
+
+use super::failure::Failure;
+use super::files::cannot_write;
+use super::output::print_bytes;
+use super::variables;
+use crate::shared::program_name::program_name;
+
+/// Write completions for a shell, or man pages.
+///
+/// Exit codes: 0 written; 1 not written; 2 wrong usage.
+#[derive(Subcommand)]
+pub(super) enum Generate {
+    /// Print the completions for a shell.
+    ///
+    /// For bash: traitwire generate completions bash > ~/.local/share/bash-completion/completions/traitwire
+    ///
+    /// Exit codes: 0 printed; 1 not printed; 2 wrong usage.
+    Completions {
+        /// The shell.
+        shell: Shell,
+    },
+    /// Write a man page for each command into a folder.
+    ///
+    /// Exit codes: 0 written; 1 the folder cannot be written; 2 wrong usage.
+    Man {
+        /// The folder.
+        folder: PathBuf,
+    },
+}
+
+impl Generate {
+    pub(super) fn run(self) -> Result<u8, Failure> {
+        let mut command = variables::command();
+        match self {
+            Self::Completions { shell } => {
+                let mut script = Vec::new();
+                clap_complete::generate(shell, &mut command, program_name(), &mut script);
+                print_bytes(&script)?;
+            }
+            Self::Man { folder } => {
+                let written =
+                    std::fs::create_dir_all(&folder).and_then(|()| clap_mangen::generate_to(command, &folder));
+                written.map_err(|error| cannot_write(&folder, &error))?;
+            }
+        }
+        Ok(0)
+    }
+}

@@ -1,0 +1,182 @@
+//! Sets up the log: its destination and its filter.
+
+use std::io::{self, Write};
+
+use tracing_subscriber::EnvFilter;
+use traitwire::log::Excerpt;
+
+use super::application::variable_prefix;
+use super::output::escaped;
+use crate::shared::program_name::DEFAULT_NAME;
+
+/// The crates that `RUST_LOG` can select. Each name also stands for longer ones that begin with it.
+const TARGETS: [&str; 8] = ["traitwire", "hyper", "axum", "reqwest", "tokio", "tower", "mio", "h2"];
+
+/// The levels of `RUST_LOG`. The numbers 0 to 5 are valid too.
+const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+
+/// How a node writes its log.
+#[derive(clap::Args, Clone, Copy, Default)]
+pub(super) struct LogOptions {
+    /// Write each line of the log as text, or as a JSON object.
+    #[arg(long, value_enum, default_value_t)]
+    log_format: LogFormat,
+    /// Log what is at least this important, instead of what RUST_LOG says.
+    #[arg(long, value_enum)]
+    log_level: Option<LogLevel>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+enum LogFormat {
+    #[default]
+    Text,
+    Json,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum LogLevel {
+    Error,
+    Warn,
+    Info,
+    Debug,
+    Trace,
+}
+
+impl LogOptions {
+    /// The options as arguments of `serve`.
+    pub(super) fn arguments(self) -> Vec<String> {
+        let mut arguments = vec!["--log-format".to_owned(), name(self.log_format)];
+        if let Some(level) = self.log_level {
+            arguments.extend(["--log-level".to_owned(), name(level)]);
+        }
+        arguments
+    }
+}
+
+fn name(value: impl std::fmt::Debug) -> String {
+    format!("{value:?}").to_lowercase()
+}
+
+/// Selects warnings, and lines of a level from the program and from all crates of Traitwire.
+fn own_filter(level: &str) -> EnvFilter {
+    match own_target() {
+        target if target == DEFAULT_NAME => EnvFilter::new(format!("warn,{target}={level}")),
+        target => EnvFilter::new(format!("warn,{DEFAULT_NAME}={level},{target}={level}")),
+    }
+}
+
+/// The name of the program's crate, if it is that of the program.
+fn own_target() -> String {
+    variable_prefix().to_lowercase()
+}
+
+/// Sends log lines to standard error, filtered by `RUST_LOG`.
+pub(super) fn start(options: LogOptions) {
+    let (filter, problem) = match options.log_level {
+        Some(LogLevel::Error) => (EnvFilter::new("error"), None),
+        Some(level) => (own_filter(&name(level)), None),
+        None => filter(std::env::var_os("RUST_LOG").as_deref()),
+    };
+    let lines = tracing_subscriber::fmt()
+        .with_writer(|| Events(std::io::stderr()))
+        // The library reports a failed write to standard error on standard error, and panics.
+        .log_internal_errors(false)
+        .with_env_filter(filter);
+    match options.log_format {
+        LogFormat::Text => lines.init(),
+        LogFormat::Json => lines.json().flatten_event(true).init(),
+    }
+    if let Some(problem) = problem {
+        tracing::warn!("{problem}");
+    }
+}
+
+/// Writes each event as a single line. An event may quote a text of another machine, which could otherwise forge more
+/// lines.
+struct Events<W>(W);
+
+impl<W: Write> Write for Events<W> {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event);
+        let (line, end) = text.strip_suffix('\n').map_or((&*text, ""), |line| (line, "\n"));
+        self.0.write_all((escaped(line).replace('\n', "\\n") + end).as_bytes())?;
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// Returns the filter, and what is wrong with the variable. An invalid one is not fatal: it may be meant for another
+/// program.
+fn filter(variable: Option<&std::ffi::OsStr>) -> (EnvFilter, Option<String>) {
+    let default = || own_filter("info");
+    let Some(variable) = variable.filter(|it| !it.is_empty()) else { return (default(), None) };
+    let Some(text) = variable.to_str() else {
+        return (default(), Some("RUST_LOG is not valid UTF-8 and is ignored".to_owned()));
+    };
+    let shown = Excerpt(text);
+    if let Some(word) = text.split(',').map(str::trim).find(|word| is_unknown(word)) {
+        let problem = format!(
+            "RUST_LOG=`{shown}` is ignored: `{}` is neither a level ({}) nor a part of this program, such as \
+             traitwire_raft=debug",
+            Excerpt(word),
+            LEVELS.join(", "),
+        );
+        return (default(), Some(problem));
+    }
+    match EnvFilter::try_new(text) {
+        Ok(filter) => (filter, None),
+        Err(error) => {
+            let example = "write a level, such as info, or TARGET=LEVEL, such as traitwire_raft=debug";
+            (default(), Some(format!("RUST_LOG=`{shown}` is ignored: {error}; {example}")))
+        }
+    }
+}
+
+/// Whether a directive is neither a level nor a known target. `EnvFilter` would take a misspelled level for a target,
+/// and log nothing.
+fn is_unknown(word: &str) -> bool {
+    let is_bare = !word.is_empty() && word != own_target() && !word.contains(['=', ':', '[']);
+    let is_level = LEVELS.iter().any(|level| word.eq_ignore_ascii_case(level)) || matches!(word.parse(), Ok(0..=5));
+    is_bare && !is_level && !TARGETS.iter().any(|target| word.starts_with(target))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn problem(variable: &str) -> Option<String> {
+        filter(Some(variable.as_ref())).1
+    }
+
+    #[test]
+    fn an_event_is_one_line() {
+        let mut log = Events(Vec::new());
+        for event in ["plain\n", "node 2 says: no\nERROR forged\n\n", "\n"] {
+            log.write_all(event.as_bytes()).unwrap();
+        }
+        assert_eq!(String::from_utf8(log.0).unwrap(), "plain\nnode 2 says: no\\nERROR forged\\n\n\n");
+    }
+
+    #[test]
+    fn valid_filters_are_used() {
+        for text in ["", "info", "WARN", "5", "off", "traitwire_kv", "warn,traitwire=debug", "other=trace,hyper"] {
+            assert_eq!(problem(text), None, "{text}");
+        }
+        assert_eq!(filter(Some("hyper=trace".as_ref())).0.to_string(), "hyper=trace");
+        assert_eq!(filter(None).0.to_string().split(',').count(), 2);
+    }
+
+    #[test]
+    fn invalid_filters_are_reported_and_replaced() {
+        for text in ["inof", "verbose", "traitwire=loud", "info,debgu", "a=b=c", "warn, nonsense", "x[{"] {
+            let (used, problem) = filter(Some(text.as_ref()));
+            let problem = problem.unwrap_or_else(|| panic!("{text}"));
+            assert!(problem.starts_with(&format!("RUST_LOG=`{text}` is ignored: ")), "{problem}");
+            assert_eq!(used.to_string(), filter(None).0.to_string());
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Waits until a change of the members is complete, and shows its progress.
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressStyle};
+use tokio::time::{Instant, sleep};
+
+use super::calls::{Calls, failure};
+use crate::cli::failure::Failure;
+use crate::cli::output::note;
+use crate::services::member::{MemberInfo, MemberList, MemberRole};
+use crate::services::raft::NodeId;
+use crate::shared::program_name::program_name;
+
+/// How often to list the members.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often to print a line if standard error is not a terminal.
+const PRINT_EVERY: Duration = Duration::from_secs(2);
+
+/// The state that completes a change.
+#[derive(Clone, Copy)]
+pub(super) enum Awaited {
+    /// The node is a member.
+    Member,
+    /// The node votes.
+    Voter,
+    /// The node votes, and the named one has left.
+    Replaced(NodeId),
+}
+
+/// The wait for a change of a node.
+pub(super) struct Wait {
+    id: NodeId,
+    awaited: Awaited,
+    time: Duration,
+    progress: Progress,
+}
+
+impl Wait {
+    pub(super) fn new(id: NodeId, awaited: Awaited, time: Duration) -> Self {
+        Self { id, awaited, time, progress: Progress::new() }
+    }
+
+    /// Waits until the change is complete, and returns the member.
+    pub(super) async fn run(mut self, calls: &mut Calls) -> Result<MemberInfo, Failure> {
+        let began = Instant::now();
+        let mut was_seen = false;
+        loop {
+            let list = calls.list().await;
+            if let Ok(list) = &list {
+                let member = list.members.iter().find(|member| member.id == self.id);
+                match member {
+                    Some(member) if self.is_complete(list, member) => {
+                        self.progress.finish();
+                        return Ok(member.clone());
+                    }
+                    Some(member) => self.progress.show(self.id, list, member),
+                    None if was_seen && list.leader == Some(list.node) => {
+                        self.progress.finish();
+                        let message = format!("node {} was removed before the change was complete", self.id);
+                        return Err(Failure::new(message).with("code", "removed"));
+                    }
+                    None => {}
+                }
+                was_seen |= member.is_some();
+            }
+            if began.elapsed() >= self.time {
+                self.progress.finish();
+                return Err(match list {
+                    Err(error) => failure(error),
+                    Ok(_) => Failure::new(format!(
+                        "the change of node {} is not complete after {:?}, and continues: see `{} member list`, \
+                         or remove the node to cancel the change",
+                        self.id,
+                        self.time,
+                        program_name()
+                    ))
+                    .with("code", "incomplete"),
+                });
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn is_complete(&self, list: &MemberList, member: &MemberInfo) -> bool {
+        let votes = matches!(member.role, MemberRole::Leader | MemberRole::Voter) && !list.joint;
+        match self.awaited {
+            Awaited::Member => true,
+            Awaited::Voter => votes,
+            Awaited::Replaced(old) => votes && list.members.iter().all(|member| member.id != old),
+        }
+    }
+}
+
+/// Shows a bar on a terminal, and prints lines elsewhere.
+struct Progress {
+    bar: Option<ProgressBar>,
+    printed: Option<(Instant, String)>,
+}
+
+impl Progress {
+    fn new() -> Self {
+        Self { bar: None, printed: None }
+    }
+
+    fn show(&mut self, id: NodeId, list: &MemberList, member: &MemberInfo) {
+        let behind = member.behind.unwrap_or(0);
+        let text = if list.joint {
+            "the voters are changing".to_owned()
+        } else if member.reachable == Some(false) {
+            format!("node {id} does not answer the leader")
+        } else {
+            format!("node {id} is catching up: {behind} entries behind")
+        };
+        if io::stderr().is_terminal() {
+            let style = ProgressStyle::with_template("{spinner} [{elapsed}] {bar:30} {msg}");
+            let bar = self.bar.get_or_insert_with(|| {
+                let bar = ProgressBar::new(behind.max(1));
+                // An invalid template leaves the bar as it is.
+                if let Ok(style) = style { bar.with_style(style) } else { bar }
+            });
+            let length = bar.length().unwrap_or(1).max(behind);
+            bar.set_length(length);
+            bar.set_position(length - behind);
+            bar.set_message(text);
+            bar.tick();
+            return;
+        }
+        let is_due = self.printed.as_ref().is_none_or(|(at, last)| at.elapsed() >= PRINT_EVERY && *last != text);
+        if is_due {
+            note(&text);
+            self.printed = Some((Instant::now(), text));
+        }
+    }
+
+    fn finish(&self) {
+        if let Some(bar) = &self.bar {
+            bar.finish_and_clear();
+        }
+    }
+}

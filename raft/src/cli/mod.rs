@@ -1,0 +1,137 @@
+//! The command line of a node: [`Program`] makes it from a replicated service.
+//!
+//! Each command has a file here. None of them knows the type of the service, so they are compiled once.
+
+#![deny(clippy::disallowed_macros)]
+
+mod application;
+#[doc(hidden)]
+pub mod arguments;
+#[doc(hidden)]
+pub mod backup;
+mod call;
+mod cert;
+#[doc(hidden)]
+pub mod child;
+mod cluster;
+mod credentials;
+mod debug;
+#[doc(hidden)]
+pub mod extras;
+mod files;
+mod generate;
+mod help;
+mod logging;
+mod member;
+mod program;
+mod restore;
+mod serve;
+#[doc(hidden)]
+pub mod signals;
+mod status;
+mod token;
+mod variables;
+mod version;
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, FromArgMatches, Subcommand};
+use futures_util::future::LocalBoxFuture;
+pub use traitwire::cli::failure::Failure;
+use traitwire::cli::{SchemaCommand, failure, fetch, http, output};
+
+pub use self::application::setting;
+use self::application::{Service, application};
+pub use self::arguments::Endpoints;
+pub use self::program::Program;
+
+// Their help texts stand with their arguments, because clap shows only one of the two places.
+#[derive(Subcommand)]
+enum Command {
+    Serve(serve::Serve),
+    Cluster(cluster::Cluster),
+    Status(status::Status),
+    #[command(subcommand)]
+    Member(member::Member),
+    Call(call::Call),
+    Schema(SchemaCommand),
+    Backup(backup::Backup),
+    Restore(restore::Restore),
+    #[command(subcommand)]
+    Cert(cert::Cert),
+    #[command(subcommand)]
+    Token(token::Token),
+    #[command(subcommand)]
+    Debug(debug::Debug),
+    #[command(subcommand)]
+    Generate(generate::Generate),
+    Version(version::Version),
+}
+
+/// A command of the application, which is ready to run and returns its exit code.
+type OwnCommand = LocalBoxFuture<'static, Result<u8, Failure>>;
+
+/// Reads a command of the application.
+type ReadOwnCommand = Box<dyn FnOnce(&ArgMatches) -> Result<OwnCommand, clap::Error>>;
+
+enum Chosen {
+    BuiltIn(Box<Command>),
+    Own(OwnCommand),
+}
+
+/// Runs the command that the arguments name.
+fn run(service: Box<dyn Service>, read_own: Option<ReadOwnCommand>) -> ExitCode {
+    let arguments: Vec<_> = std::env::args_os().collect();
+    let choose = |matches: &ArgMatches| match read_own {
+        Some(read) if !matches.subcommand_name().is_some_and(Command::has_subcommand) => read(matches).map(Chosen::Own),
+        Some(_) | None => {
+            application().read_settings(matches);
+            Command::from_arg_matches(matches).map(|command| Chosen::BuiltIn(command.into()))
+        }
+    };
+    let (chosen, json) = match variables::parse(&arguments, choose) {
+        Ok(parsed) => parsed,
+        Err(code) => return code,
+    };
+    let built_in = if let Chosen::BuiltIn(command) = &chosen { Some(&**command) } else { None };
+    logging::start(match built_in {
+        Some(Command::Serve(command)) => command.options.log,
+        Some(Command::Cluster(command)) => command.node.log,
+        _ => logging::LogOptions::default(),
+    });
+    let is_node = matches!(built_in, Some(Command::Serve(_)));
+    for unknown in variables::unknown().iter().filter(|unknown| is_node || unknown.meant.is_some()) {
+        tracing::warn!("{unknown}");
+    }
+    // A single thread is faster: a call takes less time than waking another thread for it (see `bench rpc`).
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return output::report(Failure::new(format_args!("cannot start: {error}")), json),
+    };
+    let result = match chosen {
+        Chosen::BuiltIn(command) => runtime.block_on(command.run(service)),
+        Chosen::Own(command) => runtime.block_on(command).map(ExitCode::from),
+    };
+    result.unwrap_or_else(|failure| output::report(failure, json))
+}
+
+impl Command {
+    async fn run(self, service: Box<dyn Service>) -> Result<ExitCode, Failure> {
+        let code = match self {
+            Self::Serve(command) => Box::pin(command.run(service)).await,
+            Self::Cluster(command) => command.run().await,
+            Self::Status(command) => command.run().await,
+            Self::Member(command) => command.run().await,
+            Self::Call(command) => command.run().await,
+            Self::Schema(command) => return Ok(command.run(&application().services[..], application().version)),
+            Self::Backup(command) => signals::or_signal(command.run()).await,
+            Self::Restore(command) => command.run(&*service),
+            Self::Cert(command) => command.run(),
+            Self::Token(command) => command.run(),
+            Self::Debug(command) => command.run(&*service),
+            Self::Generate(command) => command.run(),
+            Self::Version(command) => command.run(&*service),
+        };
+        code.map(ExitCode::from)
+    }
+}

@@ -1,0 +1,239 @@
+//! The builder of a node's program.
+
+use std::fmt;
+use std::io::{self, Read};
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use traitwire::http::HeaderValue;
+use traitwire::{HttpServer, Layer, RpcResult, Server, Services};
+
+use super::application::{Application, Service};
+use super::extras::{Extras, Started};
+use super::{Failure, ReadOwnCommand};
+use crate::backup::{self, BackupError, NewNode, Reader, Recovered, RestoredNode};
+use crate::replicated::{Leading, LocalServer, Machine, Replica, Replicated};
+use crate::rsm::{NodeConfig, OpenError, Snapshot, program_versions};
+use crate::services::rsm::VersionInfo;
+
+/// A page of the application may run its own scripts and styles, and call its node.
+const PAGE_POLICY: &str = "default-src 'self' 'unsafe-inline' data:; base-uri 'none'; frame-ancestors 'none'";
+
+type Task = Box<dyn Fn(Leading) -> BoxFuture<'static, RpcResult<()>> + Send + Sync>;
+
+/// A program that runs the nodes of a replicated service, and has all commands for their operators: `serve`, `cluster`,
+/// `status`, `member`, `call`, `schema`, `backup`, `restore`, `cert`, `token`, `debug`, `generate` and `version`.
+///
+/// [`Replica::main`] is such a program without additions, and [`Replica::program`] begins one with them.
+///
+/// ```no_run
+/// # #[traitwire::service(prefix = "counter", replicated)]
+/// # trait Counter {
+/// #     fn add(&mut self, by: i64) -> i64;
+/// # }
+/// # impl Counter for i64 {
+/// #     fn add(&mut self, by: i64) -> i64 {
+/// #         *self += by;
+/// #         *self
+/// #     }
+/// # }
+/// fn main() -> std::process::ExitCode {
+///     CounterReplica::program(i64::default)
+///         .version(env!("CARGO_PKG_VERSION"))
+///         .while_leading(async |leading| CounterStub::new(leading.client()).add(1).await.map(drop))
+///         .run()
+/// }
+/// ```
+#[must_use = "a program does nothing until it runs"]
+pub struct Program<R: Replicated> {
+    name: Option<String>,
+    application: Application,
+    read_own: Option<ReadOwnCommand>,
+    parts: Parts<R>,
+}
+
+/// What a node is made of.
+struct Parts<R: Replicated> {
+    first: Box<dyn Fn() -> R::State>,
+    configure: Vec<Box<dyn FnOnce(NodeConfig) -> NodeConfig>>,
+    beside: Vec<Arc<dyn Server>>,
+    add_to_server: Vec<Box<dyn FnOnce(HttpServer) -> HttpServer>>,
+    tasks: Vec<Task>,
+}
+
+impl<R: Replicated> fmt::Debug for Program<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Program").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl<R: Replicated> Replica<R> {
+    /// Runs the command that the arguments of the process name: see [`Program`]. `first` returns the state with which a
+    /// new cluster begins.
+    pub fn main(first: impl Fn() -> R::State + 'static) -> ExitCode {
+        Self::program(first).run()
+    }
+
+    /// The same program, to add something before it runs.
+    pub fn program(first: impl Fn() -> R::State + 'static) -> Program<R> {
+        let services = R::services();
+        let about = services.first().and_then(|service| service.docs.split("\n\n").next()).unwrap_or_default();
+        let application = Application { about: about.replace('\n', " "), services, ..Application::default() };
+        let (configure, beside, add_to_server, tasks) = Default::default();
+        let parts = Parts { first: Box::new(first), configure, beside, add_to_server, tasks };
+        Program { name: None, application, read_own: None, parts }
+    }
+}
+
+impl<R: Replicated> Program<R> {
+    /// Sets the name in the help, in the variables, and of a new cluster. By default it is that of the program's file.
+    pub fn name(self, name: impl Into<String>) -> Self {
+        Self { name: Some(name.into()), ..self }
+    }
+
+    /// Sets the release that the program reports, such as `env!("CARGO_PKG_VERSION")`. By default it is Traitwire's.
+    pub fn version(mut self, version: &'static str) -> Self {
+        self.application.version = version;
+        self
+    }
+
+    /// Sets the first line of the help. By default it is the beginning of the trait's doc comment.
+    pub fn about(mut self, about: impl Into<String>) -> Self {
+        self.application.about = about.into();
+        self
+    }
+
+    /// Adds an option with a value to `serve` and `cluster`, with a variable like the others. Tasks and layers read it
+    /// with [`setting`](super::setting). Commands of the service must not, since nodes may have different values.
+    pub fn setting(mut self, name: &'static str, help: &'static str) -> Self {
+        self.application.settings.push((name, help));
+        self
+    }
+
+    /// Changes the configuration of a node, after the options have made it.
+    pub fn configure(mut self, configure: impl FnOnce(NodeConfig) -> NodeConfig + 'static) -> Self {
+        self.parts.configure.push(Box::new(configure));
+        self
+    }
+
+    /// Adds a layer. It runs after certificates and tokens were checked.
+    pub fn layer(mut self, layer: impl Layer + 'static) -> Self {
+        self.parts.add_to_server.push(Box::new(|server| server.layer(layer)));
+        self
+    }
+
+    /// Adds an ordinary service.
+    pub fn beside(mut self, server: impl Server + 'static) -> Self {
+        self.application.services.extend(server.services());
+        self.parts.beside.push(Arc::new(server));
+        self
+    }
+
+    /// Answers `GET /{path}` with a web page, which may call the node. The console is at the empty path.
+    pub fn page(mut self, path: &'static str, html: &'static str) -> Self {
+        let policy = HeaderValue::from_static(PAGE_POLICY);
+        self.parts.add_to_server.push(Box::new(move |server| server.page(path, html, policy)));
+        self
+    }
+
+    /// Adds a task for the leader: see [`Replica::while_leading`].
+    pub fn while_leading<F>(mut self, task: impl Fn(Leading) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = RpcResult<()>> + Send + 'static,
+    {
+        self.parts.tasks.push(Box::new(move |leading| Box::pin(task(leading))));
+        self
+    }
+
+    /// Sets the commands of the application, which derive `Subcommand` of clap 4. `run` returns the exit code. Their
+    /// options get variables like the others, and [`Endpoints`](super::Endpoints) has those that reach a cluster.
+    pub fn commands<C, F>(mut self, run: impl FnOnce(C) -> F + 'static) -> Self
+    where
+        C: clap::Subcommand + 'static,
+        F: Future<Output = Result<u8, Failure>> + 'static,
+    {
+        self.application.add_commands = C::augment_subcommands;
+        self.read_own = Some(Box::new(|matches| {
+            let command = C::from_arg_matches(matches)?;
+            Ok(Box::pin(async { run(command).await }))
+        }));
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn extras(mut self, mut extras: Extras) -> Self {
+        self.application.services = extras.services.take().unwrap_or(self.application.services);
+        self.application.extras = extras;
+        self
+    }
+
+    /// Runs the command that the arguments of the process name, and returns its exit code. It starts a tokio runtime of
+    /// its own.
+    pub fn run(self) -> ExitCode {
+        self.application.install(self.name.unwrap_or_else(file_name));
+        super::run(Box::new(self.parts), self.read_own)
+    }
+
+    /// The command line, for tests.
+    #[doc(hidden)]
+    pub fn into_command(self) -> clap::Command {
+        self.application.install(self.name.unwrap_or_else(file_name));
+        super::variables::command()
+    }
+}
+
+/// The name of the program's file. A link to it does not change its variables.
+fn file_name() -> String {
+    let path = std::env::current_exe().unwrap_or_default();
+    path.file_stem().map_or_else(|| "node".to_owned(), |name| name.to_string_lossy().into_owned())
+}
+
+impl<R: Replicated> Service for Parts<R> {
+    fn versions(&self) -> Vec<VersionInfo> {
+        program_versions::<Machine<R>>()
+    }
+
+    fn start(self: Box<Self>, config: Option<NodeConfig>) -> Result<Started, OpenError> {
+        let Self { first, configure, beside, add_to_server, tasks } = *self;
+        let config = config.map(|config| configure.into_iter().fold(config, |config, configure| configure(config)));
+        let mut started = match (super::application().extras.start, config) {
+            (Some(start), config) => start(config.as_ref())?,
+            (None, Some(config)) => {
+                let replica = beside.into_iter().fold(Replica::<R>::open(&config, first())?, Replica::beside);
+                for task in tasks {
+                    replica.while_leading(task);
+                }
+                Started::node(replica.node(), replica.server())
+            }
+            (None, None) => {
+                let local = LocalServer::<R>::local(first());
+                for task in tasks {
+                    local.while_leading(task);
+                }
+                let services = beside.into_iter().fold(Services::new().mount(local), Services::mount);
+                Started::memory(HttpServer::new(services))
+            }
+        };
+        started.server = add_to_server.into_iter().fold(started.server, |server, add| add(server));
+        Ok(started)
+    }
+
+    fn restore(
+        &self,
+        data: &Path,
+        from: &mut Reader<&mut dyn Read>,
+        to: &NewNode,
+    ) -> Result<RestoredNode, BackupError> {
+        backup::restore::<Machine<R>>(data, from, to)
+    }
+
+    fn recover(&self, data: &Path) -> Result<Recovered, BackupError> {
+        backup::recover(data, Machine::<R>::new((self.first)()))
+    }
+
+    fn check_state(&self, state: &mut dyn Read) -> io::Result<()> {
+        R::State::check_snapshot(state)
+    }
+}

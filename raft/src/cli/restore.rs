@@ -1,0 +1,100 @@
+//! `restore`: creates a new cluster from a backup.
+
+use std::fs::File;
+use std::io::{self, BufReader, IsTerminal, Read};
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+use super::application::Service;
+use super::backup::{STANDARD, progress};
+use super::credentials::quoted;
+use super::failure::Failure;
+use super::output::print_line;
+use crate::backup::{NewNode, Reader, RestoredNode};
+use crate::shared::program_name::program_name;
+
+/// Create a new cluster from a backup.
+///
+/// Writes the data folder of the first node, which must be empty or not exist. Start the node with `traitwire serve
+/// --data DIR`; it forms a cluster of one node with the state of the backup. Add more nodes with `traitwire member add`;
+/// they start with empty folders.
+///
+/// The cluster has a new id, so that it cannot mix with the cluster that the backup came from. Its revisions, and with
+/// them all fencing tokens, continue far above those of the old cluster.
+///
+/// If the restore is interrupted, run it again before you start the node.
+///
+/// Exit codes: 0 the node can be started; 1 the backup or the folder cannot be used, and the folder is unchanged; 2
+/// wrong usage.
+#[derive(clap::Args)]
+pub(super) struct Restore {
+    /// The backup, or `-` for standard input.
+    file: PathBuf,
+    /// The data folder of the node.
+    #[arg(long, value_name = "DIR")]
+    data: PathBuf,
+    /// The id of the node.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    id: u64,
+    /// The name of the new cluster. By default it keeps that of the backup.
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Print a JSON object that describes the new cluster.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Restore {
+    pub(super) fn run(self, service: &dyn Service) -> Result<u8, Failure> {
+        if self.file != Path::new(STANDARD) {
+            let cannot = |error| Failure::new(format!("cannot read {}: {error}", self.file.display()));
+            let file = File::open(&self.file).map_err(cannot)?;
+            let bytes = file.metadata().ok().filter(std::fs::Metadata::is_file).map(|metadata| metadata.len());
+            return self.restore(service, file, bytes, &self.file.display().to_string());
+        }
+        let input = io::stdin();
+        if input.is_terminal() {
+            return Err(Failure::usage("standard input is a terminal: name the file of a backup, or pipe one in"));
+        }
+        self.restore(service, input.lock(), None, "standard input")
+    }
+
+    fn restore(&self, service: &dyn Service, file: impl Read, bytes: Option<u64>, name: &str) -> Result<u8, Failure> {
+        let progress = progress(bytes);
+        let file: &mut dyn Read = &mut BufReader::new(progress.wrap_read(file));
+        let mut backup = Reader::open(file).map_err(|error| Failure::new(format!("{name}: {error}")))?;
+        let header = backup.header().clone();
+        let cluster = self.cluster.clone().unwrap_or_else(|| header.cluster.clone());
+        let node = NewNode { id: self.id, cluster: cluster.clone() };
+        let restored = service
+            .restore(&self.data, &mut backup, &node)
+            .map_err(|error| Failure::new(format!("{name}: {error}")))?;
+        progress.finish_and_clear();
+        let RestoredNode { cluster_id, snapshot } = restored;
+        if self.json {
+            print_line(json!({
+                "data": self.data.display().to_string(),
+                "id": self.id,
+                "cluster": cluster,
+                "cluster_id": cluster_id,
+                "revision": header.revision,
+                "continues_after": snapshot.last_index,
+                "from_cluster": header.cluster,
+                "from_cluster_id": header.membership.cluster_id,
+            }))?;
+        } else {
+            let mut command = format!("{} serve --id {} --data {}", program_name(), self.id, quoted(&self.data));
+            if cluster != program_name() {
+                command += &format!(" --cluster {}", quoted(&cluster));
+            }
+            print_line(format_args!(
+                "restored revision {} to {} as node {} of the new cluster {cluster_id}\nstart the node with: {command}",
+                header.revision,
+                self.data.display(),
+                self.id,
+            ))?;
+        }
+        Ok(0)
+    }
+}

@@ -1,0 +1,342 @@
+//! `serve`: runs one node.
+
+mod console;
+mod join;
+mod metrics;
+mod mistakes;
+mod options;
+mod rights;
+mod security;
+mod settings;
+mod socket;
+mod stop;
+mod tokens;
+mod traces;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use futures_util::FutureExt;
+use serde_json::json;
+use tokio::net::{TcpListener, TcpSocket};
+use traitwire::{DocumentInfo, HttpServer, Listener, Tls, raise_descriptor_limit};
+
+use self::join::Joining;
+pub(super) use self::options::NodeOptions;
+use self::options::{listen_address, peer};
+use self::security::{ClientAuth, RequireToken, refuse_token};
+use self::settings::check_writable;
+use self::socket::{bind, own_url, resolve, url};
+use self::stop::stop_requested;
+use self::tokens::{RecognizeTokens, TokenFile};
+use self::traces::Traces;
+use super::application::{Service, application};
+use super::arguments::{List, ListOf, items};
+use super::extras::{RunningNode, Started};
+use super::failure::Failure;
+use super::http::{CertificateFiles, HttpClient};
+use super::output::print_line;
+use super::signals::{Signals, stdin_closed};
+use crate::rsm::{ConfigError, NodeConfig, RsmConfig};
+use crate::services::raft::ClusterId;
+use crate::shared::program_name::program_name;
+use crate::url::ServerUrl;
+use crate::{Caller, RequireCaller};
+
+/// The data folder, unless the operator names one.
+const DEFAULT_DATA: &str = "./traitwire-data";
+
+/// The number of connections that can wait to be accepted.
+const BACKLOG: u32 = 1024;
+
+/// Run one node, alone or in a cluster.
+///
+/// Once the node listens, its first line on standard output is a JSON object with its URL. The log goes to standard
+/// error; the environment variable RUST_LOG filters it, for example RUST_LOG=warn.
+///
+/// SIGTERM, SIGINT, SIGQUIT and SIGHUP stop the node: it hands the leadership over, answers pending calls, and exits
+/// with code 0. A second signal n ends it at once with code 128 + n, which loses nothing that was acknowledged. Under
+/// `nohup`, the node ignores SIGHUP.
+///
+/// Every option has an environment variable: TRAITWIRE_ELECTION_TIMEOUT is --election-timeout. With
+/// OTEL_EXPORTER_OTLP_ENDPOINT, the node sends a span for each call to a collector of OpenTelemetry.
+///
+/// Exit codes: 0 after a signal; 1 the data cannot be used, the address is taken, or the disk has failed; 2 wrong
+/// usage.
+#[derive(clap::Args)]
+pub(super) struct Serve {
+    /// The id of this node. An existing data folder contains it; otherwise the default is that of the certificate, or
+    /// 1.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    id: Option<u64>,
+    /// The address to listen on. Port 0 selects a free port.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7101", value_parser = listen_address)]
+    listen: String,
+    /// All nodes of a new cluster, including this one. The nodes found the cluster once all of them can be reached.
+    /// Without this option, the node founds a cluster of its own. Later starts need it only for nodes that have moved
+    /// to another URL, because the data folder contains the members.
+    #[arg(long, value_name = "1=URL,2=URL,…", value_parser = ListOf(peer))]
+    peers: Vec<List<(u64, ServerUrl)>>,
+    /// Found the cluster as soon as a majority of --peers is reachable and empty. The other nodes become members when
+    /// they appear. A node with data ignores this option. Remove it after the first start: if a majority of the data
+    /// folders is lost later, it founds a new, empty cluster. Without --peers, it founds a cluster of its own even if
+    /// another cluster takes it for a member.
+    #[arg(long)]
+    bootstrap: bool,
+    /// The data folder of the node.
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA)]
+    data: PathBuf,
+    /// Join the cluster of the node at this URL. The new node gets the name of the cluster and a free id, and then
+    /// waits for `traitwire member add` or `replace`. A node with data ignores this option.
+    #[arg(long, value_name = "URL", conflicts_with_all = ["peers", "bootstrap", "memory"])]
+    join: Option<ServerUrl>,
+    /// The name of the cluster, the same on all nodes. An existing data folder contains it, and --join takes it from
+    /// the cluster; otherwise the default is that of the certificate, or `traitwire`.
+    #[arg(long)]
+    cluster: Option<String>,
+    /// Keep the state only in memory. It is lost when the process ends. Only for a single server.
+    #[arg(long, conflicts_with_all = ["peers", "data", "bootstrap"])]
+    memory: bool,
+    /// Stop when standard input is closed, which also happens when the process at its other end has ended.
+    #[arg(long)]
+    stop_with_stdin: bool,
+    #[command(flatten)]
+    certificates: CertificateFiles,
+    /// Whether clients identify themselves by certificates; nodes always do. The default is `required`, or `optional`
+    /// with --tokens. Unless it is `required`, anybody can read health checks, metrics, the status and documents.
+    #[arg(long, value_enum, requires = "cert_file")]
+    client_auth: Option<ClientAuth>,
+    /// Accept the tokens in this file, which `traitwire token` writes, from callers without a certificate.
+    #[arg(long, value_name = "FILE", requires = "cert_file")]
+    tokens: Option<PathBuf>,
+    /// Listen on an address that other machines can reach although there are no certificates. Anybody there can then
+    /// read and change everything.
+    #[arg(long, conflicts_with = "cert_file")]
+    insecure: bool,
+    /// Answer health checks and /metrics on this address, too, without TLS. Nothing else is served there.
+    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
+    metrics_listen: Option<String>,
+    /// Check the settings and all files that they name, print the settings as JSON, and exit.
+    #[arg(long)]
+    check: bool,
+    #[command(flatten)]
+    pub(super) options: NodeOptions,
+}
+
+/// The identity of the node.
+struct Identity {
+    id: u64,
+    cluster: String,
+    /// The cluster that an empty node joins.
+    join: Option<ClusterId>,
+}
+
+impl Serve {
+    pub(super) async fn run(self, service: Box<dyn Service>) -> Result<u8, Failure> {
+        let tls = self.tls()?;
+        let mut config = self.config(tls.as_ref()).await?;
+        let tokens = self.tokens.clone().map(TokenFile::open).transpose()?;
+        let address = resolve(&self.listen).await?;
+        self.check_exposure(&address, tls.is_some())?;
+        if self.check {
+            if !self.memory {
+                config.check_with_data().map_err(Failure::new)?;
+                check_writable(&self.data)?;
+            }
+            if let Some(address) = &self.metrics_listen {
+                resolve(address).await?;
+            }
+            return self.print_settings(&config, tls.as_ref()).map(|()| 0);
+        }
+        // Only here: the limit is inherited by child processes, and those of `lock` may use `select`, which breaks with
+        // a higher one.
+        raise_descriptor_limit();
+        // Binding before the data is opened reveals a taken address first. Listening comes later, so that clients
+        // connect only to a node whose data is usable.
+        let socket = bind(&self.listen, &address)?;
+        let monitoring = self.monitoring().await?;
+        config.url = own_url(&socket, tls.is_some());
+        let Started { mut server, node } =
+            service.start((!self.memory).then(|| config.clone())).map_err(Failure::new)?;
+        if self.memory && tls.is_some() {
+            server = server.outer_layer(RequireCaller::new(&config.cluster));
+        }
+        let server = console::add(self.options.allow(server));
+        let server = security::watch_expiry(server, tls.clone(), node.as_ref().map(|node| node.raft.clone()));
+        let mut server = server.metrics(|registry| metrics::register(registry, tls.clone()));
+        let info = DocumentInfo::new().title(console::title()).version(application().version);
+        let about = application().about.trim_end_matches('.');
+        let info = info.description(format!("{about}. This node also has a [console](../).").trim_start_matches(". "));
+        server = match tokens {
+            Some(tokens) => server.outer_layer(RecognizeTokens(tokens)).document_info(info.bearer_security()),
+            None if tls.is_some() => server.check_requests(refuse_token).document_info(info),
+            None => server.document_info(info),
+        };
+        if self.client_auth() == ClientAuth::None {
+            server = server.outer_layer(RequireToken);
+        }
+        let traces = Traces::start(config.id)?;
+        if let Some(traces) = &traces {
+            server = server.outer_layer(traces.layer());
+        }
+        if let Some(listener) = monitoring {
+            server = server.monitoring_on(listener);
+        }
+        let (listener, shutdown) = self.listen(socket, &config, tls.is_some())?;
+        match tls {
+            Some(tls) => serve(node, server, tls.listener(listener).map_err(Failure::new)?, shutdown).await?,
+            None => serve(node, server, listener, shutdown).await?,
+        }
+        if let Some(traces) = traces {
+            traces.finish().await;
+        }
+        tracing::info!(id = config.id, "stopped");
+        Ok(0)
+    }
+
+    /// The settings of the node. Fails if the arguments contradict each other.
+    async fn config(&self, tls: Option<&Tls>) -> Result<NodeConfig, Failure> {
+        let mut peers = BTreeMap::new();
+        for (id, url) in items(&self.peers) {
+            if let Some(first) = peers.insert(*id, url.to_string()) {
+                let message = format!("--peers lists node {id} twice: as {first} and as {url}");
+                return Err(Failure::with_code(2, message));
+            }
+        }
+        if let Some((id, url)) =
+            items(&self.peers).find(|(_, url)| tls.is_some() && !url.to_string().starts_with("https"))
+        {
+            let message =
+                format!("--peers: node {id} is at {url}: the nodes of a cluster with certificates have https URLs");
+            return Err(Failure::usage(message));
+        }
+        if self.metrics_listen.as_ref() == Some(&self.listen) {
+            return Err(Failure::usage("--metrics-listen must differ from --listen"));
+        }
+        let Identity { id, cluster, join } = self.identity(tls).await?;
+        if let Some(tls) = tls
+            && !tls.uris().contains(&Caller::Node(id).uri(&cluster))
+        {
+            let (names, node) = (tls.uris().join(", "), Caller::Node(id).uri(&cluster));
+            let file = self.certificates.cert.clone().unwrap_or_default();
+            return Err(Failure::usage(format_args!(
+                "--cert: {} is for {names}, and this node is {node}; create its certificate with `{} cert node {id} \
+                 --cluster {cluster}`",
+                file.display(),
+                program_name()
+            )));
+        }
+        let NodeOptions { snapshot_log_bytes, snapshot_ratio, log_cache_bytes, .. } = self.options;
+        let mut config = NodeConfig::new(cluster, id, &self.data)
+            .rsm(RsmConfig { snapshot_log_bytes, snapshot_ratio })
+            .log_cache_bytes(log_cache_bytes)
+            .election_timeout(self.options.election_timeout)
+            .heartbeat(self.options.heartbeat);
+        (config.peers, config.bootstrap, config.join) = (peers, self.bootstrap, join);
+        (config.holds_version, config.quota_bytes) = (self.options.hold_version, self.options.quota_bytes);
+        config.http = tls.map(Tls::renewing_http_client);
+        config.check().map_err(|error| {
+            let argument = match &error {
+                ConfigError::Time { name: "heartbeat", .. } | ConfigError::Heartbeat { .. } => "--heartbeat",
+                ConfigError::Time { .. } => "--election-timeout",
+                ConfigError::ZeroId
+                | ConfigError::Missing { .. }
+                | ConfigError::Url { .. }
+                | ConfigError::SharedUrl { .. } => "--peers",
+            };
+            Failure::with_code(2, format!("{argument}: {error}"))
+        })?;
+        Ok(config)
+    }
+
+    /// The identity of the node: from the command line, or else from the data folder, or else from the cluster that it
+    /// joins.
+    async fn identity(&self, tls: Option<&Tls>) -> Result<Identity, Failure> {
+        let certified = tls.into_iter().flat_map(Tls::uris).find_map(|uri| match Caller::from_uri(&uri) {
+            Some((cluster, Caller::Node(id))) => Some((id, cluster.to_owned())),
+            Some((_, Caller::Admin(_) | Caller::Client(_))) | None => None,
+        });
+        let identity = |id, cluster: String| Identity {
+            id: self.id.unwrap_or(id),
+            cluster: self.cluster.clone().unwrap_or(cluster),
+            join: None,
+        };
+        if !self.memory
+            && let Some((id, cluster)) = settings::owner(&self.data)?
+        {
+            return Ok(identity(id, cluster));
+        }
+        if !self.memory {
+            self.refuse_mistakes()?;
+        }
+        let Some(url) = &self.join else {
+            let (id, cluster) = certified.unwrap_or_else(|| (1, program_name().to_owned()));
+            return Ok(identity(id, cluster));
+        };
+        let certified_id = certified.map(|(id, _)| id);
+        let Joining { id, cluster, cluster_id } =
+            join::ask(url, self.id.or(certified_id), self.cluster.as_deref(), &HttpClient::with(tls)).await?;
+        Ok(Identity { id, cluster, join: Some(cluster_id) })
+    }
+
+    /// Listens for health checks and requests for metrics.
+    async fn monitoring(&self) -> Result<Option<TcpListener>, Failure> {
+        let Some(address) = &self.metrics_listen else { return Ok(None) };
+        let listener = bind(address, &resolve(address).await?)?.listen(BACKLOG);
+        listener.map(Some).map_err(|error| Failure::new(format!("cannot listen on {address}: {error}")))
+    }
+
+    /// Starts to listen, and reports the URL. The returned future completes when the process is asked to stop.
+    fn listen(
+        &self,
+        socket: TcpSocket,
+        config: &NodeConfig,
+        has_certificates: bool,
+    ) -> Result<(TcpListener, impl Future<Output = ()> + use<>), Failure> {
+        let cannot = |error| Failure::new(format!("cannot listen on {}: {error}", self.listen));
+        let signals = Signals::new().map_err(Failure::new)?;
+        let closed = stdin_closed(self.stop_with_stdin).map_err(Failure::new)?;
+        let listener = socket.listen(BACKLOG).map_err(cannot)?;
+        let address = listener.local_addr().map_err(cannot)?;
+        let event = json!({ "event": "listening", "id": config.id, "url": url(address, has_certificates) });
+        // The node serves even if nobody reads this line.
+        let _unread = print_line(event);
+        // Nobody waits for this unless systemd has started the node.
+        let _unsupervised = stop::notify_ready();
+        self.log_start(address, config);
+        Ok((listener, stop_requested(signals, closed)))
+    }
+
+    fn log_start(&self, address: SocketAddr, config: &NodeConfig) {
+        let version = application().version;
+        if self.memory {
+            tracing::info!(version, listen = %address, "started");
+            return;
+        }
+        let peers: Vec<_> = items(&self.peers).map(|(id, url)| format!("{id}={url}")).collect();
+        let (peers, data) = (peers.join(","), self.data.display());
+        let (id, cluster) = (config.id, &config.cluster);
+        tracing::info!(version, id, cluster, listen = %address, %data, peers, "started");
+    }
+}
+
+/// Serves until `shutdown` completes.
+async fn serve<S>(
+    node: Option<RunningNode>,
+    server: HttpServer,
+    listener: impl Listener,
+    shutdown: S,
+) -> Result<(), Failure>
+where
+    S: Future<Output = ()> + Send,
+{
+    let Some(RunningNode { stop, failed, .. }) = node else {
+        tracing::warn!("the state is only in memory, and is lost when this process ends");
+        return server.serve(listener, shutdown).await.map_err(Failure::new);
+    };
+    tokio::select! {
+        served = server.serve(listener, shutdown.then(|()| stop)) => served.map_err(Failure::new),
+        error = failed => Err(Failure::new(error)),
+    }
+}

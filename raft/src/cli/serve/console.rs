@@ -1,0 +1,54 @@
+//! The page at `/`, on which people see the cluster and its service. It needs nothing but the node that serves it.
+
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use traitwire::HttpServer;
+use traitwire::http::HeaderValue;
+
+use crate::cli::application::application;
+use crate::cli::extras::Console;
+use crate::replicated::event_streams_of;
+use crate::shared::program_name::{DEFAULT_NAME, program_name};
+
+const PAGE: &str = include_str!("console/page.html");
+const STYLE: &str = include_str!("console/page.css");
+const SCRIPT: &str = include_str!("console/page.js");
+
+/// The part for a service that brings none of its own.
+const ANY_SERVICE: Console = Console {
+    main: include_str!("console/service.html"),
+    side: "",
+    dialogs: "",
+    script: include_str!("console/service.js"),
+};
+
+/// The name of the program in titles.
+pub(super) fn title() -> &'static str {
+    if program_name() == DEFAULT_NAME { "Traitwire" } else { program_name() }
+}
+
+/// Adds the page to a server.
+pub(super) fn add(server: HttpServer) -> HttpServer {
+    let Console { main, side, dialogs, script } = application().extras.console.unwrap_or(ANY_SERVICE);
+    let script = [SCRIPT, script].concat();
+    // Names on the wire have no characters that HTML cares about.
+    let streams = event_streams_of(application().services.iter().copied()).collect::<Vec<_>>().join(" ");
+    let title = title().replace('&', "&amp;").replace('<', "&lt;").replace('{', "&#123;");
+    let parts = [("{TITLE}", &*title), ("{STREAMS}", &streams), ("{MAIN}", main), ("{SIDE}", side)];
+    let parts = parts.into_iter().chain([("{DIALOGS}", dialogs), ("{STYLE}", STYLE), ("{SCRIPT}", &script)]);
+    let page = parts.fold(PAGE.to_owned(), |page, (place, part)| page.replace(place, part));
+    server.page("", page, policy(&script))
+}
+
+/// The page may run its own script and style, which the browser recognizes by their hashes, and call its node.
+fn policy(script: &str) -> HeaderValue {
+    let hash = |text: &str| BASE64_STANDARD.encode(digest(&SHA256, text.as_bytes()));
+    let policy = format!(
+        "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; img-src data:; connect-src 'self'; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+        hash(script),
+        hash(STYLE),
+    );
+    HeaderValue::try_from(policy).expect("a policy consists of printable characters")
+}

@@ -1,0 +1,162 @@
+//! The options of `serve` that `cluster` shares, and the parsers of both.
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use traitwire::{AllowedHost, AllowedOrigin, HttpServer};
+
+use crate::cli::arguments::{List, ListOf, bytes, items, seconds};
+use crate::cli::logging::LogOptions;
+use crate::core::LOG_CACHE_BYTES;
+use crate::rsm::RsmConfig;
+use crate::url::ServerUrl;
+
+/// Options that are the same for all nodes of a cluster. `cluster` passes them on to its nodes.
+#[derive(clap::Args, Clone)]
+pub(in crate::cli) struct NodeOptions {
+    /// Take a snapshot once the log reaches this size, or later as --snapshot-ratio says. A random part of up to a
+    /// quarter is subtracted, so that the nodes do not all take snapshots at once. 0 disables snapshots.
+    #[arg(long, value_name = "BYTES", value_parser = bytes::<usize>)]
+    #[arg(default_value_t = RsmConfig::default().snapshot_log_bytes)]
+    pub(super) snapshot_log_bytes: usize,
+    /// Let the log grow to this many times the size of the last snapshot. A larger ratio makes writes to a large state
+    /// faster, but needs more disk and a longer start.
+    #[arg(long, value_name = "N", default_value_t = RsmConfig::default().snapshot_ratio)]
+    pub(super) snapshot_ratio: usize,
+    /// Keep this much of the log in memory, and at most an eighth of all memory. Older entries are read from the disk
+    /// when they are needed.
+    #[arg(long, value_name = "BYTES", value_parser = bytes::<usize>, default_value_t = LOG_CACHE_BYTES)]
+    pub(super) log_cache_bytes: usize,
+    /// Refuse writes that would make the state larger than this, such as 2GB; those that free space still work. The
+    /// lowest quota of all nodes applies, and 0 means none. The default is a third of the memory beyond 128 MiB.
+    #[arg(long, value_name = "BYTES", value_parser = bytes::<u64>)]
+    pub(super) quota_bytes: Option<u64>,
+    /// Allow web pages of this origin to call the node, such as https://example.com. By default only the pages of the
+    /// node itself are allowed. Can be repeated.
+    #[arg(long, value_name = "ORIGIN,…", value_parser = ListOf(AllowedOrigin::from_str))]
+    allow_origin: Vec<List<AllowedOrigin>>,
+    /// Accept this host name in requests. By default, requests from web pages or to a loopback address must name an IP
+    /// address, `localhost` or the host of a member. Can be repeated.
+    #[arg(long, value_name = "HOST,…", value_parser = ListOf(AllowedHost::from_str))]
+    allow_host: Vec<List<AllowedHost>>,
+    /// How long a node waits for a sign of a leader before it starts an election. The actual time is random, between
+    /// this and twice this, and longer if round trips to a majority are slow.
+    #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = seconds)]
+    pub(super) election_timeout: Duration,
+    /// How often a leader sends a heartbeat. At most half the election timeout.
+    #[arg(long, value_name = "TIME", default_value = "50ms", value_parser = seconds)]
+    pub(super) heartbeat: Duration,
+    /// Keep the cluster from raising its versions, so that the previous program can still return. One node with this
+    /// option is enough. Start it without the option once all nodes run the new program well.
+    #[arg(long)]
+    pub(super) hold_version: bool,
+    #[command(flatten)]
+    pub(in crate::cli) log: LogOptions,
+}
+
+impl NodeOptions {
+    /// The options as arguments of `serve`.
+    pub(in crate::cli) fn arguments(&self) -> Vec<OsString> {
+        let time = |time: Duration| format!("{}ms", time.as_millis());
+        let options = [
+            ("--snapshot-log-bytes", self.snapshot_log_bytes.to_string()),
+            ("--snapshot-ratio", self.snapshot_ratio.to_string()),
+            ("--log-cache-bytes", self.log_cache_bytes.to_string()),
+            ("--election-timeout", time(self.election_timeout)),
+            ("--heartbeat", time(self.heartbeat)),
+        ];
+        let quota = self.quota_bytes.map(|bytes| ("--quota-bytes", bytes.to_string()));
+        let options = options.into_iter().chain(quota).flat_map(|(name, value)| [name.into(), value.into()]);
+        let mut arguments: Vec<OsString> = options.collect();
+        arguments.extend(self.hold_version.then(|| "--hold-version".into()));
+        arguments.extend(self.log.arguments().into_iter().map(OsString::from));
+        for origin in items(&self.allow_origin) {
+            arguments.extend(["--allow-origin".into(), origin.to_string().into()]);
+        }
+        for host in items(&self.allow_host) {
+            arguments.extend(["--allow-host".into(), host.to_string().into()]);
+        }
+        arguments
+    }
+
+    /// The options as `serve --check` prints them.
+    pub(super) fn settings(&self) -> Value {
+        json!({
+            "snapshot_log_bytes": self.snapshot_log_bytes,
+            "snapshot_ratio": self.snapshot_ratio,
+            "log_cache_bytes": self.log_cache_bytes,
+            "quota_bytes": self.quota_bytes,
+            "election_timeout_ms": self.election_timeout.as_millis(),
+            "heartbeat_ms": self.heartbeat.as_millis(),
+            "hold_version": self.hold_version,
+            "allow_origin": items(&self.allow_origin).map(ToString::to_string).collect::<Vec<_>>(),
+            "allow_host": items(&self.allow_host).map(ToString::to_string).collect::<Vec<_>>(),
+        })
+    }
+
+    /// Allows the listed origins and hosts.
+    pub(super) fn allow(&self, mut server: HttpServer) -> HttpServer {
+        for origin in items(&self.allow_origin) {
+            server = server.allow_origin(origin.clone());
+        }
+        for host in items(&self.allow_host) {
+            server = server.allow_host(host.clone());
+        }
+        server
+    }
+}
+
+/// Parses an entry of `--peers`.
+pub(super) fn peer(text: &str) -> Result<(u64, ServerUrl), String> {
+    let (id, url) = text.split_once('=').ok_or("write ID=URL, such as 1=http://127.0.0.1:7101")?;
+    let valid = id.parse().ok().filter(|id| *id > 0);
+    let id = valid.ok_or_else(|| format!("`{id}` is not a valid node id: write a whole number from 1"))?;
+    Ok((id, url.parse().map_err(|error| format!("{error}"))?))
+}
+
+/// Checks the value of `--listen`, as far as that is possible before its name is resolved.
+pub(super) fn listen_address(text: &str) -> Result<String, String> {
+    if text.parse::<SocketAddr>().is_err() {
+        let (host, port) = text.rsplit_once(':').ok_or("write HOST:PORT, such as 127.0.0.1:7101")?;
+        if host.is_empty() || host.contains(['/', ':', '[', ' ']) {
+            return Err(format!("`{host}` is not a valid host: write HOST:PORT, such as 127.0.0.1:7101"));
+        }
+        port.parse::<u16>().map_err(|_| format!("`{port}` is not a valid port: write a number from 0 to 65535"))?;
+    }
+    Ok(text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_to_listen_on_are_checked() {
+        for text in ["127.0.0.1:7101", "[::1]:0", "0.0.0.0:65535", "localhost:7101", "node-1.internal:1"] {
+            assert_eq!(listen_address(text).as_deref(), Ok(text));
+        }
+        for text in ["", "7101", ":7101", "127.0.0.1", "localhost:", "a:65536", "a:-1", "a:x", "::1:7101", "http://a:1"]
+        {
+            assert!(listen_address(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn peers_are_checked() {
+        assert_eq!(peer("7=http://a:1").map(|(id, url)| (id, url.to_string())), Ok((7, "http://a:1".to_owned())));
+        for (text, reason) in [
+            ("http://a:1", "write ID=URL"),
+            ("0=http://a:1", "`0` is not a valid node id"),
+            ("-1=http://a:1", "`-1` is not"),
+            ("18446744073709551616=http://a:1", "is not a valid node id"),
+            ("1=a:1", "no scheme"),
+            ("1=ftp://a:1", "`ftp` is not supported"),
+        ] {
+            let error = peer(text).unwrap_err();
+            assert!(error.contains(reason), "{text}: {error}");
+        }
+    }
+}

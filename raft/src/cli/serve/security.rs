@@ -1,0 +1,147 @@
+//! The options of `serve` that decide how callers identify themselves.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use traitwire::http::HeaderMap;
+use traitwire::http::header::AUTHORIZATION;
+use traitwire::log::LogThrottle;
+use traitwire::{
+    Bytes, Call, ClientCertificate, Code, HttpServer, Layer, Next, Probe, RpcError, RpcResult, Tls, TlsError, TlsFiles,
+};
+
+use super::Serve;
+use crate::Caller;
+use crate::RaftHandle;
+use crate::cli::failure::Failure;
+use crate::cli::help::named;
+use crate::cli::http::CertificateFiles;
+use crate::cli::token;
+use crate::shared::program_name::program_name;
+
+/// Whether clients and admins identify themselves by certificates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum ClientAuth {
+    /// Every connection needs a certificate.
+    Required,
+    /// A call needs a certificate or a token.
+    Optional,
+    /// A call needs a token. Only the certificates of nodes count.
+    None,
+}
+
+/// How often a node looks whether its certificate has expired.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Makes an expired certificate a problem of the node, which is not ready then: no new caller can reach it.
+pub(super) fn watch_expiry(server: HttpServer, tls: Option<Tls>, raft: Option<Arc<RaftHandle>>) -> HttpServer {
+    let Some(tls) = tls else { return server };
+    let check = move || match tls.expires() {
+        Some(time) if time < SystemTime::now() => Err("the certificate of this node has expired: renew it".to_owned()),
+        Some(_) | None => Ok(()),
+    };
+    if let Some(raft) = raft {
+        let check = check.clone();
+        tokio::spawn(async move {
+            loop {
+                raft.problems().set_named(raft.id(), "certificate", check().err());
+                tokio::time::sleep(EXPIRY_INTERVAL).await;
+            }
+        });
+    }
+    server.health_check(Probe::Ready, "certificate", check)
+}
+
+impl Serve {
+    /// The certificates of the node, if there are any.
+    pub(super) fn tls(&self) -> Result<Option<Tls>, Failure> {
+        let CertificateFiles { cert, key, ca } = self.certificates.clone();
+        if cert.is_some() != ca.is_some() {
+            return Err(Failure::usage(named("--cert, --key and --ca are needed together: see `traitwire cert`")));
+        }
+        if cert.is_none() {
+            return Ok(None);
+        }
+        if self.client_auth() == ClientAuth::None && self.tokens.is_none() {
+            return Err(Failure::usage("--client-auth none admits clients by their tokens only: add --tokens"));
+        }
+        let requires_certificates = self.client_auth() == ClientAuth::Required;
+        let tls = Tls::open_peer(TlsFiles { certificate: cert, key, authorities: ca, requires_certificates });
+        let tls = tls.map_err(|error| self.unusable(&error))?;
+        if !self.check {
+            tracing::info!(authorities = tls.authority_count(), revoked = tls.revoked_count(), "uses certificates");
+        }
+        Ok(Some(tls))
+    }
+
+    /// Adds to an error what the operator can do about it.
+    fn unusable(&self, error: &TlsError) -> Failure {
+        let remedy = match error {
+            TlsError::Read { .. } => "name a file that this user can read",
+            TlsError::Missing { path, .. } | TlsError::Unusable { path, .. } => {
+                if self.certificates.ca.as_ref() == Some(path) {
+                    "use the `ca.pem` that `traitwire cert ca` has written"
+                } else {
+                    "create a certificate and its key with `traitwire cert node`"
+                }
+            }
+            TlsError::Thread(_) | TlsError::Incomplete(_) => return Failure::usage(error),
+        };
+        Failure::usage(format_args!("{error}; {}", named(remedy)))
+    }
+
+    pub(super) fn client_auth(&self) -> ClientAuth {
+        let default = if self.tokens.is_some() { ClientAuth::Optional } else { ClientAuth::Required };
+        self.client_auth.unwrap_or(default)
+    }
+
+    /// Refuses to serve other machines without certificates, unless that is wanted.
+    pub(super) fn check_exposure(&self, addresses: &[SocketAddr], has_certificates: bool) -> Result<(), Failure> {
+        let exposed = addresses.iter().find(|address| !address.ip().is_loopback());
+        let Some(address) = exposed.filter(|_| !has_certificates && !self.insecure) else { return Ok(()) };
+        Err(Failure::usage(format_args!(
+            "other machines can reach {address}, and anybody there could read and change everything: add --cert, --key \
+             and --ca (see `{} cert`), or --insecure on a network that you trust",
+            program_name()
+        )))
+    }
+}
+
+/// Refuses a token at a node that knows none. The call would have all rights of its certificate instead.
+pub(super) fn refuse_token(headers: &HeaderMap) -> RpcResult<()> {
+    let credentials = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
+    if credentials.is_some_and(|(_, secret)| secret.starts_with(token::PREFIX)) {
+        let message = "this node accepts no tokens: start it with --tokens, or call it without one";
+        return Err(RpcError::new(Code::Unauthenticated, message).not_executed());
+    }
+    Ok(())
+}
+
+/// The layer for [`ClientAuth::None`]. Nodes and clients share one address, so the handshake still asks for a
+/// certificate. This refuses the calls that rely on that of a client or an admin.
+pub(super) struct RequireToken;
+
+#[traitwire::async_trait]
+impl Layer for RequireToken {
+    async fn call(&self, call: Call, next: Next<'_>) -> RpcResult<Bytes> {
+        static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(1));
+        let is_node = |certificate: &ClientCertificate| {
+            let mut callers = certificate.uris().iter().filter_map(|uri| Caller::from_uri(uri));
+            callers.all(|(_, caller)| matches!(caller, Caller::Node(_)))
+        };
+        // Other layers check the token, and that the certificate names a node of this cluster.
+        if call.headers.contains_key(AUTHORIZATION) || call.extensions.get().is_some_and(is_node) {
+            return next.run(call).await;
+        }
+        if let Some(suppressed) = THROTTLE.permit() {
+            tracing::warn!(suppressed, "refused a call without a token (--client-auth none)");
+        }
+        let message = "a token is needed, because this node runs with `--client-auth none`: see `traitwire token`";
+        Err(RpcError::new(Code::Unauthenticated, named(message)).not_executed())
+    }
+
+    fn sees_wrapped_calls(&self) -> bool {
+        false
+    }
+}

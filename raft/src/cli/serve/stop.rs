@@ -1,0 +1,54 @@
+//! Stops a server: gracefully after the first request, and at once after a second one or if it takes too long.
+
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use crate::cli::signals::Signals;
+
+/// How long a node may take to stop. It may hang, for example on disk I/O.
+const STOP_TIME: Duration = Duration::from_secs(10);
+
+/// Waits for the request to stop. After that, a second signal ends the process at once, and so does a stop that takes
+/// too long.
+pub(super) async fn stop_requested(mut signals: Signals, closed: impl Future<Output = ()> + Send + 'static) {
+    let (request, requested) = oneshot::channel();
+    tokio::spawn(async move {
+        let reason = tokio::select! {
+            signal = signals.next() => signal.name,
+            () = closed => "standard input was closed",
+        };
+        tracing::info!(reason, "stopping");
+        end_after(STOP_TIME);
+        let _gone = request.send(());
+        let signal = signals.next().await;
+        tracing::warn!(reason = signal.name, "ending at once");
+        std::process::exit(signal.exit_code().into());
+    });
+    // The task sends before it ends.
+    let _requested = requested.await;
+}
+
+/// Ends the process after a time, even if its tasks hang.
+fn end_after(time: Duration) {
+    let end = move || {
+        std::thread::sleep(time);
+        tracing::error!("the node has not stopped within {time:?}: its disk may hang");
+        std::process::exit(1);
+    };
+    if let Err(error) = std::thread::Builder::new().name("stop-timer".to_owned()).spawn(end) {
+        tracing::warn!(%error, "cannot start the shutdown timer");
+    }
+}
+
+/// Tells systemd that the node is ready, if systemd has started it (sd_notify(3)).
+pub(super) fn notify_ready() -> std::io::Result<()> {
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let address = match name.as_encoded_bytes() {
+        #[cfg(target_os = "linux")]
+        [b'@', name @ ..] => <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)?,
+        _ => SocketAddr::from_pathname(&name)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(b"READY=1\n", &address).map(drop)
+}

@@ -1,0 +1,235 @@
+//! Recognizes callers by their tokens.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::watch::Sender;
+use traitwire::http::{Extensions, HeaderMap, header};
+use traitwire::log::{Excerpt, LogThrottle};
+use traitwire::sync::{Mutex, RwLock};
+use traitwire::{Bytes, Call, Code, Layer, Next, RpcError, RpcResult};
+
+use crate::Caller;
+use crate::WatchPermit;
+use crate::cli::application::application;
+use crate::cli::extras::KeyRights;
+use crate::cli::failure::Failure;
+use crate::cli::token::{Entry, Hash, Tokens, hash};
+use crate::shared::program_name::program_name;
+
+/// How often the file is read again.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often unknown tokens are logged. Callers may send any number of them.
+const UNKNOWN_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A layer that recognizes callers by their tokens, and lets them do what these allow. A call without a token depends
+/// on its certificate.
+pub(super) struct RecognizeTokens(pub(super) TokenFile);
+
+/// The latest usable contents of the file with the tokens.
+pub(super) struct TokenFile {
+    /// The tokens by their hashes.
+    known: Arc<RwLock<Known>>,
+    last: Mutex<Option<LastCaller>>,
+    unknown_log: LogThrottle,
+}
+
+/// What was found for the last call. Calls that arrive together share their headers and extensions, so the token is
+/// hashed and the extensions are copied only once for all of them.
+struct LastCaller {
+    headers: Weak<HeaderMap>,
+    extensions: Weak<Extensions>,
+    hash: Hash,
+    recognized: Weak<Recognized>,
+    /// The extensions with the caller in them.
+    extended: Arc<Extensions>,
+}
+
+type Known = HashMap<Hash, Arc<Recognized>>;
+
+/// A caller, and what it may do. An admin may do everything.
+struct Recognized {
+    caller: Caller,
+    entry: Entry,
+    /// Its rights to keys, if the program has keys.
+    keys: Option<Box<dyn KeyRights>>,
+    /// Ends the watches of the caller when it is dropped.
+    watches: Sender<()>,
+}
+
+impl Recognized {
+    fn new(entry: Entry) -> Self {
+        let name = entry.name.clone();
+        let caller = if entry.admin { Caller::Admin(name) } else { Caller::Client(name) };
+        let has_keys = entry.allow.is_empty() || !entry.read.is_empty() || !entry.write.is_empty();
+        let keys = application().extras.key_rights.filter(|_| has_keys);
+        let keys = keys.map(|make| make(entry.read.clone(), entry.write.clone()));
+        Self { caller, entry, keys, watches: Sender::new(()) }
+    }
+
+    /// Returns the arguments with which the call of a client may go on.
+    async fn check(&self, call: &Call) -> RpcResult<Bytes> {
+        let Entry { name, allow, .. } = &self.entry;
+        let by_method = || allow.check(name, call, &application().services);
+        match &self.keys {
+            Some(keys) if allow.is_empty() || by_method().is_err() => keys.check(name, call).await,
+            Some(_) => Ok(call.arguments.clone()),
+            None => by_method().map(|()| call.arguments.clone()),
+        }
+    }
+}
+
+impl TokenFile {
+    /// Reads the file now, and again when it changes.
+    pub(super) fn open(path: PathBuf) -> Result<Self, Failure> {
+        let seen = traitwire_schema::text::read(&path).map_err(|error| error.to_string());
+        let known = seen.clone().and_then(|text| read(&text));
+        let remedy = format!("name a readable file that `{} token add` has written", program_name());
+        let known =
+            known.map_err(|error| Failure::usage(format!("--tokens: {}: {error}; {remedy}", path.display())))?;
+        let known = Arc::new(RwLock::new(known));
+        let watched = Arc::downgrade(&known);
+        // Reading may block, for a long time if the disk hangs, and no task may wait for that.
+        let thread = std::thread::Builder::new().name("tokens".to_owned());
+        thread.spawn(move || watch(&path, &watched, seen)).map_err(Failure::new)?;
+        Ok(Self { known, last: Mutex::default(), unknown_log: LogThrottle::new(UNKNOWN_LOG_INTERVAL) })
+    }
+
+    /// Finds the caller by its token, and adds it to the extensions of the call. `None` if there is no token.
+    fn recognize(&self, call: &mut Call) -> RpcResult<Option<Arc<Recognized>>> {
+        let mut last = self.last.lock();
+        if let Some(last) = &*last
+            && is_same(&last.headers, &call.headers)
+            && is_same(&last.extensions, &call.extensions)
+            // The token may have been removed or changed since.
+            && let Some(recognized) = self.known.read().get(&last.hash).filter(|it| is_same(&last.recognized, it))
+        {
+            call.extensions = Arc::clone(&last.extended);
+            return Ok(Some(Arc::clone(recognized)));
+        }
+        let Some((hash, recognized)) = self.find(&call.headers)? else { return Ok(None) };
+        let (headers, extensions) = (Arc::downgrade(&call.headers), Arc::downgrade(&call.extensions));
+        call.set_extension(recognized.caller.clone());
+        let extended = Arc::clone(&call.extensions);
+        *last = Some(LastCaller { headers, extensions, hash, recognized: Arc::downgrade(&recognized), extended });
+        Ok(Some(recognized))
+    }
+
+    fn find(&self, headers: &HeaderMap) -> RpcResult<Option<(Hash, Arc<Recognized>)>> {
+        let Some(authorization) = headers.get(header::AUTHORIZATION) else { return Ok(None) };
+        let token = authorization.to_str().ok().and_then(|text| text.split_once(' '));
+        let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+        let hash = token.map(|(_, token)| hash(token.trim()));
+        let found = hash.and_then(|hash| Some((hash, self.known.read().get(&hash)?.clone())));
+        if found.is_none()
+            && let Some(suppressed) = self.unknown_log.permit()
+        {
+            tracing::warn!(suppressed, "refused a call with an unknown token");
+        }
+        let unknown = || {
+            RpcError::new(Code::Unauthenticated, "this token is not known; the header is `Authorization: Bearer TOKEN`")
+                .not_executed()
+        };
+        found.map(Some).ok_or_else(unknown)
+    }
+}
+
+/// Whether both point to the same value. A weak pointer keeps its address from being reused, and its value from being
+/// changed in place.
+fn is_same<T>(weak: &Weak<T>, strong: &Arc<T>) -> bool {
+    std::ptr::eq(weak.as_ptr(), Arc::as_ptr(strong))
+}
+
+fn read(text: &str) -> Result<Known, String> {
+    let recognized = |entry: Entry| Some((entry.hash()?, Arc::new(Recognized::new(entry))));
+    Ok(Tokens::parse(text)?.tokens.into_iter().filter_map(recognized).collect())
+}
+
+/// Reads the file again and again, as long as somebody uses its tokens.
+fn watch(path: &Path, known: &Weak<RwLock<Known>>, mut seen: Result<String, String>) {
+    loop {
+        std::thread::sleep(CHECK_INTERVAL);
+        let Some(known) = known.upgrade() else { return };
+        let text = traitwire_schema::text::read(path).map_err(|error| error.to_string());
+        if text == seen {
+            continue;
+        }
+        let path = path.display();
+        match text.clone().and_then(|text| read(&text)) {
+            Ok(mut new) => {
+                keep_unchanged(&mut new, &known.read());
+                tracing::info!(%path, tokens = new.len(), "the tokens have changed, and are in use");
+                *known.write() = new;
+            }
+            Err(error) => {
+                tracing::error!(%path, "the old tokens stay in use: {}", Excerpt(&error));
+            }
+        }
+        seen = text;
+    }
+}
+
+/// Takes over the tokens that have not changed, so that their watches go on.
+fn keep_unchanged(new: &mut Known, old: &Known) {
+    for (token, recognized) in new {
+        if let Some(same) = old.get(token).filter(|it| it.entry == recognized.entry) {
+            *recognized = Arc::clone(same);
+        }
+    }
+}
+
+#[traitwire::async_trait]
+impl Layer for RecognizeTokens {
+    async fn call(&self, mut call: Call, next: Next<'_>) -> RpcResult<Bytes> {
+        if let Some(recognized) = self.0.recognize(&mut call)? {
+            if !recognized.entry.admin {
+                call.arguments = recognized.check(&call).await?;
+            }
+            if call.wants_stream() {
+                call.set_extension(WatchPermit(recognized.watches.subscribe()));
+            }
+        }
+        next.run(call).await
+    }
+
+    /// The rights are checked on everything that a call wraps.
+    fn sees_wrapped_calls(&self) -> bool {
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_call_never_inherits_the_caller_of_the_one_before() {
+        let file =
+            TokenFile { known: Arc::default(), last: Mutex::default(), unknown_log: LogThrottle::new(CHECK_INTERVAL) };
+        let grant = |token: &str, caller: &Caller| {
+            let recognized = Recognized { caller: caller.clone(), ..Recognized::new(Entry::default()) };
+            file.known.write().insert(hash(token), Arc::new(recognized))
+        };
+        let caller = |call: &Call| {
+            let mut call = call.clone();
+            file.recognize(&mut call).map(|_| call.extensions.get::<Caller>().cloned()).map_err(|error| error.code())
+        };
+        let (admin, client) = (Caller::Admin("ada".to_owned()), Caller::Client("bob".to_owned()));
+        grant("a", &admin);
+        grant("b", &client);
+        let mut call = Call::new("get", "{}");
+        for (token, expected) in [("Bearer b", &client), ("Bearer a", &admin)] {
+            call.set_header(header::AUTHORIZATION, token.parse().unwrap());
+            assert_eq!([caller(&call), caller(&call)], [Ok(Some(expected.clone())), Ok(Some(expected.clone()))]);
+            assert_eq!(caller(&Call::new("get", "{}")), Ok(None));
+        }
+        // A call that is still under way keeps the old rights alive.
+        let _old = grant("a", &client);
+        assert_eq!(caller(&call), Ok(Some(client)));
+        let _removed = file.known.write().remove(&hash("a"));
+        assert_eq!(caller(&call), Err(Code::Unauthenticated));
+    }
+}

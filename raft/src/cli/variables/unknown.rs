@@ -1,0 +1,92 @@
+//! Variables that look like settings of this program, and are none.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use clap::Command;
+use traitwire::log::Excerpt;
+use traitwire_schema::{nearest, resembles};
+
+use super::command;
+use crate::cli::application::{application, variable_prefix};
+
+/// Kubernetes sets variables that begin with these for a service with the name of the program.
+const OF_KUBERNETES: [&str; 2] = ["PORT", "SERVICE_"];
+/// The variables without which a node founds a cluster of its own, or uses another folder.
+const VITAL: [&str; 3] = ["PEERS", "JOIN", "DATA"];
+
+/// A variable that no option has.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::cli) struct Unknown {
+    /// Its name, like the next one without the prefix.
+    name: String,
+    /// The known variable that was probably meant.
+    pub(in crate::cli) meant: Option<String>,
+}
+
+/// The unknown variables of this process.
+pub(in crate::cli) fn unknown() -> Vec<Unknown> {
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let mut names = names.filter_map(|name| Some(without_prefix(&name)?.to_owned())).peekable();
+    if names.peek().is_none() {
+        return Vec::new();
+    }
+    let mut known = application().extras.variables.iter().map(|name| (*name).to_owned()).collect();
+    collect(&command(), &mut known);
+    names.filter_map(|name| judge(name, &known)).collect()
+}
+
+fn without_prefix(variable: &str) -> Option<&str> {
+    variable.strip_prefix(&variable_prefix())?.strip_prefix('_')
+}
+
+fn collect(command: &Command, known: &mut BTreeSet<String>) {
+    let variables = command.get_arguments().filter_map(|option| without_prefix(option.get_env()?.to_str()?));
+    known.extend(variables.map(str::to_owned));
+    command.get_subcommands().for_each(|command| collect(command, known));
+}
+
+fn judge(name: String, known: &BTreeSet<String>) -> Option<Unknown> {
+    // A service such as `traitwire-peers` gives `TRAITWIRE_PEERS_PORT`.
+    let is_of_kubernetes =
+        OF_KUBERNETES.iter().any(|part| name.starts_with(part) || name.contains(&format!("_{part}")));
+    if known.contains(&name) || is_of_kubernetes {
+        return None;
+    }
+    let vital = || VITAL.into_iter().find(|vital| resembles(&name, vital));
+    let meant = nearest(&name.to_uppercase(), known.iter().map(String::as_str)).or_else(vital).map(str::to_owned);
+    Some(Unknown { name, meant })
+}
+
+impl fmt::Display for Unknown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let prefix = variable_prefix();
+        write!(f, "the variable {prefix}_{} is unknown", Excerpt(&self.name))?;
+        self.meant.as_ref().map_or(Ok(()), |meant| write!(f, "; did you mean {prefix}_{meant}?"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_variables_are_named_with_the_nearest() {
+        let mut known = BTreeSet::new();
+        collect(&command(), &mut known);
+        let meant = |name: &str| judge(name.to_owned(), &known).map(|unknown| unknown.meant.unwrap_or_default());
+        for (name, expected) in [
+            ("PEER", "PEERS"),
+            ("peers", "PEERS"),
+            ("DATA_DIR", "DATA"),
+            ("JOIN_URL", "JOIN"),
+            ("ENDPOINT", "ENDPOINTS"),
+            ("COLOUR_OF_THE_SKY", ""),
+        ] {
+            assert_eq!(meant(name).as_deref(), Some(expected), "{name}");
+        }
+        for name in ["PEERS", "STATUS_TIMEOUT", "PORT", "PORT_7101_TCP_ADDR", "SERVICE_HOST", "PEERS_SERVICE_PORT"] {
+            assert_eq!(meant(name), None, "{name}");
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! How often a node has run each method. The metrics of its server cannot tell: they see `rsm.submit`, and no timers.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use traitwire::prometheus_client::collector::Collector;
+use traitwire::prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use traitwire::prometheus_client::metrics::MetricType;
+use traitwire::prometheus_client::metrics::counter::ConstCounter;
+use traitwire::{MethodDescriptor, ServiceDescriptor};
+
+#[derive(Debug)]
+pub(super) struct CallCounts(Vec<(&'static MethodDescriptor, AtomicU64)>);
+
+impl CallCounts {
+    pub(super) fn new(services: &[&'static ServiceDescriptor]) -> Self {
+        let methods = services.iter().flat_map(|it| it.methods.iter().chain(it.extensions().timers()));
+        Self(methods.filter(|method| !method.is_stream()).map(|method| (*method, AtomicU64::new(0))).collect())
+    }
+
+    pub(super) fn add(&self, name: &str) {
+        if let Some((_, count)) = self.0.iter().find(|(method, _)| method.answers_to(name)) {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The counts as a metric. The function returns none while the state cannot be read.
+pub(super) struct Reported<F>(pub(super) F);
+
+impl<F> fmt::Debug for Reported<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reported").finish_non_exhaustive()
+    }
+}
+
+impl<F: Fn() -> Option<Arc<CallCounts>> + Send + Sync + 'static> Collector for Reported<F> {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let Some(counts) = (self.0)() else { return Ok(()) };
+        let help = "Commands, timers and queries that this node has run on its state.";
+        let mut family = encoder.encode_descriptor("traitwire_service_calls", help, None, MetricType::Counter)?;
+        counts.0.iter().try_for_each(|(method, count)| {
+            let labels = [("method", method.name)];
+            ConstCounter::new(count.load(Ordering::Relaxed)).encode(family.encode_family(&labels)?)
+        })
+    }
+}

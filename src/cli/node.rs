@@ -1,0 +1,60 @@
+//! What a node of the store has beyond that of any service: watches, rights to keys, and its part of the console.
+
+use std::sync::{Arc, OnceLock};
+
+use traitwire::{Bytes, Call, HttpServer, RpcError, RpcResult};
+use traitwire_kv::index::SERVICES;
+use traitwire_kv::kv_raft::backup::read_contents;
+use traitwire_kv::kv_raft::rsm::{NodeConfig, OpenError};
+use traitwire_kv::kv_raft::server::{self, NodeState};
+use traitwire_kv::kv_single::server::{SingleKvServer, services_of};
+use traitwire_kv::rights::Rights;
+use traitwire_kv::watch::ReadState;
+use traitwire_raft::cli::extras::{Console, Extras, KeyRights, Started};
+
+use super::arguments::ETCD;
+
+/// The state of the node in this process. It knows the owners of leases.
+static STATE: OnceLock<Arc<dyn ReadState>> = OnceLock::new();
+
+pub(super) fn extras() -> Extras {
+    Extras {
+        start: Some(start),
+        services: Some(SERVICES.to_vec()),
+        count_keys: Some(read_contents),
+        key_rights: Some(|read, write| Box::new(Prefixes(Rights { read, write }))),
+        // The key need not exist.
+        probe: Some(("get", r#"{"key":"status"}"#)),
+        foreign: Some(ETCD),
+        console: Some(Console {
+            main: include_str!("node/keys.html"),
+            side: include_str!("node/locks.html"),
+            dialogs: include_str!("node/dialogs.html"),
+            script: include_str!("node/keys.js"),
+        }),
+        // `lock` sets it for its command.
+        variables: &["LOCK_TOKEN"],
+        examples: Some(["kv put colour blue", "range", "{}", "--write orders/"]),
+    }
+}
+
+fn start(config: Option<&NodeConfig>) -> Result<Started, OpenError> {
+    let Some(config) = config else {
+        let kv = Arc::new(SingleKvServer::new());
+        STATE.get_or_init(|| kv.clone());
+        return Ok(Started::memory(HttpServer::new(services_of(kv))));
+    };
+    let node = server::start(config)?;
+    STATE.get_or_init(|| Arc::new(NodeState::new(&node)));
+    Ok(Started::node(node.node(), server::http(&node)))
+}
+
+struct Prefixes(Rights);
+
+#[traitwire::async_trait]
+impl KeyRights for Prefixes {
+    async fn check(&self, caller: &str, call: &Call) -> RpcResult<Bytes> {
+        let state = STATE.get().ok_or_else(|| RpcError::unavailable("the node is starting").not_executed())?;
+        self.0.check(caller, call, &**state).await
+    }
+}

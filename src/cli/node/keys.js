@@ -1,0 +1,230 @@
+
+// The keys as folders, their editor, and the leases and locks.
+
+/** How many more rows "More" shows, and how many keys one call reads for them. */
+const ROWS_PER_PAGE = 50;
+const VALUE_SHOWN = 120;
+/** How many pages of 1,000 keys are searched for locks, and how many locks and leases are shown. */
+const LOCK_PAGES_MAX = 10;
+const HELD_SHOWN = 50;
+const LOCK_MARK = "traitwire-lock:";
+
+/** A text as it is, or as JSON if not all of it could be seen. */
+const visible = (text) => text.search(HIDDEN) >= 0 || text !== text.trim() || text === "" ? escapeAll(text) : text;
+
+function button(text, action, className = "") {
+  const made = element("button", { type: "button", textContent: text, className });
+  made.addEventListener("click", action);
+  return made;
+}
+
+/** What the table is to show, and what it shows as JSON. */
+let view = { prefix: "", rows: ROWS_PER_PAGE, shown: null };
+
+const folderOf = (prefix) => prefix.slice(0, prefix.lastIndexOf("/") + 1);
+
+/** The first keys and folders with a prefix. One more than `count` says that there are others. */
+async function readRows(prefix, count) {
+  const rows = [];
+  for (let after, more = true; more && rows.length <= count;) {
+    const page = await call("range", { prefix, after, limit: ROWS_PER_PAGE + 1 });
+    for (const entry of page.entries) {
+      const end = entry.key.indexOf("/", prefix.length) + 1;
+      const folder = end > 0 ? entry.key.slice(0, end) : undefined;
+      if (folder === undefined) rows.push({ entry });
+      else if (rows.at(-1)?.folder !== folder) rows.push({ folder });
+      // The next call skips the rest of a folder.
+      after = folder === undefined || entry.key.startsWith(`${folder}\u{10ffff}`) ? entry.key : `${folder}\u{10ffff}`;
+    }
+    more = page.more;
+  }
+  return rows.slice(0, count + 1);
+}
+
+function row({ entry, folder }, from) {
+  const cell = (...children) => element("td", {}, ...children);
+  if (folder !== undefined) {
+    return element("tr", {}, cell(button(visible(folder.slice(from)), () => openPrefix(folder), "folder")), cell(), cell());
+  }
+  const name = cell(button(visible(entry.key.slice(from) || entry.key), () => edit(entry)));
+  if (entry.lease) name.append(element("span", { className: "mark", textContent: isLock(entry) ? "lock" : "lease" }));
+  const value = visible(entry.value.slice(0, VALUE_SHOWN)) + (entry.value.length > VALUE_SHOWN ? "…" : "");
+  return element("tr", {}, name, cell(value), cell(String(entry.version)));
+}
+
+const isLock = (entry) => entry.value.startsWith(LOCK_MARK);
+
+async function list() {
+  const own = view;
+  const turn = own.turn = {};
+  const isCurrent = () => own === view && own.turn === turn;
+  try {
+    const rows = await readRows(own.prefix, own.rows);
+    if (!isCurrent()) return;
+    $("#keys-state").textContent = rows.length === 0 ? "No keys" : "";
+    // Rows that stay the same keep the focus.
+    const shown = JSON.stringify(rows.map(({ entry, folder }) => folder ?? [entry.key, entry.revision]));
+    if (shown === own.shown) return;
+    own.shown = shown;
+    $("#keys tbody").replaceChildren(...rows.slice(0, own.rows).map((it) => row(it, folderOf(own.prefix).length)));
+    $("#keys").hidden = rows.length === 0;
+    $("#more").hidden = rows.length <= own.rows;
+  } catch (error) {
+    if (!isCurrent()) return;
+    own.shown = null;
+    $("#keys").hidden = $("#more").hidden = true;
+    $("#keys-state").textContent = error.code ? error.message : "The keys are unknown: this node does not answer.";
+  }
+}
+
+/** Shows the keys with a prefix. */
+function openPrefix(prefix) {
+  view = { prefix, rows: ROWS_PER_PAGE, shown: null };
+  $("#prefix").value = prefix;
+  const names = folderOf(prefix).split("/").slice(0, -1);
+  const inner = names.map((name, place) =>
+    button(`${name && visible(name)}/`, () => openPrefix(`${names.slice(0, place + 1).join("/")}/`)));
+  $("#path").replaceChildren(button("All keys", () => openPrefix("")), ...inner);
+  return list();
+}
+
+// Leases and locks.
+
+/** The locks among the keys with a prefix, and whether all of these keys were read. */
+async function readLocks(prefix) {
+  const locks = new Map();
+  const lock = (name) => locks.get(name) ?? locks.set(name, { name, waiters: 0 }).get(name);
+  let [after, more] = [undefined, true];
+  for (let pages = 0; more && pages < LOCK_PAGES_MAX; pages++) {
+    const page = await call("range", { prefix, after, limit: 1000 });
+    for (const entry of page.entries.filter(({ lease }) => lease)) {
+      const place = `/waiting/${entry.lease}`;
+      if (isLock(entry)) lock(entry.key).holder = entry;
+      else if (entry.value === "" && entry.key.endsWith(place)) lock(entry.key.slice(0, -place.length)).waiters += 1;
+    }
+    [after, more] = [page.entries.at(-1)?.key, page.more];
+  }
+  return { locks: [...locks.values()], isComplete: !more };
+}
+
+function showHeld(name, items, describe, remark = "") {
+  const item = ([title, fact]) => element("li", {}, element("code", { textContent: title }),
+    element("span", { className: "fact", textContent: fact }));
+  $(`#${name}`).replaceChildren(...items.slice(0, HELD_SHOWN).map((it) => item(describe(it))));
+  const others = items.length > HELD_SHOWN ? `And ${number(items.length - HELD_SHOWN)} more.` : "";
+  $(`#${name}-state`).textContent = remark || (items.length === 0 ? "None" : others);
+}
+
+/** What the locks were read for. A lock changes only together with the leases. */
+let locksFor = null;
+
+async function listHeld() {
+  const counted = (count, name) => `${number(count)} ${name}${count === 1 ? "" : "s"}`;
+  try {
+    const leases = await call("lease.list", {});
+    showHeld("leases", leases, ({ lease, ttl_ms: ttl, keys, owner }) =>
+      [lease, `${counted(keys, "key")}, lasts ${number(ttl / 1000)} s${owner ? `, of ${visible(owner)}` : ""}`]);
+    const folder = folderOf(view.prefix);
+    const now = JSON.stringify([folder, leases.map(({ lease, keys }) => [lease, keys])]);
+    if (now === locksFor) return;
+    const { locks, isComplete } = leases.length > 0 ? await readLocks(folder) : { locks: [], isComplete: true };
+    // A waiter takes a free lock without a change of its lease.
+    locksFor = locks.every(({ holder }) => holder) ? now : null;
+    showHeld("locks", locks, ({ name, holder, waiters }) => [visible(name),
+      `${holder ? `token ${holder.revision}, lease ${holder.lease}` : "free"}, ${counted(waiters, "waiter")}`],
+    isComplete ? "" : "This folder has too many keys to search them all: open a smaller one.");
+  } catch (error) {
+    locksFor = null;
+    for (const name of ["leases", "locks"]) showHeld(name, [], null, error.code ? error.message : "Unknown");
+  }
+}
+
+async function followKeys() {
+  await openPrefix("");
+  for (;;) {
+    await listHeld();
+    await pause(LOOK_EVERY_MS);
+    while (document.hidden) await pause(RETRY_MS);
+    await list();
+  }
+}
+
+// The editor. It changes only what it shows.
+
+/** The entry in the editor, which is null for a new key, and how its value is shown and read again. */
+let edited = null;
+
+/** A text area turns every line end into LF, and hides other control characters. */
+function formOf(value) {
+  const isPlain = (text) => text.replace(/[\n\t]/g, "").search(HIDDEN) < 0;
+  if (isPlain(value)) return { text: value, read: (text) => text, remark: "" };
+  const lines = value.replaceAll("\r\n", "\n");
+  const read = (text) => text.replaceAll("\n", "\r\n");
+  if (isPlain(lines) && read(lines) === value) return { text: lines, read, remark: "Its lines end with CRLF." };
+  const parse = (text) => {
+    if (!/^\s*".*"\s*$/s.test(text)) throw new Error("The value must stay a JSON string, in quotes.");
+    return JSON.parse(text);
+  };
+  return { text: escapeAll(value), read: parse, remark: "It has control characters, and is shown as a JSON string." };
+}
+
+function edit(entry) {
+  const form = formOf(entry?.value ?? "");
+  const isHeld = entry !== null && isLock(entry);
+  edited = { entry, form };
+  $("#editor-title").textContent = entry === null ? "New key" : visible(entry.key);
+  $("#editor-facts").textContent = entry === null ? "" : [
+    `Version ${entry.version}, revision ${entry.revision}.`,
+    entry.lease ? `It disappears with lease ${entry.lease}.` : "",
+    isHeld ? "It is a lock that somebody holds: deleting it takes the lock away." : form.remark,
+  ].join(" ");
+  $("#key-label").hidden = $("#key").hidden = entry !== null;
+  $("#remove").hidden = entry === null;
+  $("#save").hidden = $("#value").readOnly = isHeld;
+  $("#key").value = $("#prefix").value;
+  $("#value").value = form.text;
+  $("#editor-state").textContent = "";
+  $("#editor").showModal();
+}
+
+/** Carries out an operation, unless somebody else has changed the key since it was listed. */
+async function change(operation) {
+  const { entry } = edited;
+  const key = entry?.key ?? $("#key").value;
+  try {
+    const unchanged = { key, revision: entry?.revision ?? 0 };
+    const { succeeded } = await call("txn", { if: [unchanged], then: [operation(key)] });
+    if (succeeded) $("#editor").close();
+    else $("#editor-state").textContent = entry === null ? "This key exists already."
+      : "Somebody else has changed or deleted the key. Open it again to see that.";
+    await list();
+  } catch (error) {
+    $("#editor-state").textContent = error.message;
+  }
+}
+
+function setUpKeys() {
+  $("#search").addEventListener("submit", (event) => { event.preventDefault(); openPrefix($("#prefix").value); });
+  $("#more").addEventListener("click", () => { view = { ...view, rows: view.rows + ROWS_PER_PAGE, shown: null }; list(); });
+  $("#new").addEventListener("click", () => edit(null));
+  $("#editor form").addEventListener("submit", (event) => {
+    event.preventDefault();
+    const [{ entry, form }, text] = [edited, $("#value").value];
+    if (entry !== null && text === form.text) $("#editor").close();
+    else change((key) => ({ put: { key, value: form.read(text), lease: entry?.lease } }));
+  });
+  $("#close").addEventListener("click", () => $("#editor").close());
+  $("#remove").addEventListener("click", () => {
+    $("#doomed").textContent = visible(edited.entry.key);
+    $("#confirm").returnValue = "";
+    $("#confirm").showModal();
+  });
+  $("#confirm").addEventListener("close", () => {
+    if ($("#confirm").returnValue === "delete") change((key) => ({ delete: { key } }));
+  });
+}
+
+TILES.splice(4, 0, ["Keys", (now) => sum(now, "traitwire_kv_keys"), number]);
+start(list);
+setUpKeys();
+followKeys();

@@ -1,0 +1,131 @@
+//! Checks of what commands set in motion: timers, events, and the tasks of leaders.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use traitwire::stream::StreamExt;
+use traitwire::sync::Mutex;
+use traitwire::{Code, RpcClient};
+use traitwire_raft::rsm::{ApplyContext, Effect};
+use traitwire_raft::services::raft::{Index, NodeId};
+
+use super::log::RunLog;
+use crate::violation::{Rule, Violation, ensure};
+
+/// How late a timer may be in a cluster without faults.
+pub(super) const LATE_MAX: Duration = Duration::from_secs(1);
+
+/// The pause before a subscriber tries again.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// What the effects of the commands so far must lead to.
+#[derive(Default)]
+pub(super) struct Expected {
+    /// The pending timers by their keys, each with its time, its number and its call.
+    timers: BTreeMap<String, (u64, u64, String)>,
+    set_count: u64,
+    /// The items of each stream.
+    events: BTreeMap<&'static str, Vec<Value>>,
+}
+
+impl Expected {
+    /// Notes that a timer has run.
+    pub(super) fn ran(&mut self, cx: &ApplyContext, method: &str, arguments: &str) -> Result<(), Violation> {
+        let (index, call) = (cx.revision(), format!(r#"{{"{method}":{arguments}}}"#));
+        let first = self.timers.iter().min_by_key(|(_, timer)| *timer).map(|(key, _)| key.clone());
+        let Some((due_ms, ..)) = first.and_then(|key| self.timers.remove(&key)).filter(|(.., own)| *own == call) else {
+            let what = format!("the timer {call} ran at index {index}, although it was not the first one that is set");
+            return Err(Violation::new(Rule::AppliedOnce, what));
+        };
+        let early = Duration::from_millis(due_ms).saturating_sub(cx.time());
+        ensure(early.is_zero(), Rule::AppliedOnce, || format!("the timer {call} ran {early:?} early at index {index}"))
+    }
+
+    /// Notes the effects of the command at an index.
+    pub(super) fn add(&mut self, index: Index, effects: &[Effect]) {
+        let mut emitted: BTreeMap<_, Vec<Value>> = BTreeMap::new();
+        for effect in effects.iter().cloned() {
+            self.set_count += 1;
+            match effect {
+                Effect::Set { key, due_ms, call } => drop(self.timers.insert(key, (due_ms, self.set_count, call))),
+                Effect::Cancel { key } => drop(self.timers.remove(&key)),
+                Effect::Emit { stream, json } => emitted.entry(stream).or_default().extend(json.parse()),
+            }
+        }
+        for (stream, events) in emitted {
+            self.events.entry(stream).or_default().push(json!({ "revision": index, "events": events }));
+        }
+    }
+
+    /// Checks that no timer has been left behind at this time of the log.
+    pub(super) fn check_timers(&self, now: Duration) -> Result<(), Violation> {
+        let Some((due_ms, _, call)) = self.timers.values().min() else { return Ok(()) };
+        let late = now.saturating_sub(Duration::from_millis(*due_ms));
+        ensure(late <= LATE_MAX, Rule::Liveness, || format!("the timer {call} is {late:?} late, and has not run"))
+    }
+
+    /// Checks that a subscriber has each event once and in order, at least up to an index.
+    pub(super) fn check_events(&self, subscriber: &Subscriber, through: Index) -> Result<(), Violation> {
+        let (stream, received) = (subscriber.stream, subscriber.received.lock());
+        let emitted = self.events.get(stream).map_or(&[][..], Vec::as_slice);
+        let due = emitted.partition_point(|item| item["revision"].as_u64() <= Some(through));
+        let wrong = (0..received.len().max(due)).find(|place| received.get(*place) != emitted.get(*place));
+        let Some(place) = wrong else { return Ok(()) };
+        let [received, emitted] = [&received[..], emitted].map(|all| all.get(place).unwrap_or(&Value::Null));
+        let what = format!("a subscriber of `{stream}` has received {received} where {emitted} was emitted");
+        Err(Violation::new(Rule::AppliedOnce, what))
+    }
+}
+
+/// A client that follows a stream from its beginning.
+#[derive(Clone)]
+pub(super) struct Subscriber {
+    stream: &'static str,
+    received: Arc<Mutex<Vec<Value>>>,
+}
+
+impl Subscriber {
+    pub(super) fn new(stream: &'static str) -> Self {
+        Self { stream, received: Arc::default() }
+    }
+
+    /// Subscribes again and again. `pause` is how long it stays away after a broken connection, and after some items.
+    pub(super) async fn follow(self, client: RpcClient, pause: Duration, log: Arc<RunLog>) {
+        let mut after = 0;
+        loop {
+            let ended = async {
+                let mut items = client.stream::<_, Value>(self.stream, &json!({ "after": after })).await?.take(50);
+                while let Some(item) = items.next().await.transpose()? {
+                    after = item["revision"].as_u64().unwrap_or(after);
+                    self.received.lock().push(item);
+                }
+                Ok::<_, traitwire::RpcError>(())
+            };
+            if let Err(error) = ended.await
+                && error.code() == Code::OutOfRange
+                // A service may emit more than a node keeps.
+                && self.received.lock().len() < 1_000
+            {
+                return log.broken(Violation::new(Rule::AppliedOnce, format!("a subscriber gets {error}")));
+            }
+            sleep(RETRY_PAUSE + pause).await;
+        }
+    }
+}
+
+/// The tokens with which the tasks of leaders have started, by their terms.
+#[derive(Default)]
+pub(super) struct Tokens(Mutex<BTreeMap<u64, (NodeId, u64)>>);
+
+impl Tokens {
+    /// Notes a start. A later leader must have a greater token.
+    pub(super) fn note(&self, node: NodeId, term: u64, token: u64) -> Result<(), Violation> {
+        let mut tokens = self.0.lock();
+        let is_same = tokens.insert(term, (node, token)).is_none_or(|before| before == (node, token));
+        let grow = tokens.values().is_sorted_by(|(_, earlier), (_, later)| earlier < later);
+        ensure(is_same && grow, Rule::AppliedOnce, || format!("nodes and tokens by their terms: {tokens:?}"))
+    }
+}
