@@ -44,7 +44,7 @@ struct Job {
     task: String,
     /// How often the job has been taken.
     attempt: u32,
-    /// Who has taken it last. Without certificates, nobody has a name.
+    /// The worker that took it last. Without certificates, nobody has a name.
     worker: Option<String>,
 }
 

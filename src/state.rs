@@ -1,7 +1,7 @@
 //! The state of the key-value service: the keys, their order, the leases, and the latest changes for watchers.
 
+mod change;
 mod events;
-mod history;
 mod leases;
 mod scans;
 mod snapshot;
@@ -17,12 +17,12 @@ use std::time::Duration;
 use traitwire::{KVError, RpcError, RpcResult, Version};
 use traitwire_raft::rsm::{ApplyContext, Digest};
 
+use self::change::Event;
 pub use self::events::{Events, KEPT_BYTES_MAX, Page, View, Watcher};
-use self::history::Event;
 use self::leases::Leases;
 use crate::services::kv::{
-    Condition, DeleteReply, Fence, GetReply, KeyEntry, KeyRange, Kv, LEASE_KEYS_MAX, LeaseInfo, LeaseReply, Operation,
-    OperationResult, PutReply, Range, RangeReply, TXN_READ_BYTES_MAX, Txn, TxnReply, no_lease,
+    Condition, DeleteReply, Fence, GetReply, KeyEntry, KeyRange, Kv, KvContext, LEASE_KEYS_MAX, LeaseInfo, LeaseReply,
+    Operation, OperationResult, PutReply, Range, RangeReply, TXN_READ_BYTES_MAX, Txn, TxnReply, no_lease,
 };
 use crate::store::{Found, Store};
 
@@ -35,9 +35,13 @@ const KEY_OVERHEAD_BYTES: usize = 96;
 /// Longer keys are not prefetched. This bounds the work for calls that have not been checked yet.
 const PREFETCHED_KEY_BYTES_MAX: usize = 256;
 
+/// From this version of the service on, a timer ends the leases.
+pub(crate) const LEASE_TIMER_VERSION: u32 = 3;
+
 /// The state that every node has.
 ///
 /// Invariants: `names` has exactly the keys of `store`. A key with a lease is in the store, and the lease in `leases`.
+/// From version 3 on, the only timer is set to the end of the first lease.
 #[derive(Debug, Default)]
 pub struct KvState {
     store: Store,
@@ -143,10 +147,29 @@ impl KvState {
 
     /// Carries out a command, and reports its changes. Expired leases end first, on every node alike.
     fn command<T>(&mut self, cx: &ApplyContext, run: impl FnOnce(&mut Self) -> T) -> T {
-        self.end_due_leases(cx);
-        let done = run(self);
+        self.command_after_leases(cx, |state, _| run(state))
+    }
+
+    /// The same for a command that wants to know how many leases have ended.
+    fn command_after_leases<T>(&mut self, cx: &ApplyContext, run: impl FnOnce(&mut Self, u64) -> T) -> T {
+        let first_due = self.leases.next_due_ms();
+        let ended = self.end_due_leases(cx);
+        let done = run(self, ended);
         self.events.add(&mut self.changes);
+        if self.leases.next_due_ms() != first_due {
+            self.set_lease_timer(cx);
+        }
         done
+    }
+
+    fn set_lease_timer(&self, cx: &ApplyContext) {
+        if cx.version() >= LEASE_TIMER_VERSION {
+            // The released methods take the plain context.
+            cx.lend(|cx: &KvContext| match self.next_lease_due() {
+                Some(due) => cx.timer("leases").at(due).end_leases(),
+                None => cx.timer("leases").cancel(),
+            });
+        }
     }
 
     fn end_due_leases(&mut self, cx: &ApplyContext) -> u64 {
@@ -379,9 +402,11 @@ impl Kv for KvState {
     }
 
     fn expire_leases(&mut self, cx: &ApplyContext) -> u64 {
-        let ended = self.end_due_leases(cx);
-        self.events.add(&mut self.changes);
-        ended
+        self.command_after_leases(cx, |_, ended| ended)
+    }
+
+    fn upgrade(&mut self, cx: &ApplyContext, _: u32) {
+        self.set_lease_timer(cx);
     }
 }
 

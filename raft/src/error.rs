@@ -7,7 +7,7 @@ use super::COMMAND_BYTES_MAX;
 use super::core::{ChangeRefusal, ClientRefusal};
 use super::services::raft::{Index, NodeId};
 use super::storage::StorageError;
-use crate::shared::program_name::program_name;
+use crate::program_name::program_name;
 
 /// Why a node has stopped by itself. The content of its disk is unknown until it is opened again.
 ///

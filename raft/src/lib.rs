@@ -94,6 +94,7 @@ pub mod node;
 mod outbound;
 #[doc(hidden)]
 pub mod platform;
+mod program_name;
 pub mod replicated;
 pub mod rsm;
 mod rules;

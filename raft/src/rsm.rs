@@ -82,10 +82,12 @@ pub use calls::limits::{WAIT_MAX, time_for};
 pub(crate) use calls::limits::{deadline, deadline_within};
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use context::ApplyContext;
-pub use digest::Digest;
 #[doc(hidden)]
-pub use effects::Effect;
+pub use context::Effect;
+pub use digest::Digest;
 pub use effects::{EVENT_BYTES_MAX, TIMERS_MAX};
+#[doc(hidden)]
+pub use effects::{EventLog, events_gone};
 pub use error::OpenError;
 pub use program::program_versions;
 pub use state_machine::{InvalidInput, RawStateMachine, Snapshot, StateMachine};
@@ -245,6 +247,12 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// Keeps the cluster from raising its versions, or allows that again. See [`NodeConfig::hold_version`].
     pub fn hold_version(&self, holds: bool) {
         self.progress.holds_version.store(holds, Ordering::Relaxed);
+    }
+
+    /// Whether the cluster runs timers, and a service has at least this version.
+    #[doc(hidden)]
+    pub fn runs_timers_of(&self, service: &str, version: u32) -> bool {
+        self.progress.has_effects() && self.progress.view().versions.get(service) >= version
     }
 
     /// The number of commands that wait here for their replies.

@@ -110,7 +110,7 @@ pub(crate) fn runs_only_due_timers() -> bool {
     !effects::has(EffectBug::TimerRunsEarly)
 }
 
-/// Whether the leader of a term runs the timers, whoever led when they were set.
+/// Whether the leader of a term also runs the timers that were set in earlier terms.
 pub(crate) fn leaders_run_timers(term: u64) -> bool {
     !effects::has(EffectBug::TimerNeverRuns) || term <= 1
 }

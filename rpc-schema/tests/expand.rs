@@ -247,5 +247,20 @@ fn each_mistake_in_the_effects_is_one_error() {
         ordinary("", "live"),
     ];
     assert!(found.iter().all(|errors| errors.matches('\n').count() == 1), "{found:#?}");
-    expect![[r#""#]].assert_eq(&found.concat());
+    expect![[r#"
+        a timer runs as a command: take `&mut self`
+        nobody waits for the reply of a timer: return nothing, and emit an event
+        no client calls a timer: remove `timeout`
+        `timer` must be written without a value
+        no client can call the service `Jobs`: add a command or a query
+        only a query can be followed: take `&self`, or remove `live`
+        a query has no effects: take `&ApplyContext`
+        the option `events` generates `events` for `jobs.events`: give this method another name
+        the option `live` generates `open_live` for `jobs.open.live`: give this method another name
+        `events` must be written `events = JobEvent`, with the type of the events
+        `events` is for replicated services: add `replicated`, or remove it
+        only a replicated service has timers: add `replicated` to `#[service]`
+        only a replicated service has live queries: return `RpcResult<RpcStream<T>>` instead
+    "#]]
+    .assert_eq(&found.concat());
 }

@@ -3,6 +3,7 @@
 
 pub mod backup;
 pub mod client;
+mod old_leases;
 pub mod raft;
 mod revisions;
 pub mod rsm;

@@ -1,30 +1,22 @@
 //! One node of the replicated store. Everything that does not depend on keys is in [`traitwire_raft::replicated`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Weak};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use serde_json::value::RawValue;
 use traitwire::http::HeaderValue;
 use traitwire::{HttpServer, Reading, RpcError};
 use traitwire_raft::node::LeaderClient;
 use traitwire_raft::replicated::Machine;
-use traitwire_raft::rsm::ApplyContext;
 use traitwire_schema::Catalogue;
 
+use super::old_leases::end_leases_until_upgraded;
 use super::rsm::{NodeConfig, OpenError, RsmHandle};
 use crate::index::SERVICES;
 use crate::services::kv::{KvCalls, KvReplica};
 use crate::services::watch::KvWatchServer;
 use crate::state::KvState;
 use crate::watch::{ReadState, Watching};
-
-/// How often a leader looks for expired leases.
-const LEASE_CHECK: Duration = Duration::from_millis(50);
-
-/// A failed leader adds at most this part (an eighth) to the time that a lease has left, or [`UNNOTED_MIN`].
-const UNNOTED_PART: u32 = 8;
-const UNNOTED_MIN: Duration = Duration::from_millis(250);
 
 /// How long a node tries to reach the state of the leader before the caller had better ask another node. It takes
 /// two round trips, which may be slow.
@@ -73,7 +65,7 @@ pub type KvMachine = Machine<KvCalls<KvState>>;
 pub fn start(config: &NodeConfig) -> Result<KvNode, OpenError> {
     let machine = KvMachine::default().with_prefetch(KvState::prefetch).with_frees_space(KvState::frees_space);
     let node = KvNode::open_machine(&config.clone().schema(SCHEMA.clone()), machine)?;
-    tokio::spawn(end_leases(Arc::downgrade(node.node().rsm())));
+    tokio::spawn(end_leases_until_upgraded(Arc::downgrade(node.node().rsm())));
     Ok(with_watch(node))
 }
 
@@ -135,29 +127,5 @@ impl ReadState for NodeState {
     /// 0 during a restore, for which nobody should wait on this thread.
     fn revision(&self) -> u64 {
         self.rsm.try_peek(|cx, _| cx.revision()).unwrap_or(0)
-    }
-}
-
-/// Submits `lease.expire` whenever this node leads and a lease has expired. Other commands end such a lease too, but
-/// there may be none.
-///
-/// The command also notes the time: a new leader continues from the last entry, so the time since then would be added
-/// to every lease.
-async fn end_leases(rsm: Weak<RsmHandle<KvMachine>>) {
-    let expire = RawValue::from_string(r#"{"lease.expire":{}}"#.to_owned()).expect("a constant is valid JSON");
-    loop {
-        tokio::time::sleep(LEASE_CHECK).await;
-        let Some(rsm) = rsm.upgrade() else { return };
-        let Some(time) = rsm.log_time() else { continue };
-        let is_due = |cx: &ApplyContext, machine: &KvMachine| {
-            let Some(due) = machine.state().next_lease_due() else { return false };
-            let unnoted_max = (due.saturating_sub(cx.time()) / UNNOTED_PART).max(UNNOTED_MIN);
-            time >= due.min(cx.time() + unnoted_max)
-        };
-        if rsm.try_peek(is_due) == Some(true)
-            && let Err(error) = rsm.submit_raw(&expire, None).await
-        {
-            tracing::debug!(%error, "leases could not be ended yet");
-        }
     }
 }

@@ -1,9 +1,8 @@
 //! The single server: a store in memory, without any state per client.
 
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::sync::Arc;
 
-use traitwire::{Server, Services};
+use traitwire::Services;
 
 use crate::services::kv::KvServer;
 use crate::services::watch::KvWatchServer;
@@ -28,9 +27,6 @@ use crate::watch::{ReadState, Watching};
 /// ```
 pub type SingleKvServer = KvServer<KvState>;
 
-/// How often expired leases are removed.
-const LEASE_CHECK: Duration = Duration::from_millis(50);
-
 /// A store in memory with the service that reports changes. Must be called within a tokio runtime.
 pub fn services() -> Services {
     services_of(Arc::new(SingleKvServer::new()))
@@ -40,22 +36,12 @@ pub fn services() -> Services {
 pub fn services_of(kv: Arc<SingleKvServer>) -> Services {
     // Nothing is known of what an earlier process has had in memory.
     kv.peek_at(|revision, state| state.events().restart(revision));
-    tokio::spawn(end_leases(Arc::downgrade(&kv)));
+    tokio::spawn(kv.run_timers());
     Services::new().mount(kv.clone()).mount(KvWatchServer::new(Watching::new(kv)))
 }
 
 impl ReadState for SingleKvServer {
     fn read(&self, look: &mut dyn FnMut(u64, &KvState)) {
         self.peek_at(|revision, state| look(revision, state));
-    }
-}
-
-async fn end_leases(kv: Weak<SingleKvServer>) {
-    loop {
-        tokio::time::sleep(LEASE_CHECK).await;
-        let Some(kv) = kv.upgrade() else { return };
-        if kv.peek(|state| state.lease_count() > 0) {
-            kv.dispatch("lease.expire", "{}".to_owned()).await;
-        }
     }
 }

@@ -31,7 +31,7 @@ pub const LEASE_KEYS_MAX: usize = 20_000;
 /// A versioned key-value store: a put names the version it expects, so that nothing is overwritten unseen.
 ///
 /// Each command has a *revision*, a number that only grows and is the same on every node.
-#[traitwire::service(replicated, version = 2, compat = "backward", unknown_fields = "typos")]
+#[traitwire::service(replicated, version = 3, compat = "backward", unknown_fields = "typos")]
 pub trait Kv {
     /// Reads a key.
     #[rpc(timeout = "2s")]
@@ -140,6 +140,16 @@ pub trait Kv {
     /// Ends the leases whose time is over, and returns how many. The nodes do that by themselves.
     #[rpc(name = "lease.expire", timeout = "2s", frees_space)]
     fn expire_leases(&mut self, cx: &ApplyContext) -> u64;
+
+    /// Runs when the first lease is due, from version 3 on.
+    #[rpc(name = "lease.due", timer)]
+    fn end_leases(&mut self, cx: &ApplyContext) {
+        self.expire_leases(cx);
+    }
+
+    /// Runs when the version of the service rises.
+    #[rpc(upgrade)]
+    fn upgrade(&mut self, _cx: &ApplyContext, _to: u32) {}
 }
 
 /// Refuses a key whose length no server accepts.

@@ -1,5 +1,5 @@
-//! The latest changes, for watchers. Each node keeps its own, within a bound. A watcher has no queue, only a position,
-//! so that a slow one costs nothing.
+//! The latest changes, for watchers. Each node keeps them as it keeps the events of any service, but outside its
+//! snapshots, and each watcher sees only those of its keys.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -8,9 +8,10 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use traitwire::stream::Shared;
 use traitwire::sync::Mutex;
-use traitwire::{Code, RpcError, RpcResult};
+use traitwire::{RpcError, RpcResult};
+use traitwire_raft::rsm::{EventLog, events_gone};
 
-use super::history::{Event, History};
+use super::change::{Event, Head};
 use super::scans::{Scan, Scans};
 use super::watchers::{Inbox, Watchers};
 use crate::rules;
@@ -63,11 +64,7 @@ pub struct View {
 
 #[derive(Default)]
 struct Ring {
-    history: History,
-    /// All changes after this revision are there.
-    complete_after: u64,
-    /// The revision of the last change.
-    last: u64,
+    log: EventLog<Head>,
     /// The bytes of the changes since the last notice of progress.
     untold_bytes: usize,
     watchers: Watchers,
@@ -109,21 +106,15 @@ impl Events {
             if is_large && !ring.with_previous.iter().any(|view| KeyRange::any_contains(&view.ranges, event.key())) {
                 event.drop_previous();
             }
-            ring.last = event.revision;
             ring.untold_bytes += event.bytes();
             ring.watchers.notify(event.key(), event.revision);
-            ring.history.push(event);
+            ring.log.push(event.revision, event.head, event.text);
         }
-        while ring.history.bytes() > KEPT_BYTES_MAX
-            && ring.history.oldest() < Some(ring.last)
-            && let Some(oldest) = ring.history.pop()
-        {
-            ring.complete_after = oldest;
-        }
+        ring.log.trim(KEPT_BYTES_MAX);
         if ring.untold_bytes >= PROGRESS_BYTES {
             ring.untold_bytes = 0;
             self.progress.send_replace(());
-            self.scans.end_before(ring.complete_after);
+            self.scans.end_before(ring.log.complete_after());
         }
     }
 
@@ -141,12 +132,8 @@ impl Events {
     /// Forgets all changes, because the state was replaced by that of `revision`.
     pub(crate) fn restart(&self, revision: u64) {
         let mut ring = self.ring.lock();
-        ring.history = History::default();
+        ring.log = EventLog::beginning_at(if rules::admits_missing_changes() { revision } else { 0 });
         ring.pages.clear();
-        (ring.complete_after, ring.last) = (revision, revision);
-        if !rules::admits_missing_changes() {
-            ring.complete_after = 0;
-        }
         ring.watchers.tell_all();
         self.scans.end_before(revision);
     }
@@ -170,7 +157,7 @@ impl Events {
     /// Fails if the changes after a revision are no longer all there.
     ///
     /// # Errors
-    /// [`Code::OutOfRange`], with the oldest revision that is possible.
+    /// `out_of_range`, with the oldest revision that is possible.
     pub fn check(&self, after: u64) -> RpcResult<()> {
         self.ring.lock().check(after)
     }
@@ -178,16 +165,17 @@ impl Events {
 
 impl Ring {
     fn check(&self, revision: u64) -> RpcResult<()> {
-        if revision >= self.complete_after { Ok(()) } else { Err(gone(revision, self.complete_after)) }
+        let oldest = self.log.complete_after();
+        if revision >= oldest { Ok(()) } else { Err(gone(revision, oldest)) }
+    }
+
+    fn since(&self, revision: u64) -> impl Iterator<Item = Event<&str>> {
+        self.log.since(revision).map(|(revision, head, text)| Event { revision, head, text })
     }
 }
 
 fn gone(revision: u64, oldest: u64) -> RpcError {
-    let message = format!(
-        "the changes after revision {revision} are gone; those after {oldest} are still there: begin again with \
-         `initial`"
-    );
-    RpcError::new(Code::OutOfRange, message).with_detail(serde_json::json!({ "oldest": oldest }))
+    events_gone("changes", [revision, oldest], "begin again with `initial`")
 }
 
 impl Watcher {
@@ -211,9 +199,9 @@ impl Watcher {
             }
             None => None,
         };
-        let page = page.unwrap_or_else(|| Page { revision: ring.last.max(inbox.seen()), ..Page::default() });
+        let page = page.unwrap_or_else(|| Page { revision: ring.log.last().max(inbox.seen()), ..Page::default() });
         inbox.set_seen(page.revision);
-        if page.revision < ring.last {
+        if page.revision < ring.log.last() {
             inbox.notify_of_unseen();
         }
         Ok(page)
@@ -229,7 +217,7 @@ impl View {
 impl Ring {
     /// The page that begins with the first change since `first` that `view` shows, if there is one.
     fn page(&mut self, view: &Arc<View>, first: u64) -> RpcResult<Option<Page>> {
-        let Some(Event { revision: first, .. }) = self.history.since(first).find(|event| view.shows(event)) else {
+        let Some(Event { revision: first, .. }) = self.since(first).find(|event| view.shows(event)) else {
             return Ok(None);
         };
         let made =
@@ -240,7 +228,7 @@ impl Ring {
         let watchers = self.watchers.count(&view.ranges);
         let (mut changes, mut bytes) = (Vec::new(), 0);
         let mut page = Page { revision: first, watchers, ..Page::default() };
-        for event in self.history.since(first) {
+        for event in self.since(first) {
             // The changes of one revision stay together.
             let splits = !rules::reports_whole_revisions() && bytes > 0;
             page.is_full = splits || (bytes >= PAGE_BYTES && event.revision > page.revision);
@@ -277,12 +265,14 @@ impl Drop for Watcher {
 
 impl fmt::Debug for Events {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Events").field("bytes", &self.ring.lock().history.bytes()).finish_non_exhaustive()
+        f.debug_struct("Events").field("bytes", &self.ring.lock().log.bytes()).finish_non_exhaustive()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use traitwire::Code;
+
     use super::*;
 
     fn only(range: KeyRange) -> View {
@@ -372,7 +362,7 @@ mod tests {
         for revision in 1..=last {
             events.add(&mut ["a", "b"].map(|key| Event::new(revision, key, 1, [Some(&value), None])).into());
         }
-        assert!(events.ring.lock().history.bytes() <= KEPT_BYTES_MAX);
+        assert!(events.ring.lock().log.bytes() <= KEPT_BYTES_MAX);
         assert_eq!(slow.next_page().unwrap_err().code(), Code::OutOfRange);
         // None of the changes that this watcher needs were dropped.
         assert_eq!(idle.next_page(), Ok(nothing_up_to(last)));

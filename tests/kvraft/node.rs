@@ -157,6 +157,8 @@ async fn a_status_is_there_to_be_read() {
         "incarnation",
         "last_log_index",
         "leader",
+        "next_timer_ms",
+        "pending_timers",
         "quota_bytes",
         "refuses_growth",
         "release",

@@ -55,7 +55,7 @@ async fn is_all_there(cluster: &Cluster, keys: usize, puts: u64, value: &str) {
 /// the history. Each node keeps one snapshot, and the state survives a crash of all nodes.
 #[tokio::test]
 async fn a_snapshot_is_as_large_as_the_state() {
-    const SNAPSHOT_BYTES_MAX: u64 = 900;
+    const SNAPSHOT_BYTES_MAX: u64 = 1_000;
     const PUTS: u64 = 100;
     let mut cluster = start(3, NetworkConfig::reliable(), "1000").await;
     let client = cluster.client();

@@ -10,8 +10,8 @@ use traitwire::log::{Excerpt, LogThrottle};
 use traitwire::stream::{self, ItemSender, RpcStream};
 use traitwire::{Bytes, Call, CallContext, ClientCertificate, Code, Layer, Next, RpcError, RpcResult};
 
+use crate::program_name::program_name;
 use crate::services::raft::NodeId;
-use crate::shared::program_name::program_name;
 
 /// The owner of a certificate of a cluster. A URI in the certificate names it, as SPIFFE does.
 ///

@@ -4,8 +4,8 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::FatalError;
+use crate::program_name::program_name;
 use crate::services::raft::Index;
-use crate::shared::program_name::program_name;
 use crate::storage::StorageError;
 
 /// Why a backup cannot be read or restored, or why a data folder cannot be recovered.

@@ -11,9 +11,9 @@ use traitwire::ServiceDescriptor;
 
 use super::extras::{Extras, Started};
 use crate::backup::{BackupError, NewNode, Reader, Recovered, RestoredNode};
+use crate::program_name::{self, program_name};
 use crate::rsm::{NodeConfig, OpenError};
 use crate::services::rsm::VersionInfo;
-use crate::shared::program_name::{self, program_name};
 
 static APPLICATION: OnceLock<Application> = OnceLock::new();
 

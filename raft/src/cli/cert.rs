@@ -21,7 +21,7 @@ use super::failure::Failure;
 use super::files::{cannot_write, replace};
 use super::output::print_line;
 use crate::Caller;
-use crate::shared::program_name::program_name;
+use crate::program_name::program_name;
 
 /// A certificate is valid from a little earlier, because clocks differ.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60 * 60);
@@ -89,8 +89,8 @@ pub(super) struct Node {
 
 /// Create the certificate of a client, or renew it.
 ///
-/// Writes `NAME.pem` and `NAME.key`. A client may call all methods of the service. With --admin it may also change the members
-/// and take backups.
+/// Writes `NAME.pem` and `NAME.key`. A client may call all methods of the service. With --admin it may also change
+/// the members and take backups.
 ///
 /// Exit codes: 0 created; 1 there is no authority, or the folder cannot be written; 2 wrong usage.
 #[derive(Args)]

@@ -8,7 +8,7 @@ use super::cert::{self, Files};
 use super::failure::Failure;
 use super::token;
 use crate::Caller;
-use crate::shared::program_name::program_name;
+use crate::program_name::program_name;
 
 /// The caller that gets a certificate and a token.
 const ADMIN: &str = "admin";

@@ -33,7 +33,7 @@ pub struct Extras {
     pub probe: Option<(&'static str, &'static str)>,
     pub foreign: Option<Foreign>,
     pub console: Option<Console>,
-    /// Variables that are no options, without their prefix.
+    /// Variables without an option, without their prefix.
     pub variables: &'static [&'static str],
     /// A command, the path and the arguments of a call, and the options of a token, for `cluster --secure` to show.
     pub examples: Option<[&'static str; 4]>,

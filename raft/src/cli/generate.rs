@@ -9,7 +9,7 @@ use super::failure::Failure;
 use super::files::cannot_write;
 use super::output::print_bytes;
 use super::variables;
-use crate::shared::program_name::program_name;
+use crate::program_name::program_name;
 
 /// Write completions for a shell, or man pages.
 ///

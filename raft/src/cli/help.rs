@@ -4,7 +4,7 @@ use clap::builder::StyledStr;
 use clap::{Arg, Command, Subcommand};
 
 use super::application::{application, variable_prefix};
-use crate::shared::program_name::{DEFAULT_NAME, program_name};
+use crate::program_name::{DEFAULT_NAME, program_name};
 
 const ABOUT_VARIABLES: &str = "Every option has an environment variable, which the help of its command names: \
     TRAITWIRE_STATUS_TIMEOUT is --timeout of `status`. Commands share only TRAITWIRE_ENDPOINTS, TRAITWIRE_CA, \

@@ -7,7 +7,7 @@ use traitwire::log::Excerpt;
 
 use super::application::variable_prefix;
 use super::output::escaped;
-use crate::shared::program_name::DEFAULT_NAME;
+use crate::program_name::DEFAULT_NAME;
 
 /// The crates that `RUST_LOG` can select. Each name also stands for longer ones that begin with it.
 const TARGETS: [&str; 8] = ["traitwire", "hyper", "axum", "reqwest", "tokio", "tower", "mio", "h2"];

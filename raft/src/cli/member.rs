@@ -14,12 +14,12 @@ use super::arguments::{Endpoints, seconds, server_url};
 use super::failure::Failure;
 use super::output::print_line;
 use super::signals::Signals;
+use crate::program_name::program_name;
 use crate::services::member::{
     AddMemberArgs, ChangeStep, MemberChange, MemberErr, MemberIdArgs, MemberInfo, MemberList, MemberRole, Members as _,
     MembersStub, ReplaceMemberArgs, TransferArgs, TransferReply,
 };
 use crate::services::raft::{Goal, NodeId};
-use crate::shared::program_name::program_name;
 
 /// List the members of a cluster, and change them while it runs.
 ///

@@ -12,13 +12,13 @@ use super::credentials::quoted;
 use super::failure::Failure;
 use super::output::print_line;
 use crate::backup::{NewNode, Reader, RestoredNode};
-use crate::shared::program_name::program_name;
+use crate::program_name::program_name;
 
 /// Create a new cluster from a backup.
 ///
 /// Writes the data folder of the first node, which must be empty or not exist. Start the node with `traitwire serve
-/// --data DIR`; it forms a cluster of one node with the state of the backup. Add more nodes with `traitwire member add`;
-/// they start with empty folders.
+/// --data DIR`; it forms a cluster of one node with the state of the backup. Add more nodes with
+/// `traitwire member add`; they start with empty folders.
 ///
 /// The cluster has a new id, so that it cannot mix with the cluster that the backup came from. Its revisions, and with
 /// them all fencing tokens, continue far above those of the old cluster.

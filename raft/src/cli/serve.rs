@@ -38,9 +38,9 @@ use super::failure::Failure;
 use super::http::{CertificateFiles, HttpClient};
 use super::output::print_line;
 use super::signals::{Signals, stdin_closed};
+use crate::program_name::program_name;
 use crate::rsm::{ConfigError, NodeConfig, RsmConfig};
 use crate::services::raft::ClusterId;
-use crate::shared::program_name::program_name;
 use crate::url::ServerUrl;
 use crate::{Caller, RequireCaller};
 

@@ -7,8 +7,8 @@ use super::application::{Service, application};
 use super::failure::Failure;
 use super::output::print_line;
 use crate::PROTOCOL;
+use crate::program_name::program_name;
 use crate::services::rsm::VersionInfo;
-use crate::shared::program_name::program_name;
 
 /// Print the version of this program.
 ///

@@ -95,7 +95,7 @@ async fn in_each_term<R: Replicated, F: Future<Output = RpcResult<()>>>(
         let work = async {
             let token = token_of(rsm, term).await;
             repeat(task, Leading { term, token, client: client.clone() }).await;
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         tokio::select! {
             biased;
@@ -105,11 +105,12 @@ async fn in_each_term<R: Replicated, F: Future<Output = RpcResult<()>>>(
     }
 }
 
-/// A committed index of this term. Those of a later term follow all of them in the log.
+/// A committed index of this term. Those of a later term follow all of them in the log. The term may have no entry yet,
+/// so this writes one without effect.
 async fn token_of<R: Replicated>(rsm: &RsmHandle<Machine<R>>, term: Term) -> u64 {
     loop {
-        if let Ok(index) = rsm.read_index().await
-            && rsm.confirm_read().await.is_ok()
+        if rsm.note_time().await.is_ok()
+            && let Ok(index) = rsm.read_index().await
             && rsm.raft().status().term == term
         {
             return index;

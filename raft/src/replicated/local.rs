@@ -5,6 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, SystemTime};
 
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use traitwire::codegen::{text, to_wire, unknown_method};
 use traitwire::sync::Mutex;
@@ -103,6 +104,16 @@ impl<R: Replicated> LocalServer<R> {
         drop(self.0.now());
     }
 
+    /// Runs each timer when it is due, even if nobody looks at the state. Spawn it: it ends with the server.
+    pub fn run_timers(&self) -> impl Future<Output = ()> + use<R> {
+        let (shared, mut next_due) = (Arc::downgrade(&self.0), self.0.effects.next_due_ms());
+        async move {
+            while let Some(wait) = shared.upgrade().map(|shared| shared.time_until(&mut next_due)) {
+                let _has_changed = timeout(wait, next_due.changed()).await;
+            }
+        }
+    }
+
     /// The number of timers that have not run yet.
     pub fn pending_timers(&self) -> usize {
         let _current = self.0.now();
@@ -146,6 +157,13 @@ impl<R: Replicated> Shared<R> {
         }
         inner.time_ms = inner.time_ms.max(now_ms);
         inner
+    }
+
+    /// Runs the timers that are due, and returns how long to sleep before the next.
+    fn time_until(&self, next_due: &mut watch::Receiver<Option<u64>>) -> Duration {
+        let now_ms = self.now().time_ms;
+        let due_ms = next_due.borrow_and_update().unwrap_or(u64::MAX);
+        Duration::from_millis(due_ms.saturating_sub(now_ms).max(1)).min(SLEEP_MAX)
     }
 
     fn context(&self, inner: &Inner<R::State>, cluster: Option<&Arc<str>>) -> ApplyContext {
@@ -205,9 +223,7 @@ impl<R: Replicated> Followed for Shared<R> {
     async fn outdated(&self) -> RpcError {
         let mut next_due = self.effects.next_due_ms();
         loop {
-            let now_ms = self.now().time_ms;
-            let due_ms = next_due.borrow_and_update().unwrap_or(u64::MAX);
-            let wait = Duration::from_millis(due_ms.saturating_sub(now_ms).max(1)).min(SLEEP_MAX);
+            let wait = self.time_until(&mut next_due);
             let _has_changed = timeout(wait, next_due.changed()).await;
         }
     }

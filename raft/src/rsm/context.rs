@@ -12,7 +12,6 @@ use traitwire::codegen::encode_message;
 use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 
 use super::digest::{Digest, mix};
-use super::effects::Effect;
 use super::version::Versions;
 use crate::access::caller_name;
 use crate::services::raft::Index;
@@ -41,6 +40,26 @@ pub struct ApplyContext {
     /// For a query: the cluster of its caller, who is looked up only if the query asks.
     cluster: Option<Arc<str>>,
     replies: Replies,
+}
+
+/// What a command has recorded.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum Effect {
+    /// Sets a timer, in place of any with its key. `call` has the form of a command.
+    Set {
+        key: String,
+        due_ms: u64,
+        call: String,
+    },
+    Cancel {
+        key: String,
+    },
+    /// Adds an event to the stream with this name.
+    Emit {
+        stream: &'static str,
+        json: String,
+    },
 }
 
 /// The digest of the replies, which a context borrows from its node so that a reply is added with its type, and the

@@ -2,6 +2,7 @@
 //! returned. So a command that panics has none.
 
 mod events;
+mod log;
 mod saved;
 mod timers;
 
@@ -15,32 +16,13 @@ use traitwire::sync::Mutex;
 
 pub use self::events::EVENT_BYTES_MAX;
 use self::events::Events;
+pub use self::log::{EventLog, events_gone};
 pub(super) use self::saved::Outline;
 pub use self::timers::TIMERS_MAX;
 pub(crate) use self::timers::Timer;
 use self::timers::Timers;
-use super::ApplyContext;
+use super::context::{ApplyContext, Effect};
 use crate::services::raft::Index;
-
-/// What a command has recorded.
-#[doc(hidden)]
-#[derive(Clone, Debug)]
-pub enum Effect {
-    /// Sets a timer, in place of any with its key. `call` has the form of a command.
-    Set {
-        key: String,
-        due_ms: u64,
-        call: String,
-    },
-    Cancel {
-        key: String,
-    },
-    /// Adds an event to the stream with this name.
-    Emit {
-        stream: &'static str,
-        json: String,
-    },
-}
 
 /// The pending timers and the latest events of a state. Clones share them, so that nobody needs the lock of the state
 /// to read them.

@@ -19,9 +19,9 @@ use self::asker::{Asker, CopyWatch};
 use self::founding::Answer;
 use super::config::NodeConfig;
 use crate::core::{MembershipChange, RaftRole};
+use crate::program_name::program_name;
 use crate::services::member::{MemberErr, Members as _};
 use crate::services::raft::{ClusterId, Goal, Member, NodeId};
-use crate::shared::program_name::program_name;
 use crate::storage::{IdentityFile, NodeIdentity};
 use crate::{FatalError, KnownMembership, ProblemKind, RaftHandle};
 

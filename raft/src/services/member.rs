@@ -6,7 +6,7 @@ use traitwire::log::Excerpt;
 use traitwire::{Code, Executed, RpcError, RpcStream};
 
 use super::raft::{ClusterId, Goal, Incarnation, Index, Member, NodeId};
-use crate::shared::program_name::program_name;
+use crate::program_name::program_name;
 
 /// The members of a cluster. Any node takes these calls and passes them on to the leader.
 ///

@@ -5,4 +5,3 @@ pub(crate) mod membership;
 pub(crate) mod metrics;
 pub(crate) mod problems;
 pub(crate) mod profile;
-pub(crate) mod program_name;

@@ -8,7 +8,7 @@ use traitwire::log::Excerpt;
 
 use super::disk::{LOCK_NAME, MARK_NAME, TEMPORARY_MARK_NAME};
 use super::{Disk, StorageError, format};
-use crate::shared::program_name::program_name;
+use crate::program_name::program_name;
 
 /// The most that is read of a mark.
 const MARK_BYTES_MAX: usize = 4 << 10;

@@ -24,6 +24,7 @@ pub(super) use error::ErrorAttributes;
 pub(super) use method::{MethodAttributes, conditional, has_option, is_rpc, reject_conditional, upgrade_options};
 pub(super) use parameter::ParameterAttributes;
 pub(super) use service::ServiceAttributes;
+pub(super) use versions::VersionAttributes;
 
 /// The options of `#[service(..)]`.
 const SERVICE_OPTIONS: &[&str] = &[

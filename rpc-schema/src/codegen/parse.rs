@@ -2,6 +2,7 @@
 //! the model.
 
 mod effects;
+mod followed;
 mod method;
 mod output;
 mod parameters;
@@ -12,7 +13,7 @@ use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, quote};
 use syn::{Attribute, ImplItem, Item, ItemImpl, ItemTrait, Path, TraitItem, TypeParamBound, parse_quote};
 
-use super::attributes::{ServiceAttributes, conditional, has_option, is_rpc, text_value};
+use super::attributes::{ServiceAttributes, VersionAttributes, conditional, has_option, is_rpc, text_value};
 use super::cfg::cfgs;
 use super::diagnostics::Diagnostics;
 use super::model::{Extensions, Names, Service};
@@ -91,14 +92,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     if style == Style::Async {
         check_supertraits(&mut item, diagnostics);
     }
-    let mut extensions = match attributes.versions.any().filter(|_| style == Style::Async) {
-        Some(option) => {
-            diagnostics
-                .report(option, format_args!("`{option}` is for replicated services: add `replicated`, or remove it"));
-            Extensions { events: None, ..attributes.versions.into_extensions(&mut Diagnostics::default()) }
-        }
-        None => attributes.versions.into_extensions(diagnostics),
-    };
+    let mut extensions = extensions_of(attributes.versions, style, diagnostics);
     let is_timer = |member: &TraitItem| matches!(member, TraitItem::Fn(it) if has_option(&it.attrs, "timer"));
     extensions.has_timers = style == Style::Replicated && item.items.iter().any(is_timer);
     let context = (extensions.has_timers || extensions.events.is_some()).then(|| names::context(&item.ident));
@@ -149,11 +143,20 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
         broken,
     };
     validate(&mut service, diagnostics);
-    effects::add_streams(&mut service, extensions.events.as_ref(), &live, members, diagnostics);
+    followed::add_streams(&mut service, extensions.events.as_ref(), &live, members, diagnostics);
     Parsed::Service(
         Box::new(service),
         Box::new(Extensions { upgrade: upgrade.found, context, screen: attributes.screen, ..extensions }),
     )
+}
+
+/// What the options of replicated services say. They are errors in any other service.
+fn extensions_of(options: VersionAttributes, style: Style, diagnostics: &mut Diagnostics) -> Extensions {
+    let Some(option) = options.any().filter(|_| style == Style::Async) else {
+        return options.into_extensions(diagnostics);
+    };
+    diagnostics.report(option, format_args!("`{option}` is for replicated services: add `replicated`, or remove it"));
+    Extensions { events: None, ..options.into_extensions(&mut Diagnostics::default()) }
 }
 
 /// Reports and removes attributes that do not belong on the trait.

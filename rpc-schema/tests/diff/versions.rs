@@ -84,9 +84,9 @@ fn only_a_service_with_extensions_needs_format_2() {
 #[test]
 fn unknown_extensions_are_refused() {
     let mut document = FIRST.with_versions(1, 2).catalogue().contract();
-    document["types"]["Seats.service"]["timers"] = json!([]);
+    document["types"]["Seats.service"]["alarms"] = json!([]);
     let error = Contract::from_json(&document).unwrap_err().to_string();
-    assert!(error.starts_with("it is not a valid contract: unknown field `timers`"), "{error}");
+    assert!(error.starts_with("it is not a valid contract: unknown field `alarms`"), "{error}");
 }
 
 #[test]

@@ -91,7 +91,9 @@ fn each_bug_of_effects_is_found() {
         effects::seed(None);
         let failure = found.expect_err(&format!("{bug:?} is not found"));
         let said = match bug {
-            EffectBug::TimerRunsTwice | EffectBug::SnapshotForgetsTimers => "timer",
+            EffectBug::TimerRunsTwice => "timer",
+            // The nodes notice it themselves.
+            EffectBug::SnapshotForgetsTimers => "its state cannot be trusted",
             EffectBug::TimerRunsEarly => "early",
             EffectBug::TimerNeverRuns => "has not run",
             EffectBug::EventsAreLost | EffectBug::EventIsRepeated => "a subscriber",

@@ -2,15 +2,13 @@
 //! lead somewhere.
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use crate::common::process::{example, free_ports};
-use crate::common::script::{local_script, run_script, run_script_within};
+use crate::common::script::{local_script, run_script};
 
 /// The pages whose commands are run here, each in a folder of its own.
-const PAGES: [&str; 8] = [
+const PAGES: [&str; 7] = [
     "change-a-service.md",
-    "job-queue.md",
     "clients.md",
     "documents.md",
     "compatibility.md",
@@ -18,10 +16,8 @@ const PAGES: [&str; 8] = [
     "benchmarks.md",
     "operating/run-nodes.md",
 ];
-/// The page whose programs and commands make a crate of their own.
-const FIRST_SERVICE: &str = "first-service.md";
-/// How long that may take. The first time, some dependencies are compiled for it.
-const FIRST_SERVICE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The pages whose programs and commands make a crate of their own.
+const TUTORIALS: [&str; 2] = ["first-service.md", "job-queue.md"];
 /// Pages with commands that other tests run, or that run the tests.
 const ELSEWHERE: [&str; 9] = [
     "testing.md",
@@ -35,11 +31,11 @@ const ELSEWHERE: [&str; 9] = [
     "operating/upgrade.md",
 ];
 
-fn root() -> &'static Path {
+pub(super) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn read(path: impl AsRef<Path>) -> String {
+pub(super) fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(root().join(path)).unwrap()
 }
 
@@ -55,7 +51,7 @@ async fn run(page: &str) -> String {
     out
 }
 
-fn assert_contains(out: &str, parts: &[&str]) {
+pub(super) fn assert_contains(out: &str, parts: &[&str]) {
     for part in parts {
         assert!(out.contains(part), "{part} is not in\n{out}");
     }
@@ -95,31 +91,6 @@ async fn change_a_service() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn job_queue() {
-    let (port, folder) = (free_ports(3), tempfile::tempdir().unwrap());
-    // A program has the name of its file. A copy that this process writes could be busy when it is started.
-    let install = format!("mkdir bin; cp {} bin/queue; PATH=$PWD/bin:$PATH\n", example("jobs").display());
-    let help = "queue --help; queue serve --help; queue token add --help\n";
-    let script = install + &local_script(&read("docs/job-queue.md"), port) + help;
-    let (out, _) = run_script(&script, folder.path(), port).await;
-    let compact: String = out.lines().map(|line| line.trim().replace("\": ", "\":")).collect();
-    let parts = [
-        r#""task":"print the invoices","attempt":1,"worker":"ada""#,
-        "not Bob's job",
-        "`ada` may not call `jobs.add`",
-        r#"[[1,"printed"]]"#,
-        "start the node with: queue serve",
-        r#""task":"send the reminders","attempt":2,"worker":null"#,
-        "A job queue.",
-        "QUEUE_WEBHOOK",
-        "./queue-data",
-    ];
-    assert_contains(&compact, &parts);
-    let help = out.split_once("A job queue.").unwrap().1;
-    assert!(!help.to_lowercase().contains("traitwire") && !help.contains("--write"), "{help}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn documents() {
     assert_contains(&run("documents.md").await, &[r#""openrpc":"#, "Writes a key if its version"]);
 }
@@ -142,67 +113,6 @@ async fn benchmarks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn run_nodes() {
     assert_contains(&run("operating/run-nodes.md").await, &["leader"]);
-}
-
-/// A page as a script that does what it says: it writes the files into which the page puts its blocks, and runs the
-/// commands.
-fn carried_out(page: &str) -> String {
-    let mut script = String::from("set -eux -o pipefail; trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n");
-    for (before, rest) in page.split("\n```").collect::<Vec<_>>().chunks_exact(2).map(|pair| (pair[0], pair[1])) {
-        let (language, block) = rest.split_once('\n').unwrap();
-        if language == "sh" {
-            script += &format!("{block}\n");
-            continue;
-        }
-        // The sentence before a block ends with the name of the file.
-        let (sentence, file) = before.trim_end().strip_suffix("`:").unwrap().rsplit_once('`').unwrap();
-        if sentence.contains("Delete the one") {
-            script += &format!("sed -i '/^static SERVICES/d' {file}\n");
-        }
-        let write = if sentence.ends_with("Replace ") { ">" } else { ">>" };
-        script += &format!("cat {write} {file} <<'END'\n{block}\nEND\n");
-    }
-    script
-}
-
-/// The crate that the page makes depends on this repository, and shares its lock.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "compiles a crate of its own"]
-async fn first_service() {
-    let port = free_ports(1);
-    let folder = tempfile::tempdir().unwrap();
-    let cargo = folder.path().join(".cargo");
-    std::fs::create_dir(&cargo).unwrap();
-    std::fs::write(cargo.join("config.toml"), cargo_config()).unwrap();
-    std::os::unix::fs::symlink(root(), folder.path().join("traitwire")).unwrap();
-    let mut script = carried_out(&read(Path::new("docs").join(FIRST_SERVICE)));
-    // By path, so that the page is tried with the code of this folder and not with that of the last commit.
-    for (name, folder) in [("traitwire", "lib"), ("traitwire-schema", "rpc-schema")] {
-        let by_git = format!(r#"{name} = {{ git = "REPOSITORY_URL""#);
-        assert!(script.contains(&by_git), "the page does not depend on {name} by its URL");
-        script = script.replace(&by_git, &format!(r#"{name} = {{ path = "../traitwire/{folder}""#));
-    }
-    script = script.replace("cd greeter\n", &format!("cd greeter\ncp {}/Cargo.lock .\n", root().display()));
-    script = script.replace("7101", &port.to_string()).replace("curl ", "curl --fail --silent --show-error ");
-    let (out, err) = run_script_within(FIRST_SERVICE_TIMEOUT, &script, folder.path(), port).await;
-    let parts = [
-        r#"{"text":"hello, Ada"}"#,
-        "hello, Grace\n",
-        "Greets somebody by name",
-        "openapi.json",
-        "recorded the contract of release 0.1.0 in rpc.lock.json",
-        "2 passed",
-        "compatible: nothing relevant has changed",
-    ];
-    assert_contains(&out, &parts);
-    assert!(!err.contains("warning"), "{err}");
-}
-
-/// The settings with which the crate of the page is compiled only once, however often the tests run. It can share
-/// little with this workspace, whose dependencies have more features.
-fn cargo_config() -> String {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("first-service");
-    format!("[build]\ntarget-dir = {target:?}\n[net]\noffline = true\n[profile.dev]\ndebug = false\n")
 }
 
 /// The Markdown files below a folder, by their paths from the root.
@@ -289,7 +199,7 @@ fn no_page_is_forgotten() {
     for path in pages {
         let text = read(&path);
         let page = path.strip_prefix("docs").unwrap().to_str().unwrap();
-        if page == FIRST_SERVICE {
+        if TUTORIALS.contains(&page) {
             continue;
         }
         let is_run = PAGES.contains(&page) || ELSEWHERE.contains(&page);

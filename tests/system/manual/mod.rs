@@ -4,3 +4,4 @@ mod guide;
 mod operating;
 mod readme;
 mod restore_page;
+mod tutorials;

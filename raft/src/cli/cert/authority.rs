@@ -12,7 +12,7 @@ use x509_parser::{parse_x509_certificate, parse_x509_crl};
 use super::{AUTHORITY_DAYS, AUTHORITY_PREFIX, DAY, Files};
 use crate::cli::failure::Failure;
 use crate::cli::files::replace;
-use crate::shared::program_name::program_name;
+use crate::program_name::program_name;
 
 /// The authority whose key is in a folder.
 pub(super) struct Authority {

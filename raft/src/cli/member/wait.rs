@@ -9,9 +9,9 @@ use tokio::time::{Instant, sleep};
 use super::calls::{Calls, failure};
 use crate::cli::failure::Failure;
 use crate::cli::output::note;
+use crate::program_name::program_name;
 use crate::services::member::{MemberInfo, MemberList, MemberRole};
 use crate::services::raft::NodeId;
-use crate::shared::program_name::program_name;
 
 /// How often to list the members.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

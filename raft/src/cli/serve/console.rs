@@ -8,8 +8,8 @@ use traitwire::http::HeaderValue;
 
 use crate::cli::application::application;
 use crate::cli::extras::Console;
+use crate::program_name::{DEFAULT_NAME, program_name};
 use crate::replicated::event_streams_of;
-use crate::shared::program_name::{DEFAULT_NAME, program_name};
 
 const PAGE: &str = include_str!("console/page.html");
 const STYLE: &str = include_str!("console/page.css");

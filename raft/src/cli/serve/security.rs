@@ -18,7 +18,7 @@ use crate::cli::failure::Failure;
 use crate::cli::help::named;
 use crate::cli::http::CertificateFiles;
 use crate::cli::token;
-use crate::shared::program_name::program_name;
+use crate::program_name::program_name;
 
 /// Whether clients and admins identify themselves by certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -17,7 +17,7 @@ use crate::cli::application::application;
 use crate::cli::extras::KeyRights;
 use crate::cli::failure::Failure;
 use crate::cli::token::{Entry, Hash, Tokens, hash};
-use crate::shared::program_name::program_name;
+use crate::program_name::program_name;
 
 /// How often the file is read again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

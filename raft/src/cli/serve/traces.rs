@@ -15,7 +15,7 @@ use traitwire::http::HeaderValue;
 use traitwire::{Bytes, Call, Layer, Next, RpcResult, TRACEPARENT};
 
 use crate::cli::failure::Failure;
-use crate::shared::program_name::program_name;
+use crate::program_name::program_name;
 
 /// The variables that name a collector, as OpenTelemetry defines them.
 const VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"];

@@ -4,9 +4,9 @@ use traitwire::log::Excerpt;
 
 use crate::PROTOCOL;
 use crate::outbound::protocol::Protocols;
+use crate::program_name::program_name;
 use crate::services::member::MemberErr;
 use crate::services::raft::{Goal, IdentifyReply, Member, Membership, NodeId};
-use crate::shared::program_name::program_name;
 use crate::url::ServerUrl;
 
 /// What the leader does to add a node.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Effects;
 use super::events::Events;
+use super::log::EventLog;
 use super::timers::Timers;
 use crate::rules;
 use crate::services::raft::Index;
@@ -46,16 +47,16 @@ impl Effects {
         let timers = self.0.timers.lock().iter().filter(|_| rules::snapshots_include_timers()).cloned().collect();
         let (timers, events): (Vec<_>, _) = (timers, index.map(|end| (end, self.0.events.lock().clone())));
         let outline = events.as_ref().map(|(end, Events { beginning, streams })| EventsOutline {
-            items: streams.values().map(|stream| stream.items.len() as u64).sum(),
+            items: streams.values().map(|stream| stream.since(0).len() as u64).sum(),
             beginning: *beginning,
             end: *end,
-            dropped: streams.iter().map(|(name, stream)| (name.clone(), stream.dropped)).collect(),
+            dropped: streams.iter().map(|(name, stream)| (name.clone(), stream.complete_after())).collect(),
         });
         let outline = Outline { timers: timers.len() as u64, events: outline };
         let timers = timers.into_iter().map(|timer| record(timer.due_ms, timer.key(), timer.call().as_bytes()));
         let streams = events.into_iter().flat_map(|(_, events)| events.streams);
         let items = streams.flat_map(|(name, stream)| {
-            stream.items.into_iter().map(move |(revision, item)| record(revision, &name, &item))
+            stream.since(0).map(|(revision, (), item)| record(revision, &name, item.as_bytes())).collect::<Vec<_>>()
         });
         (outline, Records { rest: timers.chain(items), current: bytes::Bytes::new() })
     }
@@ -90,11 +91,11 @@ impl Outline {
         let Some(outline) = &self.events else { return Ok(Saved { timers, events: None }) };
         let mut events = Events::beginning_at(outline.beginning);
         for (name, dropped) in &outline.dropped {
-            events.streams.entry(name.clone()).or_default().dropped = *dropped;
+            events.streams.insert(name.clone(), EventLog::beginning_at(*dropped));
         }
         for _ in 0..outline.items {
             let (revision, name, item) = read_record(snapshot)?;
-            events.streams.entry(name).or_default().push(revision, item.into_bytes().into());
+            events.streams.entry(name).or_default().push(revision, (), item);
         }
         Ok(Saved { timers, events: Some((outline.end, events)) })
     }

@@ -5,8 +5,7 @@ use quote::{format_ident, quote};
 use syn::ext::IdentExt;
 use syn::{Ident, Signature};
 
-use super::methods::turbofish;
-use super::replicated::{message, parameters};
+use super::methods::{message, parameters, turbofish};
 use crate::codegen::model::{Extensions, Method, Service};
 use crate::codegen::parse::takes_typed_context;
 

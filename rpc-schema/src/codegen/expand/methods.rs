@@ -119,3 +119,32 @@ pub(super) fn with_status(service: &Service, method: &Method, answer: &TokenStre
         }
     }
 }
+
+/// The parameters of a method as they are written, without its context.
+pub(super) fn parameters(method: &Method) -> TokenStream {
+    let parameters = method.parameters.list.iter().map(|Parameter { ident, written, .. }| quote! { #ident: #written });
+    quote! { #(#parameters),* }
+}
+
+/// The expression that makes the arguments from those parameters.
+pub(super) fn message(method: &Method) -> TokenStream {
+    let values = method.parameters.list.iter().map(|parameter| {
+        let ident = &parameter.ident;
+        if is_borrowed(parameter) {
+            quote! { ::std::borrow::ToOwned::to_owned(#ident) }
+        } else {
+            quote! { #ident }
+        }
+    });
+    match &method.parameters.arguments {
+        None => quote! { #(#values)* },
+        Some(arguments) => {
+            let fields = method.parameters.list.iter().map(|parameter| &parameter.ident);
+            quote! { #arguments { #(#fields: #values),* } }
+        }
+    }
+}
+
+pub(super) fn is_borrowed(parameter: &Parameter) -> bool {
+    matches!(parameter.written, syn::Type::Reference(_))
+}

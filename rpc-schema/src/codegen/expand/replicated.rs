@@ -4,7 +4,7 @@
 use proc_macro2::TokenStream;
 use quote::quote;
 
-use super::methods::{turbofish, whole_message};
+use super::methods::{is_borrowed, message, parameters, turbofish, whole_message};
 use super::{arguments, descriptor, effects, methods};
 use crate::codegen::cfg::cfgs;
 use crate::codegen::model::{Extensions, Method, Parameter, Service, Upgrade};
@@ -263,10 +263,6 @@ fn run(service: &Service, extensions: &Extensions, method: &Method) -> TokenStre
     }
 }
 
-fn is_borrowed(parameter: &Parameter) -> bool {
-    matches!(parameter.written, syn::Type::Reference(_))
-}
-
 /// The node and the server without a log.
 fn nodes(service: &Service) -> TokenStream {
     let visibility = &service.visibility;
@@ -337,31 +333,6 @@ fn stub_method(service: &Service, method: &Method) -> TokenStream {
         #(#attributes)*
         #visibility async fn #ident(&self, #parameters) -> ::core::result::Result<#reply, #error> {
             #runtime::codegen::#ask #types(&self.client, Self::#constant, #arguments).await
-        }
-    }
-}
-
-/// The parameters of a method as they are written, without its context.
-pub(super) fn parameters(method: &Method) -> TokenStream {
-    let parameters = method.parameters.list.iter().map(|Parameter { ident, written, .. }| quote! { #ident: #written });
-    quote! { #(#parameters),* }
-}
-
-/// The expression that makes the arguments from those parameters.
-pub(super) fn message(method: &Method) -> TokenStream {
-    let values = method.parameters.list.iter().map(|parameter| {
-        let ident = &parameter.ident;
-        if is_borrowed(parameter) {
-            quote! { ::std::borrow::ToOwned::to_owned(#ident) }
-        } else {
-            quote! { #ident }
-        }
-    });
-    match &method.parameters.arguments {
-        None => quote! { #(#values)* },
-        Some(arguments) => {
-            let fields = method.parameters.list.iter().map(|parameter| &parameter.ident);
-            quote! { #arguments { #(#fields: #values),* } }
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use traitwire::stream::StreamExt;
 use traitwire::sync::Mutex;
 use traitwire::{Code, RpcClient};
@@ -20,6 +20,9 @@ pub(super) const LATE_MAX: Duration = Duration::from_secs(1);
 
 /// The pause before a subscriber tries again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// How long a subscriber keeps a connection. A call by name expects no heartbeats, so it would not notice a dead node.
+const CONNECTION_MAX: Duration = Duration::from_secs(2);
 
 /// What the effects of the commands so far must lead to.
 #[derive(Default)]
@@ -104,7 +107,7 @@ impl Subscriber {
                 }
                 Ok::<_, traitwire::RpcError>(())
             };
-            if let Err(error) = ended.await
+            if let Ok(Err(error)) = timeout(CONNECTION_MAX, ended).await
                 && error.code() == Code::OutOfRange
                 // A service may emit more than a node keeps.
                 && self.received.lock().len() < 1_000

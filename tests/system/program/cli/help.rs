@@ -58,7 +58,7 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["cert"], &["--ca, --cert and --key"]),
     (&["cert", "ca"], &["ca.key"]),
     (&["cert", "node"], &["within a second"]),
-    (&["cert", "client"], &["read and write all keys"]),
+    (&["cert", "client"], &["call all methods"]),
     (&["cert", "revoke"], &["also on connections that are open"]),
     (&["backup"], &["acknowledged before it began", "temporary name"]),
     (&["restore"], &["new id", "traitwire serve"]),

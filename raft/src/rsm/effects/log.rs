@@ -1,0 +1,161 @@
+//! Keeps the latest events of one stream. Their texts share large chunks, because one allocation per event would
+//! fragment the heap.
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use traitwire::{Code, RpcError};
+
+/// The size of a chunk.
+const CHUNK_BYTES: usize = 32 << 10;
+
+/// A longer text is a chunk of its own, and is not copied.
+const COPIED_BYTES_MAX: usize = CHUNK_BYTES / 8;
+
+/// The latest events, oldest first. Each has a revision, a text, and a `Head` that says how to read the text. A
+/// subscriber has no queue, only a revision, so that a slow one costs nothing.
+///
+/// Invariants: each chunk holds at least one event. Revisions and chunk numbers never decrease.
+#[derive(Clone)]
+pub struct EventLog<Head> {
+    events: VecDeque<Kept<Head>>,
+    chunks: VecDeque<String>,
+    dropped_chunks: u64,
+    bytes: usize,
+    complete_after: u64,
+}
+
+#[derive(Clone)]
+struct Kept<Head> {
+    revision: u64,
+    head: Head,
+    /// The number of the chunk with the text, counted from the first that the log ever had.
+    chunk: u64,
+    start: u32,
+    end: u32,
+}
+
+impl<Head: Copy> EventLog<Head> {
+    /// The memory that an event uses besides its text.
+    pub const OVERHEAD_BYTES: usize = size_of::<Kept<Head>>();
+
+    /// A log that knows nothing of the events up to a revision.
+    pub fn beginning_at(revision: u64) -> Self {
+        Self { events: VecDeque::new(), chunks: VecDeque::new(), dropped_chunks: 0, bytes: 0, complete_after: revision }
+    }
+
+    /// Adds an event.
+    pub fn push(&mut self, revision: u64, head: Head, text: String) {
+        let bytes = text.len();
+        let start = match self.chunks.back_mut() {
+            // Even an empty text stays out of a large chunk, which it would keep in memory.
+            Some(last) if last.capacity() <= CHUNK_BYTES && last.capacity() - last.len() >= bytes => {
+                last.push_str(&text);
+                last.len() - bytes
+            }
+            last => {
+                // Short and long texts in turn would otherwise leave many chunks nearly empty.
+                if let Some(last) = last.filter(|last| last.capacity() - last.len() > COPIED_BYTES_MAX) {
+                    last.shrink_to_fit();
+                }
+                let chunk = if bytes > COPIED_BYTES_MAX { text } else { String::with_capacity(CHUNK_BYTES) + &text };
+                self.chunks.push_back(chunk);
+                0
+            }
+        };
+        let chunk = self.dropped_chunks + self.chunks.len() as u64 - 1;
+        self.events.push_back(Kept { revision, head, chunk, start: start as u32, end: (start + bytes) as u32 });
+        self.bytes += Self::OVERHEAD_BYTES + bytes;
+    }
+
+    /// Drops the oldest events until the others have at most `bytes_max`. Those of the newest revision always stay.
+    pub fn trim(&mut self, bytes_max: usize) {
+        let newest = self.last();
+        while self.bytes > bytes_max
+            && let Some(&Kept { revision, chunk, start, end, .. }) = self.events.front()
+            && revision < newest
+        {
+            self.events.pop_front();
+            self.bytes -= Self::OVERHEAD_BYTES + (end - start) as usize;
+            self.complete_after = revision;
+            if self.events.front().is_none_or(|next| next.chunk > chunk) {
+                self.chunks.pop_front();
+                self.dropped_chunks += 1;
+            }
+        }
+    }
+
+    /// All events after this revision are there.
+    pub fn complete_after(&self) -> u64 {
+        self.complete_after
+    }
+
+    /// The revision of the newest event, or that at which the log begins.
+    pub fn last(&self) -> u64 {
+        self.events.back().map_or(self.complete_after, |event| event.revision)
+    }
+
+    /// The events from a revision on.
+    pub fn since(&self, revision: u64) -> impl ExactSizeIterator<Item = (u64, Head, &str)> {
+        let first = self.events.partition_point(|event| event.revision < revision);
+        self.events.range(first..).map(|&Kept { revision, head, chunk, start, end }| {
+            (revision, head, &self.chunks[(chunk - self.dropped_chunks) as usize][start as usize..end as usize])
+        })
+    }
+
+    /// The memory that the events use.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl<Head: Copy> Default for EventLog<Head> {
+    fn default() -> Self {
+        Self::beginning_at(0)
+    }
+}
+
+impl<Head> fmt::Debug for EventLog<Head> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EventLog").field("bytes", &self.bytes).finish_non_exhaustive()
+    }
+}
+
+/// The error of a subscriber at `revision`, if only what follows `oldest` is left. `what` names the events.
+pub fn events_gone(what: &str, [revision, oldest]: [u64; 2], remedy: &str) -> RpcError {
+    let message =
+        format!("the {what} after revision {revision} are gone; those after {oldest} are still there: {remedy}");
+    RpcError::new(Code::OutOfRange, message).with_detail(serde_json::json!({ "oldest": oldest }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_of_any_size_come_back_and_waste_little_memory() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let (mut log, mut expected) = (EventLog::<u8>::default(), VecDeque::new());
+        let bytes = |events: &VecDeque<(u64, u8, String)>| -> usize {
+            events.iter().map(|(.., text)| EventLog::<u8>::OVERHEAD_BYTES + text.len()).sum()
+        };
+        for revision in 1..2_000 {
+            let longest = [0, 30, COPIED_BYTES_MAX, 2 * CHUNK_BYTES][random.usize(..4)];
+            let (head, text) = (random.u8(..), "é".repeat(random.usize(..=longest)));
+            expected.push_back((revision, head, text.clone()));
+            log.push(revision, head, text);
+            let bytes_max = random.usize(..64 * CHUNK_BYTES);
+            log.trim(bytes_max);
+            while bytes(&expected) > bytes_max && expected.len() > 1 {
+                expected.pop_front();
+            }
+            assert!(log.since(0).eq(expected.iter().map(|(revision, head, text)| (*revision, *head, &**text))));
+            assert_eq!(
+                (log.complete_after() + 1, log.last(), log.bytes()),
+                (expected[0].0, revision, bytes(&expected))
+            );
+            let allocated: usize = log.chunks.iter().map(String::capacity).sum();
+            assert!(allocated <= log.bytes() * 8 / 7 + 2 * CHUNK_BYTES);
+        }
+    }
+}

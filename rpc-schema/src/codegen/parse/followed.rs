@@ -1,0 +1,83 @@
+//! Tokens -> model: the events and the live queries of a replicated service. They become methods with streams, so that
+//! documents, contracts and clients need to know nothing else about them.
+
+use proc_macro2::Literal;
+use quote::format_ident;
+use syn::ext::IdentExt;
+use syn::{Ident, TraitItemFn, Type, parse_quote};
+
+use super::{Style, docs, method};
+use crate::codegen::diagnostics::Diagnostics;
+use crate::codegen::model::{Method, Service, Stream, WireName};
+use crate::codegen::names;
+
+/// The longest silence of these streams.
+const HEARTBEAT_MS: u64 = 5_000;
+
+/// Adds the streams to a service. `index` is the first number that no method has.
+pub(super) fn add_streams(
+    service: &mut Service,
+    events: Option<&Type>,
+    live: &[Ident],
+    index: usize,
+    diagnostics: &mut Diagnostics,
+) {
+    let events = events.and_then(|event| events_method(service, event, index, diagnostics));
+    let queries = service.methods.iter().filter(|method| live.contains(method.ident()));
+    let followed = queries.zip(index + 1..).map(|(query, index)| ("live", live_method(service, query, index)));
+    let streams: Vec<_> = followed.chain(events.map(|method| ("events", method))).collect();
+    let written = service.methods.len();
+    for (option, stream) in streams {
+        let name = &stream.wire_name.text;
+        let clashes = |it: &&Method| it.ident() == stream.ident() || it.wire_names().any(|it| it.text == *name);
+        match service.methods[..written].iter().find(clashes) {
+            Some(other) => {
+                let message = format_args!("the option `{option}` generates `{}` for `{name}`", stream.ident());
+                diagnostics.report(other.ident(), format_args!("{message}: give this method another name"));
+            }
+            None => service.methods.push(stream),
+        }
+    }
+}
+
+fn events_method(service: &Service, event: &Type, index: usize, diagnostics: &mut Diagnostics) -> Option<Method> {
+    let mut item: TraitItemFn = parse_quote! {
+        #[doc = " Reports the events after a revision, or from now on."]
+        #[doc = ""]
+        #[doc = " They come in order, each once. After a broken connection, the stream continues at any node. It fails"]
+        #[doc = " with `out_of_range` if some of the events are no longer kept."]
+        #[rpc(read_only, resume(after = revision))]
+        async fn events(
+            &self,
+            #[doc = " Begins after this revision."]
+            #[rpc(default)]
+            #[schemars(example = ::core::option::Option::None::<u64>)]
+            after: ::core::option::Option<u64>,
+        ) -> RpcResult<RpcStream<::traitwire_raft::replicated::Emitted<#event>>>;
+    };
+    let owner = method::Owner { name: &service.ident, prefix: &service.prefix, style: Style::Async, context: None };
+    let (mut method, _) = method::parse(index, &mut item, owner, diagnostics)?;
+    method.stream.as_mut()?.heartbeat_ms = HEARTBEAT_MS;
+    Some(method)
+}
+
+fn live_method(service: &Service, query: &Method, index: usize) -> Method {
+    let mut method = query.clone();
+    let ident = format_ident!("{}_live", query.ident().unraw(), span = query.ident().span());
+    let summary =
+        format!(" Follows `{}`: reports its current answer, and then each different one.", query.wire_name.text);
+    method.item.attrs.retain(|attribute| !attribute.path().is_ident("doc"));
+    method.item.attrs.extend([
+        parse_quote!(#[doc = #summary]),
+        parse_quote!(#[doc = ""]),
+        parse_quote!(#[doc = " It may skip answers, but never the last one. An error of the query ends the stream."]),
+    ]);
+    let live = |name: &WireName| WireName { text: format!("{}.live", name.text), span: name.span };
+    (method.wire_name, method.aliases) = (live(&query.wire_name), query.aliases.iter().map(live).collect());
+    method.index = Literal::usize_unsuffixed(index);
+    (method.docs, method.constant) = (docs(&method.item.attrs), names::constant(&ident));
+    method.parameters.arguments = method.parameters.arguments.map(|_| names::arguments(&service.ident, &ident));
+    method.stream = Some(Stream { resume: None, heartbeat_ms: HEARTBEAT_MS });
+    (method.error, method.hedge_ms, method.item.sig.ident) = (None, None, ident);
+    method
+}

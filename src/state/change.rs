@@ -1,0 +1,80 @@
+//! A change of a key as an event. It has no JSON until a watcher wants it, so that puts cost little.
+
+use traitwire::Version;
+use traitwire_raft::rsm::EventLog;
+
+use crate::services::watch::{Change, ChangeKind};
+
+/// A change of a key.
+#[derive(Debug)]
+pub(super) struct Event<Text = String> {
+    pub(super) revision: u64,
+    pub(super) head: Head,
+    /// The key, the value, and the value before.
+    pub(super) text: Text,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Head {
+    /// 0 if the key was removed.
+    version: Version,
+    key_bytes: u32,
+    value_bytes: u32,
+    previous: Previous,
+}
+
+/// What has become of the value before a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Previous {
+    Absent,
+    Kept,
+    Dropped,
+}
+
+impl Event {
+    /// A change of a key, with its new value and the one before. Without a new one, it was removed.
+    pub(super) fn new(revision: u64, key: &str, version: Version, [value, previous]: [Option<&str>; 2]) -> Self {
+        let value = value.unwrap_or_default();
+        let [key_bytes, value_bytes] = [key, value].map(|text| text.len() as u32);
+        let text = [key, value, previous.unwrap_or_default()].concat();
+        let previous = if previous.is_some() { Previous::Kept } else { Previous::Absent };
+        Self { revision, head: Head { version, key_bytes, value_bytes, previous }, text }
+    }
+
+    /// Frees the value before the change.
+    pub(super) fn drop_previous(&mut self) {
+        if self.head.previous == Previous::Kept {
+            self.head.previous = Previous::Dropped;
+            self.text.truncate((self.head.key_bytes + self.head.value_bytes) as usize);
+            self.text.shrink_to_fit();
+        }
+    }
+}
+
+impl<Text: AsRef<str>> Event<Text> {
+    pub(super) fn lacks_previous(&self) -> bool {
+        self.head.previous == Previous::Dropped
+    }
+
+    pub(super) fn key(&self) -> &str {
+        &self.text.as_ref()[..self.head.key_bytes as usize]
+    }
+
+    /// The memory that it uses in a log.
+    pub(super) fn bytes(&self) -> usize {
+        EventLog::<Head>::OVERHEAD_BYTES + self.text.as_ref().len()
+    }
+
+    pub(super) fn change(&self, with_previous: bool) -> Change {
+        let Head { version, key_bytes, value_bytes, previous } = self.head;
+        let (value, before) = self.text.as_ref()[key_bytes as usize..].split_at(value_bytes as usize);
+        Change {
+            revision: self.revision,
+            kind: ChangeKind::from_version(version),
+            key: self.key().to_owned(),
+            value: (version > 0).then(|| value.to_owned()),
+            version,
+            previous: (with_previous && previous == Previous::Kept).then(|| before.to_owned()),
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The pages that make a crate of their own are carried out as they are printed.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::guide::{assert_contains, read, root};
+use crate::common::process::free_ports;
+use crate::common::script::run_script_within;
+
+/// How long a page may take. The first time, some dependencies are compiled for it.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// The crates of this repository, and their folders.
+const CRATES: [(&str, &str); 3] =
+    [("traitwire", "lib"), ("traitwire-schema", "rpc-schema"), ("traitwire-raft", "raft")];
+
+/// A page as a script that does what it says: it writes the files into which the page puts its blocks, and runs the
+/// commands.
+fn script_of(page: &str) -> String {
+    let page = read(Path::new("docs").join(page));
+    let mut script = String::from("set -eux -o pipefail; trap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n");
+    for (before, rest) in page.split("\n```").collect::<Vec<_>>().chunks_exact(2).map(|pair| (pair[0], pair[1])) {
+        let (language, block) = rest.split_once('\n').unwrap();
+        match language {
+            "sh" => script += &format!("{block}\n"),
+            "rust,ignore" => {}
+            _ => {
+                // The sentence before a block ends with the name of the file.
+                let (sentence, file) = before.trim_end().strip_suffix("`:").unwrap().rsplit_once('`').unwrap();
+                if sentence.contains("Delete the one") {
+                    script += &format!("sed -i '/^static SERVICES/d' {file}\n");
+                }
+                let write = if sentence.ends_with("Replace ") { ">" } else { ">>" };
+                script += &format!("cat {write} {file} <<'END'\n{block}\nEND\n");
+            }
+        }
+    }
+    script
+}
+
+/// Runs such a script, which makes the crate `name`, with these settings of cargo. The crate shares the lock of this
+/// repository, and depends on it by path: on the code of this folder, and not on that of the last commit.
+async fn run(mut script: String, name: &str, settings: &str) -> (String, String) {
+    let (port, folder) = (free_ports(3), tempfile::tempdir().unwrap());
+    let cargo = folder.path().join(".cargo");
+    std::fs::create_dir(&cargo).unwrap();
+    std::fs::write(cargo.join("config.toml"), format!("[net]\noffline = true\n{settings}")).unwrap();
+    std::os::unix::fs::symlink(root(), folder.path().join("traitwire")).unwrap();
+    assert!(script.contains(r#"traitwire = { git = "REPOSITORY_URL""#), "the page does not depend on the URL");
+    for (name, folder) in CRATES {
+        let by_path = format!("{name} = {{ path = {:?}", root().join(folder));
+        script = script.replace(&format!(r#"{name} = {{ git = "REPOSITORY_URL""#), &by_path);
+    }
+    script = script.replace(&format!("cd {name}\n"), &format!("cd {name}\ncp {}/Cargo.lock .\n", root().display()));
+    script = script.replace("7101", &port.to_string()).replace("curl ", "curl --fail --silent --show-error ");
+    let (out, err) = run_script_within(PAGE_TIMEOUT, &script, folder.path(), port).await;
+    assert!(!err.contains("warning"), "{err}");
+    (out, err)
+}
+
+/// This crate has only the features that the page asks for, so it can share little with the workspace.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "compiles a crate of its own"]
+async fn first_service() {
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("first-service");
+    let settings = format!("[build]\ntarget-dir = {target:?}\n[profile.dev]\ndebug = false\n");
+    let (out, _) = run(script_of("first-service.md"), "greeter", &settings).await;
+    let parts = [
+        r#"{"text":"hello, Ada"}"#,
+        "hello, Grace\n",
+        "Greets somebody by name",
+        "openapi.json",
+        "recorded the contract of release 0.1.0 in rpc.lock.json",
+        "2 passed",
+        "compatible: nothing relevant has changed",
+    ];
+    assert_contains(&out, &parts);
+}
+
+/// This crate has many dependencies. With the features and the profile of the workspace, it finds most of them built.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "compiles a crate of its own"]
+async fn job_queue() {
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
+    let manifest = read("Cargo.toml");
+    let profile = manifest[manifest.find("[profile.dev]").unwrap()..].lines();
+    let profile: Vec<_> = profile.filter(|line| !line.starts_with("traitwire")).collect();
+    let settings = format!("[build]\ntarget-dir = {target:?}\n{}\n", profile.join("\n"));
+    let features = format!("traitwire-features = {{ path = {:?} }}\nschemars =", root().join("tests/features"));
+    let script = script_of("job-queue.md").replacen("schemars =", &features, 1);
+    let script = script.replace("$PWD/target", target.to_str().unwrap());
+    let help = "queue --help; queue serve --help; queue token add --help\n";
+    let (out, _) = run(script + help, "queue", &settings).await;
+    let parts = [
+        r#""task": "print the invoices""#,
+        r#""worker": "ada""#,
+        "not Bob's job",
+        "`ada` may not call `jobs.add`",
+        r#""printed""#,
+        "start the node with: queue serve",
+        "given up",
+        "QUEUE_WEBHOOK",
+        "./queue-data",
+    ];
+    assert_contains(&out, &parts);
+    let help = out.split_once("A job queue.").unwrap().1;
+    assert!(!help.to_lowercase().contains("traitwire") && !help.contains("--write"), "{help}");
+}
