@@ -12,11 +12,16 @@ struct Rule {
     is_wrong: fn(&Captures<'_>) -> bool,
 }
 
+/// A pattern whose word boundaries are those of ASCII. Others rule out the fast engine of `regex`.
+fn quick(pattern: &str) -> Regex {
+    Regex::new(&pattern.replace(r"\b", r"(?-u:\b)")).expect("the pattern is valid")
+}
+
 static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| {
     let always = |_: &Captures<'_>| true;
     let rule = |phrase: &str, instead, is_wrong: fn(&Captures<'_>) -> bool| {
         // A phrase may continue on the next line.
-        let phrase = Regex::new(&phrase.replace(' ', r"\s+")).expect("the phrases are valid");
+        let phrase = quick(&phrase.replace(' ', r"\s+"));
         Rule { phrase, instead, is_wrong }
     };
     vec![
@@ -61,7 +66,7 @@ pub(crate) fn odd_phrases(text: &str) -> Vec<(usize, String)> {
 pub(crate) fn prose(source: &str) -> String {
     static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
         let tokens = [
-            r"//[/!]?(?<comment>[^\n]*)",
+            r"//[^\n]*",
             r####"r###"(?<raw3>(?s:.*?))"###"####,
             r###"r##"(?<raw2>(?s:.*?))"##"###,
             r##"\br#"(?<raw1>(?s:.*?))"#"##,
@@ -69,19 +74,27 @@ pub(crate) fn prose(source: &str) -> String {
             r#""(?<string>(?:[^"\\]|\\(?s:.))*)""#,
             r"'(?:[^'\\]|\\[^\n]{1,9}?)'",
             r"\bfn (?<name>\w+)",
-            r"(?<code>[^\s])",
+            r#"[^\s"'/rf][^\n"'/rf]*|\S"#,
         ];
-        Regex::new(&tokens.join("|")).expect("the tokens are valid")
+        quick(&tokens.join("|"))
     });
     let mut prose = String::new();
     let mut end = 0;
-    for token in TOKEN.captures_iter(source) {
-        let whole = token.get(0).expect("group 0 is the whole match");
+    for whole in TOKEN.find_iter(source) {
         prose.push_str(&source[end..whole.start()]);
         end = whole.end();
-        let texts = ["comment", "raw3", "raw2", "raw1", "raw0", "string", "name"];
+        if let Some(comment) = whole.as_str().strip_prefix("//") {
+            prose.push_str(comment.strip_prefix(['/', '!']).unwrap_or(comment));
+            continue;
+        }
+        // Groups are slow to find, and code has none.
+        if !whole.as_str().ends_with(['"', '#']) && !whole.as_str().starts_with("fn ") {
+            prose.push('|');
+            continue;
+        }
+        let token = TOKEN.captures(whole.as_str()).expect("the token has matched");
+        let texts = ["raw3", "raw2", "raw1", "raw0", "string", "name"];
         match texts.iter().find_map(|group| token.name(group)) {
-            Some(text) if token.name("comment").is_some() => prose.push_str(text.as_str()),
             Some(text) if token.name("name").is_some() => prose.push_str(&text.as_str().replace('_', " ")),
             Some(text) => prose.push_str(&format!("|{}|", text.as_str())),
             None => prose.push('|'),
