@@ -4,11 +4,12 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use serde_json::value::RawValue;
+use traitwire_raft::replicated::Machine;
 use traitwire_raft::rsm::ApplyContext;
 
 use super::rsm::RsmHandle;
-use super::server::KvMachine;
-use crate::state::LEASE_TIMER_VERSION;
+use crate::services::kv::KvCalls;
+use crate::state::{KvState, LEASE_TIMER_VERSION};
 
 /// How often a leader looks for expired leases.
 const LEASE_CHECK: Duration = Duration::from_millis(50);
@@ -19,13 +20,13 @@ const UNNOTED_MIN: Duration = Duration::from_millis(250);
 
 /// Submits `lease.expire` whenever this node leads and a lease has expired. The command also notes the time, from which
 /// a new leader continues.
-pub(super) async fn end_leases_until_upgraded(rsm: Weak<RsmHandle<KvMachine>>) {
+pub(super) async fn end_leases_until_upgraded(rsm: Weak<RsmHandle<Machine<KvCalls<KvState>>>>) {
     let expire = RawValue::from_string(r#"{"lease.expire":{}}"#.to_owned()).expect("a constant is valid JSON");
     loop {
         tokio::time::sleep(LEASE_CHECK).await;
         let Some(rsm) = rsm.upgrade().filter(|rsm| !rsm.runs_timers_of("Kv", LEASE_TIMER_VERSION)) else { return };
         let Some(time) = rsm.log_time() else { continue };
-        let is_due = |cx: &ApplyContext, machine: &KvMachine| {
+        let is_due = |cx: &ApplyContext, machine: &Machine<KvCalls<KvState>>| {
             let Some(due) = machine.state().next_lease_due() else { return false };
             let unnoted_max = (due.saturating_sub(cx.time()) / UNNOTED_PART).max(UNNOTED_MIN);
             time >= due.min(cx.time() + unnoted_max)

@@ -90,16 +90,16 @@ fn each_bug_of_effects_is_found() {
         let found = simulation().try_seeds(0..100);
         effects::seed(None);
         let failure = found.expect_err(&format!("{bug:?} is not found"));
-        let said = match bug {
-            EffectBug::TimerRunsTwice => "timer",
-            // The nodes notice it themselves.
-            EffectBug::SnapshotForgetsTimers => "its state cannot be trusted",
-            EffectBug::TimerRunsEarly => "early",
-            EffectBug::TimerNeverRuns => "has not run",
-            EffectBug::EventsAreLost | EffectBug::EventIsRepeated => "a subscriber",
-            _ => "caller",
+        let said: &[&str] = match bug {
+            EffectBug::TimerRunsTwice => &["timer"],
+            // One node differs from the others, which the nodes or a subscriber notice first.
+            EffectBug::SnapshotForgetsTimers => &["its state cannot be trusted", "a subscriber"],
+            EffectBug::TimerRunsEarly => &["early"],
+            EffectBug::TimerNeverRuns => &["has not run"],
+            EffectBug::EventsAreLost | EffectBug::EventIsRepeated => &["a subscriber"],
+            _ => &["caller"],
         };
         println!("{bug:?}: seed {}: {}", failure.seed, failure.violation);
-        assert!(failure.violation.what.contains(said), "{bug:?}: {failure}");
+        assert!(said.iter().any(|words| failure.violation.what.contains(words)), "{bug:?}: {failure}");
     }
 }

@@ -163,7 +163,7 @@ impl Run {
         for _ in 0..3 {
             working.spawn(self.tokens.clone().contend(cluster_client(world, last), work.end));
         }
-        let _beating = site.beats.begin(cluster_client(world, last));
+        let beating = site.beats.begin(cluster_client(world, last));
         let mut ailments = Ailments::new(world, random.fork());
         world.begin_faults();
         while Instant::now() < work.end {
@@ -175,6 +175,8 @@ impl Run {
         drain(working).await?;
         locks::line_moves(world, &self.tokens, random).await?;
         ailments.check_repairs(world).await?;
+        drop(beating);
+        ailments.damage_while_idle(world).await?;
         read_all(world, history).await;
         watchers.check(&cluster_client(world, last)).await
     }

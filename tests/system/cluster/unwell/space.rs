@@ -1,6 +1,7 @@
 //! Nodes refuse growth before memory or disk run out, and always accept what frees space.
 
 use std::collections::BTreeMap;
+use std::io::Write;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -125,12 +126,20 @@ async fn nodes_on_small_disks_outlive_any_number_of_writes() {
     let (count, refusal) = fills_and_recovers(&mut machines, 500_000, 130).await;
     assert!(count >= 10 && refusal.message().contains("the disk is full"), "{count}: {refusal}");
 
-    // Others take all the space that is left.
+    // Others take all the space that is left, and all that a node frees when it replaces its last snapshot.
+    let take_space = |machines: &Machines, id| {
+        let other = std::fs::File::options().create(true).append(true).open(machines.data(id).join("other"));
+        other.unwrap().write_all(&vec![0; SMALL_DISK_BYTES]).unwrap_err();
+    };
     for id in machines.ids() {
-        std::fs::write(machines.data(id).join("other"), vec![0; SMALL_DISK_BYTES]).unwrap_err();
+        take_space(&machines, id);
         machines.crash_and_restart(id).await;
     }
-    assert_eq!(create(&machines, "more", 10).await.unwrap_err().executed(), Executed::No);
+    let refusal = until(PATIENCE, "the refusal of a small value", async || {
+        machines.ids().into_iter().for_each(|id| take_space(&machines, id));
+        create(&machines, "small", 10).await.err()
+    });
+    assert_eq!(refusal.await.executed(), Executed::No);
     assert_eq!(kv.stub().delete("one", 250, None).await.unwrap().err, None);
     machines.ids().into_iter().for_each(|id| std::fs::remove_file(machines.data(id).join("other")).unwrap());
     kv.try_put("more", "v", 0, PATIENCE).await.unwrap();

@@ -77,8 +77,8 @@ impl Ailments {
         let free = Some(if self.random.bool() { 0 } else { self.random.u64(..FREE_BYTES_MAX) });
         world.log.line(|| format!("-- {ailment:?}, with n{id} and {free:?} if it needs them"));
         match ailment {
-            Ailment::FlipBit => drop(self.flip(world)),
-            Ailment::FlipBitAndKill => self.flip(world).into_iter().for_each(|id| world.kill(id)),
+            Ailment::FlipBit => drop(self.flip(world, "")),
+            Ailment::FlipBitAndKill => self.flip(world, "").into_iter().for_each(|id| world.kill(id)),
             Ailment::FillDisk => world.host(id).disk.leave_free(free),
             Ailment::FillAllDisks => leave_free(world, free),
             Ailment::FreeDisks => leave_free(world, None),
@@ -94,11 +94,13 @@ impl Ailments {
         }
     }
 
-    /// Flips a bit in any file of a fragile node. The end of a log is spared: damage there looks like a torn write.
-    fn flip(&mut self, world: &mut World) -> Option<NodeId> {
+    /// Flips a bit in a file of a fragile node whose name ends like this. The end of a log is spared: damage there
+    /// looks like a torn write.
+    fn flip(&mut self, world: &mut World, ending: &str) -> Option<NodeId> {
         let id = *self.random.choice(&self.fragile)?;
         let (log, host) = (world.log.clone(), world.host(id));
-        let (name, bytes) = self.random.choice(host.disk.files())?;
+        let files: Vec<_> = host.disk.files().into_iter().filter(|(name, _)| name.ends_with(ending)).collect();
+        let (name, bytes) = self.random.choice(files)?;
         let written = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);
         let (offset, bit) = (self.random.choice(0..written)?, self.random.u8(..8));
         if name.starts_with("wal-") && host.disk.is_recent(&name, offset) {
@@ -123,15 +125,28 @@ impl Ailments {
         Ok(())
     }
 
-    /// Checks that running nodes have replaced their damaged snapshots, and that a restart leaves no damage at all.
-    pub(super) async fn check_repairs(&self, world: &mut World) -> Result<(), Violation> {
+    /// In some runs, damages a snapshot of a cluster without work, where no newer one soon takes its place.
+    pub(super) async fn damage_while_idle(&mut self, world: &mut World) -> Result<(), Violation> {
+        if self.random.u8(..4) == 0 {
+            self.flip(world, ".snap");
+        }
+        self.check_snapshots(world).await
+    }
+
+    async fn check_snapshots(&mut self, world: &mut World) -> Result<(), Violation> {
         let end = Instant::now() + Duration::from_micros(world.log.now_us()) + REPAIR_MAX;
-        for (id, name) in &self.snapshots {
-            while world.host(*id).disk.is_flipped(name) {
+        for (id, name) in self.snapshots.drain(..) {
+            while world.host(id).disk.is_flipped(&name) {
                 ensure(Instant::now() < end, Rule::Storage, || format!("node {id} keeps its damaged {name}"))?;
                 world.pass(SECOND_US).await?;
             }
         }
+        Ok(())
+    }
+
+    /// Checks that running nodes have replaced their damaged snapshots, and that a restart leaves no damage at all.
+    pub(super) async fn check_repairs(&mut self, world: &mut World) -> Result<(), Violation> {
+        self.check_snapshots(world).await?;
         for id in self.fragile.iter().copied() {
             if world.host(id).is_damaged {
                 world.kill(id);
