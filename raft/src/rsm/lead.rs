@@ -55,6 +55,8 @@ impl Lead {
         let mut status = self.raft.watch();
         loop {
             let Ok(term) = status.wait_for(|it| it.role == RaftRole::Leader).await.map(|it| it.term) else { return };
+            // The budget of a follower lacks the quotas and the disks of the others.
+            self.progress.budget.request.notify_one();
             tokio::select! {
                 biased;
                 _ = status.wait_for(|it| it.role != RaftRole::Leader || it.term != term) => {}

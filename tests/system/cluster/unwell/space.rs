@@ -80,6 +80,11 @@ async fn the_lowest_quota_of_all_members_refuses_growth_and_allows_deletes() {
     let quota = |id| vec![format!("--quota-bytes={}", if id == 2 { 1_000_000 } else { 0 }).into()];
     machines.start_together(&[1, 2, 3], quota).await;
     machines.settled().await;
+    until(PATIENCE, "the leader has heard of the quota", async || {
+        let rsm = RsmStub::new(RpcClient::new(machines.url(machines.leader().await), 0));
+        rsm.space().await.ok()?.quota_bytes
+    })
+    .await;
     let (count, refusal) = fills_and_recovers(&mut machines, 90_000, 40).await;
     assert_eq!(count, 11);
     assert!(refusal.message().contains("its quota of 1000000 bytes"), "{refusal}");
