@@ -65,6 +65,8 @@ pub(crate) async fn run_script_within(limit: Duration, script: &str, folder: &Pa
         .args(["-c", script])
         .current_dir(folder)
         .env("PATH", path)
+        // Printing a backtrace can stop a node for longer than its election timeout.
+        .env("RUST_BACKTRACE", "0")
         .env("TRAITWIRE_ENDPOINTS", format!("http://127.0.0.1:{port}"))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

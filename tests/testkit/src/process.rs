@@ -293,7 +293,8 @@ impl Drop for ServerProcess {
 
 /// Starts a server and reads the line that says where it listens.
 async fn launch(program: &PathBuf, arguments: &[OsString]) -> (Process, u64, String) {
-    let mut process = Process::start(Command::new(program).args(arguments))
+    // Printing a backtrace can stop a node for longer than its election timeout.
+    let mut process = Process::start(Command::new(program).args(arguments).env("RUST_BACKTRACE", "0"))
         .unwrap_or_else(|error| panic!("{} cannot be started: {error}", program.display()));
     let first = tokio::time::timeout(START_TIMEOUT, process.out.next()).await;
     let log = &process.log;
