@@ -16,7 +16,8 @@ const OPTIONS: [&str; 4] = ["--snapshot-log-bytes", "200000", "--log-cache-bytes
 #[derive(Clone, Copy, Debug)]
 enum Place {
     Snapshot,
-    /// The last command, which no snapshot contains.
+    /// One of the last commands, which no snapshot contains. A frame follows it: in the last one, damage looks like a
+    /// torn write.
     LastEntry,
     /// The first command, which the snapshot contains.
     FirstEntry,
@@ -25,17 +26,18 @@ enum Place {
 
 /// The file and the offset. `None` if the folder has no such place yet.
 fn find(folder: &Path, place: Place) -> Option<(PathBuf, u64)> {
-    let mut commands = Vec::new();
+    let (mut commands, mut whole_frames) = (Vec::new(), 0);
     let mut note = |line: Line| {
         let file = folder.join(format!("wal-{:016}.log", line.segment));
-        commands.extend((line.kind == "command").then_some((file, line.offset + line.bytes / 2)));
+        commands.extend((line.kind == "command").then_some((line.frame, (file, line.offset + line.bytes / 2))));
+        whole_frames = if line.kind == "proof" { u64::MAX } else { line.frame };
     };
     inspect(&RealDisk::view(folder), &mut note).ok()?;
     let mut files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     match place {
         Place::Snapshot => files.find(|path| path.extension().is_some_and(|it| it == "snap")).map(|it| (it, 70_000)),
-        Place::LastEntry => commands.iter().rev().nth(2).cloned(),
-        Place::FirstEntry => commands.first().cloned(),
+        Place::LastEntry => commands.into_iter().rev().nth(2).filter(|(frame, _)| *frame < whole_frames).map(|it| it.1),
+        Place::FirstEntry => commands.into_iter().next().map(|it| it.1),
         Place::Identity => Some((folder.join("identity.json"), 70)),
     }
 }
@@ -45,6 +47,15 @@ fn flip(folder: &Path, place: Place) {
     let (file, mut byte) = (std::fs::File::options().read(true).write(true).open(path).unwrap(), [0]);
     file.read_exact_at(&mut byte, offset).unwrap();
     file.write_all_at(&[byte[0] ^ 1], offset).unwrap();
+}
+
+/// Writes some keys, and waits until each node has [`Place::LastEntry`]. A slow one writes several in one frame.
+async fn write_last(machines: &mut Machines, name: &str) {
+    machines.write(&machines.ids(), name).await;
+    machines.settled().await;
+    for id in machines.ids() {
+        until(PATIENCE, "a frame after the last commands", async || find(&machines.data(id), Place::LastEntry)).await;
+    }
 }
 
 /// Nodes that each have a snapshot, and entries after it.
@@ -61,8 +72,7 @@ async fn cluster_with(count: u64, options: &[&str]) -> Machines {
     for id in &ids {
         machines.status_when(*id, "one with a snapshot", |status| status.snapshot_index > 0).await;
     }
-    machines.write(&ids, "late").await;
-    machines.settled().await;
+    write_last(&mut machines, "late").await;
     machines
 }
 
@@ -70,8 +80,7 @@ async fn cluster_with(count: u64, options: &[&str]) -> Machines {
 async fn a_node_that_finds_damage_at_its_start_fetches_the_data() {
     let mut machines = cluster(3).await;
     for (place, is_leader) in [(Place::Snapshot, true), (Place::LastEntry, false), (Place::Identity, true)] {
-        machines.write(&[1, 2, 3], &format!("{place:?}")).await;
-        machines.settled().await;
+        write_last(&mut machines, &format!("{place:?}")).await;
         let leader = machines.leader().await;
         let id = if is_leader { leader } else { leader % 3 + 1 };
         let before = machines.status_of(id).await.incarnation;
