@@ -45,6 +45,7 @@ pub struct ApplyContext {
 /// What a command has recorded.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub enum Effect {
     /// Sets a timer, in place of any with its key. `call` has the form of a command.
     Set {

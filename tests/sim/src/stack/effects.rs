@@ -56,6 +56,7 @@ impl Expected {
                 Effect::Set { key, due_ms, call } => drop(self.timers.insert(key, (due_ms, self.set_count, call))),
                 Effect::Cancel { key } => drop(self.timers.remove(&key)),
                 Effect::Emit { stream, json } => emitted.entry(stream).or_default().extend(json.parse()),
+                other => panic!("the simulator has no rule for the effect {other:?}"),
             }
         }
         for (stream, events) in emitted {
