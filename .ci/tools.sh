@@ -9,21 +9,26 @@ LAST_RELEASE=e36efbb
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/traitwire
 mkdir -p "$cache"
 
+# Installs Debian packages, if this is Debian and the user may.
+install_packages() {
+    local log=$cache/install.log
+    command -v apt-get >/dev/null && [ "$(id -u)" = 0 ] || return 0
+    echo "installing $*"
+    # Another step may be installing too.
+    DEBIAN_FRONTEND=noninteractive flock "$cache/install.lock" timeout 600 \
+        sh -c 'apt-get update && apt-get install --yes --no-install-recommends "$@"' sh "$@" \
+        >"$log" 2>&1 </dev/null || tail -n 5 "$log"
+}
+
 # `need PROGRAM... -- PACKAGE...` installs the Debian packages if a program is missing, and fails if one still is.
 need() {
-    local programs=() log=$cache/install.log
+    local programs=()
     while [ "$1" != -- ]; do
         programs+=("$1")
         shift
     done
     shift
     hash "${programs[@]}" 2>/dev/null && return
-    if command -v apt-get >/dev/null && [ "$(id -u)" = 0 ]; then
-        echo "installing $*"
-        # Another step may be installing too.
-        DEBIAN_FRONTEND=noninteractive flock "$cache/install.lock" timeout 600 \
-            sh -c 'apt-get update && apt-get install --yes --no-install-recommends "$@"' sh "$@" \
-            >"$log" 2>&1 </dev/null || tail -n 5 "$log"
-    fi
+    install_packages "$@"
     hash "${programs[@]}" || { echo "install what is missing; on Debian, the packages are: $*" && return 1; }
 }

@@ -105,6 +105,21 @@ def streams(rows: list[Row]) -> Table:
     return table
 
 
+def grpc(rows: list[Row]) -> Table:
+    calls = [row for row in rows if "name" in row]
+    lines = [
+        ("small calls a second", ["traitwire-grpc", "tonic"], "tonic", [1, 64, 256]),
+        ("replies of 100 entries a second", ["traitwire-grpc-lists", "tonic-lists"], "tonic", [64]),
+        ("puts a second", ["traitwire-grpc put-if-version", PUTS[1]], "etcd", [256]),
+        ("puts a second", ["traitwire-grpc put-if-version", PUTS[2]], "etcd, plain put", [256]),
+    ]
+    table = [["", "callers", "Traitwire", "the other server", ""]]
+    for label, names, other, counts in lines:
+        table += [[label, str(callers), *cells(calls, names, callers, rate), other] for callers in counts]
+    items = [spread([row["items_per_second"] for row in rows if row.get("peer") == peer]) for peer in lines[0][1]]
+    return [*table, ["items of a stream a second", "1", *items, "tonic"]]
+
+
 def failover(rows: list[Row]) -> Table:
     times = [time for row in rows for time in row["all_ms"]]
     return [["", f"{len(times)} kills"], ["time until a put succeeds, ms", spread(times)]]
@@ -130,6 +145,7 @@ SECTIONS: list[tuple[str, Callable[[list[Row]], Table]]] = [
     ("Failover", failover),
     ("Calls", calls),
     ("Streams", streams),
+    ("gRPC", grpc),
 ]
 
 

@@ -64,11 +64,13 @@ pub struct Call {
     pub(crate) reply_headers: Option<ReplyHeaders>,
     /// Where the handler puts its stream. `None` if the caller wants a single reply.
     pub(crate) stream: Option<StreamSlot>,
+    /// Where the handler finds the stream of the caller. `None` if it sends a single message.
+    pub(crate) input: Option<StreamSlot>,
 }
 
 /// The headers of a request that only mean something to the server that has received it: they describe its connection
 /// and its body (RFC 9110, 7.6.1), the encodings that its caller reads, and the web page that has sent it.
-const CONNECTION_HEADERS: [HeaderName; 15] = [
+const CONNECTION_HEADERS: [HeaderName; 20] = [
     header::ACCEPT_ENCODING,
     header::CONNECTION,
     header::CONTENT_ENCODING,
@@ -81,6 +83,11 @@ const CONNECTION_HEADERS: [HeaderName; 15] = [
     header::TRAILER,
     header::TRANSFER_ENCODING,
     header::UPGRADE,
+    HeaderName::from_static("connect-accept-encoding"),
+    HeaderName::from_static("connect-content-encoding"),
+    HeaderName::from_static("grpc-accept-encoding"),
+    HeaderName::from_static("grpc-encoding"),
+    HeaderName::from_static("grpc-timeout"),
     HeaderName::from_static("sec-fetch-dest"),
     HeaderName::from_static("sec-fetch-mode"),
     HeaderName::from_static("sec-fetch-site"),
@@ -103,6 +110,7 @@ impl Call {
             extensions: Arc::default(),
             reply_headers: None,
             stream: None,
+            input: None,
         }
     }
 
@@ -136,8 +144,8 @@ impl Call {
 
     /// What the handler needs: its context, and the method and arguments to dispatch.
     pub(crate) fn into_context(self) -> (CallContext, Cow<'static, str>, Bytes) {
-        let Self { method, arguments, deadline, headers, extensions, reply_headers, stream, .. } = self;
-        (CallContext { deadline, headers, extensions, reply_headers, stream, wrapped: None }, method, arguments)
+        let Self { method, arguments, deadline, headers, extensions, reply_headers, stream, input, .. } = self;
+        (CallContext { deadline, headers, extensions, reply_headers, stream, input, wrapped: None }, method, arguments)
     }
 
     /// Whether the caller wants a stream. A transport passes such a call on, as [`RpcClient::forward`] does, and
@@ -146,6 +154,12 @@ impl Call {
     /// [`RpcClient::forward`]: crate::RpcClient::forward
     pub fn wants_stream(&self) -> bool {
         self.stream.is_some()
+    }
+
+    /// Whether the caller sends a stream. The arguments are empty then, and layers do not see the items. Such a call
+    /// can be passed on only once.
+    pub fn sends_stream(&self) -> bool {
+        self.input.is_some()
     }
 
     /// Whether the method is known to be read-only.
@@ -214,6 +228,7 @@ pub struct CallContext {
     pub extensions: Arc<Extensions>,
     pub(crate) reply_headers: Option<ReplyHeaders>,
     pub(crate) stream: Option<StreamSlot>,
+    pub(crate) input: Option<StreamSlot>,
     /// The layers for calls inside this one. Their type depends on this module.
     pub(crate) wrapped: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -286,8 +301,17 @@ impl CallContext {
     /// The calls of a JSON-RPC batch or of a WebSocket have no responses of their own, so for them this has no effect.
     /// Headers that describe the body or the connection belong to the server and are left out.
     pub fn add_reply_header(&self, name: HeaderName, value: HeaderValue) {
-        if let Some(ReplyHeaders(headers)) = &self.reply_headers {
-            headers.lock().append(name, value);
+        if let Some(ReplyHeaders(added)) = &self.reply_headers {
+            added.lock().headers.append(name, value);
+        }
+    }
+
+    /// Adds metadata that follows the reply, or the last item of a stream in gRPC, gRPC-Web or Connect.
+    ///
+    /// A response without trailers and with a single reply has it as a header, with `trailer-` before its name.
+    pub fn add_reply_trailer(&self, name: HeaderName, value: HeaderValue) {
+        if let Some(ReplyHeaders(added)) = &self.reply_headers {
+            added.lock().trailers.append(name, value);
         }
     }
 
@@ -328,6 +352,7 @@ impl From<&Call> for CallContext {
             extensions: Arc::clone(&call.extensions),
             reply_headers: call.reply_headers.clone(),
             stream: call.stream.clone(),
+            input: call.input.clone(),
             wrapped: None,
         }
     }
@@ -335,11 +360,27 @@ impl From<&Call> for CallContext {
 
 /// The headers that a handler adds to the response to its call.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ReplyHeaders(Arc<Mutex<HeaderMap>>);
+pub(crate) struct ReplyHeaders(Arc<Mutex<Added>>);
+
+#[derive(Debug, Default)]
+struct Added {
+    headers: HeaderMap,
+    trailers: HeaderMap,
+}
 
 impl ReplyHeaders {
     /// Takes the headers that have been added so far.
     pub(crate) fn take(&self) -> HeaderMap {
-        std::mem::take(&mut *self.0.lock())
+        std::mem::take(&mut self.0.lock().headers)
+    }
+
+    /// Takes the trailers that have been added so far.
+    pub(crate) fn take_trailers(&self) -> HeaderMap {
+        std::mem::take(&mut self.0.lock().trailers)
+    }
+
+    #[cfg(feature = "grpc")]
+    pub(crate) fn has_headers(&self) -> bool {
+        !self.0.lock().headers.is_empty()
     }
 }

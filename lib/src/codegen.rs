@@ -2,6 +2,7 @@
 
 mod bounds;
 mod in_place;
+mod input;
 mod respond;
 mod status;
 mod streams;
@@ -11,8 +12,8 @@ pub use bytes::Bytes;
 pub use schemars;
 pub use serde;
 pub use traitwire_schema::{
-    Code, Compat, ErrorDescriptor, Idempotency, MethodDescriptor, Parameters, Resume, SchemaOf, ServiceDescriptor,
-    ServiceExtensions, StreamDescriptor, assert_distinct_names, join_services, schema_of,
+    Code, Compat, ErrorDescriptor, GrpcOptions, Idempotency, MethodDescriptor, Parameters, Resume, SchemaOf,
+    ServiceDescriptor, ServiceExtensions, StreamDescriptor, assert_distinct_names, join_services, schema_of,
 };
 
 pub use crate::dispatch::{to_wire, unknown_method};
@@ -24,6 +25,10 @@ pub use bounds::{
     ask_typed, error_response, error_schema, reply_schema, state_schema, unanswered,
 };
 pub use in_place::{InPlace, Text, Unwritten, check, query, query_typed, run, run_typed};
+pub use input::{
+    answer_from_items, answer_with_stream_from_items, ask_for_stream_with_items, ask_with_items, into_own_error,
+    own_error,
+};
 pub use respond::encode_message;
 pub use status::{HasCodes, HasStatus, HasText, NoCodes, NoStatus, NoText, Probe, Shown, Status};
 pub use streams::{
@@ -91,6 +96,42 @@ macro_rules! __if_client {
     ($($item:tt)*) => {};
 }
 
+/// Emits its content if this crate has the feature `grpc`.
+#[cfg(feature = "grpc")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __if_grpc {
+    ($($item:tt)*) => { $($item)* };
+}
+
+/// Emits its content if this crate has the feature `grpc`.
+#[cfg(not(feature = "grpc"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __if_grpc {
+    ($($item:tt)*) => {};
+}
+
+/// Fails unless this crate has the feature `grpc`.
+#[cfg(feature = "grpc")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __needs_grpc {
+    () => {};
+}
+
+/// Fails unless this crate has the feature `grpc`.
+#[cfg(not(feature = "grpc"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __needs_grpc {
+    () => {
+        ::core::compile_error!("the option `grpc` needs the feature `grpc` of the crate `traitwire`: add it");
+    };
+}
+
 pub use crate::__if_client as if_client;
+pub use crate::__if_grpc as if_grpc;
 pub use crate::__if_testing as if_testing;
+pub use crate::__needs_grpc as needs_grpc;
 pub use crate::__unless_testing as unless_testing;

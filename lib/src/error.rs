@@ -235,6 +235,12 @@ impl RpcError {
         self.inner.details.iter().find_map(|detail| detail.get(TYPED_ERROR))
     }
 
+    /// The JSON of the typed error, with all digits of its integers.
+    #[cfg(feature = "grpc")]
+    pub(crate) fn typed_json(&self) -> Option<String> {
+        self.inner.exact.clone().or_else(|| Some(self.typed_error()?.to_string()))
+    }
+
     /// The typed error as its type, if this error holds one that fits it.
     #[cold]
     pub(crate) fn typed_as<E: DeserializeOwned>(&self) -> Option<E> {

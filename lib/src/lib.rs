@@ -1,5 +1,6 @@
 //! Traitwire turns an annotated Rust trait into an RPC service: a server, a typed client, a mock, and documents such as
-//! OpenAPI. Messages are JSON over HTTP/1.1, so anything that can send a `POST` can call a service.
+//! OpenAPI. Messages are JSON over HTTP, so anything that can send a `POST` can call a service. With the feature
+//! `grpc`, so can any gRPC client.
 //!
 //! ```
 //! use traitwire::RpcResult;
@@ -50,6 +51,7 @@
 //! | choose what callers see of an error | [`ServiceError`], [`OrInternal`] |
 //! | set a deadline or a header for one call | [`CallOptions`] |
 //! | embed a server in an application | [`HttpService`], [`Listener`] |
+//! | serve or call gRPC | the module `grpc` of the feature `grpc` |
 //! | encrypt connections | the feature `tls` |
 //! | carry calls in another way | [`Transport`] |
 //!
@@ -91,6 +93,8 @@
 //!   services.
 //! - `cli`: the commands `schema list`, `show`, `export`, `diff`, `check` and `bless` for the services of an
 //!   application.
+//! - `grpc`: gRPC, gRPC-Web and Connect in binary for services with the option `grpc`, HTTP/2, gzip, and
+//!   `GrpcTransport`.
 //! - `metrics`: `HttpServer::metrics`, which answers `GET /metrics` for Prometheus.
 //! - `tls`: `Tls`, for servers and clients with certificates of their own, and `https://` URLs. Without certificates of
 //!   its own, a client trusts the authorities that the system trusts.
@@ -110,7 +114,11 @@ mod client;
 pub mod codegen;
 mod deprecated;
 mod dispatch;
+#[cfg(feature = "server")]
+mod envelope;
 mod error;
+#[cfg(feature = "grpc")]
+pub mod grpc;
 mod handler;
 mod json;
 #[cfg(any(feature = "client", feature = "server"))]
@@ -188,6 +196,8 @@ pub use traitwire_schema::{
     Compat, Idempotency, MethodDescriptor, Parameters, Resume, ServiceDescriptor, ServiceExtensions, StreamDescriptor,
     schema_of,
 };
+#[cfg(feature = "grpc")]
+pub use transport::GrpcTransport;
 #[cfg(feature = "client")]
 pub use transport::{CoalesceLimits, HttpClientSource, HttpTransport};
 #[cfg(feature = "testing")]

@@ -66,8 +66,9 @@ pub trait Network: Send + Sync {
 
 /// Sends a request of the HTTP client through `network`.
 pub(crate) async fn execute(network: &dyn Network, request: Request) -> RpcResult<Response> {
-    let body = request.body().and_then(Body::as_bytes).map_or_else(Bytes::new, Bytes::copy_from_slice);
-    let mut sent = http::Request::new(body);
+    let body = request.body().map_or(Some(&[][..]), Body::as_bytes);
+    let body = body.ok_or_else(|| RpcError::unimplemented("this network does not carry streams from callers"))?;
+    let mut sent = http::Request::new(Bytes::copy_from_slice(body));
     *sent.method_mut() = request.method().clone();
     *sent.uri_mut() = request.url().path().parse().map_err(|error: http::uri::InvalidUri| {
         RpcError::internal(format!("`{}` is not a path: {error}", request.url().path()))

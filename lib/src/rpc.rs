@@ -2,6 +2,7 @@
 //! hand-written code can use them directly.
 
 mod builder;
+mod input;
 mod pipeline;
 mod streams;
 
@@ -245,6 +246,7 @@ impl RpcClient {
             extensions: Arc::clone(&self.shared.extensions),
             reply_headers: None,
             stream: None,
+            input: None,
         };
         CallContext::inherit(&mut call);
         Ok(call)

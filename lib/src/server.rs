@@ -5,12 +5,20 @@ mod batch;
 mod body;
 mod connect;
 mod connection;
+#[cfg(feature = "grpc")]
+mod grpc;
+#[cfg(not(feature = "grpc"))]
+#[path = "server/no_grpc.rs"]
+mod grpc;
 mod http;
+mod input;
 #[cfg(any(test, feature = "testing"))]
 mod network;
 mod pages;
 mod response;
 mod router;
+#[cfg(feature = "grpc")]
+mod routes;
 mod service;
 pub(crate) mod sockets;
 mod state;

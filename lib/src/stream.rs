@@ -38,6 +38,41 @@
 //! An item is made when the caller has room for it. So a slow caller slows down its own stream, and costs no memory. A
 //! caller that drops the stream ends it, and the server drops its side.
 //!
+//! # Streams from callers
+//!
+//! A method whose only parameter is an `RpcStream` receives items. It can return a stream too. If the caller gives up
+//! or its connection breaks, the last item is an error: a stream that ends without one is complete.
+//!
+//! ```
+//! use traitwire::stream::{self, RpcStream, StreamExt};
+//! use traitwire::{RpcClient, RpcResult};
+//!
+//! #[traitwire::service]
+//! trait Adder: Send + Sync {
+//!     async fn sum(&self, numbers: RpcStream<u32>) -> RpcResult<u64>;
+//! }
+//!
+//! struct Patient;
+//!
+//! #[traitwire::service]
+//! impl Adder for Patient {
+//!     async fn sum(&self, mut numbers: RpcStream<u32>) -> RpcResult<u64> {
+//!         let mut sum = 0;
+//!         while let Some(number) = numbers.next().await {
+//!             sum += u64::from(number?);
+//!         }
+//!         Ok(sum)
+//!     }
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> RpcResult<()> {
+//! let adder = AdderStub::new(RpcClient::in_process(AdderServer::new(Patient)));
+//! assert_eq!(adder.sum(stream::iter([1, 2, 3])).await?, 6);
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! # Continuing after a broken connection
 //!
 //! A stub continues a stream by itself if the method says how. With `resume(after = revision)`, it makes the call again
@@ -77,7 +112,16 @@ pub use self::generate::{ItemSender, generate};
 pub use self::shared::Shared;
 #[cfg(feature = "client")]
 pub(crate) use self::wire::Line;
-pub(crate) use self::wire::{Items, StreamItem, StreamSlot};
+pub(crate) use self::wire::{Items, StreamItem, StreamSlot, cut_off};
 
-/// A reply that consists of items. An error is the last one.
+/// A reply, or the only parameter of a method, that consists of items. An error is the last one.
 pub type RpcStream<T> = Pin<Box<dyn Stream<Item = RpcResult<T>> + Send>>;
+
+/// A stream of these items.
+pub fn iter<T, I>(items: I) -> RpcStream<T>
+where
+    I: IntoIterator<Item = T, IntoIter: Send + 'static>,
+    T: 'static,
+{
+    Box::pin(futures_util::stream::iter(items.into_iter().map(Ok)))
+}

@@ -4,12 +4,16 @@
 mod coalesce;
 #[cfg(feature = "testing")]
 mod faulty;
+#[cfg(feature = "grpc")]
+mod grpc;
 #[cfg(feature = "client")]
 mod http;
 #[cfg(feature = "client")]
 pub(crate) mod http_client;
 mod in_process;
 mod interface;
+#[cfg(feature = "client")]
+mod items;
 #[cfg(feature = "client")]
 mod lines;
 #[cfg(feature = "client")]
@@ -29,6 +33,8 @@ pub use self::http::HttpTransport;
 pub use coalesce::limits::CoalesceLimits;
 #[cfg(feature = "testing")]
 pub use faulty::{Faults, FaultyTransport};
+#[cfg(feature = "grpc")]
+pub use grpc::GrpcTransport;
 pub use in_process::InProcessTransport;
 pub use interface::Transport;
 pub(crate) use interface::with_timer;

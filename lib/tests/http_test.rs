@@ -642,7 +642,7 @@ async fn headers_are_checked_before_the_body_arrives() {
         (format!("host: {own}\r\nsec-fetch-site: cross-site\r\nsec-fetch-mode: no-cors"), "403"),
         ("x: y".to_owned(), "400"),
         (format!("host: {own}\r\ncontent-type: application/proto"), "415"),
-        (format!("host: {own}\r\ncontent-encoding: gzip"), "415"),
+        (format!("host: {own}\r\ncontent-encoding: br"), "415"),
         (format!("host: {own}\r\ncontent-type: application/grpc+json"), "415"),
     ] {
         for path in ["echo", "", "%65cho"] {

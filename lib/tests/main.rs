@@ -11,6 +11,7 @@ mod context_test;
 mod fail;
 #[path = "../../tests/user/tests/e36efbb/mocks.rs"]
 mod frozen_mocks;
+mod grpc;
 mod http_test;
 mod limits_test;
 mod messages_test;

@@ -19,12 +19,13 @@
 mod conflict;
 mod derive;
 pub(crate) mod extensions;
-mod field_numbers;
+pub(crate) mod field_numbers;
 pub(crate) mod fingerprint;
 mod identity;
 mod info;
 mod merge;
 mod names;
+pub(crate) mod numbers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,6 +74,7 @@ pub struct Catalogue {
     definitions: Definitions,
     heights: Heights,
     messages: BTreeMap<&'static str, Messages>,
+    client_streams: Vec<&'static str>,
     pub(crate) info: DocumentInfo,
 }
 
@@ -119,7 +121,8 @@ impl Catalogue {
         let mut services = services.to_vec();
         services.sort_by_key(|service| service.is_internal);
         let heights = heights(&definitions);
-        Ok(Self { services, types, heights, definitions, messages, info: DocumentInfo::default() })
+        let client_streams = services.iter().flat_map(|it| it.extensions().client_streams()).copied().collect();
+        Ok(Self { services, types, heights, definitions, messages, client_streams, info: DocumentInfo::default() })
     }
 
     /// The services in the order in which they were given, except that internal ones come last.
@@ -135,6 +138,11 @@ impl Catalogue {
     /// The service and the method with the wire name or alias `name`.
     pub fn method(&self, name: &str) -> Option<(&'static ServiceDescriptor, &'static MethodDescriptor)> {
         self.services.iter().find_map(|service| Some((*service, service.method(name)?)))
+    }
+
+    /// Whether the callers of `method` send a stream. Its arguments describe one item then.
+    pub fn takes_stream(&self, method: &MethodDescriptor) -> bool {
+        self.client_streams.contains(&method.name)
     }
 
     /// The messages of `method`.

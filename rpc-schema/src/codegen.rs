@@ -14,6 +14,7 @@ pub mod index;
 pub mod model;
 mod names;
 mod parse;
+mod paths;
 mod print;
 mod service_error;
 mod validate;

@@ -4,6 +4,7 @@
 mod components;
 mod draft07;
 mod errors;
+pub mod grpc;
 mod html;
 mod index;
 mod markdown;
@@ -25,8 +26,8 @@ pub use proto::{ConnectMethod, ProtoGap};
 impl Catalogue {
     /// All documents as files, for people and programs that have no server to ask: the path and the text of each. These
     /// are `client.ts`, `docs.html`, `schema.md` and, as indented JSON, `index.json`, `openapi.json`,
-    /// `openapi-3.0.json`, `openapi-3.1.json`, `openrpc.json` and `types/Name.json`, and those of
-    /// [`Catalogue::proto_files`] below `proto/`.
+    /// `openapi-3.0.json`, `openapi-3.1.json`, `openrpc.json` and `types/Name.json`, those of
+    /// [`Catalogue::proto_files`] below `proto/`, and those of [`Catalogue::grpc_files`] below `grpc/` unless it fails.
     pub fn files(&self) -> Vec<(String, String)> {
         let file = |path: &str, document: &Value| (path.to_owned(), text::pretty(document) + "\n");
         let mut files = vec![
@@ -40,6 +41,7 @@ impl Catalogue {
             ("schema.md".to_owned(), self.markdown()),
         ];
         files.extend(self.proto_files().into_iter().map(|(path, text)| (format!("proto/{path}"), text)));
+        files.extend(self.grpc_files().into_iter().flatten().map(|(path, text)| (format!("grpc/{path}"), text)));
         files.extend(self.document_names().into_iter().map(|name| {
             let document = self.type_document(name).expect("the name is one of the catalogue's");
             file(&format!("types/{name}.json"), &document)

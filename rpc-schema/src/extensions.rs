@@ -23,6 +23,21 @@ pub struct ServiceExtensions {
     oldest: u32,
     state: Option<SchemaOf>,
     timers: &'static [&'static MethodDescriptor],
+    client_streams: &'static [&'static str],
+    grpc: Option<GrpcOptions>,
+}
+
+/// For generated code: what a trait says about gRPC.
+#[derive(Clone, Copy, Debug)]
+pub struct GrpcOptions {
+    /// The option `grpc`.
+    pub name: &'static str,
+    /// The option `numbers`, and the text of that file.
+    pub numbers: Option<(&'static str, &'static str)>,
+    /// The wire names of the methods with the option `grpc`, each with its value.
+    pub method_names: &'static [(&'static str, &'static str)],
+    /// Whether the service has `unknown_fields = "deny"`.
+    pub denies_unknown: bool,
 }
 
 impl ServiceDescriptor {
@@ -65,6 +80,30 @@ impl ServiceExtensions {
         self.timers
     }
 
+    /// The wire names of the methods whose callers send a stream. The arguments of such a method are one item.
+    pub fn client_streams(&self) -> &'static [&'static str] {
+        self.client_streams
+    }
+
+    #[doc(hidden)]
+    pub fn grpc(&self) -> Option<GrpcOptions> {
+        self.grpc
+    }
+
+    /// For generated code: sets the methods whose callers send a stream.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_client_streams(self, client_streams: &'static [&'static str]) -> Self {
+        Self { client_streams, ..self }
+    }
+
+    /// For generated code: makes it a gRPC service.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_grpc(self, grpc: GrpcOptions) -> Self {
+        Self { grpc: Some(grpc), ..self }
+    }
+
     /// For generated code: sets the timers.
     #[doc(hidden)]
     #[must_use]
@@ -98,7 +137,7 @@ impl ServiceExtensions {
 
 impl Default for ServiceExtensions {
     fn default() -> Self {
-        Self { version: 1, oldest: 1, state: None, timers: &[] }
+        Self { version: 1, oldest: 1, state: None, timers: &[], client_streams: &[], grpc: None }
     }
 }
 

@@ -80,10 +80,15 @@ pub use descriptor::{
     StreamDescriptor, schema_of,
 };
 #[cfg(feature = "documents")]
+#[doc(hidden)]
+pub use documents::grpc;
+#[cfg(feature = "documents")]
 pub use documents::{ConnectMethod, ProtoGap, html_policy};
 pub use error::{NameConflict, SchemaError};
 #[cfg(feature = "documents")]
 pub use example::example;
+#[doc(hidden)]
+pub use extensions::GrpcOptions;
 pub use extensions::ServiceExtensions;
 pub use nearest::nearest;
 #[doc(hidden)]

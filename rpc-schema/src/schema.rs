@@ -48,6 +48,7 @@ pub(crate) struct Schema {
     pub(crate) aliases: Vec<String>,
     /// Whether values that the enum does not list are read too (`x-open-enum`).
     pub(crate) is_open_enum: bool,
+    pub(crate) protobuf: Protobuf,
 
     /// Whether this is the schema `false`, which allows nothing.
     pub(crate) is_false: bool,
@@ -68,6 +69,17 @@ pub(crate) struct Schema {
     pub(crate) object: ObjectValidation,
     /// Keywords that decide what is valid but that not all readers understand, and references out of the document.
     pub(crate) unsupported: BTreeMap<String, Value>,
+}
+
+/// What a schema says about its form in gRPC.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Protobuf {
+    /// The number of a field or a variant (`x-field`).
+    pub(crate) number: Option<Value>,
+    /// Another scalar type than the usual one (`x-field-type`).
+    pub(crate) scalar: Option<String>,
+    /// Whether a message refuses unknown fields although the schema does not (`x-unknown-fields`).
+    pub(crate) denies_unknown: bool,
 }
 
 /// Schemas of which one must hold.

@@ -56,7 +56,7 @@ pub fn assert_documents_are_fresh(services: impl TryInto<Catalogue, Error: Displ
     let fresh: BTreeSet<_> = files.iter().map(|(path, _)| folder.join(path)).collect();
     let others = fs::read_dir(folder).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()));
     let found = others.filter(|path| path.is_file()).chain(files_below(&folder.join("types")));
-    let found = found.chain(files_below(&folder.join("proto")));
+    let found = found.chain(files_below(&folder.join("proto"))).chain(files_below(&folder.join("grpc")));
     let obsolete: Vec<_> = found.filter(|path| !fresh.contains(path)).collect();
     assert!(obsolete.is_empty(), "these files describe no method or type of the services: delete{}", list(&obsolete));
 }
@@ -71,7 +71,8 @@ pub fn assert_contract_is_kept(services: impl TryInto<Catalogue, Error: Display>
     let path = lock.as_ref().display();
     let bless = format!("{COMMAND} bless --lock {path}");
     let mut lock = read_lock(lock.as_ref());
-    let own = Contract::new(&catalogue(services));
+    let catalogue = catalogue(services);
+    let own = Contract::new(&catalogue);
     let has_changed = lock.contract != own;
     if let Err(refusal) = lock.bless(own, "", &[]) {
         let report = match &refusal {
@@ -81,6 +82,9 @@ pub fn assert_contract_is_kept(services: impl TryInto<Catalogue, Error: Display>
         panic!("{report}{refusal}\nto `{bless}`");
     }
     assert!(!has_changed, "the contract has compatible changes that {path} lacks: run `{bless}`");
+    let stale = catalogue.stale_numbers().unwrap_or_else(|error| panic!("{error}"));
+    let stale: Vec<_> = stale.into_iter().map(|(path, _)| path).collect();
+    assert!(stale.is_empty(), "these files of numbers are out of date:{}\nrun `{bless}`", list(&stale));
 }
 
 #[track_caller]

@@ -31,7 +31,14 @@ pub const LEASE_KEYS_MAX: usize = 20_000;
 /// A versioned key-value store: a put names the version it expects, so that nothing is overwritten unseen.
 ///
 /// Each command has a *revision*, a number that only grows and is the same on every node.
-#[traitwire::service(replicated, version = 3, compat = "backward", unknown_fields = "typos")]
+#[traitwire::service(
+    replicated,
+    version = 3,
+    compat = "backward",
+    unknown_fields = "typos",
+    grpc = "traitwire.kv.v1",
+    numbers = "numbers.json"
+)]
 pub trait Kv {
     /// Reads a key.
     #[rpc(timeout = "2s")]

@@ -11,7 +11,7 @@ use super::kv::KeyRange;
 pub const WATCH_RANGES_MAX: usize = 128;
 
 /// Reports changes of keys. Any node of a cluster answers.
-#[traitwire::service(compat = "backward", unknown_fields = "typos")]
+#[traitwire::service(compat = "backward", unknown_fields = "typos", grpc = "traitwire.kv.v1", numbers = "numbers.json")]
 pub trait KvWatch: Send + Sync {
     /// Reports the changes after a revision, or from now on.
     ///

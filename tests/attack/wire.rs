@@ -36,7 +36,7 @@ pub(crate) fn use_token(token: &str) {
     AUTHORIZATION.get_or_init(|| format!("authorization: Bearer {token}\r\n"));
 }
 
-fn authorization() -> &'static str {
+pub(crate) fn authorization() -> &'static str {
     AUTHORIZATION.get().map_or("", String::as_str)
 }
 

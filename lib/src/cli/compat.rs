@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::Value;
 use traitwire_schema::diff::{Finding, History, Report, Style, compare};
+use traitwire_schema::grpc::Package;
 use traitwire_schema::{Allowance, BlessError, Contract, ContractLock};
 
 use super::application::{Application, sibling};
@@ -60,6 +61,8 @@ pub(super) enum Compat {
         output: Output,
     },
     /// Record the services of this program in the lock. Later versions are checked against it.
+    ///
+    /// The numbers of gRPC fields also go to the files that the option `numbers` of the services names.
     ///
     /// A breaking change must be allowed explicitly, by its rule and path, with a reason that the lock keeps: `--allow
     /// R07:put.arguments.ttl --reason "no client was released yet"`.
@@ -148,7 +151,7 @@ impl Compat {
             Self::Check { lock, output } => check(application, lock, output),
             Self::Bless { lock, allow, reason, release } => {
                 let release = release.as_deref().unwrap_or(application.version);
-                bless(application.contract(), lock, &with_reasons(allow, reason)?, release)
+                bless(application, lock, &with_reasons(allow, reason)?, release)
             }
             Self::Probe { url, fetch, output } => probe(application, url, fetch, output),
         }
@@ -166,6 +169,7 @@ impl Compat {
 }
 
 fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Result<u8, Failure> {
+    let packages = Package::all(application.catalogue.services()).map_err(unreadable)?;
     let (known, own) = (lock.read()?, application.contract());
     let Some(known) = known else {
         return Err(unreadable(format!(
@@ -180,7 +184,16 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
         let bless = sibling("bless");
         note(format_args!("the services have compatible changes that the lock lacks: record them with `{bless}`"));
     }
-    let gaps = application.catalogue.proto_gaps();
+    let mut gaps = application.catalogue.proto_gaps();
+    for table in packages.into_iter().flat_map(|package| package.tables) {
+        if let Some(field) = table.unrecorded.first() {
+            let (name, bless) = (table.service.name, sibling("bless"));
+            note(format_args!(
+                "`{field}` of `{name}` has no fixed number: give the service the option `numbers`, and run `{bless}`"
+            ));
+        }
+        gaps.extend(table.gaps);
+    }
     if matches!(output.format, Format::Text) && !gaps.is_empty() {
         let places: String = gaps.iter().map(|gap| format!("\n  {gap}")).collect();
         note(format_args!(
@@ -190,7 +203,17 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
     Ok(code)
 }
 
-fn bless(own: Contract, lock: &LockFile, allowances: &[Allowance], release: &str) -> Result<u8, Failure> {
+fn bless(
+    application: &Application<'_>,
+    lock: &LockFile,
+    allowances: &[Allowance],
+    release: &str,
+) -> Result<u8, Failure> {
+    Package::all(application.catalogue.services()).map_err(unreadable)?;
+    let (own, numbers) = (application.contract(), application.catalogue.stale_numbers().map_err(unreadable)?);
+    let write = |path: &Path, text: &str| {
+        std::fs::write(path, text).map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))
+    };
     let blessed = match lock.read()? {
         Some(mut known) => known.bless(own, release, allowances).map(|findings| (known, findings)),
         None if allowances.is_empty() => Ok((ContractLock::new(own, release), Vec::new())),
@@ -199,12 +222,18 @@ fn bless(own: Contract, lock: &LockFile, allowances: &[Allowance], release: &str
     match blessed {
         Ok((known, findings)) => {
             let path = lock.path.display();
-            std::fs::write(&lock.path, known.to_text())
-                .map_err(|error| Failure::new(format!("cannot write {path}: {error}")))?;
+            write(&lock.path, &known.to_text())?;
             if !findings.is_empty() {
                 print_findings(&findings)?;
             }
             print_line(format_args!("recorded the contract of release {release} in {path}"))?;
+            for (path, text) in numbers {
+                write(&path, &text)?;
+                print_line(format_args!(
+                    "recorded the numbers of fields in {}: build the program again",
+                    path.display()
+                ))?;
+            }
             Ok(0)
         }
         Err(refusal) => {

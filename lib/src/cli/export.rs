@@ -12,8 +12,8 @@ use super::output::print_text;
 const STANDARD_OUTPUT: &str = "-";
 
 /// The options that write a single document.
-const FILES: [&str; 8] =
-    ["html", "markdown", "openapi", "openapi_3_0", "openapi_3_1", "openrpc", "proto", "typescript"];
+const FILES: [&str; 9] =
+    ["grpc", "html", "markdown", "openapi", "openapi_3_0", "openapi_3_1", "openrpc", "proto", "typescript"];
 
 /// Write the documents of this program's services to files.
 ///
@@ -27,6 +27,9 @@ pub(super) struct Export {
     /// The folder for all documents. It is created if it does not exist.
     #[arg(required_unless_present_any = FILES)]
     folder: Option<PathBuf>,
+    /// Write the `.proto` files for gRPC clients, one for each package that the option `grpc` names.
+    #[arg(long, value_name = "FOLDER")]
+    grpc: Option<PathBuf>,
     /// Write the HTML page, a single file that works without a server.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
     html: Option<PathBuf>,
@@ -45,7 +48,7 @@ pub(super) struct Export {
     /// Write the OpenRPC document.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
     openrpc: Option<PathBuf>,
-    /// Write the `.proto` files, one for each service, and the settings of `buf` for them.
+    /// Write the `.proto` files for Connect in JSON, one for each service, and the settings of `buf` for them.
     #[arg(long, value_name = "FOLDER")]
     proto: Option<PathBuf>,
     /// Write the TypeScript types and client.
@@ -68,14 +71,20 @@ impl Export {
         ];
         let numbers = self.lock.read()?.map(|lock| lock.field_numbers);
         let catalogue = numbers.map_or_else(|| catalogue.clone(), |it| catalogue.clone().with_field_numbers(it));
+        if catalogue.grpc_files().map_err(|error| Failure::usage(error.to_string()))?.is_empty() && self.grpc.is_some()
+        {
+            return Err(Failure::usage("no service has the option `grpc`: add `grpc = \"shop.v1\"` to its attribute"));
+        }
         let mut names = String::new();
         for (path, text) in catalogue.files() {
             if let Some(folder) = &self.folder {
                 write_file(&folder.join(&path), &text)?;
                 names += &format!("{path}\n");
             }
-            if let (Some(folder), Some(path)) = (&self.proto, path.strip_prefix("proto/")) {
-                write_file(&folder.join(path), &text)?;
+            for (folder, module) in [(&self.proto, "proto/"), (&self.grpc, "grpc/")] {
+                if let (Some(folder), Some(path)) = (folder, path.strip_prefix(module)) {
+                    write_file(&folder.join(path), &text)?;
+                }
             }
             let wanted = single.iter().find(|(name, _)| *name == path).and_then(|(_, file)| file.as_deref());
             match wanted {

@@ -97,7 +97,7 @@ pub fn answer_with_items(
 }
 
 /// The context of a call that wants a stream.
-fn stream_context(method: &MethodDescriptor) -> RpcResult<CallContext> {
+pub(super) fn stream_context(method: &MethodDescriptor) -> RpcResult<CallContext> {
     CallContext::current().filter(|context| context.stream.is_some()).ok_or_else(|| {
         let name = method.name;
         RpcError::invalid_argument(format!(
@@ -122,7 +122,7 @@ fn stream_arguments<M: Streams<INDEX>, const INDEX: usize>(
 }
 
 /// Leaves the stream in the slot of the call. The reply itself is empty.
-fn send<M: Streams<INDEX>, const INDEX: usize>(
+pub(super) fn send<M: Streams<INDEX>, const INDEX: usize>(
     method: &'static MethodDescriptor,
     items: RpcStream<M::Reply>,
     context: CallContext,

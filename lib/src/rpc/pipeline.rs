@@ -63,7 +63,7 @@ impl Pipeline {
     /// Sends a call, and retries or hedges it if its method allows that. `retry` takes precedence over what the client
     /// and the method say.
     pub(super) fn run(&self, call: Call, retry: Option<&Retry>) -> SentCall<'_> {
-        let Some(method) = call.descriptor else { return self.send(call) };
+        let Some(method) = call.descriptor.filter(|_| !call.sends_stream()) else { return self.send(call) };
         let retries = retry.map(|retry| retry.max_retries).or(method.retries).unwrap_or(self.retry.max_retries);
         let max_attempts = max_attempts(method, retries);
         if max_attempts == 1 && method.hedge_ms.is_none() {

@@ -37,18 +37,7 @@ impl RpcClient {
         R: DeserializeOwned + Send + 'static,
     {
         let call = self.new_call(Cow::Owned(method.to_owned()), None, encode::untyped(args))?;
-        let items = self.open(call).await?;
-        let decoded = items.filter_map(async |item| match item {
-            Ok(StreamItem { json, .. }) => json.map(|json| decode_reply::<R>(&json)),
-            Err(error) => Some(Err(error)),
-        });
-        // An error is the last item.
-        Ok(Box::pin(stream::unfold(Some(decoded.boxed()), async |items| {
-            let mut items = items?;
-            let item = items.next().await?;
-            let rest = item.is_ok().then_some(items);
-            Some((item, rest))
-        })))
+        Ok(decoded(self.open(call).await?))
     }
 
     /// Calls a method with a stream by its descriptor, as generated code does.
@@ -69,7 +58,7 @@ impl RpcClient {
     }
 
     /// Sends a call that wants a stream.
-    async fn open(&self, mut call: Call) -> RpcResult<Items> {
+    pub(super) async fn open(&self, mut call: Call) -> RpcResult<Items> {
         let slot = StreamSlot::default();
         call.stream = Some(slot.clone());
         let method = call.descriptor;
@@ -82,6 +71,21 @@ impl RpcClient {
                 .for_method(method)
         })
     }
+}
+
+/// The items as their type.
+pub(super) fn decoded<R: DeserializeOwned + Send + 'static>(items: Items) -> RpcStream<R> {
+    let decoded = items.filter_map(async |item| match item {
+        Ok(StreamItem { json, .. }) => json.map(|json| decode_reply::<R>(&json)),
+        Err(error) => Some(Err(error)),
+    });
+    // An error is the last item.
+    Box::pin(stream::unfold(Some(decoded.boxed()), async |items| {
+        let mut items = items?;
+        let item = items.next().await?;
+        let rest = item.is_ok().then_some(items);
+        Some((item, rest))
+    }))
 }
 
 /// A stream that outlives its connections.

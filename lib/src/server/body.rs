@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::admission::bodies::{Bodies, BodyBuffer};
 use super::admission::budget::Reservation;
 use super::admission::limits::Limits;
+use super::admission::source::RequestSource;
 use super::response::Rejection;
 use super::state::{ServerState, shutting_down};
 use crate::error::RpcError;
@@ -27,13 +28,24 @@ enum Arrived<'a> {
     Rejected(Rejection),
 }
 
-/// Reads a body, and reserves room for it in `bodies`.
-pub(super) async fn read(
+/// Reads the body of a request, and counts it among those of peers or of clients.
+pub(super) async fn receive(
     state: &ServerState,
-    bodies: &Bodies,
+    source: RequestSource<'_>,
     headers: &HeaderMap,
-    mut body: Body,
+    body: Body,
+    is_peer: bool,
 ) -> Result<Bytes, Rejection> {
+    let _receiving = source.connection.map(|connection| connection.begin_body());
+    if let Some(connection) = source.connection.filter(|_| is_peer) {
+        connection.set_peer();
+    }
+    let body = read(state, state.bodies(is_peer), headers, body).await?;
+    Ok(if is_peer { body } else { state.count_body(body)? })
+}
+
+/// Reads a body, and reserves room for it in `bodies`.
+async fn read(state: &ServerState, bodies: &Bodies, headers: &HeaderMap, mut body: Body) -> Result<Bytes, Rejection> {
     let limits = state.limits();
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let is_too_large = announced > limits.body_bytes;
@@ -91,7 +103,7 @@ fn add<'a>(before: Arrived<'a>, chunk: Bytes, bodies: &'a Bodies, announced: usi
 type NextFrame = Option<Result<hyper::body::Frame<Bytes>, axum::Error>>;
 
 /// Waits for more of a body, unless it is too slow or the server shuts down.
-async fn next_frame(
+pub(super) async fn next_frame(
     state: &ServerState,
     body: &mut Body,
     since: Instant,
@@ -121,7 +133,7 @@ async fn next_frame(
     }
 }
 
-fn too_large(limits: &Limits) -> Rejection {
+pub(super) fn too_large(limits: &Limits) -> Rejection {
     let message = format!("the body is larger than {} bytes, the limit of this server", limits.body_bytes);
     Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, RpcError::resource_exhausted(message))
 }

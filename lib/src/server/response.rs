@@ -4,7 +4,15 @@ use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 
+use crate::call::ReplyHeaders;
 use crate::error::RpcError;
+
+/// Tells nginx and others not to hold back a response until it is complete.
+pub(super) static ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+
+/// The headers of a response that handlers cannot set, because they describe the body or the connection.
+const SERVER_HEADERS: [HeaderName; 4] =
+    [header::CONNECTION, header::CONTENT_LENGTH, header::CONTENT_TYPE, header::TRANSFER_ENCODING];
 
 /// Why a request is rejected before any method is called.
 #[derive(Debug)]
@@ -31,6 +39,16 @@ impl Rejection {
     #[cfg(test)]
     pub(super) fn status(&self) -> StatusCode {
         self.status
+    }
+
+    /// Whether its status says more than the code of its error.
+    #[cfg(feature = "grpc")]
+    pub(super) fn has_own_status(&self) -> bool {
+        self.status != self.error.http_status()
+    }
+
+    pub(super) fn into_error(self) -> RpcError {
+        self.error
     }
 
     pub(super) fn into_response(self) -> Response<Body> {
@@ -65,6 +83,22 @@ pub(super) fn page(text: Bytes, policy: HeaderValue) -> Response<Body> {
     headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     response
+}
+
+/// Adds the headers of a handler to its response. `is_whole` says that no trailers follow, so that they become headers.
+pub(super) fn add_headers(response: &mut Response<Body>, added: &ReplyHeaders, is_whole: bool) {
+    let mut headers = added.take();
+    if is_whole {
+        for (name, value) in &added.take_trailers() {
+            if let Ok(name) = HeaderName::try_from(format!("trailer-{name}")) {
+                headers.append(name, value.clone());
+            }
+        }
+    }
+    if !headers.is_empty() {
+        SERVER_HEADERS.into_iter().for_each(|name| _ = headers.remove(name));
+        response.headers_mut().extend(headers);
+    }
 }
 
 /// The JSON of an error.

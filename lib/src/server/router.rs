@@ -1,17 +1,15 @@
 //! Where each request goes, and how replies and errors become HTTP responses.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
 use super::admission::access;
-use super::admission::budget::UNCOUNTED_BYTES;
 use super::admission::content;
 use super::admission::source::RequestSource;
 use super::batch;
@@ -19,18 +17,17 @@ use super::batch::replies::Answer;
 use super::batch::requests::Envelope;
 use super::body;
 use super::connect::ConnectCall;
-use super::response::{Rejection, error_json, json};
+use super::grpc::{self, GrpcRequest};
+use super::input::Input;
+use super::response::{Rejection, add_headers, error_json, json};
 use super::state::ServerState;
 use super::streams;
 use super::websocket;
-use crate::call::{Call, PEER, ReplyHeaders, TIMEOUT_MS, deadline_after};
-use crate::error::{Code, RpcError, RpcResult};
+use crate::call::{Call, PEER, ReplyHeaders};
+use crate::error::{Code, RpcError};
 use crate::jsonrpc::is_array;
 use crate::log::Excerpt;
-
-/// The headers of a response that handlers cannot set, because they describe the body or the connection.
-const SERVER_HEADERS: [HeaderName; 4] =
-    [header::CONNECTION, header::CONTENT_LENGTH, header::CONTENT_TYPE, header::TRANSFER_ENCODING];
+use crate::stream::StreamSlot;
 
 /// Answers a request.
 pub(super) async fn respond(state: &ServerState, source: RequestSource<'_>, request: Request<Body>) -> Response<Body> {
@@ -40,29 +37,24 @@ pub(super) async fn respond(state: &ServerState, source: RequestSource<'_>, requ
         state.check_request(&head.headers)?;
         Ok(cors)
     });
-    let mut response = match admitted {
-        Ok(cors) => {
-            let mut response = match access::preflight(&head) {
-                Some(response) => response,
-                None => route(state, source, head, body).await.unwrap_or_else(Rejection::into_response),
+    let mut response = match (admitted, GrpcRequest::recognize(state, &head)) {
+        (Ok(cors), grpc) => {
+            let accepts_gzip = content::lists_gzip(&head.headers, &header::ACCEPT_ENCODING);
+            let mut response = match (access::preflight(&head), grpc) {
+                (Some(response), _) => response,
+                (None, Some(grpc)) => Box::pin(grpc.answer(state, source, head, body)).await,
+                (None, None) => route(state, source, head, body).await.unwrap_or_else(Rejection::into_response),
             };
+            if accepts_gzip {
+                response = Box::pin(grpc::compress_reply(state, response)).await;
+            }
             cors.apply(&mut response);
             response
         }
-        Err(rejection) => refuse_unread(source, &body, rejection),
+        (Err(rejection), Some(grpc)) => source.leave_unread(&body, grpc.refuse(rejection)),
+        (Err(rejection), None) => source.leave_unread(&body, rejection.into_response()),
     };
     if state.is_shutting_down() {
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-    }
-    response
-}
-
-/// Answers a request whose caller may still be sending the body. The connection ends then, and the reply says so.
-fn refuse_unread(source: RequestSource<'_>, body: &Body, rejection: Rejection) -> Response<Body> {
-    use hyper::body::Body as _;
-    let mut response = rejection.into_response();
-    if let Some(connection) = source.connection.filter(|_| !body.is_end_stream()) {
-        connection.set_unread_body();
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -87,7 +79,7 @@ async fn route(
         && let Some(query) = head.uri.query()
         && let Some(arguments) = content::query_message(query)?
     {
-        return call(state, source, (path, descriptor, connect), arguments, head).await;
+        return call(state, source, (path, descriptor, connect), (arguments, None), head).await;
     }
     match head.method {
         Method::POST => {}
@@ -97,28 +89,25 @@ async fn route(
         Method::GET | Method::HEAD => return get(state, &path, &head).await,
         _ => return Err(not_allowed(descriptor)),
     }
-    if let Err(rejection) = content::check(&head.headers, descriptor.is_some_and(MethodDescriptor::is_stream)) {
-        return Ok(refuse_unread(source, &body, rejection));
+    if let Some(method) = descriptor.filter(|it| state.takes_stream(it) && content::is_lines(&head.headers)) {
+        let items = Input::new(state, source, method, body)?.into_lines();
+        return call(state, source, (path, descriptor, None), (Bytes::new(), Some(StreamSlot::filled(items))), head)
+            .await;
     }
+    let is_gzip = match content::check(&head.headers, descriptor.is_some_and(MethodDescriptor::is_stream)) {
+        Ok(is_gzip) => is_gzip,
+        Err(rejection) => return Ok(source.leave_unread(&body, rejection.into_response())),
+    };
     let is_peer = if path.is_empty() {
         state.reserves_for_peers() && head.headers.contains_key(&PEER)
     } else {
         state.is_for_peers(&path)
     };
-    if let Some(connection) = source.connection {
-        connection.set_receiving_body(true);
-        if is_peer {
-            connection.set_peer();
-        }
-    }
-    let body = body::read(state, state.bodies(is_peer), &head.headers, body).await;
-    if let Some(connection) = source.connection {
-        connection.set_receiving_body(false);
-    }
-    let body = content::text(if is_peer { body? } else { state.count_body(body?)? })?;
+    let body = body::receive(state, source, &head.headers, body, is_peer).await?;
+    let body = content::text(if is_gzip { Box::pin(grpc::decompress_body(state, body)).await? } else { body })?;
     if !path.is_empty() {
         let arguments = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
-        return call(state, source, (path, descriptor, connect), arguments, head).await;
+        return call(state, source, (path, descriptor, connect), (arguments, None), head).await;
     }
     json_rpc(state, source, head, body, is_peer).await
 }
@@ -131,7 +120,7 @@ async fn json_rpc(
     body: Bytes,
     is_peer: bool,
 ) -> Result<Response<Body>, Rejection> {
-    let deadline = deadline(&head.headers)?;
+    let deadline = content::deadline(&head.headers)?;
     let headers = Arc::new(head.headers);
     let extensions = source.extensions(head.extensions);
     // The calls of a batch share one response.
@@ -144,6 +133,7 @@ async fn json_rpc(
         is_peer,
         reply_headers: reply_headers.clone(),
         busy: state.busy(is_peer),
+        input: None,
     };
     let mut response = match batch::answer(state, body, envelope).await {
         Answer::Empty => {
@@ -155,7 +145,7 @@ async fn json_rpc(
         Answer::Streamed(body) => json(StatusCode::OK, body),
     };
     if let Some(headers) = &reply_headers {
-        add_headers(&mut response, headers);
+        add_headers(&mut response, headers, true);
     }
     Ok(response)
 }
@@ -165,10 +155,10 @@ async fn call(
     state: &ServerState,
     source: RequestSource<'_>,
     (path, descriptor, connect): (String, Option<&'static MethodDescriptor>, Option<ConnectCall>),
-    arguments: Bytes,
+    (arguments, input): (Bytes, Option<StreamSlot>),
     head: Parts,
 ) -> Result<Response<Body>, Rejection> {
-    let deadline = deadline(&head.headers)?;
+    let deadline = content::deadline(&head.headers)?;
     let reply_headers = ReplyHeaders::default();
     let is_event_source = head.method == Method::GET && streams::accepts_events(&head.headers);
     let call = Call {
@@ -180,22 +170,14 @@ async fn call(
         extensions: source.extensions(head.extensions),
         reply_headers: Some(reply_headers.clone()),
         stream: None,
+        input,
     };
     let mut response = match descriptor.and_then(|method| method.stream) {
         Some(stream) => streams::answer(state, is_event_source, stream, call, connect).await,
         None => single_reply(state, call, connect).await,
     };
-    add_headers(&mut response, &reply_headers);
+    add_headers(&mut response, &reply_headers, !descriptor.is_some_and(MethodDescriptor::is_stream));
     Ok(response)
-}
-
-/// Adds the headers of a handler to its response.
-fn add_headers(response: &mut Response<Body>, headers: &ReplyHeaders) {
-    let mut added = headers.take();
-    for name in SERVER_HEADERS {
-        added.remove(name);
-    }
-    response.headers_mut().extend(added);
 }
 
 async fn single_reply(state: &ServerState, mut call: Call, connect: Option<ConnectCall>) -> Response<Body> {
@@ -207,23 +189,15 @@ async fn single_reply(state: &ServerState, mut call: Call, connect: Option<Conne
             state.call(call).await.map(|reply| connect.write_reply(reply))
         }
     };
-    let result = result.and_then(|reply| count(state, reply).map_err(|error| error.for_method(descriptor)));
+    let result = result.and_then(|reply| state.count_reply(reply).map_err(|error| error.for_method(descriptor)));
     match result {
         Ok(reply) => json(StatusCode::OK, reply),
         // A typed error can be as large as a reply, so it counts like one.
-        Err(error) => match count(state, error_json(&error).into()) {
+        Err(error) => match state.count_reply(error_json(&error).into()) {
             Ok(body) => json(error.http_status(), body),
             Err(refused) => Rejection::from(refused.with_executed_of(&error)).into_response(),
         },
     }
-}
-
-/// Reserves room for a reply until its caller has read it.
-fn count(state: &ServerState, reply: Bytes) -> RpcResult<Bytes> {
-    if reply.len() <= UNCOUNTED_BYTES {
-        return Ok(reply);
-    }
-    Ok(state.reserve_reply(reply.len())?.attach_to(reply))
 }
 
 async fn get(state: &ServerState, path: &str, head: &Parts) -> Result<Response<Body>, Rejection> {
@@ -251,17 +225,6 @@ fn monitor(state: &ServerState, path: &str, head: &Parts) -> Option<Response<Bod
 fn nothing_at(path: &str) -> Rejection {
     let message = format!("there is nothing at /{}", Excerpt(path));
     RpcError::new(Code::NotFound, message).not_executed().into()
-}
-
-/// When the caller stops waiting, according to its `Connect-Timeout-Ms`.
-fn deadline(headers: &HeaderMap) -> RpcResult<Option<Instant>> {
-    let Some(value) = headers.get(&TIMEOUT_MS) else { return Ok(None) };
-    let text = value.to_str().unwrap_or_default();
-    if text.is_empty() || text.len() > 10 || !text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(RpcError::invalid_argument("`connect-timeout-ms` must be a whole number of at most 10 digits"));
-    }
-    let left = Duration::from_millis(text.parse().expect("ten digits fit into 64 bits"));
-    Ok(deadline_after(left))
 }
 
 fn not_allowed(method: Option<&MethodDescriptor>) -> Rejection {

@@ -3,6 +3,8 @@
 pub(super) mod busy;
 mod callers;
 mod calls;
+#[cfg(feature = "grpc")]
+mod grpc;
 pub(super) mod positional;
 mod replies;
 
@@ -19,6 +21,8 @@ use traitwire_schema::{MethodDescriptor, Parameters};
 use self::busy::BusyCalls;
 pub(super) use self::callers::StreamPermit;
 use self::callers::{Callers, Quota};
+#[cfg(feature = "grpc")]
+pub(super) use self::calls::LARGE_ARGUMENTS_BYTES;
 pub(super) use self::calls::ServerCall;
 use self::positional::PositionalArguments;
 pub(super) use self::replies::reply_too_large;
@@ -64,6 +68,11 @@ struct Shared {
     peer_calls: Arc<Semaphore>,
     /// One permit for each open stream.
     streams: Arc<Semaphore>,
+    client_streams: Arc<Semaphore>,
+    /// The wire names of the methods whose callers send streams.
+    take_streams: Vec<&'static str>,
+    #[cfg(feature = "grpc")]
+    grpc: grpc::Shared,
     bodies: Bodies,
     peer_bodies: Bodies,
     /// For clients, and for peers.
@@ -89,7 +98,7 @@ struct Shared {
     documents: Arc<Documents>,
     positional: PositionalArguments,
     endpoints: Endpoints,
-    health: HealthChecks,
+    health: Arc<HealthChecks>,
     metrics: Option<Metrics>,
 }
 
@@ -132,15 +141,20 @@ impl ServerState {
         let ServerParts { server, layers, mut limits, .. } = parts;
         limits.concurrent_calls = limits.concurrent_calls.min(PERMITS_MAX);
         limits.concurrent_peer_calls = limits.concurrent_peer_calls.min(PERMITS_MAX);
-        let handler = Handler::new(server, layers);
+        let (handler, health) = (Handler::new(server, layers), Arc::new(parts.health));
+        let services = handler.services();
         Self {
             only_monitoring: false,
             quota: None,
             may_be_peer: true,
             has_succeeded: None,
             shared: Arc::new(Shared {
-                documents: Arc::new(Documents::new(&handler.services(), parts.document_info)),
-                metrics: parts.metrics.map(|registry| Metrics::new(registry, &handler.services())),
+                documents: Arc::new(Documents::new(&services, parts.document_info)),
+                metrics: parts.metrics.map(|registry| Metrics::new(registry, &services)),
+                take_streams: services.iter().flat_map(|it| it.extensions().client_streams()).copied().collect(),
+                #[cfg(feature = "grpc")]
+                grpc: grpc::Shared::new(&services, &health, &limits),
+                client_streams: Arc::new(Semaphore::new(limits.client_streams.min(PERMITS_MAX))),
                 handler,
                 calls: Arc::new(Semaphore::new(limits.concurrent_calls)),
                 peer_calls: Arc::new(Semaphore::new(limits.concurrent_peer_calls)),
@@ -166,7 +180,7 @@ impl ServerState {
                 shutdown_begun: Notify::new(),
                 positional: PositionalArguments::default(),
                 endpoints: parts.endpoints,
-                health: parts.health,
+                health,
                 limits,
             }),
         }
@@ -220,6 +234,11 @@ impl ServerState {
     /// The descriptor of a method.
     pub(super) fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {
         self.shared.handler.method(name)
+    }
+
+    /// Whether the callers of a method send a stream.
+    pub(super) fn takes_stream(&self, method: &MethodDescriptor) -> bool {
+        self.shared.take_streams.contains(&method.name)
     }
 
     /// The response to `GET /metrics` with these headers; `None` if the server has no metrics.

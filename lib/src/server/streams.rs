@@ -12,7 +12,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use hyper::body::Frame;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
@@ -21,11 +21,11 @@ use traitwire_schema::StreamDescriptor;
 use super::admission::budget::UNCOUNTED_BYTES;
 use super::admission::content::{list_items, media_type};
 use super::connect::ConnectCall;
-use super::response::Rejection;
-use super::state::{ServerState, StreamPermit, shutting_down};
+use super::response::{ACCEL_BUFFERING, Rejection};
+use super::state::{ServerCall, ServerState, StreamPermit, shutting_down};
 use crate::call::Call;
 use crate::error::{Code, RpcError, RpcResult};
-use crate::stream::{Items, StreamSlot};
+use crate::stream::{Items, StreamItem, StreamSlot};
 
 use self::encoding::Encoding;
 
@@ -38,20 +38,57 @@ const TURN_BYTES: usize = 64 << 10;
 /// How often a stream that waits for room among the unread replies looks again.
 const ROOM_PAUSE: Duration = Duration::from_millis(50);
 
-/// Tells nginx and others not to hold back a response until it is complete.
-static ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+/// How a protocol writes a stream.
+pub(super) trait Framing: Send {
+    fn write_item(&mut self, out: &mut Vec<u8>, item: StreamItem) -> RpcResult<()>;
+
+    /// Writes a sign of life, if the protocol has one.
+    fn write_heartbeat(&self, out: &mut Vec<u8>);
+
+    /// Writes the end, or returns it as trailers.
+    fn write_end(&mut self, out: &mut Vec<u8>, error: Option<&RpcError>) -> Option<HeaderMap>;
+}
+
+/// Items in JSON, which are translated if the call is at a path of the Connect protocol.
+struct JsonFraming(Encoding, Option<ConnectCall>);
+
+impl Framing for JsonFraming {
+    fn write_item(&mut self, out: &mut Vec<u8>, mut item: StreamItem) -> RpcResult<()> {
+        if let Some(connect) = &self.1 {
+            item.json = item.json.map(|json| connect.write_reply(json));
+        }
+        self.0.write_item(out, &item);
+        Ok(())
+    }
+
+    fn write_heartbeat(&self, out: &mut Vec<u8>) {
+        self.0.write_heartbeat(out);
+    }
+
+    fn write_end(&mut self, out: &mut Vec<u8>, error: Option<&RpcError>) -> Option<HeaderMap> {
+        self.0.write_end(out, error);
+        None
+    }
+}
 
 /// Answers a call of a method whose reply is a stream.
 pub(super) async fn answer(
     state: &ServerState,
     is_event_source: bool,
     stream: StreamDescriptor,
-    call: Call,
+    mut call: Call,
     connect: Option<ConnectCall>,
 ) -> Response<Body> {
     let encoding = Encoding::from_headers(&call.headers);
-    let mut response = match open(state, encoding, stream, call, connect).await {
-        Ok(body) => response(encoding, Body::new(body)),
+    let opened = async {
+        call.arguments = encoding.message(call.arguments)?;
+        if let Some(connect) = &connect {
+            call.arguments = connect.read_arguments(call.arguments);
+        }
+        open(state, stream, call, Box::new(JsonFraming(encoding, connect)), |call| state.call(call)).await
+    };
+    let mut response = match opened.await {
+        Ok(body) => response(encoding, body),
         // In Connect, the status is always 200, and errors are in the body (its protocol, "Streaming-Response"). An
         // `EventSource` never tries again after another status.
         Err(error) if encoding == Encoding::Connect || (is_event_source && error.code() == Code::Unavailable) => {
@@ -73,29 +110,26 @@ pub(super) fn accepts_events(headers: &HeaderMap) -> bool {
     list_items(headers, &header::ACCEPT).any(|accepted| media_type(accepted) == Encoding::Events.media_type())
 }
 
-async fn open(
+/// Lets `run` make a call, and returns its stream as the body of a response.
+pub(super) async fn open(
     state: &ServerState,
-    encoding: Encoding,
     stream: StreamDescriptor,
     mut call: Call,
-    connect: Option<ConnectCall>,
-) -> RpcResult<StreamBody> {
+    framing: Box<dyn Framing>,
+    run: impl FnOnce(Call) -> ServerCall,
+) -> RpcResult<Body> {
     let (method, deadline) = (call.descriptor, call.deadline);
     let permit = state.stream_permit().map_err(|error| error.for_method(method))?;
-    call.arguments = encoding.message(call.arguments)?;
-    if let Some(connect) = &connect {
-        call.arguments = connect.read_arguments(call.arguments);
-    }
     let slot = StreamSlot::default();
     call.stream = Some(slot.clone());
-    state.call(call).await?;
+    run(call).await?;
     // A layer may have answered the call itself.
     let items = slot.take().ok_or_else(|| RpcError::internal("a layer has answered with a single reply"))?;
     let heartbeat = Duration::from_millis(stream.heartbeat_ms);
     let shutdown = state.clone();
-    Ok(StreamBody {
-        encoding,
-        connect,
+    Ok(Body::new(StreamBody {
+        framing,
+        trailers: None,
         open: Some((items, permit)),
         state: state.clone(),
         shutdown: Box::pin(async move { shutdown.shutdown_begun().await }),
@@ -108,7 +142,7 @@ async fn open(
         pause: None,
         has_large_items: false,
         lacks_room: None,
-    })
+    }))
 }
 
 fn response(encoding: Encoding, body: Body) -> Response<Body> {
@@ -123,9 +157,9 @@ fn response(encoding: Encoding, body: Body) -> Response<Body> {
 
 /// The items of a stream as the body of a response.
 struct StreamBody {
-    encoding: Encoding,
-    /// Set if the items are to be translated.
-    connect: Option<ConnectCall>,
+    framing: Box<dyn Framing>,
+    /// The end, if it follows the body.
+    trailers: Option<HeaderMap>,
     /// The items, and the place of the stream among those that may be open. `None` after the end.
     open: Option<(Items, StreamPermit)>,
     state: ServerState,
@@ -169,17 +203,15 @@ impl StreamBody {
     fn poll_write(&mut self, context: &mut Context<'_>, takes_items: bool, out: &mut Vec<u8>) {
         if !std::mem::replace(&mut self.has_begun, true) {
             // The first byte leaves at once, so that the caller sees that the stream has begun.
-            self.encoding.write_heartbeat(out);
+            self.framing.write_heartbeat(out);
         }
         while let Some((items, _)) = self.open.as_mut().filter(|_| takes_items) {
             match items.as_mut().poll_next(context) {
-                Poll::Ready(Some(Ok(mut item))) => {
-                    if let Some(connect) = &self.connect {
-                        item.json = item.json.map(|json| connect.write_reply(json));
+                Poll::Ready(Some(item)) => {
+                    if let Err(error) = item.and_then(|item| self.framing.write_item(out, item)) {
+                        return self.end(out, Some(&error));
                     }
-                    self.encoding.write_item(out, &item);
                 }
-                Poll::Ready(Some(Err(error))) => return self.end(out, Some(&error)),
                 Poll::Ready(None) => return self.end(out, None),
                 Poll::Pending => break,
             }
@@ -201,7 +233,7 @@ impl StreamBody {
         while self.silence.as_mut().poll(context).is_ready() {
             let due = self.written + self.heartbeat;
             if due <= Instant::now() {
-                self.encoding.write_heartbeat(out);
+                self.framing.write_heartbeat(out);
                 self.silence.as_mut().reset(Instant::now() + self.heartbeat);
                 return;
             }
@@ -211,7 +243,7 @@ impl StreamBody {
 
     fn end(&mut self, out: &mut Vec<u8>, error: Option<&RpcError>) {
         self.open = None;
-        self.encoding.write_end(out, error);
+        self.trailers = self.framing.write_end(out, error);
     }
 }
 
@@ -224,7 +256,7 @@ impl hyper::body::Body for StreamBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         if self.open.is_none() {
-            return Poll::Ready(None);
+            return Poll::Ready(self.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))));
         }
         if let Some(pause) = &mut self.pause {
             let _shutting_down = ready!(pause.poll_unpin(context));
@@ -234,7 +266,7 @@ impl hyper::body::Body for StreamBody {
         let mut out = Vec::new();
         self.poll_write(context, room.is_ready(), &mut out);
         if out.is_empty() {
-            return Poll::Pending;
+            return if self.open.is_none() { self.poll_frame(context) } else { Poll::Pending };
         }
         self.written = Instant::now();
         self.turn_bytes += out.len();
@@ -261,6 +293,6 @@ impl hyper::body::Body for StreamBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.open.is_none()
+        self.open.is_none() && self.trailers.is_none()
     }
 }

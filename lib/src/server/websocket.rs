@@ -12,10 +12,12 @@
 //! The last one ends the subscription; its error is null if the stream is complete. `rpc.cancel` with the id of a
 //! subscription ends it early. Existing clients of JSON-RPC understand all of that.
 //!
-//! Stubs speak a variant that makes calls cheaper: see [`STUB_PROTOCOL`].
+//! `inputs.rs` has the streams that a caller sends. Stubs speak a variant that makes calls cheaper: see
+//! [`STUB_PROTOCOL`].
 
 mod handshake;
 mod incoming;
+mod inputs;
 mod outgoing;
 mod socket;
 mod stub;
@@ -36,6 +38,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use tokio_websockets::{CloseCode, Message};
 
 use self::incoming::Incoming;
+use self::inputs::Inputs;
 use self::socket::Socket;
 use self::subscriptions::{Cancelled, News, Subscriptions};
 use super::admission::budget::UNCOUNTED_BYTES;
@@ -46,7 +49,7 @@ use super::batch::turns::renew_budget;
 use super::sockets::table::Connection;
 use super::state::ServerState;
 use crate::error::{RpcError, RpcResult};
-use crate::jsonrpc::{self, ErrorObject, RequestId, is_array};
+use crate::jsonrpc::{self, ErrorObject, Request, RequestId, is_array};
 use crate::websocket::{CANCEL, CLOSING};
 
 pub(super) use self::handshake::{is_requested, upgrade};
@@ -75,6 +78,7 @@ struct Session {
     /// The batches that wait for their last replies.
     batches: FuturesUnordered<oneshot::Receiver<ReplyWriter>>,
     subscriptions: Subscriptions,
+    inputs: Inputs,
     /// The bytes of the results since the last call was started.
     reply_bytes: usize,
     /// The replies to a stub that have not been sent yet. `None` if the caller is not one.
@@ -96,6 +100,8 @@ enum Event {
     /// All calls of a batch have ended.
     Gathered(Result<ReplyWriter, oneshot::error::RecvError>),
     News(News),
+    /// A handler has taken an item that had no room.
+    Unblocked,
     KeepAlive,
     Shutdown,
 }
@@ -130,6 +136,7 @@ async fn serve(
     let mut session = Session {
         subscriptions: Subscriptions::new(state.clone()),
         ready: is_stub.then(|| ReplyWriter::for_batch(&state)),
+        inputs: Inputs::default(),
         reply_bytes: 0,
         is_closing: false,
         connection,
@@ -206,10 +213,10 @@ impl Session {
 
     async fn next_event(&mut self) -> Event {
         let (is_stub, is_idle) = (self.ready.is_some(), self.is_idle());
-        let Self { socket, calls, batches, subscriptions, state, .. } = self;
+        let Self { socket, calls, batches, subscriptions, inputs, state, .. } = self;
         // However many calls are under way, the next message may cancel one. The server's limit of concurrent calls
         // bounds them, but not what waits in batches.
-        let is_reading = is_stub || (!self.is_closing && batches.len() < BATCHES_MAX);
+        let is_reading = !inputs.is_blocked() && (is_stub || (!self.is_closing && batches.len() < BATCHES_MAX));
         let is_sending = socket.unsent_bytes() > 0;
         let is_late = self.is_closing && is_idle && !is_sending;
         tokio::select! {
@@ -222,6 +229,7 @@ impl Session {
                 (false, false) => Poll::Pending,
             }) => event,
             news = subscriptions.next(), if !is_sending => Event::News(news),
+            () = inputs.unblock() => Event::Unblocked,
             () = state.shutdown_begun(), if !self.is_closing => Event::Shutdown,
             () = async { sleep(CLOSING_MAX).await }, if is_late => Event::Message(Ok(None)),
             // Signs of life are only seen by a server that reads.
@@ -257,6 +265,7 @@ impl Session {
                 if replies.has_any() { self.send(replies) } else { Ok(()) }
             }
             Event::News(news) => self.socket.send(news.into_notification()),
+            Event::Unblocked => Ok(()),
             Event::KeepAlive if std::mem::take(&mut self.has_heard) => {
                 self.has_pinged = false;
                 Ok(())
@@ -268,6 +277,7 @@ impl Session {
             }
             Event::Shutdown => {
                 self.is_closing = true;
+                self.inputs.cut_off();
                 // A stub ends the connection itself, so that no call of it is lost.
                 if self.ready.is_some() { self.socket.send(Bytes::from_static(CLOSING.as_bytes())) } else { Ok(()) }
             }
@@ -287,7 +297,7 @@ impl Session {
         };
         if !is_array(text.as_bytes()) {
             return match single_item(text) {
-                Ok(item) => self.start(&body, item, full.as_ref()),
+                Ok(item) => self.start_alone(&body, item, full),
                 Err(error) => self.refuse(error),
             };
         }
@@ -314,6 +324,32 @@ impl Session {
         if self.envelope.is_peer { Ok(counted) } else { self.state.count_body(counted) }
     }
 
+    /// Handles a request that is not part of a batch. Only such a one can open or continue a stream of the caller.
+    fn start_alone(&mut self, body: &Bytes, item: BatchItem<'_>, mut full: Option<RpcError>) -> Result<(), Disconnect> {
+        match &item {
+            BatchItem::Parsed(request) if Inputs::is_continued_by(request) => {
+                return match self.inputs.receive(&self.state, body, request, full) {
+                    Ok(is_open) => self.confirm(request, is_open),
+                    Err(error) => self.refuse(error.into()),
+                };
+            }
+            BatchItem::Parsed(request) => match self.inputs.open(&self.state, request) {
+                Ok(input) => self.envelope.input = input,
+                Err(error) => full = Some(error),
+            },
+            BatchItem::Unparsed(_) => {}
+        }
+        let started = self.start(body, item, full.as_ref());
+        self.envelope.input = None;
+        started
+    }
+
+    /// Answers a request about a stream or a call with whether that was open.
+    fn confirm(&mut self, request: &Request<'_>, is_open: bool) -> Result<(), Disconnect> {
+        let result = Ok(json!(is_open).to_string().into());
+        self.reply(Reply { id: RequestId::from_request(request), method: None, result, stream: None })
+    }
+
     /// Starts a call. Most calls end at once.
     fn start(&mut self, body: &Bytes, item: BatchItem<'_>, full: Option<&RpcError>) -> Result<(), Disconnect> {
         if let BatchItem::Parsed(request) = &item
@@ -324,8 +360,7 @@ impl Session {
                 Some(Cancelled::Calls(ids)) => self.cancel_calls(&ids)?,
                 None => false,
             };
-            let result = Ok(json!(is_open).to_string().into());
-            return self.reply(Reply { id: RequestId::from_request(request), method: None, result, stream: None });
+            return self.confirm(request, is_open);
         }
         match start(&self.state, body, item, &self.envelope, true, full) {
             Err(error) => self.refuse(error),

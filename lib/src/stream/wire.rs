@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 use serde::Deserialize;
 
-use crate::error::{RpcError, RpcResult};
+use crate::error::{Code, RpcError, RpcResult};
 use crate::json::decode::present;
 use crate::sync::Mutex;
 
@@ -25,11 +25,20 @@ pub(crate) struct StreamItem {
     pub(crate) json: Option<Bytes>,
 }
 
-/// Where the handler of a call leaves its stream. A call without one wants a single reply.
+/// Where the handler of a call leaves its stream, or finds that of its caller.
 #[derive(Clone, Default)]
 pub(crate) struct StreamSlot(Arc<Mutex<Option<Items>>>);
 
+/// The last item of a caller's stream that has not reached its end.
+pub(crate) fn cut_off() -> RpcError {
+    RpcError::new(Code::Canceled, "the stream of the caller was cut off before its end")
+}
+
 impl StreamSlot {
+    pub(crate) fn filled(items: Items) -> Self {
+        Self(Arc::new(Mutex::new(Some(items))))
+    }
+
     pub(crate) fn put(&self, items: Items) {
         *self.0.lock() = Some(items);
     }

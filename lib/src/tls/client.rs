@@ -22,6 +22,12 @@ impl Tls {
         self.checking_client(None)
     }
 
+    /// A transport for gRPC that presents the program's certificate and accepts servers by their authorities.
+    #[cfg(feature = "grpc")]
+    pub fn grpc_transport(&self, url: &str, services: &[&'static crate::ServiceDescriptor]) -> crate::GrpcTransport {
+        crate::GrpcTransport::with_tls(url, services, config(Servers { tls: Some(self.clone()), check: None }))
+    }
+
     fn checking_client(&self, check: Option<ServerCheck>) -> reqwest::Client {
         let client = http_settings().tls_backend_preconfigured(config(Servers { tls: Some(self.clone()), check }));
         client.build().expect("the settings of the client are constant")

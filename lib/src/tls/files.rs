@@ -394,6 +394,7 @@ fn server_config(own: Arc<CertifiedKey>, callers: Arc<dyn ClientCertVerifier>) -
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider has cipher suites for all versions").with_client_cert_verifier(callers);
     let mut config = builder.with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(own)));
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    let http2 = cfg!(feature = "grpc").then(|| b"h2".to_vec());
+    config.alpn_protocols = http2.into_iter().chain([b"http/1.1".to_vec()]).collect();
     Arc::new(config)
 }

@@ -122,7 +122,7 @@ impl Batcher {
             let name = Excerpt(&call.method);
             return Err(RpcError::invalid_argument(format!("`{name}` is not the name of a method with a stream")));
         }
-        self.client.open(call, self.limits.max_reply_bytes).await.map(|()| Bytes::new())
+        self.client.open(call, self.limits.max_reply_bytes).await
     }
 
     fn admit(self: &Arc<Self>, call: Call) -> RpcResult<Admission> {

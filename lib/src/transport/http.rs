@@ -56,7 +56,7 @@ impl Transport for HttpTransport {
         'transport: 'call,
         Self: 'call,
     {
-        if call.stream.is_some() {
+        if call.wants_stream() || call.sends_stream() {
             return with_timer(call.deadline, Box::pin(self.batcher.open(call)));
         }
         self.batcher.send(call)

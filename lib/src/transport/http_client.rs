@@ -7,9 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use reqwest::redirect::Policy;
-use reqwest::{Client, ClientBuilder, Method, Request, Response, Url};
+use reqwest::{Body, Client, ClientBuilder, Method, Request, Response, Url};
 use tokio::time::Instant;
 
+use super::items::ItemsBody;
 use super::lines;
 use super::receive::{connection_error, read_body};
 use crate::call::{Call, TIMEOUT_MS, TIMEOUT_MS_MAX};
@@ -18,7 +19,7 @@ use crate::log::Excerpt;
 use crate::sync::Mutex;
 
 /// How long it may take to open a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long an idle connection is kept. It is shorter than a server's idle timeout, so that no request is sent on a
 /// connection that the server is just closing.
@@ -36,6 +37,8 @@ const REDIRECTS_MAX: usize = 5;
 
 /// How long a server may be silent in a stream whose method is not known. That is what methods have by default.
 const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(15);
+
+const JSON: &str = "application/json";
 
 /// Sends HTTP requests to one server.
 pub(super) struct HttpClient {
@@ -99,21 +102,24 @@ impl HttpClient {
         read_body(response, max_reply_bytes).await
     }
 
-    /// Sends a call that wants a stream, and leaves the stream in its slot.
-    pub(super) async fn open(&self, mut call: Call, max_item_bytes: usize) -> RpcResult<()> {
+    /// Sends a call with a stream in either direction. A stream of replies is left in its slot.
+    pub(super) async fn open(&self, mut call: Call, max_item_bytes: usize) -> RpcResult<Bytes> {
         call.set_header(header::ACCEPT, HeaderValue::from_static(lines::JSON_LINES));
-        // The deadline only covers opening the stream, but a server would apply it to the whole stream.
-        let response = self.post(&call.method, call.arguments, &call.headers, None).await?;
+        // The deadline only covers opening a stream of replies, but a server would apply it to the whole stream.
+        let deadline = call.deadline.filter(|_| !call.wants_stream());
+        let body = match call.input {
+            Some(slot) => (lines::JSON_LINES, Body::wrap(ItemsBody::new(slot, Box::new(lines::write_line)))),
+            None => (JSON, call.arguments.into()),
+        };
+        let response = self.post_as(&call.method, body, &call.headers, deadline).await?;
         if !response.status().is_success() {
             return Err(error_from_response(response, max_item_bytes).await);
         }
+        let Some(slot) = &call.stream else { return read_body(response, max_item_bytes).await };
         let declared = call.descriptor.and_then(|method| method.stream);
         let heartbeat = declared.map_or(DEFAULT_HEARTBEAT, |stream| Duration::from_millis(stream.heartbeat_ms));
-        let items = lines::items(response, heartbeat, max_item_bytes)?;
-        if let Some(slot) = &call.stream {
-            slot.put(items);
-        }
-        Ok(())
+        slot.put(lines::items(response, heartbeat, max_item_bytes)?);
+        Ok(Bytes::new())
     }
 
     /// Sends `body` and returns the response as soon as its headers have arrived.
@@ -124,16 +130,26 @@ impl HttpClient {
         headers: &HeaderMap,
         deadline: Option<Instant>,
     ) -> RpcResult<Response> {
+        self.post_as(path, (JSON, body.into()), headers, deadline).await
+    }
+
+    async fn post_as(
+        &self,
+        path: &str,
+        (content_type, body): (&'static str, Body),
+        headers: &HeaderMap,
+        deadline: Option<Instant>,
+    ) -> RpcResult<Response> {
         let (connector, base) = self.target.as_ref().map_err(Clone::clone)?;
         let mut request = Request::new(Method::POST, self.url(base, path));
         *request.headers_mut() = headers.clone();
-        request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
         if let Some(deadline) = deadline {
             let left = deadline.saturating_duration_since(Instant::now());
             let left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).min(TIMEOUT_MS_MAX);
             request.headers_mut().insert(TIMEOUT_MS.clone(), HeaderValue::from(left_ms));
         }
-        *request.body_mut() = Some(body.into());
+        *request.body_mut() = Some(body);
         connector.execute(request).await
     }
 
@@ -265,7 +281,7 @@ pub(super) async fn error_from_response(response: Response, max_bytes: usize) ->
 
 /// The code for an HTTP status without an error object, which some proxy or foreign server has sent. The Connect
 /// protocol prescribes these codes ("HTTP to Error Code").
-fn code_from_status(status: StatusCode) -> Code {
+pub(super) fn code_from_status(status: StatusCode) -> Code {
     match status.as_u16() {
         400 => Code::Internal,
         401 => Code::Unauthenticated,

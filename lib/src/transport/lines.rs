@@ -41,6 +41,12 @@ pub(super) fn items(response: Response, heartbeat: Duration, max_item_bytes: usi
     })))
 }
 
+/// Appends an item of the caller. Line breaks can only occur between its tokens, where a space means the same.
+pub(super) fn write_line(out: &mut Vec<u8>, json: &[u8]) -> RpcResult<()> {
+    out.extend(json.iter().map(|byte| if *byte == b'\n' { b' ' } else { *byte }).chain([b'\n']));
+    Ok(())
+}
+
 struct Lines {
     response: Response,
     /// What has arrived of the next lines.

@@ -1,7 +1,7 @@
 //! Calls over WebSockets, which cost less than HTTP requests.
 //!
 //! HTTP remains for what a WebSocket cannot do, or not yet: calls are sent that way until a connection is open, if the
-//! server or a proxy accepts none, if they are large or have headers of their own, if they want a stream, and if they
+//! server or a proxy accepts none, if they are large or have headers of their own, if they have a stream, and if they
 //! are made on another runtime. So nobody waits for a WebSocket, and nothing fails for lack of one.
 
 mod calls;
@@ -64,7 +64,8 @@ impl WebSocketTransport {
     /// Sends a call over a WebSocket. `None` if it must go over HTTP.
     fn send_over_socket<'call>(&self, call: &Call) -> Option<BoxFuture<'call, RpcResult<Bytes>>> {
         let limits = &self.http.batcher.limits;
-        if call.stream.is_some()
+        if call.wants_stream()
+            || call.sends_stream()
             || call.arguments.len() >= limits.max_batch_bytes.min(limits.max_websocket_call_bytes)
             || !can_share_request(&self.usual, call)
         {

@@ -20,8 +20,6 @@ trait Feed: Send + Sync {
     async fn twice(&self) -> RpcResult<RpcStream<String>>;
 
     async fn nested(&self) -> RpcResult<Option<RpcStream<String>>>;
-
-    async fn upload(&self, lines: RpcStream<String>) -> RpcResult<()>;
 }
 
 fn main() {}

@@ -13,7 +13,7 @@ use super::rsm::StateCheck;
 /// A backup is one consistent state, which has everything that was acknowledged before the call of `backup.begin`.
 /// Commands go on while it is read. A backup belongs to the node that has begun it and ends with that node, when its
 /// last piece was read and nobody asks for it again, or when no piece is read for half a minute.
-#[traitwire::service(prefix = "backup", compat = "backward")]
+#[traitwire::service(prefix = "backup", compat = "backward", grpc = "traitwire.backup.v1", numbers = "numbers.json")]
 pub trait Backup: Send + Sync {
     /// Begins a backup. A node that has too many of them under way refuses.
     #[rpc(timeout = "10s")]

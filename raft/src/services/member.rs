@@ -13,7 +13,7 @@ use crate::program_name::program_name;
 /// One change is made at a time. A new node gets the log as a learner, and votes once it has caught up. A change of
 /// the voters takes effect in two steps, between which both the old and the new voters decide (Raft, 6); the leader
 /// makes the second one by itself.
-#[traitwire::service(prefix = "member", compat = "backward")]
+#[traitwire::service(prefix = "member", compat = "backward", grpc = "traitwire.member.v1", numbers = "numbers.json")]
 pub trait Members: Send + Sync {
     /// Lists the members, as the leader sees them. Where no leader is known, the node answers what it knows itself.
     #[rpc(read_only, timeout = "2s")]

@@ -92,7 +92,7 @@ impl Catalogue {
             let extensions = serde_json::to_value(self.record(service)?).expect("all keys are strings");
             Some((RecordedExtensions::key(service.prefix, service.name), extensions))
         });
-        recorded.collect()
+        recorded.chain(self.recorded_protocols()).collect()
     }
 
     fn record(&self, service: &ServiceDescriptor) -> Option<RecordedExtensions> {

@@ -68,8 +68,7 @@ impl FieldNumbers {
             let mut all: Vec<u32> = numbers.numbers().collect();
             all.sort_unstable();
             let twice = all.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| pair[0]);
-            let is_invalid = |number: &&u32| **number == 0 || **number > NUMBER_MAX || is_reserved(**number);
-            let problem = match (twice, all.iter().find(is_invalid)) {
+            let problem = match (twice, all.iter().find(|number| !is_valid(**number))) {
                 (Some(number), _) => format!("two fields have the number {number}"),
                 (None, Some(number)) => format!("{number} is not a valid number of a field"),
                 (None, None) => continue,
@@ -87,13 +86,19 @@ impl MessageNumbers {
     }
 }
 
+/// Whether Protobuf allows a field to have this number.
+pub(crate) fn is_valid(number: u32) -> bool {
+    (1..=NUMBER_MAX).contains(&number) && !is_reserved(number)
+}
+
 fn is_reserved(number: u32) -> bool {
     IMPLEMENTATION_NUMBERS.contains(&number)
 }
 
 /// The number for the field after the one with the number `last`.
-fn following(last: u32) -> u32 {
-    if is_reserved(last + 1) { IMPLEMENTATION_NUMBERS.end() + 1 } else { last + 1 }
+pub(crate) fn following(last: u32) -> u32 {
+    let next = last.saturating_add(1);
+    if is_reserved(next) { IMPLEMENTATION_NUMBERS.end() + 1 } else { next }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 mod duration;
 mod error;
+mod grpc;
 mod method;
 mod parameter;
 mod service;
@@ -41,6 +42,8 @@ const SERVICE_OPTIONS: &[&str] = &[
     "reserved",
     "unknown_fields",
     "validate",
+    "grpc",
+    "numbers",
 ];
 /// The options of `#[rpc(..)]`.
 const METHOD_OPTIONS: &[&str] = &[
@@ -60,12 +63,13 @@ const METHOD_OPTIONS: &[&str] = &[
     "frees_space",
     "timer",
     "live",
+    "grpc",
 ];
 
 /// The options of `#[rpc(..)]` on an error type and its variants.
 const ERROR_OPTIONS: &[&str] = &["code", "not_executed", "transparent", "crate"];
 /// The options of `#[rpc(..)]` on a parameter.
-const PARAMETER_OPTIONS: &[&str] = &["name", "default", "check"];
+const PARAMETER_OPTIONS: &[&str] = &["name", "default", "check", "field"];
 
 /// How an option is written.
 fn usage(option: &str) -> &'static str {
@@ -91,6 +95,9 @@ fn usage(option: &str) -> &'static str {
         "code" => "`code = \"not_found\"`",
         "default" => "`default` or `default = 10`",
         "check" => "`check = check_name`",
+        "grpc" => "`grpc = \"shop.v1\"` on a trait, and `grpc = \"GetURL\"` on a method",
+        "numbers" => "`numbers = \"numbers.json\"`",
+        "field" => "`field = 7`",
         _ => "without a value",
     }
 }

@@ -48,6 +48,12 @@ fn canonical(service: &Service, extensions: &Extensions) -> String {
     for timer in &extensions.timers {
         fact("timer", timer);
     }
+    if let Some(name) = &extensions.grpc.name {
+        fact("grpc", &name.value());
+    }
+    for (method, name) in &extensions.grpc.method_names {
+        fact("grpc name", &format_args!("{method} {}", name.value()));
+    }
     fact("reserved", &joined(&service.reserved));
     for method in &service.methods {
         method_facts(method, &mut fact);

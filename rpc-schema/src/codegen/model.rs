@@ -4,8 +4,9 @@
 use proc_macro2::{Literal, Span};
 use syn::ext::IdentExt;
 use syn::punctuated::Punctuated;
-use syn::{Attribute, Expr, Ident, Path, Token, TraitItemFn, Type, TypeParamBound, Visibility};
+use syn::{Attribute, Expr, Ident, LitStr, Path, Token, TraitItemFn, Type, TypeParamBound, Visibility};
 
+use super::paths::stream_item;
 use crate::{Compat, Idempotency};
 
 pub use super::names::Names;
@@ -68,6 +69,16 @@ pub(crate) struct Extensions {
     pub(crate) freeing: Vec<String>,
     /// Which arguments a server refuses although they fit their types.
     pub(crate) screen: Screen,
+    pub(crate) grpc: Grpc,
+}
+
+/// The options `grpc` and `numbers`.
+#[derive(Debug, Default)]
+pub(crate) struct Grpc {
+    pub(crate) name: Option<LitStr>,
+    pub(crate) numbers: Option<LitStr>,
+    /// The wire names of the methods that have names of their own, with those.
+    pub(crate) method_names: Vec<(String, LitStr)>,
 }
 
 /// The options `unknown_fields` and `validate`.
@@ -80,8 +91,9 @@ pub(crate) struct Screen {
 
 impl Extensions {
     /// Whether the descriptor has anything to say beyond its fields.
-    pub(crate) fn extend_the_descriptor(&self) -> bool {
-        self.version > 1 || self.state.is_some() || !self.timers.is_empty()
+    pub(crate) fn extend_the_descriptor(&self, service: &Service) -> bool {
+        let has_protocols = self.grpc.name.is_some() || service.methods.iter().any(|it| it.input_item().is_some());
+        self.version > 1 || self.state.is_some() || !self.timers.is_empty() || has_protocols
     }
 
     pub(crate) fn is_timer(&self, method: &Method) -> bool {
@@ -223,6 +235,11 @@ impl Method {
     /// The method's name.
     pub fn ident(&self) -> &Ident {
         &self.item.sig.ident
+    }
+
+    /// The `T` of a parameter `RpcStream<T>`, which is the only one then.
+    pub(crate) fn input_item(&self) -> Option<&Type> {
+        stream_item(&self.parameters.list.first()?.ty)
     }
 
     /// The wire name and the aliases.

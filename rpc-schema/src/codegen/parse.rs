@@ -85,7 +85,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
         let runtime = ServiceAttributes::parse(attribute.clone(), &mut Diagnostics::default()).runtime;
         return Parsed::Conditional(quote! { #(#cfgs)* #[#runtime::service(#attribute)] #item });
     }
-    let attributes = ServiceAttributes::parse(attribute, diagnostics);
+    let mut attributes = ServiceAttributes::parse(attribute, diagnostics);
     check_attributes(&mut item.attrs, diagnostics);
     let shape = check_shape(&item, diagnostics);
     let style = if attributes.is_replicated { Style::Replicated } else { Style::Async };
@@ -108,6 +108,12 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
                     extensions.freeing.extend(flags.frees_space.then(|| method.wire_name.text.clone()));
                     extensions.timers.extend(flags.is_timer.then(|| method.wire_name.text.clone()));
                     live.extend(flags.is_live.then(|| method.ident().clone()));
+                    match flags.grpc {
+                        Some(name) if attributes.grpc.name.is_none() => {
+                            diagnostics.report(name, "this is for gRPC: add `grpc = \"shop.v1\"` to the service");
+                        }
+                        name => attributes.grpc.method_names.extend(name.map(|it| (method.wire_name.text.clone(), it))),
+                    }
                     methods.push(method);
                 }
                 None => broken.push(member.clone()),
@@ -146,7 +152,13 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     followed::add_streams(&mut service, extensions.events.as_ref(), &live, members, diagnostics);
     Parsed::Service(
         Box::new(service),
-        Box::new(Extensions { upgrade: upgrade.found, context, screen: attributes.screen, ..extensions }),
+        Box::new(Extensions {
+            upgrade: upgrade.found,
+            context,
+            screen: attributes.screen,
+            grpc: attributes.grpc,
+            ..extensions
+        }),
     )
 }
 

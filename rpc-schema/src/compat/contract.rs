@@ -8,9 +8,11 @@ use serde_json::Value;
 
 use crate::catalogue::extensions::RecordedExtensions;
 use crate::catalogue::fingerprint::ordered;
+use crate::catalogue::numbers::Protocols;
 use crate::{Catalogue, Compat, Idempotency, MethodDescriptor, Parameters, SchemaError, ServiceDescriptor};
 
-/// The format of a contract document, unless a service has a `version` above 1, a `state` or timers. Then it is 2.
+/// The format of a contract document. It is 2 if a service has a `version` above 1, a `state`, timers, streams from
+/// clients, or the option `grpc`.
 pub const CONTRACT_FORMAT: u32 = 1;
 
 /// The format of a contract that records extensions, and of its lock. Programs that would ignore them refuse it.
@@ -28,7 +30,7 @@ pub struct Contract {
     /// The schemas of all named types. References to them read `#/$defs/Name`.
     ///
     /// In format 2, an entry such as `seats.Seats.service` is not a type: it has the versions and the state of the
-    /// service with that prefix and name.
+    /// service with that prefix and name. `seats.Seats.protocols` has its streams from clients and its numbers in gRPC.
     pub types: BTreeMap<String, Value>,
 }
 
@@ -128,6 +130,7 @@ impl Contract {
         let contract = Self::deserialize(document).map_err(invalid)?;
         for service in &contract.services {
             contract.extensions(service).map_err(invalid)?;
+            contract.protocols(service).map_err(invalid)?;
         }
         Ok(contract)
     }
@@ -136,6 +139,18 @@ impl Contract {
     pub(super) fn extensions(&self, service: &ServiceContract) -> serde_json::Result<RecordedExtensions> {
         let recorded = self.types.get(&RecordedExtensions::key(&service.prefix, &service.name));
         recorded.map_or_else(|| Ok(RecordedExtensions::default()), RecordedExtensions::deserialize)
+    }
+
+    /// What one of the services uses beyond JSON.
+    pub(crate) fn protocols(&self, service: &ServiceContract) -> serde_json::Result<Protocols> {
+        let recorded = self.types.get(&Protocols::key(&service.prefix, &service.name));
+        recorded.map_or_else(|| Ok(Protocols::default()), Protocols::deserialize)
+    }
+
+    /// Whether the callers of one of the methods send a stream.
+    pub(crate) fn takes_stream(&self, method: &MethodContract) -> bool {
+        let protocols = self.method(&method.name).and_then(|(service, _)| self.protocols(service).ok());
+        protocols.is_some_and(|protocols| protocols.client_streams.contains(&method.name))
     }
 
     /// The service of this name.

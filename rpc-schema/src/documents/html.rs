@@ -175,7 +175,7 @@ impl Catalogue {
             badges = badges(&method_badges(service, method)),
             deprecated = deprecated.unwrap_or_default(),
             docs = prose(method.docs),
-            taken = self.html_message("Arguments", &messages.arguments, ""),
+            taken = self.html_message(self.arguments_title(method), &messages.arguments, ""),
             reply = self.html_message(reply_title(method), &messages.reply, ""),
             error = error.unwrap_or_default(),
             curl = escape(&(curl(EXAMPLE_URL, method, &arguments) + bearer)),

@@ -36,7 +36,7 @@ impl Catalogue {
     fn index_method(&self, method: &MethodDescriptor) -> Value {
         let messages = self.messages(method);
         let fields = self.fields(&messages.arguments).map(|fields| fields.names());
-        json!({
+        let mut described = json!({
             "name": method.name,
             "aliases": method.aliases,
             "docs": method.docs,
@@ -52,7 +52,11 @@ impl Catalogue {
             "arguments": link(&messages.arguments),
             "reply": link(&messages.reply),
             "error": messages.error.as_ref().map(link),
-        })
+        });
+        if self.takes_stream(method) {
+            described["client_stream"] = json!(true);
+        }
+        described
     }
 }
 

@@ -71,7 +71,7 @@ impl Catalogue {
             if !method.docs.is_empty() {
                 page.line(&format!("\n{}", prose(method.docs)));
             }
-            self.markdown_message("Arguments", &messages.arguments, page);
+            self.markdown_message(self.arguments_title(method), &messages.arguments, page);
             self.markdown_message(reply_title(method), &messages.reply, page);
             if let Some(error) = &messages.error {
                 self.markdown_message("Error", error, page);

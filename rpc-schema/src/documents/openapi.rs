@@ -35,8 +35,8 @@ An error has a code and the HTTP status that belongs to it. If the method may ch
 details says whether the request was executed: `no` guarantees that it has no effect, `unknown` means that it may \
 have one.\n\n\
 The header `Connect-Timeout-Ms`, a whole number of at most 10 digits, says how long the caller waits. The default is \
-that of the method (`x-timeout-ms`). The server rejects compressed bodies, and content types other than JSON, text \
-and forms.\n\n\
+that of the method (`x-timeout-ms`). The server rejects content types other than JSON, text and forms. It accepts \
+gzip if it speaks gRPC.\n\n\
 Each entry of an error's `details` also has the keys `type` and `value` of the Connect protocol: `value` is base64 \
 of the entry's JSON without them.";
 
@@ -45,10 +45,10 @@ impl Catalogue {
     ///
     /// Extensions describe what OpenAPI has no keyword for. An operation has `x-service`, `x-internal`, `x-compat`,
     /// `x-idempotency`, `x-timeout-ms`, `x-retries`, `x-hedge-ms`, `x-aliases`, `x-error-codes` (those of the method's
-    /// own error), `x-stream` (how its stream continues) and `x-deprecated` (the reason). An error response has
-    /// `x-codes`. Each service is a tag, with `x-internal`, `x-compat` and `x-reserved`.
+    /// own error), `x-stream` (how its stream continues), `x-client-stream` and `x-deprecated` (the reason). An error
+    /// response has `x-codes`. Each service is a tag, with `x-internal`, `x-compat` and `x-reserved`.
     ///
-    /// - The document follows version 3.2 of the specification if a method returns a stream, and 3.1 otherwise.
+    /// - The document follows version 3.2 of the specification if a method has a stream, and 3.1 otherwise.
     /// - Schemas only use what common generators understand: see `openapi/adapt.rs`. An example with a key `$ref` is
     ///   left out, because tools follow it as a reference.
     /// - Integers have the bounds of their formats, for tools that make values from schemas.
@@ -60,7 +60,7 @@ impl Catalogue {
     /// - The timeout header is described in words and not as a parameter. Tools that try out parameters would report
     ///   that the server fails with a timeout of 0.
     pub fn openapi(&self) -> Value {
-        let has_streams = self.methods().any(|(_, method)| method.is_stream());
+        let has_streams = self.methods().any(|(_, method)| method.is_stream() || self.takes_stream(method));
         self.openapi_document(if has_streams { Version::V3_2 } else { Version::V3_1 })
     }
 
@@ -107,7 +107,14 @@ impl Catalogue {
         let is_required = !empty.is_ok_and(|violations| violations.is_empty());
         let fields = self.fields(&messages.arguments);
         let has_arguments = fields.is_none_or(|fields| fields.is_open || !fields.properties.is_empty());
-        let body = json!({ "required": is_required, "content": self.openapi_content(&messages.arguments) });
+        let mut body = json!({ "required": is_required, "content": self.openapi_content(&messages.arguments) });
+        if self.takes_stream(method) {
+            body["description"] = json!("One item as `application/json`, or one on each line as `application/jsonl`.");
+            if version == Version::V3_2 {
+                let item = body["content"]["application/json"]["schema"].clone();
+                body["content"]["application/jsonl"] = json!({ "itemSchema": item });
+            }
+        }
         let docs = (!method.docs.is_empty()).then_some(method.docs);
         without_nulls(json!({
             "operationId": method.name,
@@ -126,7 +133,8 @@ impl Catalogue {
             "x-aliases": (!method.aliases.is_empty()).then_some(method.aliases),
             "x-error-codes": error_codes(method),
             "x-stream": method.stream.map(stream),
-            "requestBody": has_arguments.then_some(body),
+            "x-client-stream": self.takes_stream(method).then_some(true),
+            "requestBody": (has_arguments || self.takes_stream(method)).then_some(body),
             "responses": self.openapi_responses(method, version),
         }))
     }

@@ -38,7 +38,7 @@ impl Catalogue {
     /// `x-timeout-ms`, `x-compat`, `x-deprecated` (the reason), `x-error` (the schema of the method's own error, which
     /// is `{"error": ...}` in the details of error -32000), `x-error-codes` (its codes) and, if the message has more
     /// keys than parameters, `x-message` (its schema). With `x-stream`, the reply is a stream, and `result` describes
-    /// an item.
+    /// an item. With `x-client-stream`, the parameters describe an item of the caller's stream.
     pub fn openrpc(&self) -> Value {
         let servers = self.info.servers();
         without_nulls(json!({
@@ -76,6 +76,7 @@ impl Catalogue {
             "x-idempotency": method.idempotency.as_str(),
             "x-timeout-ms": method.timeout_ms,
             "x-stream": method.stream.map(stream),
+            "x-client-stream": self.takes_stream(method).then_some(true),
             "x-aliases": (!method.aliases.is_empty()).then_some(method.aliases),
             "x-error-codes": error_codes(method),
             "x-error": messages.error.as_ref().map(|error| to_draft07(&error.schema)),

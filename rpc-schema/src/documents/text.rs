@@ -26,7 +26,7 @@ impl Catalogue {
             text.blank();
             method.docs.lines().for_each(|line| text.line(line));
         }
-        self.message("Arguments", &messages.arguments, &mut text);
+        self.message(self.arguments_title(method), &messages.arguments, &mut text);
         self.message(reply_title(method), &messages.reply, &mut text);
         if let Some(error) = &messages.error {
             self.message("Error", error, &mut text);
@@ -149,7 +149,16 @@ impl Catalogue {
         let error = messages.error.as_ref().map(|error| format!(" or {}", self.message_type(error)));
         let stream = if method.is_stream() { "stream of " } else { "" };
         let reply = format!("{stream}{}", self.message_type(&messages.reply));
+        let parameters = match self.takes_stream(method) {
+            true => format!("stream of {}", self.message_type(&messages.arguments)),
+            false => parameters,
+        };
         format!("{}({parameters}) -> {reply}{}", method.name, error.unwrap_or_default())
+    }
+
+    /// What the schema of the arguments describes.
+    pub(crate) fn arguments_title(&self, method: &MethodDescriptor) -> &'static str {
+        if self.takes_stream(method) { "Arguments, item by item" } else { "Arguments" }
     }
 }
 

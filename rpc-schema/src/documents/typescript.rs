@@ -123,8 +123,12 @@ impl Catalogue {
         let may_be_left_out = fields.is_some_and(|fields| !fields.is_open && !fields.has_required());
         let default = if may_be_left_out { " = {}" } else { "" };
         let (comment, read_only) = (comment_lines(&docs, "  "), method.is_read_only());
-        let signature = format!("{name}(args: {arguments}{default}, options?: CallOptions)");
-        let passed = format!("{}, args, facts, options", serde_json::Value::from(method.name));
+        let (taken, sent) = match self.takes_stream(method) {
+            true => (format!("items: Iterable<{arguments}>"), "new JsonLines(items)"),
+            false => (format!("args: {arguments}{default}"), "args"),
+        };
+        let signature = format!("{name}({taken}, options?: CallOptions)");
+        let passed = format!("{}, {sent}, facts, options", serde_json::Value::from(method.name));
         if let Some(stream) = method.stream {
             return format!(
                 "\n{comment}  {signature}: AsyncIterable<{reply}> {{\n    \

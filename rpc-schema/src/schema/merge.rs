@@ -16,6 +16,7 @@ impl Schema {
         self.default = self.default.take().filter(|default| !default.is_null()).or(other.default);
         self.aliases.extend(other.aliases);
         self.is_open_enum |= other.is_open_enum;
+        self.protobuf.denies_unknown |= other.protobuf.denies_unknown;
         self.is_false |= other.is_false;
         for alternatives in other.alternatives {
             if !self.alternatives.contains(&alternatives) {

@@ -6,7 +6,7 @@ use serde_json::{Map, Number, Value};
 
 use super::{
     Alternatives, ArrayValidation, Count, DEFINITIONS, Definitions, LENGTH_UNIT, NumberValidation, ObjectValidation,
-    ROOT, Schema, StringValidation, Type,
+    Protobuf, ROOT, Schema, StringValidation, Type,
 };
 
 /// How deep schemas may be nested. Text that is parsed as JSON cannot be deeper than that.
@@ -49,6 +49,11 @@ impl Schema {
             examples: keywords.list("examples").to_vec(),
             aliases: keywords.texts("x-aliases"),
             is_open_enum: keywords.flag("x-open-enum"),
+            protobuf: Protobuf {
+                number: keywords.get("x-field").cloned(),
+                scalar: keywords.text("x-field-type"),
+                denies_unknown: keywords.text("x-unknown-fields").is_some_and(|policy| policy == "deny"),
+            },
             is_false: schema == &Value::Bool(false) || allows_nothing,
             reference,
             all_of: keywords.schemas("allOf"),

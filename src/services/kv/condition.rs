@@ -12,6 +12,7 @@ use super::{Fence, check_key};
 
 /// What must be true of a key. With nothing but `key`, it must exist. Unknown fields are refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(extend("x-unknown-fields" = "deny"))]
 pub struct Condition {
     /// The key.
     #[schemars(length(min = 1, max = 65_536), extend("x-length-unit" = "bytes"))]

@@ -120,7 +120,7 @@ pub struct KeyEntry {
 /// A transaction: conditions, and what to do if all of them are met, or else. It has up to 128 parts, including
 /// its fence. Unknown fields are refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
-#[schemars(example = Txn::example())]
+#[schemars(example = Txn::example(), extend("x-unknown-fields" = "deny"))]
 pub struct Txn {
     /// The conditions.
     #[serde(rename = "if", default)]

@@ -2,6 +2,7 @@
 //! any machine busy.
 
 mod bodies;
+mod http2;
 mod peers;
 mod replies;
 mod sockets;
@@ -80,6 +81,20 @@ pub(crate) enum Attack {
     Websockets,
     /// What web pages of other sites can make a browser send.
     CrossSite,
+    /// Streams of HTTP/2 that are reset as soon as they are open.
+    ResetFlood,
+    /// Pings, whose answers are read or not.
+    PingFlood,
+    /// Settings that change the windows of many streams, again and again.
+    SettingsFlood,
+    /// Headers of HTTP/2 in fragments without end: empty, large and slow ones.
+    HeaderFragments,
+    /// Large replies to callers that never open their windows.
+    ClosedWindows,
+    /// Thirty thousand streams whose messages never come whole.
+    HeldStreams,
+    /// Small requests that expand to megabytes, by gzip and by transcoding.
+    GzipBombs,
 }
 
 impl Attack {
@@ -114,6 +129,13 @@ impl Attack {
             Self::HeaderFlood => sockets::header_flood(targets).await,
             Self::Garbage => sockets::garbage(targets).await,
             Self::Websockets => websockets::websockets(targets).await,
+            Self::ResetFlood => http2::reset_flood(targets).await,
+            Self::PingFlood => http2::ping_flood(targets).await,
+            Self::SettingsFlood => http2::settings_flood(targets).await,
+            Self::HeaderFragments => http2::header_fragments(targets).await,
+            Self::ClosedWindows => http2::closed_windows(targets).await,
+            Self::HeldStreams => http2::held_streams(targets).await,
+            Self::GzipBombs => http2::gzip_bombs(targets).await,
             Self::RaftGarbage => peers::raft_garbage(targets).await,
             Self::RsmGarbage => peers::rsm_garbage(targets).await,
             Self::SessionFlood => peers::session_flood(targets).await,

@@ -2,6 +2,7 @@
 
 pub mod api;
 pub mod bare;
+mod by_grpc;
 pub mod etcd;
 
 use std::path::PathBuf;
@@ -70,6 +71,9 @@ pub enum System {
     /// Our nodes; a put names the version.
     #[value(name = "traitwire")]
     Ours,
+    /// Our nodes, called by gRPC at the leader with the client that etcd gets.
+    #[value(name = "traitwire-grpc")]
+    OursByGrpc,
     /// Our nodes in another build.
     #[value(skip)]
     Baseline,
@@ -86,6 +90,7 @@ impl System {
     pub fn name(self) -> &'static str {
         match self {
             Self::Ours => "traitwire",
+            Self::OursByGrpc => "traitwire-grpc",
             Self::Baseline => "baseline",
             Self::Etcd | Self::EtcdPlain => "etcd",
             Self::Bare => "bare",
@@ -127,7 +132,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 }
 
 async fn measure(arguments: &Arguments) -> Result<()> {
-    if arguments.wants(System::Ours) {
+    if arguments.wants(System::Ours) || arguments.wants(System::OursByGrpc) {
         arguments.stores.program.check()?;
     }
     if arguments.wants(System::Etcd) || arguments.wants(System::EtcdPlain) {
@@ -158,11 +163,17 @@ impl Arguments {
     }
 
     fn ops(&self, system: System) -> Vec<Op> {
-        self.op.iter().copied().filter(|op| *op == Op::Put || !system.is_plain()).collect()
+        let is_measured = |op: &Op| match op {
+            Op::Put => true,
+            Op::Get => !system.is_plain(),
+            _ => !system.is_plain() && system != System::OursByGrpc,
+        };
+        self.op.iter().copied().filter(is_measured).collect()
     }
 
     fn cases(&self) -> Vec<Case> {
-        let systems = [System::Ours, System::Baseline, System::Etcd, System::EtcdPlain, System::Bare];
+        let systems =
+            [System::Ours, System::OursByGrpc, System::Baseline, System::Etcd, System::EtcdPlain, System::Bare];
         let mut cases = Vec::new();
         for &round_trip_ms in &self.round_trip_ms {
             for &value_bytes in &self.value_bytes {
@@ -207,6 +218,13 @@ impl Stores {
         if matches!(system, System::Ours | System::Baseline) {
             let cluster = self.start_ours(shape).await?;
             return run_loads(loads, &[cluster.client()], &cluster.pids()).await;
+        }
+        if system == System::OursByGrpc {
+            let cluster = self.start_ours(shape).await?;
+            let leader = cluster.leader_known_to_all().await?;
+            let url =
+                cluster.ids().into_iter().zip(cluster.urls()).find(|(id, _)| *id == leader).context("no leader")?.1;
+            return run_loads(loads, &[by_grpc::Client::connect(&url).await?], &cluster.pids()).await;
         }
         if system == System::Bare {
             let mut samples = Vec::new();

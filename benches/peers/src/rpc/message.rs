@@ -9,12 +9,15 @@ use serde::{Deserialize, Serialize};
 pub struct Message {
     /// 16 bytes.
     #[prost(string, tag = "1")]
+    #[schemars(extend("x-field" = 1))]
     pub key: String,
     /// 64 bytes.
     #[prost(string, tag = "2")]
+    #[schemars(extend("x-field" = 2))]
     pub value: String,
     /// Any number.
     #[prost(uint64, tag = "3")]
+    #[schemars(extend("x-field" = 3))]
     pub version: u64,
 }
 
@@ -22,6 +25,25 @@ impl Message {
     /// A message that its number distinguishes from others.
     pub fn numbered(version: u64) -> Self {
         Self { key: "k".repeat(16), value: "v".repeat(64), version }
+    }
+}
+
+/// The number of messages in a long reply.
+pub const ENTRIES: usize = 100;
+
+/// A long reply.
+#[derive(Clone, PartialEq, prost::Message, Serialize, Deserialize, JsonSchema)]
+pub struct Entries {
+    /// [`ENTRIES`] of them.
+    #[prost(message, repeated, tag = "1")]
+    #[schemars(extend("x-field" = 1))]
+    pub entries: Vec<Message>,
+}
+
+impl Entries {
+    /// Copies of a message.
+    pub fn new(message: Message) -> Self {
+        Self { entries: vec![message; ENTRIES] }
     }
 }
 

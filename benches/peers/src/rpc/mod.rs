@@ -113,12 +113,12 @@ impl Server {
 
 fn rows(cases: &[Case], medians: &[Sample]) -> Vec<Row> {
     let measured = || cases.iter().zip(medians);
-    let ours = |concurrency| {
-        let of_ours = (Peer::Traitwire, concurrency);
+    let ours = |other: &Case| {
+        let of_ours = (other.peer.ours(), other.concurrency);
         measured().find(|(case, _)| (case.peer, case.concurrency) == of_ours)
     };
     let row = |(case, median): (&Case, &Sample)| {
-        let ours = ours(case.concurrency).map(|(_, median)| median);
+        let ours = ours(case).map(|(_, median)| median);
         Row::new(case.concurrency, case.peer.name(), median, ours)
     };
     measured().map(row).collect()

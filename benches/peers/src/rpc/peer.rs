@@ -22,6 +22,12 @@ pub enum Peer {
     Handwritten,
     /// gRPC.
     Tonic,
+    /// tonic's client with our server.
+    TraitwireGrpc,
+    /// gRPC with replies of 100 messages.
+    TonicLists,
+    /// The same with our server.
+    TraitwireGrpcLists,
     /// JSON-RPC over HTTP.
     JsonrpseeHttp,
     /// JSON-RPC over a WebSocket.
@@ -40,14 +46,24 @@ impl Peer {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
+    /// The way of ours that it is compared with.
+    pub fn ours(self) -> Self {
+        match self {
+            Self::TonicLists | Self::TraitwireGrpcLists => Self::TraitwireGrpcLists,
+            _ => Self::Traitwire,
+        }
+    }
+
     /// Says where it listens and serves until the process ends.
     pub async fn serve(self) -> Result<()> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         writeln!(std::io::stdout(), "{}", listener.local_addr()?)?;
         match self {
-            Self::Traitwire | Self::TraitwireWebsocket => traitwire::serve(listener).await,
+            Self::Traitwire | Self::TraitwireWebsocket | Self::TraitwireGrpc | Self::TraitwireGrpcLists => {
+                traitwire::serve(listener).await
+            }
             Self::Handwritten => handwritten::serve(listener).await,
-            Self::Tonic => tonic::serve(listener).await,
+            Self::Tonic | Self::TonicLists => tonic::serve(listener).await,
             Self::JsonrpseeHttp | Self::JsonrpseeWebsocket => jsonrpsee::serve(listener).await,
             Self::TarpcJson => tarpc::serve_json(listener).await,
             Self::TarpcBincode => tarpc::serve_bincode(listener).await,
@@ -61,7 +77,12 @@ impl Peer {
             Self::Traitwire => call(traitwire::connect(at, 0), server, concurrency, time).await,
             Self::TraitwireWebsocket => call(traitwire::connect(at, 1), server, concurrency, time).await,
             Self::Handwritten => call(handwritten::connect(at)?, server, concurrency, time).await,
-            Self::Tonic => call(tonic::connect(at).await?, server, concurrency, time).await,
+            Self::Tonic | Self::TraitwireGrpc => {
+                call(tonic::connect(at, false).await?, server, concurrency, time).await
+            }
+            Self::TonicLists | Self::TraitwireGrpcLists => {
+                call(tonic::connect(at, true).await?, server, concurrency, time).await
+            }
             Self::JsonrpseeHttp => call(jsonrpsee::connect_http(at)?, server, concurrency, time).await,
             Self::JsonrpseeWebsocket => call(jsonrpsee::connect_websocket(at).await?, server, concurrency, time).await,
             Self::TarpcJson => call(tarpc::connect_json(at).await?, server, concurrency, time).await,

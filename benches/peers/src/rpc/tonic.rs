@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::task::{Context, Poll};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use futures_util::future::{Ready, ready};
 use tokio::net::TcpListener;
 use tonic::body::Body;
@@ -13,30 +13,34 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use super::message::{Echo, Message};
+use super::message::{ENTRIES, Echo, Entries, Message};
 use crate::harness::grpc::{self, unary};
+
+const LIST: &str = "/bench.Peer/List";
 
 fn answer(request: http::Request<Body>) -> grpc::Reply {
     Box::pin(async {
-        let mut grpc = Grpc::new(ProstCodec::<Message, Message>::default());
-        Ok(grpc.unary(Method, request).await)
+        Ok(match request.uri().path() {
+            LIST => Grpc::new(ProstCodec::default()).unary(Method(Entries::new), request).await,
+            _ => Grpc::new(ProstCodec::default()).unary(Method(|message| message), request).await,
+        })
     })
 }
 
-/// The method.
-struct Method;
+/// A method.
+struct Method<R>(fn(Message) -> R);
 
-impl Service<Request<Message>> for Method {
-    type Response = Response<Message>;
+impl<R> Service<Request<Message>> for Method<R> {
+    type Response = Response<R>;
     type Error = Status;
-    type Future = Ready<Result<Response<Message>, Status>>;
+    type Future = Ready<Result<Response<R>, Status>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request<Message>) -> Self::Future {
-        ready(Ok(Response::new(request.into_inner())))
+        ready(Ok(Response::new(self.0(request.into_inner()))))
     }
 }
 
@@ -47,15 +51,25 @@ pub async fn serve(listener: TcpListener) -> Result<()> {
 
 /// A client; clones share its connection.
 #[derive(Clone)]
-pub struct Client(Channel);
+pub struct Client {
+    channel: Channel,
+    /// Whether it asks for its message a hundred times.
+    lists: bool,
+}
 
 /// A client of the server at this address.
-pub async fn connect(address: SocketAddr) -> Result<Client> {
-    Ok(Client(Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true).connect().await?))
+pub async fn connect(address: SocketAddr, lists: bool) -> Result<Client> {
+    let channel = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true).connect().await?;
+    Ok(Client { channel, lists })
 }
 
 impl Echo for Client {
     async fn echo(&self, message: Message) -> Result<Message> {
-        Ok(unary(&self.0, "/bench.Peer/Echo", message).await?)
+        if !self.lists {
+            return Ok(unary(&self.channel, "/bench.Peer/Echo", message).await?);
+        }
+        let Entries { mut entries } = unary(&self.channel, LIST, message).await?;
+        ensure!(entries.len() == ENTRIES, "entries are missing");
+        entries.pop().context("there are no entries")
     }
 }

@@ -6,13 +6,16 @@ use anyhow::Result;
 use tokio::net::TcpListener;
 use traitwire::{RpcClient, RpcResult};
 
-use super::message::{self, Message};
+use super::message::{self, Entries, Message};
 
 /// Gives back what it gets.
-#[traitwire::service]
+#[traitwire::service(grpc = "bench.Peer")]
 pub trait Echo: Send + Sync {
     /// Gives back the message.
     async fn echo(&self, message: Message) -> RpcResult<Message>;
+
+    /// Gives back copies of the message.
+    async fn list(&self, message: Message) -> RpcResult<Entries>;
 }
 
 struct Echoing;
@@ -21,6 +24,10 @@ struct Echoing;
 impl Echo for Echoing {
     async fn echo(&self, message: Message) -> RpcResult<Message> {
         Ok(message)
+    }
+
+    async fn list(&self, message: Message) -> RpcResult<Entries> {
+        Ok(Entries::new(message))
     }
 }
 

@@ -47,6 +47,8 @@ enum Peer {
     Traitwire,
     /// gRPC.
     Tonic,
+    /// tonic's client with our server.
+    TraitwireGrpc,
     /// JSON-RPC over a WebSocket.
     Jsonrpsee,
 }
@@ -68,7 +70,7 @@ impl Peer {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         writeln!(std::io::stdout(), "{}", listener.local_addr()?)?;
         match self {
-            Self::Traitwire => traitwire::serve(listener).await,
+            Self::Traitwire | Self::TraitwireGrpc => traitwire::serve(listener).await,
             Self::Tonic => tonic::serve(listener).await,
             Self::Jsonrpsee => jsonrpsee::serve(listener).await,
         }
@@ -78,7 +80,7 @@ impl Peer {
     async fn connect(self, address: SocketAddr) -> Result<Open> {
         match self {
             Self::Traitwire => Ok(traitwire::connect(address)),
-            Self::Tonic => tonic::connect(address).await,
+            Self::Tonic | Self::TraitwireGrpc => tonic::connect(address).await,
             Self::Jsonrpsee => jsonrpsee::connect(address).await,
         }
     }

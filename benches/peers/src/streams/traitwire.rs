@@ -16,11 +16,11 @@ use crate::rpc::message::{self, Message};
 const STREAMS: usize = 1 << 16;
 
 /// Sends messages.
-#[traitwire::service]
+#[traitwire::service(grpc = "bench.Peer")]
 pub trait Source: Send + Sync {
     /// Sends messages without end, or one and then no more.
     #[rpc(read_only)]
-    async fn follow(&self, endless: bool) -> RpcResult<RpcStream<Message>>;
+    async fn follow(&self, #[rpc(field = 3)] endless: bool) -> RpcResult<RpcStream<Message>>;
 
     /// Returns the message.
     async fn echo(&self, message: Message) -> RpcResult<Message>;

@@ -26,7 +26,8 @@ const PREFLIGHT_MAX_AGE: &str = "600";
 const PREFLIGHT_HEADERS_BYTES_MAX: usize = 1 << 10;
 
 /// The health checks accept any `Host`, because load balancers often know only an address of their own for a server.
-const HEALTH_PATHS: [&str; 3] = ["/livez", "/readyz", "/healthz"];
+const HEALTH_PATHS: [&str; 5] =
+    ["/livez", "/readyz", "/healthz", "/grpc.health.v1.Health/Check", "/grpc.health.v1.Health/Watch"];
 
 static REQUEST_PRIVATE_NETWORK: HeaderName = HeaderName::from_static("access-control-request-private-network");
 static ALLOW_PRIVATE_NETWORK: HeaderName = HeaderName::from_static("access-control-allow-private-network");

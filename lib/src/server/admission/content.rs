@@ -1,14 +1,17 @@
 //! What the path and the headers of a request say about its body. This is checked before the body is read.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, StatusCode, header};
+use tokio::time::Instant;
 use traitwire_schema::text::{BYTE_ORDER_MARK, is_utf16};
 
-use crate::error::RpcError;
+use crate::call::{TIMEOUT_MS, deadline_after};
+use crate::error::{RpcError, RpcResult};
 use crate::log::Excerpt;
 use crate::server::response::Rejection;
 
@@ -17,17 +20,24 @@ static ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
 /// The media type of a body with messages in envelopes, which methods with streams accept.
 pub(in crate::server) const CONNECT_JSON: &str = "application/connect+json";
 
+/// The media types of JSON lines.
+pub(in crate::server) const JSON_LINES: [&str; 2] = ["application/jsonl", "application/x-ndjson"];
+
 /// Rejects bodies that are not plain JSON, as far as the headers tell. Many clients describe JSON as a form or as text,
-/// and some do not describe it at all; the parser finds out.
-pub(in crate::server) fn check(headers: &HeaderMap, accepts_envelopes: bool) -> Result<(), Rejection> {
+/// and some do not describe it at all; the parser finds out. Returns whether the body is in gzip.
+pub(in crate::server) fn check(headers: &HeaderMap, accepts_envelopes: bool) -> Result<bool, Rejection> {
+    let mut is_gzip = false;
     for encoding in list_items(headers, &header::CONTENT_ENCODING) {
-        if !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity") {
+        if cfg!(feature = "grpc") && !is_gzip && encoding.eq_ignore_ascii_case("gzip") {
+            is_gzip = true;
+        } else if !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity") {
             let error = RpcError::unimplemented(format!(
                 "the content encoding `{}` is not supported: send the body uncompressed",
                 Excerpt(encoding)
             ));
             let rejection = Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, error);
-            return Err(rejection.accepts(header::ACCEPT_ENCODING, "identity"));
+            let accepted = if cfg!(feature = "grpc") { "identity, gzip" } else { "identity" };
+            return Err(rejection.accepts(header::ACCEPT_ENCODING, accepted));
         }
     }
     for coding in list_items(headers, &header::TRANSFER_ENCODING) {
@@ -52,7 +62,34 @@ pub(in crate::server) fn check(headers: &HeaderMap, accepts_envelopes: bool) -> 
             return Err(rejection.accepts(ACCEPT_POST.clone(), "application/json"));
         }
     }
-    Ok(())
+    Ok(is_gzip)
+}
+
+/// Whether a body consists of plain lines of JSON.
+pub(in crate::server) fn is_lines(headers: &HeaderMap) -> bool {
+    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    content_type.is_some_and(|text| JSON_LINES.contains(&media_type(text).as_str()))
+        && !headers.contains_key(header::CONTENT_ENCODING)
+}
+
+/// Whether a header lists gzip, and not with a weight of 0.
+pub(in crate::server) fn lists_gzip(headers: &HeaderMap, name: &HeaderName) -> bool {
+    list_items(headers, name).any(|item| {
+        let (coding, weight) = item.split_once(';').unwrap_or((item, ""));
+        let is_refused = weight.trim().strip_prefix("q=").is_some_and(|weight| weight.parse() == Ok(0.0_f32));
+        coding.trim().eq_ignore_ascii_case("gzip") && !is_refused
+    })
+}
+
+/// When the caller stops waiting, according to its `Connect-Timeout-Ms`.
+pub(in crate::server) fn deadline(headers: &HeaderMap) -> RpcResult<Option<Instant>> {
+    let Some(value) = headers.get(&TIMEOUT_MS) else { return Ok(None) };
+    let text = value.to_str().unwrap_or_default();
+    if text.is_empty() || text.len() > 10 || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(RpcError::invalid_argument("`connect-timeout-ms` must be a whole number of at most 10 digits"));
+    }
+    let left = Duration::from_millis(text.parse().expect("ten digits fit into 64 bits"));
+    Ok(deadline_after(left))
 }
 
 /// A body without the byte order mark that it has if it is a file from Windows.
@@ -73,7 +110,7 @@ pub(in crate::server) fn list_items<'a>(headers: &'a HeaderMap, name: &HeaderNam
     headers.get_all(name).iter().flat_map(|value| value.to_str().unwrap_or("\u{fffd}").split(',')).map(str::trim)
 }
 
-fn is_json(content_type: &str) -> bool {
+pub(in crate::server) fn is_json(content_type: &str) -> bool {
     let is_json = match media_type(content_type).as_str() {
         // By default, curl describes a body as a form, and `fetch` describes it as text.
         "" | "application/json" | "text/json" | "application/x-www-form-urlencoded" | "text/plain" => true,
@@ -92,11 +129,24 @@ fn is_json(content_type: &str) -> bool {
 
 /// The arguments in the query of a GET request; `None` if there are none (Connect protocol, "Unary-Get-Request").
 pub(in crate::server) fn query_message(query: &str) -> Result<Option<Bytes>, Rejection> {
-    let value = |name: &str| query.split('&').filter_map(|pair| pair.split_once('=')).find(|(key, _)| *key == name);
-    let Some((_, message)) = value("message") else { return Ok(None) };
-    for (name, supported) in [("encoding", "json"), ("compression", "identity"), ("connect", "v1")] {
-        if let Some((_, other)) = value(name).filter(|(_, value)| *value != supported) {
-            let other = Excerpt(other);
+    query_message_in(query, &["json"], &["identity"])
+}
+
+/// The value of `name` in a query, as it is written there.
+pub(in crate::server) fn query_value<'a>(query: &'a str, name: &str) -> Option<&'a str> {
+    query.split('&').filter_map(|pair| pair.split_once('=')).find(|(key, _)| *key == name).map(|(_, value)| value)
+}
+
+/// The message in a query, in one of these encodings and compressions.
+pub(in crate::server) fn query_message_in(
+    query: &str,
+    encodings: &[&str],
+    compressions: &[&str],
+) -> Result<Option<Bytes>, Rejection> {
+    let Some(message) = query_value(query, "message") else { return Ok(None) };
+    for (name, supported) in [("encoding", encodings), ("compression", compressions), ("connect", &["v1"])] {
+        if let Some(other) = query_value(query, name).filter(|value| !supported.contains(value)) {
+            let (other, supported) = (Excerpt(other), supported.join("` or `"));
             let message = format!("`{name}={other}` is not supported: use `{supported}`");
             return Err(match name {
                 "encoding" => Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, RpcError::invalid_argument(message)),
@@ -106,7 +156,7 @@ pub(in crate::server) fn query_message(query: &str) -> Result<Option<Bytes>, Rej
         }
     }
     let message = decode(&message.replace('+', " "), "query")?.into_owned();
-    if value("base64").is_none_or(|(_, value)| value != "1") {
+    if query_value(query, "base64") != Some("1") {
         return Ok(Some(message.into()));
     }
     let decoded = URL_SAFE_NO_PAD.decode(message.trim_end_matches('='));
@@ -186,8 +236,15 @@ mod tests {
         ] {
             assert_eq!(status("content-type", other), 415, "{other}");
         }
-        for encoding in ["gzip", "br", "deflate", "zstd", "identity, gzip", "GZIP", "x"] {
+        for encoding in ["br", "deflate", "zstd", "gzip, gzip", "x"] {
             assert_eq!(status("content-encoding", encoding), 415, "{encoding}");
+        }
+        for encoding in ["gzip", "identity, gzip", "GZIP"] {
+            assert_eq!(
+                status("content-encoding", encoding),
+                if cfg!(feature = "grpc") { 0 } else { 415 },
+                "{encoding}"
+            );
         }
         assert_eq!((status("content-encoding", "Identity"), status("content-encoding", "")), (0, 0));
         assert_eq!((status("transfer-encoding", "gzip, chunked"), status("transfer-encoding", "chunked")), (501, 0));

@@ -52,6 +52,10 @@ settings! {
         concurrent_peer_calls: usize = 4_096,
         /// Streams that are open at the same time. 4,096.
         streams: usize = 4_096,
+        /// Streams from callers that are open at the same time. 512.
+        client_streams: usize = 512,
+        /// How long a caller may take to begin the next item of its stream, unless the reply is a stream too. 10 min.
+        client_stream_timeout: Duration = Duration::from_secs(600),
         /// The percentage of the above limits on calls, streams, request bodies and unread replies that one IP address
         /// may use. Callers on the server's own machine, such as a proxy, are exempt. 50.
         percent_per_address: usize = 50,
@@ -75,6 +79,21 @@ settings! {
         /// [`HttpServer::into_router`](crate::HttpServer::into_router) owns the connections and must enforce this
         /// itself.
         write_timeout: Duration = Duration::from_secs(30),
+        /// With the feature `grpc`: from this size on, a reply is compressed if its caller asks for that. 16 KiB.
+        compressed_reply_bytes: usize = 16 << 10,
+        /// Requests that are open at the same time on one connection of HTTP/2. 1,024.
+        http2_streams: usize = 1_024,
+        /// The memory of all open requests of HTTP/2, without their bodies. Each takes 4 KiB and its headers. Beyond
+        /// that, a connection has room for four, and the one that waits most for its caller is closed. 96 MiB.
+        http2_request_bytes: usize = 96 << 20,
+        /// Bytes of one request that a caller may send before the server has read them. 128 KiB.
+        http2_stream_window_bytes: usize = 128 << 10,
+        /// The same for all requests of a connection. 8 MiB.
+        http2_window_bytes: usize = 8 << 20,
+        /// Bytes of one reply that are queued for the socket. 128 KiB.
+        http2_send_buffer_bytes: usize = 128 << 10,
+        /// How long a connection of HTTP/2 may be silent before it gets a ping, and how long its answer may take. 20 s.
+        http2_ping_interval: Duration = Duration::from_secs(20),
         /// How long a shutdown waits for the calls that are under way. 4 s.
         shutdown_timeout: Duration = Duration::from_secs(4),
     }

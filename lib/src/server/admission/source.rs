@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use http::Extensions;
+use axum::body::Body;
+use http::{Extensions, HeaderValue, Response, header};
+use hyper::body::Body as _;
 
 use super::access::LocalAddress;
 use crate::server::sockets::table::Connection;
@@ -18,6 +20,16 @@ pub(in crate::server) struct RequestSource<'a> {
 }
 
 impl RequestSource<'_> {
+    /// The response to a request whose caller may still be sending the body. A connection of HTTP/1.1 ends then, and
+    /// the response says so.
+    pub(in crate::server) fn leave_unread(self, body: &Body, mut response: Response<Body>) -> Response<Body> {
+        if let Some(connection) = self.connection.filter(|_| !body.is_end_stream()) {
+            connection.set_unread_body();
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+
     /// The extensions of a request's calls: those of the connection, and those that an application has added.
     pub(in crate::server) fn extensions(self, own: Extensions) -> Arc<Extensions> {
         match self.extensions {

@@ -48,6 +48,8 @@ pub(in crate::server) struct Envelope {
     pub(in crate::server) reply_headers: Option<ReplyHeaders>,
     /// Set if calls that share a task may get their own.
     pub(in crate::server) busy: Option<Arc<BusyCalls>>,
+    /// The stream that the caller sends, while a WebSocket starts its call.
+    pub(in crate::server) input: Option<StreamSlot>,
 }
 
 /// The elements of a batch that have not been started yet.
@@ -245,7 +247,7 @@ pub(in crate::server) fn start(
     let mut call = new_call(request, arguments, envelope, method);
     let stream = (accepts_streams && method.is_some_and(MethodDescriptor::is_stream)).then(StreamSlot::default);
     call.stream = stream.clone();
-    let call = if is_positional { state.call_with_positional(call) } else { state.call(call) };
+    let call = if is_positional && !call.sends_stream() { state.call_with_positional(call) } else { state.call(call) };
     let call = match &envelope.busy {
         // Many large replies at once would take more memory than a batch may.
         Some(busy) if busy.is_apart() && !state.expects_large_replies() => busy.place(call),
@@ -273,6 +275,7 @@ fn new_call(
         extensions: Arc::clone(&envelope.extensions),
         reply_headers: envelope.reply_headers.clone(),
         stream: None,
+        input: envelope.input.clone(),
     };
     if let Some(trace) = request.traceparent.and_then(|trace| HeaderValue::from_str(&trace).ok()) {
         call.set_header(TRACEPARENT.clone(), trace);

@@ -98,21 +98,24 @@ impl Documents {
             "_schema/docs" => page(catalogue.html()),
             "_schema/client.ts" => plain("text/typescript; charset=utf-8", catalogue.typescript()),
             "_schema/schema.md" => plain("text/markdown; charset=utf-8", catalogue.markdown()),
-            "_schema/proto" => {
-                plain(PLAIN_TEXT, self.protobuf().keys().map(|path| format!("{path}\n")).collect::<String>())
+            "_schema/proto" | "_schema/grpc" => {
+                let files = self.protobuf().keys().filter_map(|file| file.strip_prefix(path)?.strip_prefix('/'));
+                plain(PLAIN_TEXT, files.map(|file| format!("{file}\n")).collect::<String>())
             }
-            _ => match path.strip_prefix("_schema/proto/") {
-                Some(file) => plain(PLAIN_TEXT, self.protobuf().get(file)?.clone()),
-                None => {
-                    let name = path.strip_prefix("_schema/types/")?.strip_suffix(".json")?;
-                    json(&catalogue.type_document(name)?)
-                }
+            _ => match path.strip_prefix("_schema/types/") {
+                Some(file) => json(&catalogue.type_document(file.strip_suffix(".json")?)?),
+                None => plain(PLAIN_TEXT, self.protobuf().get(path)?.clone()),
             },
         })
     }
 
     fn protobuf(&self) -> &BTreeMap<String, String> {
-        self.protobuf.get_or_init(|| self.catalogue.proto_files().into_iter().collect())
+        self.protobuf.get_or_init(|| {
+            let grpc = self.catalogue.grpc_files().ok().filter(|_| cfg!(feature = "grpc")).unwrap_or_default();
+            let modules = [("proto", self.catalogue.proto_files()), ("grpc", grpc)].into_iter();
+            let files = modules.flat_map(|(module, files)| files.into_iter().map(move |file| (module, file)));
+            files.map(|(module, (path, text))| (format!("_schema/{module}/{path}"), text)).collect()
+        })
     }
 
     /// The method at a path of the Connect protocol; `None` if there is none.

@@ -28,6 +28,12 @@ impl HealthChecks {
         self.0.push((probe, name, run));
     }
 
+    /// Whether `/readyz` would pass.
+    #[cfg(feature = "grpc")]
+    pub(in crate::server) fn is_ready(&self) -> bool {
+        self.0.iter().all(|(_, _, run)| run().is_ok())
+    }
+
     /// The response to `GET /{path}`, or `None` if that is not the path of a probe.
     pub(in crate::server) fn respond(&self, path: &str, query: Option<&str>) -> Option<Response<Body>> {
         let probe = match path {

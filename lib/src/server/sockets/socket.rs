@@ -29,6 +29,8 @@ pub(in crate::server) struct Socket<S> {
     /// Set while the caller does not read.
     stall: Option<Stall>,
     linger: Option<Pin<Box<Sleep>>>,
+    /// What was read to learn the protocol, and is read again.
+    read_ahead: Vec<u8>,
 }
 
 struct Stall {
@@ -39,7 +41,7 @@ struct Stall {
 
 impl<S> Socket<S> {
     pub(in crate::server) fn new(socket: S, connection: Arc<Connection>, write_timeout: Duration) -> Self {
-        Self { socket, connection, write_timeout, stall: None, linger: None }
+        Self { socket, connection, write_timeout, stall: None, linger: None, read_ahead: Vec::new() }
     }
 
     /// Notes the result of a write, and fails if the caller has not read for too long.
@@ -84,7 +86,29 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_read(context, buffer)
+        if self.read_ahead.is_empty() {
+            return Pin::new(&mut self.socket).poll_read(context, buffer);
+        }
+        let count = self.read_ahead.len().min(buffer.remaining());
+        let rest = self.read_ahead.split_off(count);
+        buffer.put_slice(&std::mem::replace(&mut self.read_ahead, rest));
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(feature = "grpc")]
+impl<S: AsyncRead + Unpin> Socket<S> {
+    /// Waits until it is clear whether the caller begins with `prefix`. No byte is used up.
+    pub(in crate::server) async fn begins_with(&mut self, prefix: &[u8]) -> io::Result<bool> {
+        use tokio::io::AsyncReadExt;
+        // Enough for most requests, which then need no second read.
+        self.read_ahead.reserve(1 << 10);
+        while self.read_ahead.len() < prefix.len() && prefix.starts_with(&self.read_ahead) {
+            if self.socket.read_buf(&mut self.read_ahead).await? == 0 {
+                break;
+            }
+        }
+        Ok(self.read_ahead.starts_with(prefix))
     }
 }
 

@@ -1,6 +1,9 @@
 //! The open connections: a full server closes those that matter least, and a server that shuts down waits for those
 //! that are in use.
 
+#[cfg(feature = "grpc")]
+mod multiplexed;
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard};
@@ -54,8 +57,10 @@ pub(in crate::server) struct Connection {
     is_slow_reader: AtomicBool,
     /// The requests whose responses have not been sent completely.
     requests: AtomicUsize,
-    /// Whether a request body is arriving.
-    is_receiving_body: AtomicBool,
+    /// The requests whose bodies are arriving.
+    arriving_bodies: AtomicUsize,
+    /// Whether it speaks HTTP/2.
+    is_multiplexed: AtomicBool,
     /// Whether a response has been sent.
     has_served: AtomicBool,
     /// Whether a call has succeeded. If the server checks its callers, strangers cannot achieve that.
@@ -89,6 +94,9 @@ pub(in crate::server) struct OpenConnection {
 
 /// Marks a request as active until this is dropped.
 pub(in crate::server) struct ActiveRequest(Arc<Connection>);
+
+/// Marks the body of a request as arriving until this is dropped.
+pub(in crate::server) struct ArrivingBody<'a>(&'a Connection);
 
 impl Connections {
     pub(in crate::server) fn new() -> Arc<Self> {
@@ -213,7 +221,8 @@ impl Connection {
             stalled_us: AtomicU64::new(0),
             is_slow_reader: AtomicBool::new(false),
             requests: AtomicUsize::new(0),
-            is_receiving_body: AtomicBool::new(false),
+            arriving_bodies: AtomicUsize::new(0),
+            is_multiplexed: AtomicBool::new(false),
             has_served: AtomicBool::new(false),
             has_succeeded: Arc::default(),
             is_peer: AtomicBool::new(false),
@@ -243,8 +252,10 @@ impl Connection {
         self.continuation.lock().take()
     }
 
-    pub(in crate::server) fn set_receiving_body(&self, is_receiving: bool) {
-        self.is_receiving_body.store(is_receiving, Ordering::Relaxed);
+    /// Notes that the body of a request is arriving.
+    pub(in crate::server) fn begin_body(&self) -> ArrivingBody<'_> {
+        self.arriving_bodies.fetch_add(1, Ordering::Relaxed);
+        ArrivingBody(self)
     }
 
     pub(in crate::server) fn set_peer(&self) {
@@ -267,7 +278,7 @@ impl Connection {
     }
 
     /// Notes that the caller has stopped reading, or has started again.
-    pub(super) fn set_stalled(&self, is_stalled: bool) {
+    pub(in crate::server) fn set_stalled(&self, is_stalled: bool) {
         if self.stalled_for() >= READING_AFTER {
             self.is_slow_reader.store(true, Ordering::Relaxed);
         }
@@ -288,9 +299,11 @@ impl Connection {
             >= if self.is_slow_reader.load(Ordering::Relaxed) { SLOW_READER_STALL_MAX } else { STALL_MAX }
     }
 
-    /// Whether there is no request to answer and no response to read.
+    /// Whether there is no request to answer and no response to read. In HTTP/2, a response can still be in the queue
+    /// of the connection when its request has ended.
     pub(in crate::server) fn is_idle(&self) -> bool {
-        self.requests.load(Ordering::Relaxed) == 0 && self.stalled_us.load(Ordering::Relaxed) == 0
+        let is_waiting = self.requests.load(Ordering::Relaxed) == 0 && self.stalled_us.load(Ordering::Relaxed) == 0;
+        is_waiting && !self.is_multiplexed.load(Ordering::Relaxed)
     }
 
     /// Waits until the connection is asked to close.
@@ -316,7 +329,8 @@ impl Connection {
         }
         if self.requests.load(Ordering::Relaxed) > 0 && !self.is_quiet.load(Ordering::Relaxed) {
             let is_long = Duration::from_micros(self.now_us().saturating_sub(active_us)) >= STALL_MAX;
-            let is_slow = self.is_receiving_body.load(Ordering::Relaxed) && is_long;
+            let is_slow =
+                is_long && self.arriving_bodies.load(Ordering::Relaxed) >= self.requests.load(Ordering::Relaxed);
             return is_slow.then_some((Evictable::SlowBody, active_us));
         }
         let has_served = self.has_served.load(Ordering::Relaxed);
@@ -337,6 +351,12 @@ impl Drop for ActiveRequest {
         self.0.has_served.store(true, Ordering::Relaxed);
         self.0.touch();
         self.0.requests.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Drop for ArrivingBody<'_> {
+    fn drop(&mut self) {
+        self.0.arriving_bodies.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -433,7 +453,7 @@ mod tests {
         let (stalled, sending) = (all.add(9).unwrap(), all.add(9).unwrap());
         let (_one, _two) = (stalled.connection.begin_request(), sending.connection.begin_request());
         stalled.connection.set_stalled(true);
-        sending.connection.set_receiving_body(true);
+        let _body = sending.connection.begin_body();
         all.close_most_stalled();
         assert!(!all.make_room() && !is_aborted(&stalled));
         let open = [&stalled, &sending].map(|one| Arc::clone(&one.connection));

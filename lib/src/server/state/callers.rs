@@ -24,6 +24,7 @@ pub(super) struct Callers(Mutex<HashMap<IpAddr, Weak<Quota>>>);
 pub(super) struct Quota {
     pub(super) calls: Arc<Semaphore>,
     pub(super) streams: Arc<Semaphore>,
+    client_streams: Arc<Semaphore>,
     pub(super) bodies: Arc<Budget>,
     pub(super) unread_replies: Arc<Budget>,
 }
@@ -36,6 +37,7 @@ impl Quota {
         Self {
             calls: Arc::new(Semaphore::new(part(limits.concurrent_calls))),
             streams: Arc::new(Semaphore::new(part(limits.streams.min(Semaphore::MAX_PERMITS)))),
+            client_streams: Arc::new(Semaphore::new(part(limits.client_streams.min(Semaphore::MAX_PERMITS)))),
             bodies: Budget::new(bytes(limits.total_body_bytes, limits.body_bytes)),
             unread_replies: unread_replies.part(bytes(limits.unread_reply_bytes, limits.reply_bytes)),
         }
@@ -113,15 +115,24 @@ impl ServerState {
             let message = "streams take all connections that this server has for them: try again later";
             return Err(RpcError::resource_exhausted(message));
         }
-        let own = match &self.quota {
-            Some(quota) => Some(Arc::clone(&quota.streams).try_acquire_owned().map_err(|_| quota_exceeded("streams"))?),
-            None => None,
-        };
-        let permit = Arc::clone(&self.shared.streams).try_acquire_owned().map_err(|_| {
-            let limit = self.limits().streams;
-            RpcError::resource_exhausted(format!("{limit} streams are open, the limit of this server: try again later"))
+        let own = self.quota.as_ref().map(|quota| &quota.streams);
+        StreamPermit::new(own, &self.shared.streams, self.limits().streams, "streams")
+    }
+
+    /// Makes room for a stream from the caller until the permit is dropped.
+    pub(in crate::server) fn client_stream_permit(&self) -> RpcResult<StreamPermit> {
+        let own = self.quota.as_ref().map(|quota| &quota.client_streams);
+        StreamPermit::new(own, &self.shared.client_streams, self.limits().client_streams, "streams from callers")
+    }
+}
+
+impl StreamPermit {
+    fn new(own: Option<&Arc<Semaphore>>, all: &Arc<Semaphore>, limit: usize, what: &str) -> RpcResult<Self> {
+        let own = own.map(|own| Arc::clone(own).try_acquire_owned().map_err(|_| quota_exceeded(what))).transpose()?;
+        let permit = Arc::clone(all).try_acquire_owned().map_err(|_| {
+            RpcError::resource_exhausted(format!("{limit} {what} are open, the limit of this server: try again later"))
         })?;
-        Ok(StreamPermit { _own: own, _all: permit })
+        Ok(Self { _own: own, _all: permit })
     }
 }
 

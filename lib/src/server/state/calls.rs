@@ -25,7 +25,7 @@ use crate::server::pages::metrics::MeasuredCall;
 const CALLS_PER_URGENT: usize = 16;
 
 /// Arguments of this size can take milliseconds to decode.
-const LARGE_ARGUMENTS_BYTES: usize = 256 << 10;
+pub(in crate::server) const LARGE_ARGUMENTS_BYTES: usize = 256 << 10;
 
 /// A call that the server has admitted or refused.
 pub(in crate::server) struct ServerCall {

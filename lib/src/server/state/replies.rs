@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::ServerState;
 use crate::error::{RpcError, RpcResult};
-use crate::server::admission::budget::{Budget, Reservation};
+use crate::server::admission::budget::{Budget, Reservation, UNCOUNTED_BYTES};
 use crate::server::admission::limits::Limits;
 
 /// How long after a large reply further ones are expected.
@@ -34,6 +36,14 @@ impl ServerState {
 
     fn now_ms(&self) -> u64 {
         u64::try_from(self.shared.since.elapsed().as_millis()).unwrap_or(u64::MAX >> 1)
+    }
+
+    /// Counts a reply among the unread ones until it is dropped, unless it is small.
+    pub(in crate::server) fn count_reply(&self, reply: Bytes) -> RpcResult<Bytes> {
+        if reply.len() <= UNCOUNTED_BYTES {
+            return Ok(reply);
+        }
+        Ok(self.reserve_reply(reply.len())?.attach_to(reply))
     }
 
     /// Reserves room for a reply until its caller has read it.

@@ -5,18 +5,10 @@ use http::{HeaderMap, header};
 use serde::Serialize;
 use serde_json::json;
 
+use crate::envelope::{self, COMPRESSED, END, MESSAGE};
 use crate::error::{RpcError, RpcResult};
-use crate::server::admission::content::{CONNECT_JSON, list_items, media_type};
+use crate::server::admission::content::{CONNECT_JSON, JSON_LINES, list_items, media_type};
 use crate::stream::StreamItem;
-
-/// The flag of an envelope with a message, and that of the last one, which says how the stream has ended.
-const MESSAGE: u8 = 0;
-const END: u8 = 2;
-/// The flag of an envelope with a compressed message.
-const COMPRESSED: u8 = 1;
-
-/// The flag and the length before each message (Connect protocol, "Enveloped-Message").
-const ENVELOPE_BYTES: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::server) enum Encoding {
@@ -35,10 +27,8 @@ impl Encoding {
             .get(header::CONTENT_TYPE)
             .and_then(|it| it.to_str().ok())
             .is_some_and(|it| media_type(it) == CONNECT_JSON);
-        let wants_lines = || {
-            list_items(headers, &header::ACCEPT)
-                .any(|accepted| matches!(media_type_of(accepted), "application/jsonl" | "application/x-ndjson"))
-        };
+        let wants_lines =
+            || list_items(headers, &header::ACCEPT).any(|accepted| JSON_LINES.contains(&media_type_of(accepted)));
         if is_connect {
             Self::Connect
         } else if wants_lines() {
@@ -61,20 +51,12 @@ impl Encoding {
         if self != Self::Connect {
             return Ok(body);
         }
-        let invalid =
-            |why: &str| RpcError::invalid_argument(format!("the body must be one message in an envelope, but {why}"));
-        let Some((head, message)) = body.split_first_chunk::<ENVELOPE_BYTES>() else {
-            return Err(invalid("it has fewer than 5 bytes"));
-        };
-        let [flags, length @ ..] = *head;
-        if flags != MESSAGE {
-            let error = invalid("its flags are not 0: send the message uncompressed");
-            return Err(if flags == COMPRESSED { RpcError::unimplemented(error.message()) } else { error });
+        let not_plain = "the flags of the envelope are not 0: send the message uncompressed";
+        match envelope::only(&body)? {
+            (MESSAGE, message) => Ok(message),
+            (COMPRESSED, _) => Err(RpcError::unimplemented(not_plain)),
+            _ => Err(RpcError::invalid_argument(not_plain)),
         }
-        if u32::from_be_bytes(length) as usize != message.len() {
-            return Err(invalid(&format!("it has {} bytes after the envelope", message.len())));
-        }
-        Ok(body.slice(ENVELOPE_BYTES..))
     }
 
     pub(super) fn write_item(self, out: &mut Vec<u8>, StreamItem { id, json }: &StreamItem) {
@@ -107,7 +89,7 @@ impl Encoding {
             }
             Self::Connect => {
                 if let Some(json) = json {
-                    write_envelope(out, MESSAGE, |out| out.extend_from_slice(json));
+                    envelope::write(out, MESSAGE, |out| out.extend_from_slice(json));
                 }
             }
         }
@@ -134,7 +116,7 @@ impl Encoding {
                 write_json(out, &json!({ "end": end }));
                 out.push(b'\n');
             }
-            Self::Connect => write_envelope(out, END, |out| write_json(out, &end)),
+            Self::Connect => envelope::write(out, END, |out| write_json(out, &end)),
         }
     }
 }
@@ -159,14 +141,6 @@ fn write_on_one_line(out: &mut Vec<u8>, json: &[u8]) {
         // Without a branch, the compiler handles many bytes at a time.
         *byte = if matches!(*byte, b'\n' | b'\r') { b' ' } else { *byte };
     }
-}
-
-fn write_envelope(out: &mut Vec<u8>, flags: u8, write: impl FnOnce(&mut Vec<u8>)) {
-    let begin = out.len();
-    write_all(out, [&[flags], &[0; 4]]);
-    write(out);
-    let length = u32::try_from(out.len() - begin - ENVELOPE_BYTES).expect("a reply has less than 4 GiB");
-    out[begin + 1..begin + ENVELOPE_BYTES].copy_from_slice(&length.to_be_bytes());
 }
 
 #[cfg(test)]

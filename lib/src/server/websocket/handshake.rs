@@ -65,6 +65,7 @@ pub(in crate::server) fn upgrade(
         is_peer,
         reply_headers: None,
         busy: state.busy(is_peer),
+        input: None,
     };
     let state = state.clone();
     let connection = source.connection.map(Arc::downgrade);

@@ -9,6 +9,8 @@ use crate::server::batch::replies::ReplyWriter;
 impl Session {
     /// Answers a message that is not a request.
     pub(super) fn refuse(&mut self, error: ErrorObject) -> Result<(), Disconnect> {
+        // It may have been an item, and a stream with a gap must not pass for complete.
+        self.inputs.cut_off();
         if let Some(ready) = &mut self.ready {
             ready.write_error(&RequestId::null(), error);
             return Ok(());

@@ -6,7 +6,7 @@ use proc_macro2::Span;
 use syn::{Attribute, Ident, LitStr, Meta};
 
 use super::service::wire_names;
-use super::{METHOD_OPTIONS, Setting, settings, unknown};
+use super::{METHOD_OPTIONS, Setting, grpc, settings, unknown};
 use crate::Idempotency;
 use crate::codegen::diagnostics::Diagnostics;
 use crate::codegen::model::{ResumeFields, Stream, WireName};
@@ -27,6 +27,7 @@ pub(crate) struct MethodAttributes {
     pub(crate) frees_space: Option<Ident>,
     pub(crate) timer: Option<Ident>,
     pub(crate) live: Option<Ident>,
+    pub(crate) grpc: Option<LitStr>,
     /// The names of all known options that are set.
     pub(crate) names: Vec<Ident>,
     read_only: Option<Ident>,
@@ -101,6 +102,13 @@ impl MethodAttributes {
         Some(Stream { resume: resume.clone(), heartbeat_ms })
     }
 
+    /// Reports the options that would send a caller's stream again.
+    pub(crate) fn refuse_repeats(&self, diagnostics: &mut Diagnostics) {
+        for name in self.names.iter().filter(|name| ["retry", "hedge", "resume"].iter().any(|it| *name == it)) {
+            diagnostics.report(name, format_args!("a stream from the caller cannot be sent again: remove `{name}`"));
+        }
+    }
+
     fn set(&mut self, setting: Setting, diagnostics: &mut Diagnostics) {
         let name = setting.name.to_string();
         self.names.extend(METHOD_OPTIONS.contains(&name.as_str()).then(|| setting.name.clone()));
@@ -123,6 +131,7 @@ impl MethodAttributes {
             "frees_space" => self.frees_space = setting.flag(diagnostics),
             "timer" => self.timer = setting.flag(diagnostics),
             "live" => self.live = setting.flag(diagnostics),
+            "grpc" => self.grpc = setting.text(diagnostics).and_then(|name| grpc::method(name, diagnostics)),
             "resume" => {
                 self.resume = setting.pair(diagnostics).map(|(argument, item)| ResumeFields { argument, item });
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use syn::{Attribute, Expr, Meta};
+use syn::{Attribute, Expr, Meta, parse_quote};
 
 use super::{PARAMETER_OPTIONS, is_rpc, settings, unknown};
 use crate::codegen::diagnostics::Diagnostics;
@@ -46,6 +46,10 @@ impl ParameterAttributes {
                         options.default = Some(
                             value.map_or(ParameterDefault::OfType, |value| ParameterDefault::Value(Box::new(value))),
                         );
+                    }
+                    "field" => {
+                        let number = setting.number(diagnostics).map(proc_macro2::Literal::u32_unsuffixed);
+                        options.schema.extend(number.map(|it| parse_quote!(#[schemars(extend("x-field" = #it))])));
                     }
                     "check" => options.check = setting.path(diagnostics),
                     _ => unknown(&setting.name, "rpc", PARAMETER_OPTIONS, diagnostics),

@@ -6,10 +6,10 @@ use proc_macro2::TokenStream;
 use syn::{LitStr, Path, parse_quote};
 
 use super::versions::VersionAttributes;
-use super::{SERVICE_OPTIONS, settings, unknown};
+use super::{SERVICE_OPTIONS, grpc, settings, unknown};
 use crate::Compat;
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{Screen, WireName};
+use crate::codegen::model::{Grpc, Screen, WireName};
 use crate::codegen::names::wire_name_error;
 
 /// The options of a service.
@@ -22,6 +22,7 @@ pub(crate) struct ServiceAttributes {
     pub(crate) reserved: Vec<WireName>,
     pub(crate) versions: VersionAttributes,
     pub(crate) screen: Screen,
+    pub(crate) grpc: Grpc,
 }
 
 impl ServiceAttributes {
@@ -36,8 +37,10 @@ impl ServiceAttributes {
             reserved: Vec::new(),
             versions: VersionAttributes::default(),
             screen: Screen::default(),
+            grpc: Grpc::default(),
         };
-        for setting in settings(tokens, &mut BTreeSet::new(), diagnostics) {
+        let mut seen = BTreeSet::new();
+        for setting in settings(tokens, &mut seen, diagnostics) {
             match setting.name.to_string().as_str() {
                 "name" | "prefix" if !attributes.prefix.is_empty() => {
                     diagnostics.report(&setting.name, "`name` and `prefix` mean the same: remove one of them");
@@ -63,6 +66,15 @@ impl ServiceAttributes {
                     attributes.screen.unknown_fields = text.and_then(|text| unknown_fields(&text, diagnostics));
                 }
                 "validate" => attributes.screen.validates = setting.flag(diagnostics).is_some(),
+                "grpc" => {
+                    attributes.grpc.name = setting.text(diagnostics).and_then(|it| grpc::package(it, diagnostics))
+                }
+                "numbers" if !seen.contains("grpc") => {
+                    diagnostics.report(&setting.name, "`numbers` is for gRPC: add `grpc = \"shop.v1\"`, or remove it");
+                }
+                "numbers" => {
+                    attributes.grpc.numbers = setting.text(diagnostics).and_then(|it| grpc::numbers(it, diagnostics));
+                }
                 "version" | "oldest" | "state" | "events" => attributes.versions.set(&setting, diagnostics),
                 _ => unknown(&setting.name, "service", SERVICE_OPTIONS, diagnostics),
             }
@@ -79,6 +91,7 @@ impl ServiceAttributes {
             || !self.reserved.is_empty()
             || self.versions.any().is_some()
             || self.screen != Screen::default()
+            || self.grpc.name.is_some()
     }
 }
 

@@ -4,7 +4,7 @@ use syn::{Ident, Type};
 
 use super::Setting;
 use crate::codegen::diagnostics::Diagnostics;
-use crate::codegen::model::{Extensions, Screen};
+use crate::codegen::model::{Extensions, Grpc, Screen};
 
 /// The options as they are written. Each has its name, for errors, and its value unless that is invalid.
 #[derive(Default)]
@@ -57,6 +57,7 @@ impl VersionAttributes {
             upgrade: None,
             freeing: Vec::new(),
             screen: Screen::default(),
+            grpc: Grpc::default(),
         }
     }
 }

@@ -126,10 +126,10 @@ fn default_function(method: &Method, parameter: &Parameter) -> Ident {
     format_ident!("default_{}_{}", method.index.to_string(), parameter.ident.unraw())
 }
 
-/// The type of a method's arguments: the message, or the struct with the types of its fields.
+/// The type of a method's arguments: the message, an item of its stream, or the struct with the types of its fields.
 pub(super) fn ty(method: &Method) -> TokenStream {
     let Some(arguments) = &method.parameters.arguments else {
-        let types = method.parameters.list.iter().map(|parameter| &parameter.ty);
+        let types = method.parameters.list.iter().map(|parameter| method.input_item().unwrap_or(&parameter.ty));
         return quote! { #(#types)* };
     };
     let types: Vec<_> = generic_fields(method).map(|parameter| &parameter.ty).collect();

@@ -7,7 +7,7 @@ use syn::ext::IdentExt;
 
 use super::methods::{error_probe, turbofish};
 use crate::codegen::fingerprint;
-use crate::codegen::model::{Extensions, Method, Parameter, ResumeFields, Service, Stream, WireName};
+use crate::codegen::model::{Extensions, Grpc, Method, Parameter, ResumeFields, Service, Stream, WireName};
 use crate::codegen::names::variant;
 use crate::codegen::parse::docs_expression;
 
@@ -26,7 +26,7 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     // With the span of the trait's name, these refer to the trait and not to the attribute.
     let file = quote_spanned! { ident.span() => ::core::file!() };
     let line = quote_spanned! { ident.span() => ::core::line!() };
-    let extensions = extensions.extend_the_descriptor().then(|| self::extensions(service, extensions));
+    let extensions = extensions.extend_the_descriptor(service).then(|| self::extensions(service, extensions));
     let quiet = super::quiet();
     quote! {
         #extensions
@@ -64,8 +64,13 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
     let timers = extensions.has_timers.then(|| quote! { .with_timers(#timers) });
     let (runtime, methods) = (&service.runtime, &service.names.methods);
     let state = state.as_ref().map(|state| quote! { .with_state(#runtime::codegen::state_schema::<#state>) });
+    let streams = service.methods.iter().filter(|method| method.input_item().is_some());
+    let streams: Vec<_> = streams.map(|method| &method.wire_name.text).collect();
+    let streams = (!streams.is_empty()).then(|| quote! { .with_client_streams(&[#(#streams),*]) });
+    let (needs_feature, grpc) = grpc(service, extensions).unzip();
     let quiet = super::quiet();
     quote! {
+        #needs_feature
         #quiet
         impl #methods {
             fn extensions() -> #runtime::codegen::ServiceExtensions {
@@ -73,16 +78,40 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
                     .with_versions(#oldest, #version)
                     #state
                     #timers
+                    #streams
+                    #grpc
             }
         }
     }
+}
+
+/// The check for the runtime's feature, and the call that sets the options for gRPC.
+fn grpc(service: &Service, extensions: &Extensions) -> Option<(TokenStream, TokenStream)> {
+    let (runtime, Grpc { name, numbers, method_names }) = (&service.runtime, &extensions.grpc);
+    let name = name.as_ref()?;
+    // The services of the store and of its nodes also exist in programs without the feature.
+    let is_ours = name.value().starts_with("traitwire.");
+    let needs_feature = (!is_ours).then(|| quote! { #runtime::codegen::needs_grpc! {} });
+    // With the span of the path, it counts from the file of the trait.
+    let numbers = option(numbers.as_ref().map(|it| quote_spanned! { it.span() => (#it, ::core::include_str!(#it)) }));
+    let method_names = method_names.iter().map(|(method, name)| quote! { (#method, #name) });
+    let denies_unknown = extensions.screen.unknown_fields == Some("Deny");
+    let options = quote! {
+        .with_grpc(#runtime::codegen::GrpcOptions {
+            name: #name,
+            numbers: #numbers,
+            method_names: &[#(#method_names),*],
+            denies_unknown: #denies_unknown,
+        })
+    };
+    Some((needs_feature.unwrap_or_default(), options))
 }
 
 /// The function that returns the schema of a method's arguments, and offers the extensions of the service.
 fn arguments(service: &Service, extensions: &Extensions, method: &Method) -> TokenStream {
     let (runtime, types) = (&service.runtime, turbofish(service, method));
     let schema = quote! { #runtime::codegen::arguments_schema #types };
-    if !extensions.extend_the_descriptor() {
+    if !extensions.extend_the_descriptor(service) {
         return schema;
     }
     let (name, methods) = (&service.names.service, &service.names.methods);

@@ -65,7 +65,12 @@ fn types(service: &Service, method: &Method, screen: Screen) -> TokenStream {
 
 /// The name of the only parameter, if that is the whole message.
 pub(super) fn whole_message(method: &Method) -> Option<String> {
-    method.parameters.list.first().filter(|_| method.parameters.arguments.is_none()).map(Parameter::wire_name)
+    method
+        .parameters
+        .list
+        .first()
+        .filter(|_| method.parameters.arguments.is_none() && method.input_item().is_none())
+        .map(Parameter::wire_name)
 }
 
 /// How the method's stream continues after a broken connection.

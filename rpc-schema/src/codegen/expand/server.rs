@@ -91,7 +91,18 @@ fn arm(service: &Service, method: &Method) -> TokenStream {
     };
     let types = turbofish(service, method);
     let answer = if method.stream.is_some() { format_ident!("answer_with_stream") } else { format_ident!("answer") };
-    let answer = if method.error.is_some() {
+    let answer = if method.input_item().is_some() {
+        let answer = format_ident!("{answer}_from_items");
+        let answer =
+            |fail| quote! { #runtime::codegen::#answer #types(#stub::#constant, arguments, #fail, #call).await };
+        match method.error {
+            Some(_) => {
+                let fail = quote! { |error| #runtime::codegen::own_error #types(#stub::#constant, status, error) };
+                with_status(service, method, &answer(fail))
+            }
+            None => answer(quote! { ::core::convert::identity }),
+        }
+    } else if method.error.is_some() {
         let answer = format_ident!("{answer}_typed");
         let answer = quote! { #runtime::codegen::#answer #types(#stub::#constant, arguments, status, #call).await };
         with_status(service, method, &answer)

@@ -42,6 +42,18 @@ pub(super) fn declaration(
 ) -> TokenStream {
     let (Service { runtime, visibility, .. }, stub) = (service, &service.names.stub);
     let descriptors = service.methods.iter().map(|method| descriptor::method(service, extensions, method));
+    let descriptor = &service.names.descriptor;
+    let connect_grpc = extensions.grpc.name.as_ref().map(|_| {
+        quote! {
+            #runtime::codegen::if_grpc! {
+                /// Calls the server at `url`, such as `http://127.0.0.1:50051`, by gRPC.
+                #visibility fn connect_grpc(url: &str) -> Self {
+                    let transport = #runtime::GrpcTransport::new(url, &[&#descriptor]);
+                    Self::new(#runtime::RpcClient::with_transport(::std::sync::Arc::new(transport)).build())
+                }
+            }
+        }
+    });
     let quiet = super::quiet();
     quote! {
         #[doc = #docs]
@@ -61,6 +73,7 @@ pub(super) fn declaration(
             }
 
             #constructors
+            #connect_grpc
 
             /// The client that carries the calls.
             #visibility fn client(&self) -> &#runtime::RpcClient {
@@ -80,13 +93,25 @@ pub(super) fn declaration(
 fn body(service: &Service, method: &Method) -> TokenStream {
     let runtime = &service.runtime;
     let constant = &method.constant;
+    let types = turbofish(service, method);
+    let arguments = arguments::value(method);
+    if method.input_item().is_some() {
+        let ask = if method.stream.is_some() {
+            quote! { ask_for_stream_with_items }
+        } else {
+            quote! { ask_with_items }
+        };
+        let fail = match method.error {
+            Some(_) => quote! { #runtime::codegen::into_own_error #types },
+            None => quote! { ::core::convert::identity },
+        };
+        return quote! { #runtime::codegen::#ask #types(&self.client, Self::#constant, #arguments, #fail) };
+    }
     let ask = match (&method.error, &method.stream) {
         (None, None) => quote! { ask },
         (Some(_), None) => quote! { ask_typed },
         (None, Some(_)) => quote! { ask_for_stream },
         (Some(_), Some(_)) => quote! { ask_for_stream_typed },
     };
-    let types = turbofish(service, method);
-    let arguments = arguments::value(method);
     quote! { #runtime::codegen::#ask #types(&self.client, Self::#constant, #arguments) }
 }

@@ -8,7 +8,7 @@ use syn::{
 
 use super::output::{is_stream, output, plain_output, without_tonic};
 use super::parameters::{is_message, parameters};
-use super::types::{Role, check_owned, owned};
+use super::types::{Role, check_owned, owned, stream_item};
 use super::{Style, docs, effects};
 use crate::Idempotency;
 use crate::codegen::attributes::{MethodAttributes, is_rpc, reject_conditional, text_value};
@@ -32,6 +32,7 @@ pub(super) struct Flags {
     pub(super) frees_space: bool,
     pub(super) is_timer: bool,
     pub(super) is_live: bool,
+    pub(super) grpc: Option<LitStr>,
 }
 
 /// Parses a method and removes what does not belong on the emitted trait. `None` if the signature is invalid. Invalid
@@ -63,6 +64,9 @@ pub(super) fn parse(
         Style::Replicated => plain_output(&item.sig, diagnostics),
     };
     let stream = attributes.stream(is_stream(&item.sig), diagnostics);
+    if parameters.first().is_some_and(|only| stream_item(&only.ty).is_some()) {
+        attributes.refuse_repeats(diagnostics);
+    }
     if diagnostics.count() > before {
         return None;
     }
@@ -86,6 +90,7 @@ pub(super) fn parse(
         frees_space: frees_space.is_some(),
         is_timer: attributes.timer.is_some() && style == Style::Replicated,
         is_live: attributes.live.is_some() && is_valid,
+        grpc: attributes.grpc.clone(),
     };
     let method = Method {
         index: proc_macro2::Literal::usize_unsuffixed(index),

@@ -2,7 +2,7 @@
 
 use syn::{FnArg, Ident, Pat, PatType, PathSegment, Signature, Type, parse_quote};
 
-use super::types::{Role, check_owned, is_plain_value, last_segment, owned, sized_form, type_text};
+use super::types::{Role, check_owned, is_plain_value, last_segment, owned, sized_form, stream_item, type_text};
 use super::{Style, docs, is_computed_doc};
 use crate::codegen::attributes::ParameterAttributes;
 use crate::codegen::diagnostics::Diagnostics;
@@ -18,6 +18,7 @@ pub(super) fn parameters(
 ) -> (Vec<Parameter>, bool) {
     let mut parameters = Vec::new();
     let mut has_context = false;
+    let may_be_stream = style == Style::Async && signature.inputs.len() == 2;
     for (place, input) in signature.inputs.iter_mut().enumerate() {
         let FnArg::Typed(input) = input else { continue };
         if style == Style::Replicated && is_context(&input.ty, typed) {
@@ -27,7 +28,7 @@ pub(super) fn parameters(
             }
             continue;
         }
-        parameters.extend(parameter(input, has_body, style, diagnostics));
+        parameters.extend(parameter(input, has_body, (style, may_be_stream), diagnostics));
     }
     (parameters, has_context)
 }
@@ -50,7 +51,12 @@ fn source_of_chance(ty: &Type) -> Option<&PathSegment> {
     }
 }
 
-fn parameter(input: &mut PatType, has_body: bool, style: Style, diagnostics: &mut Diagnostics) -> Option<Parameter> {
+fn parameter(
+    input: &mut PatType,
+    has_body: bool,
+    (style, may_be_stream): (Style, bool),
+    diagnostics: &mut Diagnostics,
+) -> Option<Parameter> {
     let attributes = std::mem::take(&mut input.attrs);
     let ParameterAttributes { name, default, check, schema } = ParameterAttributes::parse(&attributes, diagnostics);
     if style == Style::Async
@@ -76,7 +82,11 @@ fn parameter(input: &mut PatType, has_body: bool, style: Style, diagnostics: &mu
         diagnostics.report(&ty, message);
         return None;
     }
-    check_owned(&ty, Role::Argument, diagnostics);
+    let item = stream_item(&ty).filter(|_| may_be_stream);
+    if let (Some(_), Some(attribute)) = (item, attributes.first()) {
+        diagnostics.report(attribute, "each item of this stream is a whole message: describe the type of the items");
+    }
+    check_owned(item.unwrap_or(&ty), Role::Argument, diagnostics);
     let sized = sized_form(&ty);
     if let Some(sized) = &sized {
         *input.ty = sized.clone();

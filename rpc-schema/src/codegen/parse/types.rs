@@ -6,6 +6,7 @@ use syn::visit::{self, Visit};
 use syn::{GenericArgument, Ident, Lifetime, PathArguments, Type, TypePath, TypeReference, parse_quote};
 
 use crate::codegen::diagnostics::Diagnostics;
+pub(super) use crate::codegen::paths::{last_segment, segment_types, stream_item};
 
 /// What a type is for.
 #[derive(Clone, Copy)]
@@ -183,7 +184,11 @@ impl<'ast> Visit<'ast> for Check<'_> {
                     Role::Reply => {
                         format!("a stream of replies is the whole reply: return `RpcResult<RpcStream<{item}>>`")
                     }
-                    role => format!("an RPC {} cannot be a stream: take a `Vec<{item}>`", role.as_str()),
+                    Role::Argument => {
+                        let place = "a stream from the caller is the only parameter of an `async` method";
+                        format!("{place}: take `RpcStream<{item}>` alone, or a `Vec<{item}>`")
+                    }
+                    Role::Error => format!("an RPC error cannot be a stream: take a `Vec<{item}>`"),
                 };
                 self.diagnostics.report(path, message);
             }
@@ -237,22 +242,6 @@ fn first_type(arguments: &PathArguments) -> Option<&Type> {
     segment_types(arguments).next()
 }
 
-pub(super) fn segment_types(arguments: &PathArguments) -> impl Iterator<Item = &Type> {
-    let arguments = match arguments {
-        PathArguments::AngleBracketed(arguments) => Some(&arguments.args),
-        _ => None,
-    };
-    arguments.into_iter().flatten().filter_map(|argument| match argument {
-        GenericArgument::Type(ty) => Some(ty),
-        _ => None,
-    })
-}
-
-/// The items of a reply that is an `RpcStream`.
-pub(super) fn stream_item(reply: &Type) -> Option<&Type> {
-    last_segment(reply).filter(|segment| segment.ident == "RpcStream").and_then(|it| first_type(&it.arguments))
-}
-
 /// A type with the usual spacing.
 pub(super) fn type_text(ty: &impl ToTokens) -> String {
     let alias: TokenStream = quote!(type T = #ty;);
@@ -263,15 +252,5 @@ pub(super) fn type_text(ty: &impl ToTokens) -> String {
             text.split_whitespace().collect::<Vec<_>>().join(" ")
         }
         Err(_) => ty.to_token_stream().to_string(),
-    }
-}
-
-/// The last segment of a type's path, if it has one.
-pub(super) fn last_segment(ty: &Type) -> Option<&syn::PathSegment> {
-    match ty {
-        Type::Path(path) => path.path.segments.last(),
-        Type::Group(group) => last_segment(&group.elem),
-        Type::Paren(paren) => last_segment(&paren.elem),
-        _ => None,
     }
 }

@@ -55,6 +55,9 @@ impl Comparison<'_> {
         let subject = Subject { service: &service.name, level: service.compat, method: None, step: None };
         self.level(subject, service);
         self.reserved(subject, service);
+        for change in super::protocols::changes(service, self.old, self.new) {
+            self.report(subject, change);
+        }
         let step = Step::new(service, self.old, self.new);
         self.report_judged(subject, step.iter().flat_map(Step::changes));
         let step = step.as_ref().filter(|step| step.continues());
@@ -230,6 +233,11 @@ impl Comparison<'_> {
         if old.exchange != new.exchange {
             let change = change(breaks, "a call has another number of messages");
             self.report(subject, change.was(old.exchange.as_str()).became(new.exchange.as_str()));
+        }
+        let takes_stream = [self.old.takes_stream(old), self.new.takes_stream(new)];
+        if takes_stream[0] != takes_stream[1] {
+            let [before, after] = takes_stream.map(|is_stream| if is_stream { "a stream" } else { "one message" });
+            self.report(subject, change(breaks, "callers send another number of messages").was(before).became(after));
         }
         match (&old.parameters, &new.parameters) {
             (None, None) => {}

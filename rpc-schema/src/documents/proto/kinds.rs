@@ -61,14 +61,14 @@ pub(super) struct StandIn {
 
 /// The types of JSON in `google/protobuf/struct.proto`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Json {
+pub(in crate::documents) enum Json {
     Value,
     Struct,
     ListValue,
 }
 
 impl Json {
-    pub(super) fn as_str(self) -> &'static str {
+    pub(in crate::documents) fn as_str(self) -> &'static str {
         match self {
             Self::Value => "google.protobuf.Value",
             Self::Struct => "google.protobuf.Struct",
@@ -111,14 +111,14 @@ impl Described {
 }
 
 /// A schema without the names that lead to it, and without the `null` beside it.
-struct Core<'a> {
-    schema: &'a Schema,
-    name: Option<&'a str>,
-    is_nullable: bool,
+pub(in crate::documents) struct Core<'a> {
+    pub(in crate::documents) schema: &'a Schema,
+    pub(in crate::documents) name: Option<&'a str>,
+    pub(in crate::documents) is_nullable: bool,
 }
 
 impl<'a> Core<'a> {
-    fn new(schema: &'a Schema, definitions: &'a Definitions) -> Self {
+    pub(in crate::documents) fn new(schema: &'a Schema, definitions: &'a Definitions) -> Self {
         let mut core = Self { schema, name: None, is_nullable: false };
         // A type may be an alias of itself.
         let mut seen = BTreeSet::new();

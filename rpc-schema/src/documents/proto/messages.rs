@@ -245,6 +245,6 @@ fn field_docs(schema: &Schema, described: &Described, place: Place) -> String {
 }
 
 /// Whether a default is what Protobuf takes for an absent field too.
-fn is_empty(default: &Value) -> bool {
+pub(in crate::documents) fn is_empty(default: &Value) -> bool {
     [json!(null), json!(false), json!(0), json!(""), json!([]), json!({})].contains(default)
 }

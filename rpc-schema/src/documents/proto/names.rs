@@ -10,13 +10,13 @@ const ROOT: &str = "traitwire";
 
 /// Names in one scope, each used once.
 #[derive(Default)]
-pub(super) struct Names {
+pub(in crate::documents) struct Names {
     used: BTreeSet<String>,
 }
 
 impl Names {
     /// `wish`, or with a number after it if it is taken.
-    pub(super) fn claim(&mut self, wish: &str, separator: &str) -> String {
+    pub(in crate::documents) fn claim(&mut self, wish: &str, separator: &str) -> String {
         let numbered = (2..).map(|number| format!("{wish}{separator}{number}"));
         let free = std::iter::once(wish.to_owned()).chain(numbered).find(|name| self.used.insert(folded(name)));
         free.expect("there are more numbers than names")
@@ -52,7 +52,7 @@ fn package_part(name: &str) -> String {
 }
 
 /// Whether a prefix is a version as Protobuf writes them: `v2` or `v1beta3`.
-fn is_version(prefix: &str) -> bool {
+pub(in crate::documents) fn is_version(prefix: &str) -> bool {
     let number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     prefix.strip_prefix('v').is_some_and(|rest| match rest.split_once("alpha").or_else(|| rest.split_once("beta")) {
         Some((major, minor)) => number(major) && number(minor),
@@ -78,7 +78,7 @@ pub(super) fn methods(service: &ServiceContract) -> Vec<(String, &MethodContract
 
 /// `name` as the name of a service, a method or a message. `begin` stands before a name that begins with a digit, or in
 /// place of one without letters.
-pub(super) fn type_name(name: &str, begin: &str) -> String {
+pub(in crate::documents) fn type_name(name: &str, begin: &str) -> String {
     let name = pascal(name);
     if name.starts_with(|first: char| first.is_ascii_alphabetic()) { name } else { format!("{begin}{name}") }
 }
@@ -90,7 +90,7 @@ pub(super) fn fields<'a>(in_json: impl Iterator<Item = &'a str>, names: &mut Nam
 }
 
 /// `toJSON` as `to_json`, `$ref` as `ref`.
-pub(super) fn snake(name: &str) -> String {
+pub(in crate::documents) fn snake(name: &str) -> String {
     let letters: Vec<char> = name.chars().collect();
     let mut snake = String::with_capacity(name.len() + 4);
     for (at, &letter) in letters.iter().enumerate() {
@@ -116,7 +116,7 @@ pub(super) fn snake(name: &str) -> String {
 }
 
 /// The name that Protobuf gives a field in JSON if the file does not set one: `ttlMs` for `ttl_ms`.
-pub(super) fn default_json_name(field: &str) -> String {
+pub(in crate::documents) fn default_json_name(field: &str) -> String {
     let mut words = field.split('_');
     let first = words.next().unwrap_or_default();
     std::iter::once(first.to_owned()).chain(words.map(pascal)).collect()

@@ -14,6 +14,7 @@ static string super switch symbol this throw true try type typeof undefined unkn
 /// Global names that the generated code uses.
 const GLOBALS: &str = "\
 AbortController AbortSignal Array BigInt CallOptions Client ClientOptions Code Error Executed IntegerKeyed JSON \
+Iterable JsonLines bodyOf \
 Math MethodErrors Number Object Promise Reader Record RegExp RequestInit Response RpcError String SyntaxError \
 Transport WideInteger clearTimeout errorOf fetch isErrorOf isNaN isObject parse setTimeout stringify transport";
 

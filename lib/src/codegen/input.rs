@@ -1,0 +1,90 @@
+//! Both sides of a method whose caller sends a stream. [`Method::Arguments`] is the type of its items.
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use traitwire_schema::MethodDescriptor;
+
+use super::bounds::{Method, into_typed_error, screened};
+use super::respond::{ReplyFuture, encode_reply, typed_error};
+use super::status::Status;
+use super::streams::{Streams, send, stream_context};
+use crate::call::CallContext;
+use crate::error::{RpcError, RpcResult};
+use crate::json::text;
+use crate::rpc::RpcClient;
+use crate::stream::RpcStream;
+
+/// The items of the current call. If it has no stream, its arguments are the only item.
+fn items<M: Method<INDEX>, const INDEX: usize>(
+    method: &'static MethodDescriptor,
+    arguments: &str,
+) -> RpcResult<RpcStream<M::Arguments>> {
+    let Some(slot) = CallContext::current().and_then(|context| context.input) else {
+        return Ok(stream::iter([Ok(screened::<M, INDEX>(method, arguments)?)]).boxed());
+    };
+    let items =
+        slot.take().ok_or_else(|| RpcError::internal("a layer has run a call again whose stream is used up"))?;
+    let decode = move |json: Option<Bytes>| screened::<M, INDEX>(method, text(&json.unwrap_or_default())?);
+    // An error is the last item, and the handler may have acted on those before it.
+    Ok(Box::pin(stream::try_unfold(items, move |mut items| async move {
+        let item = items.next().await.map(|item| decode(item?.json)).transpose();
+        Ok(item.map_err(RpcError::maybe_executed)?.map(|item| (item, items)))
+    })))
+}
+
+/// Answers a call. `fail` converts the error of the method.
+pub async fn answer_from_items<'a, M: Method<INDEX>, const INDEX: usize>(
+    method: &'static MethodDescriptor,
+    arguments: &str,
+    fail: impl FnOnce(M::Error) -> RpcError,
+    call: impl FnOnce(RpcStream<M::Arguments>) -> ReplyFuture<'a, M::Reply, M::Error>,
+) -> RpcResult<String> {
+    let called = call(items::<M, INDEX>(method, arguments)?);
+    encode_reply(method, &called.await.map_err(fail)?)
+}
+
+/// The same, for a method whose reply is a stream too.
+pub async fn answer_with_stream_from_items<'a, M: Streams<INDEX>, const INDEX: usize>(
+    method: &'static MethodDescriptor,
+    arguments: &str,
+    fail: impl FnOnce(M::Error) -> RpcError,
+    call: impl FnOnce(RpcStream<M::Arguments>) -> ReplyFuture<'a, RpcStream<M::Reply>, M::Error>,
+) -> RpcResult<String> {
+    let context = stream_context(method)?;
+    let called = call(items::<M, INDEX>(method, arguments)?);
+    Ok(send::<M, INDEX>(method, called.await.map_err(fail)?, context))
+}
+
+/// The method's own error as the error of a call.
+pub fn own_error<M: Method<INDEX>, const INDEX: usize>(
+    method: &'static MethodDescriptor,
+    status: Status<M::Error>,
+    error: M::Error,
+) -> RpcError {
+    typed_error(method, status, error)
+}
+
+/// The error of a call as the method's own.
+pub fn into_own_error<M: Method<INDEX>, const INDEX: usize>(error: RpcError) -> M::Error {
+    into_typed_error(error)
+}
+
+/// Makes a call. `fail` converts its error.
+pub fn ask_with_items<'a, M: Method<INDEX>, const INDEX: usize>(
+    client: &'a RpcClient,
+    method: &'static MethodDescriptor,
+    items: RpcStream<M::Arguments>,
+    fail: fn(RpcError) -> M::Error,
+) -> ReplyFuture<'a, M::Reply, M::Error> {
+    Box::pin(async move { client.invoke_with_items(method, items).await.map_err(fail) })
+}
+
+/// The same, for a method whose reply is a stream too.
+pub fn ask_for_stream_with_items<'a, M: Method<INDEX>, const INDEX: usize>(
+    client: &'a RpcClient,
+    method: &'static MethodDescriptor,
+    items: RpcStream<M::Arguments>,
+    fail: fn(RpcError) -> M::Error,
+) -> ReplyFuture<'a, RpcStream<M::Reply>, M::Error> {
+    Box::pin(async move { client.invoke_stream_with_items(method, items).await.map_err(fail) })
+}

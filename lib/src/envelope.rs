@@ -1,0 +1,42 @@
+//! The flags and the length before each message of a stream in Connect, and before every message in gRPC and gRPC-Web.
+
+use bytes::Bytes;
+
+use crate::error::{RpcError, RpcResult};
+
+/// The size of the flags and the length.
+pub(crate) const HEAD_BYTES: usize = 5;
+
+/// The flags of a plain message, and those of a compressed one.
+pub(crate) const MESSAGE: u8 = 0;
+pub(crate) const COMPRESSED: u8 = 1;
+/// The flags of the last envelope in Connect, which says how the stream has ended.
+pub(crate) const END: u8 = 2;
+
+/// The flags and the length at the beginning of `bytes`.
+pub(crate) fn head(bytes: &[u8]) -> Option<(u8, usize)> {
+    let [flags, length @ ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
+    Some((flags, u32::from_be_bytes(length) as usize))
+}
+
+/// The flags and the message of a body that is one envelope.
+pub(crate) fn only(body: &Bytes) -> RpcResult<(u8, Bytes)> {
+    let invalid =
+        |why: &str| RpcError::invalid_argument(format!("the body must be one message in an envelope, but {why}"));
+    let (flags, length) = head(body).ok_or_else(|| invalid("it has fewer than 5 bytes"))?;
+    let message = body.slice(HEAD_BYTES..);
+    if length != message.len() {
+        return Err(invalid(&format!("it has {} bytes after the envelope", message.len())));
+    }
+    Ok((flags, message))
+}
+
+/// Appends an envelope around what `write` appends.
+pub(crate) fn write<T>(out: &mut Vec<u8>, flags: u8, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    let begin = out.len();
+    out.extend_from_slice(&[flags, 0, 0, 0, 0]);
+    let written = write(out);
+    let length = u32::try_from(out.len() - begin - HEAD_BYTES).expect("a message has less than 4 GiB");
+    out[begin + 1..begin + HEAD_BYTES].copy_from_slice(&length.to_be_bytes());
+    written
+}

@@ -1,0 +1,155 @@
+//! Elements that are not messages. As in Protobuf's JSON, a number can be a string, and a value of an enum a number.
+
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD_PAD_INDIFFERENT, URL_SAFE_PAD_INDIFFERENT};
+use prost::encoding::{WireType, encode_key, encode_varint};
+use serde::Deserialize as _;
+use serde::de::{DeserializeSeed, Deserializer, Error, Unexpected, Visitor};
+use serde_json::value::RawValue;
+use traitwire_schema::grpc::{Element, Integer, Type};
+
+use super::{Key, wire_type};
+
+/// Writes one scalar. One in a packed list has no number.
+pub(super) struct Scalar<'a> {
+    pub(super) types: &'a [Type],
+    pub(super) out: &'a mut Vec<u8>,
+    pub(super) element: Element,
+    pub(super) number: Option<u32>,
+    pub(super) skips_zero: bool,
+}
+
+impl Scalar<'_> {
+    fn bits(self, bits: u64) {
+        if bits == 0 && self.skips_zero {
+            return;
+        }
+        let wire_type = wire_type(self.element);
+        if let Some(number) = self.number {
+            encode_key(number, wire_type, self.out);
+        }
+        match wire_type {
+            WireType::ThirtyTwoBit => self.out.extend_from_slice(&(bits as u32).to_le_bytes()),
+            WireType::SixtyFourBit => self.out.extend_from_slice(&bits.to_le_bytes()),
+            _ => encode_varint(bits, self.out),
+        }
+    }
+
+    fn bytes(self, bytes: &[u8]) {
+        if let Some(number) = self.number.filter(|_| !(bytes.is_empty() && self.skips_zero)) {
+            encode_key(number, WireType::LengthDelimited, self.out);
+            encode_varint(bytes.len() as u64, self.out);
+            self.out.extend_from_slice(bytes);
+        }
+    }
+
+    fn integer<E: Error>(self, value: i128) -> Result<(), E> {
+        let bits = match self.element {
+            Element::Integer(integer) | Element::Quoted(integer) => integer_bits(integer, value),
+            Element::Enum(_) => integer_bits(Integer::Int32, value),
+            Element::Double => Some((value as f64).to_bits()),
+            Element::Number if value as f64 as i128 == value => Some((value as f64).to_bits()),
+            Element::Number => {
+                return Err(E::custom(format_args!("a `google.protobuf.Value` cannot hold {value} exactly")));
+            }
+            _ => None,
+        };
+        let Some(bits) = bits else { return Err(E::invalid_value(Unexpected::Other(&value.to_string()), &self)) };
+        self.bits(bits);
+        Ok(())
+    }
+}
+
+fn integer_bits(integer: Integer, value: i128) -> Option<u64> {
+    let fits = match (integer.is_signed(), integer.is_wide()) {
+        (true, true) => i64::try_from(value).is_ok(),
+        (true, false) => i32::try_from(value).is_ok(),
+        (false, true) => u64::try_from(value).is_ok(),
+        (false, false) => u32::try_from(value).is_ok(),
+    };
+    let is_folded = matches!(integer, Integer::Sint32 | Integer::Sint64);
+    fits.then_some(if is_folded { (value << 1) ^ (value >> 127) } else { value } as u64)
+}
+
+impl<'de> DeserializeSeed<'de> for Scalar<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        let raw = |deserializer| <&RawValue>::deserialize(deserializer).map(RawValue::get);
+        match self.element {
+            Element::ByteList => self.bytes(&Vec::deserialize(deserializer)?),
+            Element::Json | Element::Decimal => self.bytes(raw(deserializer)?.as_bytes()),
+            // By way of a double, some floats would be rounded twice.
+            Element::Float => match raw(deserializer)?.trim_matches('"').parse::<f32>() {
+                Ok(value) if value.is_finite() => self.bits(value.to_bits().into()),
+                _ => return Err(D::Error::custom("it is not a finite `float`")),
+            },
+            _ => return deserializer.deserialize_any(self),
+        }
+        Ok(())
+    }
+}
+
+impl Visitor<'_> for Scalar<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a value of `{}`", self.element.name(self.types))
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        if self.element != Element::Null {
+            return Err(E::invalid_type(Unexpected::Unit, &self));
+        }
+        self.bits(0);
+        Ok(())
+    }
+
+    fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
+        if self.element != Element::Bool {
+            return Err(E::invalid_type(Unexpected::Bool(value), &self));
+        }
+        self.bits(value.into());
+        Ok(())
+    }
+
+    fn visit_u64<E: Error>(self, value: u64) -> Result<(), E> {
+        self.integer(value.into())
+    }
+
+    fn visit_i64<E: Error>(self, value: i64) -> Result<(), E> {
+        self.integer(value.into())
+    }
+
+    fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
+        /// Below 2^53, a double has not been rounded to a whole number.
+        const EXACT_END: f64 = (1_u64 << 53) as f64;
+        match self.element {
+            Element::Double | Element::Number if value.is_finite() => self.bits(value.to_bits()),
+            _ if value.fract() == 0.0 && value.abs() < EXACT_END => return self.integer(value as i128),
+            _ => return Err(E::invalid_value(Unexpected::Float(value), &self)),
+        }
+        Ok(())
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        match self.element {
+            Element::String => self.bytes(text.as_bytes()),
+            Element::Base64 => {
+                let bytes = STANDARD_PAD_INDIFFERENT.decode(text).or_else(|_| URL_SAFE_PAD_INDIFFERENT.decode(text));
+                self.bytes(&bytes.map_err(|error| E::custom(format_args!("it is not base64: {error}")))?);
+            }
+            Element::Enum(at) => {
+                let it = &self.types[at];
+                let place = Key { it, next: 0, denies_unknown: true }.visit_str(text)?;
+                self.bits(place.map_or(0, |place| it.fields[place].number.into()));
+            }
+            _ if let Ok(value) = text.parse() => return self.integer(value),
+            _ if let Ok(value) = text.parse() => return self.visit_f64(value),
+            _ => return Err(E::invalid_type(Unexpected::Other("a string"), &self)),
+        }
+        Ok(())
+    }
+}

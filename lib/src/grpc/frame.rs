@@ -1,0 +1,74 @@
+//! What gRPC, gRPC-Web and Connect put around a message: gzip, and the header for its deadline.
+
+use std::io::{Read, Write};
+use std::time::Duration;
+
+use flate2::Compression;
+use flate2::bufread::GzDecoder;
+use flate2::write::GzEncoder;
+use http::{HeaderName, HeaderValue};
+
+use super::codec::Mistake;
+
+pub(crate) static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+pub(crate) static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+pub(crate) static ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
+
+pub(crate) const GZIP: HeaderValue = HeaderValue::from_static("gzip");
+
+/// The units of a timeout, each with its nanoseconds.
+const UNITS: [(char, u64); 6] =
+    [('n', 1), ('u', 1_000), ('m', 1_000_000), ('S', 1_000_000_000), ('M', 60_000_000_000), ('H', 3_600_000_000_000)];
+
+/// The greatest number in a timeout.
+const TIMEOUT_MAX: u128 = 99_999_999;
+
+pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::with_capacity(bytes.len() / 4), Compression::fast());
+    encoder.write_all(bytes).and_then(|()| encoder.finish()).expect("writing to a Vec cannot fail")
+}
+
+pub(crate) fn decompress(bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, Mistake> {
+    let mut out = Vec::new();
+    // Only one member is read. Each further one, however small, would cost the setup of a decoder.
+    let mut decoder = GzDecoder::new(bytes).take((max_bytes as u64).saturating_add(1));
+    decoder.read_to_end(&mut out).map_err(|error| Mistake::invalid(format_args!("it is not valid gzip: {error}")))?;
+    if out.len() > max_bytes {
+        return Err(Mistake::TooLarge);
+    }
+    if decoder.get_ref().get_ref().is_empty() { Ok(out) } else { Err(Mistake::invalid("bytes follow its gzip")) }
+}
+
+/// The value of `grpc-timeout`, rounded up to the finest unit that fits.
+pub(crate) fn write_timeout(timeout: Duration) -> HeaderValue {
+    let mut counts = UNITS.iter().map(|(unit, nanos)| (timeout.as_nanos().div_ceil((*nanos).into()), *unit));
+    let (count, unit) = counts.find(|(count, _)| *count <= TIMEOUT_MAX).unwrap_or((TIMEOUT_MAX, 'H'));
+    HeaderValue::try_from(format!("{count}{unit}")).expect("digits and a letter can be sent in a header")
+}
+
+pub(crate) fn read_timeout(value: &HeaderValue) -> Option<Duration> {
+    let text = value.to_str().ok()?;
+    let (digits, nanos) = UNITS.iter().find_map(|(unit, nanos)| Some((text.strip_suffix(*unit)?, *nanos)))?;
+    let count: u32 = digits.parse().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
+    Duration::from_nanos(nanos).checked_mul(count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_has_at_most_eight_digits() {
+        for (timeout, text) in [
+            (Duration::ZERO, "0n"),
+            (Duration::from_millis(100), "100000u"),
+            (Duration::new(1_000, 1), "1000001m"),
+            (Duration::MAX, "99999999H"),
+        ] {
+            assert_eq!(write_timeout(timeout), text);
+        }
+        let read = |text| read_timeout(&HeaderValue::from_static(text));
+        assert_eq!(read("2M"), Some(Duration::from_secs(120)));
+        assert_eq!(["", "5", "S", "+1S", "-1S", "1s", "1.5S"].map(read), [None; 7]);
+    }
+}

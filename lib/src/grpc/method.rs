@@ -1,0 +1,78 @@
+//! A method as servers and clients of gRPC need it.
+
+use std::sync::{Arc, OnceLock};
+
+use traitwire_schema::grpc::{Method, Package, Table};
+use traitwire_schema::{MethodDescriptor, SchemaError, ServiceDescriptor};
+
+use super::codec::Codec;
+
+/// A method with the codecs for its messages.
+#[derive(Debug)]
+pub(crate) struct GrpcMethod {
+    pub(crate) mapped: Method,
+    service: Arc<Service>,
+}
+
+#[derive(Debug)]
+struct Service {
+    table: Table,
+    codec: Codec,
+    /// Few callers send Protobuf's JSON.
+    proto_json: OnceLock<Codec>,
+}
+
+/// The packages of those services that have the option `grpc`.
+///
+/// # Errors
+/// If one has invalid numbers, or a file of numbers that lacks a field.
+pub(crate) fn packages(services: &[&'static ServiceDescriptor]) -> Result<Vec<Package>, SchemaError> {
+    let packages = Package::all(services)?;
+    for table in packages.iter().flat_map(|package| &package.tables) {
+        let (Some(field), name) = (table.unrecorded.first(), table.service.name) else { continue };
+        if let Some((file, _)) = table.service.extensions().grpc().and_then(|options| options.numbers) {
+            return Err(SchemaError::Document(format!(
+                "{file} has no number for `{field}` of the service `{name}`: run `schema bless`, and build again"
+            )));
+        }
+        tracing::warn!(
+            "the gRPC fields of `{name}` are numbered in the order of the source, so that an edit can break its \
+             callers: add `numbers = \"numbers.json\"`, and run `schema bless`"
+        );
+    }
+    Ok(packages)
+}
+
+impl GrpcMethod {
+    /// All methods of the packages.
+    pub(crate) fn all(packages: &[Package]) -> impl Iterator<Item = Arc<Self>> {
+        packages.iter().flat_map(|package| &package.tables).flat_map(|table| {
+            let codec = Codec::new(table.types.clone());
+            let service = Arc::new(Service { table: table.clone(), codec, proto_json: OnceLock::new() });
+            table.methods.iter().map(move |it| Arc::new(Self { mapped: it.clone(), service: Arc::clone(&service) }))
+        })
+    }
+
+    pub(crate) fn descriptor(&self) -> &'static MethodDescriptor {
+        self.mapped.descriptor
+    }
+
+    pub(crate) fn table(&self) -> &Table {
+        &self.service.table
+    }
+
+    /// Its path, such as `/shop.v1.Shop/Order`, and then those of its aliases.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = String> {
+        self.mapped.names.iter().map(|name| format!("/{}/{name}", self.table().path()))
+    }
+
+    /// For the JSON of the service.
+    pub(crate) fn codec(&self) -> &Codec {
+        &self.service.codec
+    }
+
+    /// For the JSON that Protobuf defines.
+    pub(crate) fn proto_json(&self) -> &Codec {
+        self.service.proto_json.get_or_init(|| Codec::new(self.table().types_in_proto_json()))
+    }
+}

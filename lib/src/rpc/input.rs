@@ -1,0 +1,69 @@
+//! Calls that send a stream. They are never repeated, since its items are gone once they were sent.
+
+use std::borrow::Cow;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use traitwire_schema::MethodDescriptor;
+
+use super::streams::decoded;
+use super::{RpcClient, decode_reply};
+use crate::call::Call;
+use crate::error::{RpcError, RpcResult};
+use crate::json::encode;
+use crate::log::brief;
+use crate::stream::{RpcStream, StreamItem, StreamSlot, cut_off};
+
+impl RpcClient {
+    pub(crate) async fn invoke_with_items<A, R>(
+        &self,
+        method: &'static MethodDescriptor,
+        items: RpcStream<A>,
+    ) -> RpcResult<R>
+    where
+        A: Serialize + DeserializeOwned + 'static,
+        R: DeserializeOwned,
+    {
+        let (call, explain) = self.call_with_items(method, items)?;
+        self.shared.pipeline.send(call).await.and_then(|reply| decode_reply(&reply)).map_err(explain)
+    }
+
+    pub(crate) async fn invoke_stream_with_items<A, R>(
+        &self,
+        method: &'static MethodDescriptor,
+        items: RpcStream<A>,
+    ) -> RpcResult<RpcStream<R>>
+    where
+        A: Serialize + DeserializeOwned + 'static,
+        R: DeserializeOwned + Send + 'static,
+    {
+        let (call, explain) = self.call_with_items(method, items)?;
+        let replies = self.open(call).await.map_err(&explain)?;
+        Ok(decoded(replies).map(move |reply| reply.map_err(&explain)).boxed())
+    }
+
+    /// The call, and what turns its errors into those for the caller. If the caller's own stream has failed, the server
+    /// only learns that it is cut off, and the caller gets the cause.
+    fn call_with_items<A: Serialize + DeserializeOwned + 'static>(
+        &self,
+        method: &'static MethodDescriptor,
+        items: RpcStream<A>,
+    ) -> RpcResult<(Call, impl Fn(RpcError) -> RpcError + Send + Sync + use<A>)> {
+        let failed: Arc<OnceLock<RpcError>> = Arc::default();
+        let noted = Arc::clone(&failed);
+        let items = items.map(move |item| {
+            let unencodable = |error| RpcError::invalid_argument(format!("an item cannot be sent: {}", brief(error)));
+            let json = item.and_then(|item| encode::typed(&item).map_err(unencodable)).map_err(|error| {
+                noted.get_or_init(|| error.maybe_executed());
+                cut_off()
+            })?;
+            Ok(StreamItem { id: None, json: Some(json.into()) })
+        });
+        let mut call = self.new_call(Cow::Borrowed(method.name), Some(method), Ok(Bytes::new()))?;
+        call.input = Some(StreamSlot::filled(Box::pin(items)));
+        Ok((call, move |error| failed.get().cloned().unwrap_or(error).for_method(Some(method))))
+    }
+}

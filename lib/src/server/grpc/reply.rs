@@ -1,0 +1,200 @@
+//! Replies, errors and metadata, each in the form of its protocol.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures_util::stream;
+use http::{HeaderMap, HeaderValue, Response, header};
+use http_body_util::StreamBody;
+use hyper::body::Frame;
+use serde_json::{Value, json};
+
+use super::wire::{CONNECT_ENCODING, Protocol, Wire};
+use crate::call::ReplyHeaders;
+use crate::envelope;
+use crate::error::{RpcError, RpcResult};
+use crate::grpc::method::GrpcMethod;
+use crate::grpc::{Mistake, Role, frame, status};
+use crate::log::brief;
+use crate::server::response::{self, Rejection};
+use crate::server::state::{LARGE_ARGUMENTS_BYTES, ServerState};
+use crate::server::streams::Framing;
+use crate::stream::StreamItem;
+
+/// The flags of the envelope in which gRPC-Web sends its trailers.
+const WEB_TRAILERS: u8 = 0x80;
+
+/// Writes what the caller of one call receives.
+#[derive(Clone)]
+pub(super) struct Replies {
+    pub(super) wire: Wire,
+    pub(super) method: Option<Arc<GrpcMethod>>,
+    /// What the handler adds.
+    pub(super) metadata: ReplyHeaders,
+    /// From which size on a message in an envelope is compressed; `None` if none is.
+    pub(super) compressed_bytes: Option<usize>,
+}
+
+impl Replies {
+    /// The response to a call with one reply.
+    pub(super) async fn single(mut self, state: &ServerState, result: RpcResult<Bytes>) -> Response<Body> {
+        let descriptor = self.method.as_ref().map(|method| method.descriptor());
+        let encode = |replies: &Self, json: &[u8]| {
+            let mut out = Vec::with_capacity(json.len() + envelope::HEAD_BYTES);
+            replies.write_message(&mut out, json).map(|()| out)
+        };
+        let encoded = match result {
+            Ok(json) if json.len() >= LARGE_ARGUMENTS_BYTES => {
+                let replies = self.clone();
+                let encoded = Box::pin(state.clone().compute(move || encode(&replies, &json))).await;
+                encoded.map_err(RpcError::maybe_executed).flatten()
+            }
+            result => result.and_then(|json| encode(&self, &json)),
+        };
+        let counted = encoded.and_then(|mut out| {
+            let trailers = self.write_end(&mut out, None);
+            Ok((state.count_reply(out.into())?, trailers))
+        });
+        match counted {
+            Ok((data, None)) => self.response(data.into()),
+            Ok((data, Some(trailers))) => self.response(body([Frame::data(data), Frame::trailers(trailers)])),
+            Err(error) => self.fail(&error.for_method(descriptor)),
+        }
+    }
+
+    /// The response to a request that has reached no method.
+    pub(super) fn refuse(self, rejection: Rejection) -> Response<Body> {
+        let descriptor = self.method.as_ref().map(|method| method.descriptor());
+        if self.wire.protocol.has_status() || !rejection.has_own_status() {
+            return self.fail(&rejection.into_error().for_method(descriptor));
+        }
+        rejection.into_response()
+    }
+
+    /// The response to a call that has failed before any reply.
+    pub(super) fn fail(mut self, error: &RpcError) -> Response<Body> {
+        if self.wire.protocol == Protocol::Connect {
+            let json = status::to_connect(error, self.method.as_deref()).to_string();
+            let mut response = response::json(error.http_status(), json);
+            response::add_headers(&mut response, &self.metadata, true);
+            return response;
+        }
+        let mut out = Vec::new();
+        match self.write_end(&mut out, Some(error)) {
+            None => self.response(out.into()),
+            Some(trailers) if self.metadata.has_headers() => self.response(body([Frame::trailers(trailers)])),
+            // Only after a response that is its trailers alone may a client try again.
+            Some(trailers) => {
+                let mut response = self.response(Body::empty());
+                response.headers_mut().extend(trailers);
+                response
+            }
+        }
+    }
+
+    /// A response with this body, and with the headers that the handler has added.
+    pub(super) fn response(&self, body: Body) -> Response<Body> {
+        let Wire { protocol, media_type, .. } = self.wire;
+        let mut response = Response::new(body);
+        response::add_headers(&mut response, &self.metadata, protocol == Protocol::Connect);
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
+        if self.compressed_bytes.is_some() {
+            let name = if protocol.has_status() { &frame::ENCODING } else { &CONNECT_ENCODING };
+            headers.insert(name.clone(), frame::GZIP);
+        }
+        if protocol.has_status() {
+            headers.insert(frame::ACCEPT_ENCODING.clone(), frame::GZIP);
+        }
+        if protocol != Protocol::Grpc {
+            // Metadata is in headers, which a page of another origin could not read otherwise.
+            headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
+            headers.insert(response::ACCEL_BUFFERING.clone(), HeaderValue::from_static("no"));
+        }
+        response
+    }
+
+    /// Appends a reply, or nothing if it fails.
+    fn write_message(&self, out: &mut Vec<u8>, json: &[u8]) -> RpcResult<()> {
+        let begin = out.len();
+        let written = match self.wire.protocol {
+            Protocol::Connect => self.transcode(out, json),
+            _ => envelope::write(out, envelope::MESSAGE, |out| self.transcode(out, json)),
+        };
+        if let Err(mistake) = written {
+            out.truncate(begin);
+            return Err(RpcError::internal(format!("the reply cannot be sent in Protobuf: {}", brief(mistake))));
+        }
+        if self.compressed_bytes.is_some_and(|bytes| out.len() - begin >= bytes) {
+            let compressed = frame::compress(&out[begin + envelope::HEAD_BYTES..]);
+            out.truncate(begin);
+            envelope::write(out, envelope::COMPRESSED, |out| out.extend_from_slice(&compressed));
+        }
+        self.finish_envelope(out, begin);
+        Ok(())
+    }
+
+    fn transcode(&self, out: &mut Vec<u8>, json: &[u8]) -> Result<(), Mistake> {
+        let method = self.method.as_deref().expect("only a method has replies");
+        let (at, begin) = (method.mapped.response, out.len());
+        method.codec().to_binary(at, json, Role::Reply, out)?;
+        if self.wire.is_json {
+            let json = method.proto_json().to_json(at, &out[begin..], Role::Reply, usize::MAX)?;
+            out.splice(begin.., json);
+        }
+        Ok(())
+    }
+
+    /// Turns the envelope from `begin` on into base64, if the caller wants that.
+    fn finish_envelope(&self, out: &mut Vec<u8>, begin: usize) {
+        if self.wire.protocol == Protocol::WebText {
+            let text = STANDARD.encode(&out[begin..]);
+            out.splice(begin.., text.into_bytes());
+        }
+    }
+}
+
+impl Framing for Replies {
+    fn write_item(&mut self, out: &mut Vec<u8>, item: StreamItem) -> RpcResult<()> {
+        item.json.map_or(Ok(()), |json| self.write_message(out, &json))
+    }
+
+    /// These protocols have no empty item. HTTP/2 has pings.
+    fn write_heartbeat(&self, _: &mut Vec<u8>) {}
+
+    fn write_end(&mut self, out: &mut Vec<u8>, error: Option<&RpcError>) -> Option<HeaderMap> {
+        if self.wire.protocol == Protocol::Connect {
+            return None;
+        }
+        let (method, mut trailers) = (self.method.as_deref(), self.metadata.take_trailers());
+        if self.wire.protocol == Protocol::ConnectStream {
+            let mut end = json!({});
+            for name in trailers.keys() {
+                let values = trailers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
+                end["metadata"][name.as_str()] = values.collect::<Value>();
+            }
+            if let Some(error) = error {
+                end["error"] = status::to_connect(error, method);
+            }
+            envelope::write(out, envelope::END, |out| out.extend_from_slice(end.to_string().as_bytes()));
+            return None;
+        }
+        status::write(&mut trailers, error, method);
+        if self.wire.protocol == Protocol::Grpc {
+            return Some(trailers);
+        }
+        let begin = out.len();
+        let lines = trailers.iter().flat_map(|(name, value)| [name.as_ref(), &b":"[..], value.as_bytes(), b"\r\n"]);
+        envelope::write(out, WEB_TRAILERS, |out| out.extend(lines.flatten()));
+        self.finish_envelope(out, begin);
+        None
+    }
+}
+
+fn body<const N: usize>(frames: [Frame<Bytes>; N]) -> Body {
+    Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>))))
+}

@@ -1,0 +1,110 @@
+//! Which protocol a request speaks, and what its headers say in that protocol.
+
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, Method, header};
+use tokio::time::Instant;
+
+use crate::call::deadline_after;
+use crate::error::{RpcError, RpcResult};
+use crate::grpc::frame;
+use crate::log::Excerpt;
+use crate::server::admission::content;
+
+pub(super) static CONNECT_ENCODING: HeaderName = HeaderName::from_static("connect-content-encoding");
+static CONNECT_ACCEPT_ENCODING: HeaderName = HeaderName::from_static("connect-accept-encoding");
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Grpc,
+    Web,
+    /// gRPC-Web in base64.
+    WebText,
+    /// Connect with one message in each direction, and no envelopes.
+    Connect,
+    ConnectStream,
+}
+
+impl Protocol {
+    /// Whether a call ends with `grpc-status`.
+    pub(super) fn has_status(self) -> bool {
+        matches!(self, Self::Grpc | Self::Web | Self::WebText)
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wire {
+    pub(super) protocol: Protocol,
+    /// Whether the messages are in Protobuf's JSON, and not binary.
+    pub(super) is_json: bool,
+    pub(super) media_type: &'static str,
+}
+
+const MEDIA_TYPES: [(&str, Protocol); 12] = [
+    ("application/grpc", Protocol::Grpc),
+    ("application/grpc+proto", Protocol::Grpc),
+    ("application/grpc+json", Protocol::Grpc),
+    ("application/grpc-web", Protocol::Web),
+    ("application/grpc-web+proto", Protocol::Web),
+    ("application/grpc-web+json", Protocol::Web),
+    ("application/grpc-web-text", Protocol::WebText),
+    ("application/grpc-web-text+proto", Protocol::WebText),
+    ("application/proto", Protocol::Connect),
+    ("application/json", Protocol::Connect),
+    ("application/connect+proto", Protocol::ConnectStream),
+    ("application/connect+json", Protocol::ConnectStream),
+];
+
+impl Wire {
+    /// `None` if the content type of the request is not known.
+    pub(super) fn new(head: &Parts) -> Option<Self> {
+        let known = |name: &str| MEDIA_TYPES.iter().find(|(known, _)| name.eq_ignore_ascii_case(known));
+        let (media_type, protocol) = *if head.method == Method::GET {
+            known(&format!("application/{}", content::query_value(head.uri.query()?, "encoding").unwrap_or("json")))
+        } else {
+            let text = head.headers.get(header::CONTENT_TYPE).map_or(Ok(""), |value| value.to_str()).ok()?;
+            let as_json = || known("application/json").filter(|_| content::is_json(text));
+            known(text.split(';').next()?.trim()).or_else(as_json)
+        }?;
+        Some(Self { protocol, is_json: media_type.ends_with("json"), media_type })
+    }
+
+    /// When the caller stops waiting.
+    pub(super) fn deadline(self, headers: &HeaderMap) -> RpcResult<Option<Instant>> {
+        if !self.protocol.has_status() {
+            return content::deadline(headers);
+        }
+        let Some(value) = headers.get(&frame::TIMEOUT) else { return Ok(None) };
+        let invalid = || RpcError::invalid_argument("`grpc-timeout` must be a number and a unit, such as `500m`");
+        frame::read_timeout(value).map(deadline_after).ok_or_else(invalid)
+    }
+
+    /// Whether the messages of the request can be compressed.
+    pub(super) fn is_gzip(self, head: &Parts) -> RpcResult<bool> {
+        let named = |name: &HeaderName| head.headers.get(name).map(|value| value.to_str().unwrap_or("\u{fffd}"));
+        let encoding = match self.protocol {
+            Protocol::Connect if head.method == Method::GET => {
+                head.uri.query().and_then(|query| content::query_value(query, "compression"))
+            }
+            Protocol::Connect => named(&header::CONTENT_ENCODING),
+            Protocol::ConnectStream => named(&CONNECT_ENCODING),
+            Protocol::Grpc | Protocol::Web | Protocol::WebText => named(&frame::ENCODING),
+        };
+        match encoding.filter(|encoding| !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity")) {
+            Some(other) if !other.eq_ignore_ascii_case("gzip") => Err(RpcError::unimplemented(format!(
+                "the compression `{}` is not supported: use `gzip`, or none",
+                Excerpt(other)
+            ))),
+            encoding => Ok(encoding.is_some()),
+        }
+    }
+
+    /// Whether the caller asks for compressed envelopes. Most gRPC clients accept them whatever their users want, so
+    /// there the sign is a request that is compressed itself.
+    pub(super) fn accepts_gzip(self, headers: &HeaderMap) -> bool {
+        match self.protocol {
+            Protocol::Connect => false,
+            Protocol::ConnectStream => content::lists_gzip(headers, &CONNECT_ACCEPT_ENCODING),
+            Protocol::Grpc | Protocol::Web | Protocol::WebText => content::lists_gzip(headers, &frame::ENCODING),
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! What takes the place of `grpc.rs` without the feature `grpc`: no request is one of gRPC, and nothing is compressed.
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::Response;
+use http::request::Parts;
+
+use super::admission::source::RequestSource;
+use super::response::Rejection;
+use super::state::ServerState;
+use crate::error::RpcResult;
+
+pub(super) enum GrpcRequest {}
+
+impl GrpcRequest {
+    pub(super) fn recognize(_: &ServerState, _: &Parts) -> Option<Self> {
+        None
+    }
+
+    pub(super) fn refuse(&self, _: Rejection) -> Response<Body> {
+        match *self {}
+    }
+
+    pub(super) async fn answer(&self, _: &ServerState, _: RequestSource<'_>, _: Parts, _: Body) -> Response<Body> {
+        match *self {}
+    }
+}
+
+/// A compressed body is refused before it is read.
+pub(super) async fn decompress_body(_: &ServerState, body: Bytes) -> RpcResult<Bytes> {
+    Ok(body)
+}
+
+pub(super) async fn compress_reply(_: &ServerState, response: Response<Body>) -> Response<Body> {
+    response
+}

@@ -1,0 +1,55 @@
+//! What a server shares for gRPC and HTTP/2.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use traitwire_schema::ServiceDescriptor;
+
+use super::{ServerState, shutting_down};
+use crate::error::RpcResult;
+use crate::log::LogThrottle;
+use crate::server::admission::budget::{Budget, Reservation};
+use crate::server::admission::limits::Limits;
+use crate::server::pages::health::HealthChecks;
+use crate::server::routes::Routes;
+
+/// How often a server without room for requests looks for a connection to close. That takes time for each connection.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
+
+pub(super) struct Shared {
+    routes: Routes,
+    requests: Arc<Budget>,
+    searches: LogThrottle,
+}
+
+impl Shared {
+    pub(super) fn new(services: &[&'static ServiceDescriptor], health: &Arc<HealthChecks>, limits: &Limits) -> Self {
+        let requests = Budget::new(limits.http2_request_bytes);
+        Self { routes: Routes::new(services, health), requests, searches: LogThrottle::new(SEARCH_INTERVAL) }
+    }
+}
+
+impl ServerState {
+    pub(in crate::server) fn routes(&self) -> &Routes {
+        &self.shared.grpc.routes
+    }
+
+    /// Reserves the memory of a request of HTTP/2. If there is little room, begins to make some.
+    pub(in crate::server) fn reserve_request(&self, bytes: usize) -> Option<Reservation> {
+        let Shared { requests, searches, .. } = &self.shared.grpc;
+        if requests.is_full() && searches.permit().is_some() {
+            self.connections().close_most_waiting();
+        }
+        requests.reserve(bytes)
+    }
+
+    /// Does long work on one of the threads that decode large arguments.
+    pub(in crate::server) async fn compute<T: Send + 'static>(
+        self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> RpcResult<T> {
+        let permit = Arc::clone(&self.shared.decoding_threads[0]).acquire_owned().await;
+        spawn_blocking(move || (work(), drop(permit)).0).await.map_err(|_| shutting_down())
+    }
+}

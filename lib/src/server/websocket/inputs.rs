@@ -1,0 +1,137 @@
+//! The streams that a caller sends over a WebSocket.
+//!
+//! A request without parameters opens one. Its id names the stream in the notifications that follow:
+//!
+//! ```text
+//! > {"jsonrpc":"2.0","id":1,"method":"sum"}
+//! > {"jsonrpc":"2.0","method":"rpc.item","params":{"call":1,"item":20}}
+//! > {"jsonrpc":"2.0","method":"rpc.end","params":{"call":1}}
+//! < {"jsonrpc":"2.0","id":1,"result":20}
+//! ```
+//!
+//! `rpc.end` with `"cancel":true` ends the stream with an error, and so does the end of the connection.
+
+use std::collections::HashMap;
+use std::task::Poll;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use tokio::sync::mpsc::{self, error::TrySendError};
+
+use crate::error::{RpcError, RpcResult};
+use crate::json::decode::present;
+use crate::jsonrpc::Request;
+use crate::log::brief;
+use crate::server::state::ServerState;
+use crate::stream::{StreamItem, StreamSlot, cut_off};
+
+const ITEM: &str = "rpc.item";
+const END: &str = "rpc.end";
+
+/// How many items wait for their handler. Beyond that, the connection is not read.
+const WAITING_ITEMS_MAX: usize = 16;
+
+/// An item, or `None` for the end.
+type Sent = RpcResult<Option<Bytes>>;
+
+#[derive(Default)]
+pub(super) struct Inputs {
+    /// By the ids of their calls.
+    open: HashMap<String, mpsc::Sender<Sent>>,
+    /// Waits for room for an item. Returns the id of the call if none came in time.
+    blocked: Option<BoxFuture<'static, Option<String>>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Params<'a> {
+    #[serde(borrow)]
+    call: &'a RawValue,
+    #[serde(borrow, default, deserialize_with = "present")]
+    item: Option<&'a str>,
+    #[serde(default)]
+    cancel: bool,
+}
+
+impl Inputs {
+    /// Whether a request continues a stream.
+    pub(super) fn is_continued_by(request: &Request<'_>) -> bool {
+        request.method == ITEM || request.method == END
+    }
+
+    /// The stream that a request opens, if it does.
+    pub(super) fn open(&mut self, state: &ServerState, request: &Request<'_>) -> RpcResult<Option<StreamSlot>> {
+        let has_none = request.params.is_none_or(|params| params == "[]" || params == "null");
+        let opens = has_none && state.method(&request.method).is_some_and(|method| state.takes_stream(method));
+        let Some(id) = request.id.filter(|id| opens && id.len() <= state.limits().id_bytes) else { return Ok(None) };
+        let mut permit = Some(state.client_stream_permit()?);
+        let (sender, mut receiver) = mpsc::channel::<Sent>(WAITING_ITEMS_MAX);
+        self.open.retain(|_, sender| !sender.is_closed());
+        self.open.insert(id.to_owned(), sender);
+        let items = stream::poll_fn(move |context| {
+            if permit.is_none() {
+                return Poll::Ready(None);
+            }
+            let sent = std::task::ready!(receiver.poll_recv(context)).unwrap_or_else(|| Err(cut_off()));
+            permit.take_if(|_| !matches!(sent, Ok(Some(_))));
+            Poll::Ready(sent.transpose().map(|json| Ok(StreamItem { id: None, json: Some(json?) })))
+        });
+        Ok(Some(StreamSlot::filled(Box::pin(items))))
+    }
+
+    /// Passes on an item or the end. `full` says why there is no room for `body`. Returns whether the stream was open.
+    pub(super) fn receive(
+        &mut self,
+        state: &ServerState,
+        body: &Bytes,
+        request: &Request<'_>,
+        full: Option<RpcError>,
+    ) -> RpcResult<bool> {
+        let invalid = |why: String| {
+            RpcError::invalid_argument(format!("`{ITEM}` takes `call` and `item`, and `{END}` takes `call`: {why}"))
+        };
+        let Params { call, item, cancel } =
+            serde_json::from_str(request.params.unwrap_or_default()).map_err(|error| invalid(brief(error)))?;
+        let sent = match (request.method == ITEM, item) {
+            (true, Some(item)) => full.map_or_else(|| Ok(Some(body.slice_ref(item.as_bytes()))), Err),
+            (false, None) if cancel => Err(cut_off()),
+            (false, None) => Ok(None),
+            _ => return Err(invalid("`item` is missing or misplaced".to_owned())),
+        };
+        let Some(sender) = self.open.get(call.get()).cloned() else { return Ok(false) };
+        if !matches!(sent, Ok(Some(_))) {
+            self.open.remove(call.get());
+        }
+        match sender.try_send(sent.map_err(RpcError::maybe_executed)) {
+            Ok(()) => {}
+            Err(TrySendError::Closed(_)) => return Ok(false),
+            Err(TrySendError::Full(sent)) => {
+                let (id, timeout) = (call.get().to_owned(), state.limits().write_timeout);
+                self.blocked =
+                    Some(Box::pin(async move { sender.send_timeout(sent, timeout).await.err().map(|_| id) }));
+            }
+        }
+        Ok(true)
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.blocked.is_some()
+    }
+
+    /// Waits until the item that has no room is passed on, or its stream is given up.
+    pub(super) async fn unblock(&mut self) {
+        let Some(blocked) = &mut self.blocked else { return std::future::pending().await };
+        if let Some(id) = blocked.await {
+            self.open.remove(&id);
+        }
+        self.blocked = None;
+    }
+
+    /// Ends all streams with an error.
+    pub(super) fn cut_off(&mut self) {
+        *self = Self::default();
+    }
+}

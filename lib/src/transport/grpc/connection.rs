@@ -1,0 +1,200 @@
+//! The HTTP/2 connection of a client, and what its failures say about a call.
+
+use std::error::Error;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use http::{Request, Response, Uri};
+use hyper::body::{Frame, Incoming};
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::{Mutex, oneshot};
+
+use crate::error::{Code, Executed, RpcError, RpcResult};
+use crate::log::{Excerpt, with_causes};
+use crate::transport::http_client::CONNECT_TIMEOUT;
+use crate::transport::items::ItemsBody;
+use crate::transport::receive::advised;
+
+/// How long a server with open calls may be silent before it gets a ping. By default, gRPC servers close connections
+/// that ping more often than every five minutes.
+const PING_INTERVAL: Duration = Duration::from_secs(330);
+
+/// What a server may send ahead of its caller: on one stream, and on all together. The second also bounds the number of
+/// small frames that wait.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+const WINDOW_BYTES: u32 = 128 << 20;
+
+/// Opens connections to one server, and keeps the current one.
+pub(super) struct Connector {
+    base: Uri,
+    #[cfg(feature = "tls")]
+    tls: Option<tokio_rustls::TlsConnector>,
+    current: Mutex<Option<SendRequest<RequestBody>>>,
+}
+
+/// The response to a request that is on its way.
+pub(super) type Responding = BoxFuture<'static, RpcResult<Response<Incoming>>>;
+
+impl Connector {
+    pub(super) fn new(url: &str) -> RpcResult<Self> {
+        let invalid =
+            |why: &str| RpcError::invalid_argument(format!("`{}` is not a valid server URL: {why}", Excerpt(url)));
+        let base: Uri = url.parse().map_err(|error: http::uri::InvalidUri| invalid(&error.to_string()))?;
+        match base.scheme_str() {
+            Some("http") => {}
+            Some("https") if cfg!(feature = "tls") => {}
+            Some("https") => return Err(invalid("https:// needs the feature `tls` of the crate `traitwire`")),
+            _ => return Err(invalid("it must begin with http:// or https://")),
+        }
+        let connector = Self {
+            base,
+            #[cfg(feature = "tls")]
+            tls: None,
+            current: Mutex::new(None),
+        };
+        #[cfg(feature = "tls")]
+        let connector = connector.with_tls(crate::tls::client_config());
+        Ok(connector)
+    }
+
+    #[cfg(feature = "tls")]
+    pub(super) fn with_tls(self, mut config: rustls::ClientConfig) -> Self {
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Self { tls: self.is_secure().then(|| Arc::new(config).into()), ..self }
+    }
+
+    fn is_secure(&self) -> bool {
+        self.base.scheme_str() == Some("https")
+    }
+
+    /// The address of a path below the URL of the server.
+    pub(super) fn uri(&self, path: &str) -> RpcResult<Uri> {
+        let uri = format!("{}{path}", self.base.to_string().trim_end_matches('/')).parse();
+        uri.map_err(|error| RpcError::invalid_argument(format!("`{path}` cannot be part of a URL: {error}")))
+    }
+
+    /// Puts a request on the connection. If the server is just closing that, a single message goes on a new one.
+    pub(super) async fn send(self: &Arc<Self>, head: Request<()>, body: RequestBody) -> RpcResult<Responding> {
+        let again = match &body {
+            RequestBody::Message(message) => Some((head.clone(), RequestBody::Message(message.clone()))),
+            RequestBody::Items(..) => None,
+        };
+        let (first, connector) = (self.send_once(head, body).await?, self.clone());
+        Ok(Box::pin(async move {
+            match (first.await, again) {
+                (Err(error), Some((head, body))) if error.executed() == Executed::No => {
+                    connector.send_once(head, body).await?.await
+                }
+                (result, _) => result,
+            }
+        }))
+    }
+
+    async fn send_once(&self, head: Request<()>, body: RequestBody) -> RpcResult<Responding> {
+        let mut current = self.current.lock().await;
+        let sender = match current.take().filter(|sender| !sender.is_closed()) {
+            Some(sender) => sender,
+            None => {
+                let connected = tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(self.connect())).await;
+                let connected = connected.unwrap_or_else(|elapsed| Err(elapsed.into()));
+                connected.map_err(|error| {
+                    let why = advised(with_causes(&*error));
+                    RpcError::unavailable(format!("cannot connect to {}: {why}", self.base)).not_executed()
+                })?
+            }
+        };
+        let responding = current.insert(sender).try_send_request(head.map(|()| body));
+        Ok(Box::pin(responding.map(|responded| {
+            responded.map_err(|mut failed| {
+                let (is_unsent, error) = (failed.take_message().is_some(), stream_error(&failed.into_error()));
+                if is_unsent { error.not_executed() } else { error }
+            })
+        })))
+    }
+
+    async fn connect(&self) -> Result<SendRequest<RequestBody>, Box<dyn Error + Send + Sync>> {
+        let host = self.base.host().unwrap_or_default().trim_matches(['[', ']']);
+        let port = self.base.port_u16().unwrap_or(if self.is_secure() { 443 } else { 80 });
+        let socket = TcpStream::connect((host, port)).await?;
+        socket.set_nodelay(true)?;
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            return Ok(shake_hands(tls.connect(host.to_owned().try_into()?, socket).await?).await?);
+        }
+        Ok(shake_hands(socket).await?)
+    }
+}
+
+async fn shake_hands(
+    socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> hyper::Result<SendRequest<RequestBody>> {
+    let mut settings = http2::Builder::new(TokioExecutor::new());
+    settings
+        .timer(TokioTimer::new())
+        .keep_alive_interval(PING_INTERVAL)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES);
+    let (sender, connection) = settings.handshake(TokioIo::new(socket)).await?;
+    // It ends after the last call, once the sender is gone. Calls report its errors.
+    tokio::spawn(connection);
+    Ok(sender)
+}
+
+/// The error of a call whose stream or connection has ended without a status.
+pub(super) fn stream_error(error: &hyper::Error) -> RpcError {
+    let cause = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
+    let remote = cause.filter(|cause| cause.is_remote());
+    let text = advised(with_causes(error));
+    match remote.and_then(|cause| Some((cause.is_go_away(), cause.reason()?))) {
+        // Only streams that a server has not looked at end like this (RFC 9113, 8.7).
+        Some((true, h2::Reason::NO_ERROR) | (false, h2::Reason::REFUSED_STREAM)) => {
+            RpcError::unavailable(text).not_executed()
+        }
+        Some((false, h2::Reason::CANCEL)) => RpcError::new(Code::Canceled, text),
+        Some((false, _)) => RpcError::internal(text),
+        _ => RpcError::unavailable(text),
+    }
+}
+
+/// What a call sends.
+pub(super) enum RequestBody {
+    Message(Option<Bytes>),
+    /// The receiver completes when the caller no longer wants the replies.
+    Items(ItemsBody, oneshot::Receiver<()>),
+}
+
+impl RequestBody {
+    /// A body of items, and what cancels it when it is dropped.
+    pub(super) fn items(items: ItemsBody) -> (Self, Option<oneshot::Sender<()>>) {
+        let (cancel, cancelled) = oneshot::channel();
+        (Self::Items(items, cancelled), Some(cancel))
+    }
+}
+
+impl hyper::body::Body for RequestBody {
+    type Data = Bytes;
+    type Error = h2::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        let chunk = match self.get_mut() {
+            Self::Message(message) => message.take(),
+            Self::Items(items, cancelled) => match cancelled.poll_unpin(context) {
+                Poll::Ready(_) => Err(h2::Error::from(h2::Reason::CANCEL))?,
+                Poll::Pending => ready!(items.poll_chunk(context)).map_err(|_| h2::Reason::CANCEL)?,
+            },
+        };
+        Poll::Ready(chunk.map(|chunk| Ok(Frame::data(chunk))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self, Self::Message(None))
+    }
+}

@@ -1,0 +1,10 @@
+//! gRPC, gRPC-Web, Connect in binary, HTTP/2, and streams from callers. `.ci/grpc` has the clients of others.
+
+mod calls;
+mod client_streams;
+mod codec;
+mod http2;
+mod lab;
+mod numbers;
+mod oracle;
+mod shapes;

@@ -1,0 +1,40 @@
+//! The options `grpc` and `numbers` of a service, and `grpc` of a method.
+
+use syn::LitStr;
+
+use crate::codegen::diagnostics::Diagnostics;
+
+fn is_identifier(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_alphabetic())
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_')
+}
+
+/// A package, which the name of the service may follow.
+pub(super) fn package(text: LitStr, diagnostics: &mut Diagnostics) -> Option<LitStr> {
+    let name = text.value();
+    let is_valid = name.split('.').all(is_identifier) && name.starts_with(|first: char| first.is_ascii_lowercase());
+    if !is_valid {
+        let message = "`grpc` must be a package such as \"shop.v1\", or a service in it such as \"shop.v1.Shop\"";
+        diagnostics.report(&text, message);
+    }
+    is_valid.then_some(text)
+}
+
+/// The name of a method in its path.
+pub(super) fn method(text: LitStr, diagnostics: &mut Diagnostics) -> Option<LitStr> {
+    let is_valid = is_identifier(&text.value());
+    if !is_valid {
+        diagnostics.report(&text, "`grpc` on a method must be its name in a `.proto` file, such as \"GetURL\"");
+    }
+    is_valid.then_some(text)
+}
+
+/// The path of a file of numbers, from the folder of the source.
+pub(super) fn numbers(text: LitStr, diagnostics: &mut Diagnostics) -> Option<LitStr> {
+    // Only the compiler knows the source of a token.
+    let path = text.span().local_file().and_then(|source| Some(source.parent()?.join(text.value())));
+    let Some(missing) = path.filter(|path| !path.is_file()) else { return Some(text) };
+    let missing = missing.display();
+    diagnostics.report(&text, format_args!("there is no file {missing}: create it empty, and run `schema bless`"));
+    None
+}

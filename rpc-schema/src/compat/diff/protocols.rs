@@ -1,0 +1,93 @@
+//! Compares what gRPC callers depend on beyond the JSON: paths, and the numbers and types of fields.
+
+use std::collections::BTreeSet;
+
+use super::message::Change;
+use super::{Breaks, Effect, Rule};
+use crate::catalogue::numbers::{Numbered, ServiceNumbers};
+use crate::compat::contract::{Contract, ServiceContract};
+
+/// Pairs of types that read each other's values. The rules for JSON judge the bounds.
+const WIDENED: [[&str; 2]; 5] =
+    [["int32", "int64"], ["uint32", "uint64"], ["uint32", "int64"], ["uint32", "int32"], ["sint32", "sint64"]];
+
+/// What has changed for the gRPC callers of `service`, which belongs to `old`.
+pub(super) fn changes(service: &ServiceContract, old: &Contract, new: &Contract) -> Vec<Change> {
+    // `Contract::from_json` has refused invalid entries.
+    let Some((path, before)) = old.protocols(service).unwrap_or_default().grpc else { return Vec::new() };
+    let mut all = new.services.iter().filter_map(|service| new.protocols(service).ok()?.grpc);
+    let Some((_, after)) = all.find(|(other, _)| *other == path) else {
+        let what =
+            format!("gRPC callers no longer reach `{path}`; a trait of any name serves it with `grpc = \"{path}\"`");
+        // Another rule reports a service that is gone altogether.
+        let is_served = service.methods.iter().any(|method| new.method(&method.name).is_some());
+        return Vec::from_iter(is_served.then(|| Change::new(Rule::Removed, Breaks::BACKWARD, &path, what).was(&path)));
+    };
+    let mut comparison = Comparison { before: &before, after: &after, seen: BTreeSet::new(), changes: Vec::new() };
+    for (name, messages) in &before.methods {
+        let path = format!("{path}/{name}");
+        let Some(others) = after.methods.get(name) else {
+            let what = format!("gRPC callers no longer reach `{path}`");
+            comparison.changes.push(Change::new(Rule::Removed, Breaks::BACKWARD, &path, what).was(name));
+            continue;
+        };
+        for (role, (old, new)) in
+            ["request", "response", "error"].iter().zip(messages.split(' ').zip(others.split(' ')))
+        {
+            comparison.named(&format!("{path}.{role}"), old, new);
+        }
+    }
+    comparison.changes
+}
+
+struct Comparison<'a> {
+    before: &'a ServiceNumbers,
+    after: &'a ServiceNumbers,
+    /// The pairs of types whose comparison has begun.
+    seen: BTreeSet<(&'a str, &'a str)>,
+    changes: Vec<Change>,
+}
+
+impl<'a> Comparison<'a> {
+    /// Compares two messages or enums. Returns `false` unless both are declared.
+    fn named(&mut self, path: &str, old_name: &'a str, new_name: &'a str) -> bool {
+        let (Some(old), Some(new)) = (self.before.types.get(old_name), self.after.types.get(new_name)) else {
+            return false;
+        };
+        if !self.seen.insert((old_name, new_name)) {
+            return true;
+        }
+        for (key, before) in &old.fields {
+            let path = format!("{path}.{key}");
+            if let Some(after) = new.fields.get(key).filter(|after| after.number != before.number) {
+                let what = "its number has changed: binary messages lose the value, or put it into another field";
+                let change = Change::new(Rule::FieldRenamed, Breaks::BOTH, &path, what);
+                self.changes.push(change.was(before.number).became(after.number));
+            } else if let Some(after) = new.fields.values().find(|after| after.number == before.number) {
+                self.field(&path, before, after);
+            }
+        }
+        for (key, field) in &new.fields {
+            if let Some(removed) = old.reserved.get(&field.number) {
+                let what = format!("it has the number of `{removed}`, which old gRPC callers may still use");
+                let change = Change::new(Rule::ReservedName, Effect::Forbidden, &format!("{path}.{key}"), what);
+                self.changes.push(change.was(field.number));
+            }
+        }
+        true
+    }
+
+    fn field(&mut self, path: &str, before: &'a Numbered, after: &'a Numbered) {
+        let (old, new) = (before.element(), after.element());
+        let is_read = before.label() == after.label()
+            && (self.named(path, old, new)
+                || old == new
+                || WIDENED.contains(&[old, new])
+                || WIDENED.contains(&[new, old]));
+        if !is_read {
+            let what = "its type in Protobuf has changed: old and new do not understand each other's binary messages";
+            let change = Change::new(Rule::TypeChanged, Breaks::BOTH, path, what);
+            self.changes.push(change.was(&before.type_text).became(&after.type_text));
+        }
+    }
+}

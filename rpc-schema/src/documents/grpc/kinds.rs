@@ -1,0 +1,181 @@
+//! What a schema is in the typed mapping. `docs/grpc.md` has the table.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::table::{Element, Form, Integer};
+use crate::documents::proto::kinds::{Core, Json};
+use crate::schema::shape::{Number, Shape, flatten};
+use crate::schema::{Definitions, Schema, Type};
+
+/// A schema in Protobuf.
+pub(super) struct Mapped {
+    pub(super) kind: Kind,
+    /// Whether `null` is a value besides those of the kind.
+    pub(super) is_nullable: bool,
+    /// The name of the type, if it has one.
+    pub(super) name: Option<String>,
+    pub(super) docs: String,
+}
+
+pub(super) enum Kind {
+    Scalar(Element),
+    Unit,
+    /// An object with named fields.
+    Object(Box<Schema>),
+    /// An enum, or a message with a `oneof`.
+    Variants(Form, Vec<Variant>),
+    Tuple(Vec<Schema>),
+    List(Box<Schema>),
+    Map(Element, Box<Schema>),
+    /// A stand-in, and what the schema allows if that says more.
+    Any(Json, Option<String>),
+}
+
+pub(super) struct Variant {
+    pub(super) key: String,
+    /// `None` if the JSON is the key alone.
+    pub(super) content: Option<Schema>,
+    /// The schema with its documentation, its aliases and its number.
+    pub(super) declared: Schema,
+}
+
+impl Mapped {
+    pub(super) fn new(schema: &Schema, definitions: &Definitions) -> Self {
+        let core = Core::new(schema, definitions);
+        let flat = flatten(core.schema, definitions);
+        let shape = Shape::from_flat(flat.clone(), definitions);
+        let any = |json| Kind::Any(json, (!shape.any).then(|| shape.to_string()));
+        let kinds: Vec<Type> = shape.kinds().into_iter().filter(|kind| *kind != Type::Null).collect();
+        let kind = match kinds[..] {
+            _ if shape.any || shape.unsupported.contains_key("$ref") => any(Json::Value),
+            [] => Kind::Unit,
+            _ if let Some(variants) = variants(core.schema, shape.open, definitions) => variants,
+            [Type::Boolean] => Kind::Scalar(Element::Bool),
+            [Type::String] if flat.string.content_encoding.as_deref() == Some("base64") => {
+                Kind::Scalar(Element::Base64)
+            }
+            [Type::String] => Kind::Scalar(Element::String),
+            [Type::Number] => number(&shape).map_or_else(|| any(Json::Value), Kind::Scalar),
+            [Type::Array] => list(flat).unwrap_or_else(|| any(Json::ListValue)),
+            [Type::Object] => object(flat).unwrap_or_else(|| any(Json::Struct)),
+            _ => any(Json::Value),
+        };
+        let holds_null = matches!(kind, Kind::Unit | Kind::Any(Json::Value, _));
+        Self {
+            is_nullable: (core.is_nullable || shape.null) && !holds_null,
+            kind,
+            name: core.name.map(str::to_owned),
+            docs: core.name.map(|_| core.schema.description.clone()).unwrap_or_default(),
+        }
+    }
+}
+
+fn number(shape: &Shape) -> Option<Element> {
+    let (format, is_integer) = match &shape.numbers[..] {
+        [] if shape.values.values().all(Value::is_i64) => (None, true),
+        [Number { format, is_integer, .. }] if shape.values.is_empty() => (format.as_deref(), *is_integer),
+        _ => return None,
+    };
+    Some(match format {
+        Some("float") if !is_integer => Element::Float,
+        _ if !is_integer => Element::Double,
+        Some("int8" | "int16" | "int32") => Element::Integer(Integer::Int32),
+        Some("uint8" | "uint16" | "uint32") => Element::Integer(Integer::Uint32),
+        Some("uint64" | "uint") => Element::Integer(Integer::Uint64),
+        Some("int128" | "uint128") => Element::Decimal,
+        _ => Element::Integer(Integer::Int64),
+    })
+}
+
+fn list(flat: Schema) -> Option<Kind> {
+    let array = flat.alternatives.is_empty().then_some(flat.array)?;
+    if !array.prefix_items.is_empty() {
+        let is_fixed = array.count.max == Some(array.count.min) && array.count.min == array.prefix_items.len() as u64;
+        return is_fixed.then_some(Kind::Tuple(array.prefix_items));
+    }
+    let items = array.items.unwrap_or_default();
+    let is_byte = items.types == [Type::Integer] && items.format.as_deref() == Some("uint8");
+    Some(if is_byte { Kind::Scalar(Element::ByteList) } else { Kind::List(items) })
+}
+
+fn object(flat: Schema) -> Option<Kind> {
+    if !flat.alternatives.is_empty() {
+        return None;
+    }
+    let object = &flat.object;
+    if !object.is_open() {
+        return Some(Kind::Object(Box::new(flat)));
+    }
+    let others = [&object.additional_properties, &object.unevaluated_properties].into_iter().flatten();
+    let others: Vec<&Schema> = others.map(|it| &**it).filter(|it| !it.is_false).collect();
+    let (key, values) = match (&object.pattern_properties[..], &others[..]) {
+        _ if !object.properties.is_empty() => return None,
+        ([], [values]) if values.is_anything() => return Some(Kind::Any(Json::Struct, None)),
+        ([], [values]) => (Element::String, *values),
+        // This is how schemars describes keys that are integers.
+        ([(keys, values)], []) if keys == r"^\d+$" => (Element::Integer(Integer::Uint64), values),
+        ([(keys, values)], []) if keys == r"^-?\d+$" => (Element::Integer(Integer::Int64), values),
+        ([(_, values)], []) => (Element::String, values),
+        _ => return None,
+    };
+    Some(Kind::Map(key, Box::new(values.clone())))
+}
+
+/// An enum whose JSON names each variant.
+fn variants(schema: &Schema, is_open: bool, definitions: &Definitions) -> Option<Kind> {
+    let (declared, is_exclusive) = match &schema.alternatives[..] {
+        [] if !schema.values.is_empty() => (std::slice::from_ref(schema), true),
+        [group] if !schema.has_own_rules() => (&group.schemas[..], group.is_exclusive),
+        _ => return None,
+    };
+    let flat: Vec<Schema> = declared.iter().map(|variant| flatten(variant, definitions)).collect();
+    if flat.iter().any(|variant| !variant.alternatives.is_empty() || variant.object.is_open()) {
+        return None;
+    }
+    let both = || declared.iter().zip(&flat);
+    let mut keys = flat[0].object.properties.iter().map(|(key, _)| key);
+    let (form, variants) = match keys.find(|key| flat.iter().all(|variant| tag(variant, key).is_some())) {
+        Some(key) => {
+            let variants = both().map(|(declared, flat)| tagged(key, declared, flat));
+            (Form::Tagged(key.clone()), variants.collect::<Option<Vec<_>>>()?)
+        }
+        None => {
+            let variants = both().map(|(declared, flat)| keyed(declared, flat, is_exclusive));
+            let variants: Vec<_> = variants.collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
+            let has_content = variants.iter().any(|variant| variant.content.is_some());
+            (if has_content { Form::Keyed } else { Form::Enum { is_open } }, variants)
+        }
+    };
+    let keys: BTreeSet<&String> = variants.iter().map(|variant| &variant.key).collect();
+    (keys.len() == variants.len()).then_some(Kind::Variants(form, variants))
+}
+
+/// The only text that the field `key` of a variant can have.
+fn tag<'a>(variant: &'a Schema, key: &str) -> Option<&'a str> {
+    let [Value::String(name)] = &variant.object.property(key)?.values[..] else { return None };
+    variant.object.is_required(key).then_some(name)
+}
+
+fn tagged(key: &str, declared: &Schema, flat: &Schema) -> Option<Variant> {
+    let mut content = flat.clone();
+    content.object.properties.retain(|(other, _)| other != key);
+    // The content of a newtype variant has a message already.
+    if declared.reference.is_some() && matches!(&declared.object.properties[..], [(only, _)] if only == key) {
+        content = Schema { reference: declared.reference.clone(), ..Schema::default() };
+    }
+    Some(Variant { key: tag(flat, key)?.to_owned(), content: Some(content), declared: declared.clone() })
+}
+
+/// Schemars describes all unit variants without attributes in one schema.
+fn keyed(declared: &Schema, flat: &Schema, is_exclusive: bool) -> Option<Vec<Variant>> {
+    if !flat.values.is_empty() {
+        let declared = if flat.values.len() == 1 { declared.clone() } else { Schema::default() };
+        let unit = |key: &Value| Some(Variant { key: key.as_str()?.into(), content: None, declared: declared.clone() });
+        return flat.values.iter().filter(|value| !value.is_null()).map(unit).collect();
+    }
+    let [(key, content)] = &flat.object.properties[..] else { return None };
+    let is_variant = flat.object.is_required(key) && (is_exclusive || flat.object.additional_properties.is_some());
+    is_variant.then(|| vec![Variant { key: key.clone(), content: Some(content.clone()), declared: declared.clone() }])
+}

@@ -1,0 +1,12 @@
+//! Coverage-guided fuzzing of the transcoder, with the checks of its seeded tests.
+#![no_main]
+#![allow(dead_code)]
+
+#[path = "../../../lib/tests/grpc/oracle.rs"]
+mod oracle;
+#[path = "../../../lib/tests/grpc/shapes.rs"]
+mod shapes;
+
+libfuzzer_sys::fuzz_target!(|input: &[u8]| {
+    oracle::ORACLE.check(input);
+});
