@@ -130,17 +130,15 @@ secured_follower() {
     at=https://127.0.0.1:$((page_port + 1 + leader % 3))
     use_store
 
-    # Rights are the same as for JSON. The files replace reflection, which would be refused first.
-    by_files() {
-        grpcurl -cacert "$authority" -protoset "$store_descriptors" -d "$2" "${@:3}" "${at#*://}" "traitwire.$1"
+    # Rights are the same as for JSON.
+    call() {
+        grpcurl -cacert "$authority" -d "$2" "${@:3}" "${at#*://}" "traitwire.$1"
     }
     local reader=(-H "authorization: Bearer $reader_token")
-    expect Unauthenticated by_files kv.v1.Kv/Get '{"key":"first"}'
-    expect Unauthenticated grpcurl -cacert "$authority" "${at#*://}" list
-    expect '"version":"1"' by_files kv.v1.Kv/Get '{"key":"first"}' "${reader[@]}"
-    expect PermissionDenied by_files kv.v1.Kv/Get '{"key":"other"}' "${reader[@]}"
-    expect PermissionDenied by_files kv.v1.Kv/Put '{"key":"first","version":1}' "${reader[@]}"
-    expect PermissionDenied by_files member.v1.Members/Remove '{"id":1}' "${reader[@]}"
-    expect '"version":"1"' by_files kv.v1.Kv/Get '{"key":"first"}' -cert "$certs/admin.pem" -key "$certs/admin.key"
-    token=$reader_token expect '"version":"1"' by_grpcurl kv.v1.Kv/Get '{"key":"first"}'
+    expect Unauthenticated call kv.v1.Kv/Get '{"key":"first"}'
+    expect '"version":"1"' call kv.v1.Kv/Get '{"key":"first"}' "${reader[@]}"
+    expect PermissionDenied call kv.v1.Kv/Get '{"key":"other"}' "${reader[@]}"
+    expect PermissionDenied call kv.v1.Kv/Put '{"key":"first","version":1}' "${reader[@]}"
+    expect PermissionDenied call member.v1.Members/Remove '{"id":1}' "${reader[@]}"
+    expect '"version":"1"' call kv.v1.Kv/Get '{"key":"first"}' -cert "$certs/admin.pem" -key "$certs/admin.key"
 }

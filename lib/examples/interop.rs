@@ -140,13 +140,26 @@ fn code<T>(result: RpcResult<T>) -> Option<Code> {
     result.err().map(|error| error.code())
 }
 
+async fn custom_metadata(stub: &TestServiceStub) -> RpcResult<()> {
+    let (initial, trailing) = (HeaderValue::from_static("initial value"), encode_binary(&[0xab; 3]));
+    let options = CallOptions::new().header(INITIAL, initial.clone()).header(TRAILING, trailing.clone());
+    let both = [ReplyMetadata::default(), ReplyMetadata::default()];
+    let [unary, duplex] = both.clone().map(|metadata| stub.with(options.clone().extension(metadata)));
+    unary.unary_call(314_159, Some(zeros(271_828)), None).await?;
+    sizes(duplex.full_duplex_call(stream::iter([wish((271_828, 314_159), None)])).await?).await?;
+    for metadata in both {
+        assert_eq!([&metadata.headers()[INITIAL], &metadata.trailers()[TRAILING]], [&initial, &trailing]);
+    }
+    Ok(())
+}
+
 /// Runs a case as the client. It panics if the server answers otherwise than the case says.
 async fn run(url: &str, case: &str) -> Result<(), Box<dyn std::error::Error>> {
     let (stub, cancel) = (TestServiceStub::connect_grpc(url), RpcError::new(Code::Canceled, "the caller gives up"));
     match case {
         "empty_unary" => stub.empty_call().await?,
         "large_unary" => {
-            assert_eq!(*stub.unary_call(314_159, Some(zeros(271_828)), None).await?.payload.body, [0; 314_159])
+            assert_eq!(*stub.unary_call(314_159, Some(zeros(271_828)), None).await?.payload.body, [0; 314_159]);
         }
         "client_streaming" => {
             let requests = stream::iter(SIZES.map(|(size, _)| Carrier { payload: zeros(size) }));
@@ -203,17 +216,7 @@ async fn run(url: &str, case: &str) -> Result<(), Box<dyn std::error::Error>> {
                 );
             }
         }
-        "custom_metadata" => {
-            let (initial, trailing) = (HeaderValue::from_static("initial value"), encode_binary(&[0xab; 3]));
-            let options = CallOptions::new().header(INITIAL, initial.clone()).header(TRAILING, trailing.clone());
-            let both = [ReplyMetadata::default(), ReplyMetadata::default()];
-            let [unary, duplex] = both.clone().map(|metadata| stub.with(options.clone().extension(metadata)));
-            unary.unary_call(314_159, Some(zeros(271_828)), None).await?;
-            sizes(duplex.full_duplex_call(stream::iter([wish((271_828, 314_159), None)])).await?).await?;
-            for metadata in both {
-                assert_eq!([&metadata.headers()[INITIAL], &metadata.trailers()[TRAILING]], [&initial, &trailing]);
-            }
-        }
+        "custom_metadata" => custom_metadata(&stub).await?,
         _ => return Err(format!("there is no case {case}").into()),
     }
     Ok(())

@@ -3,6 +3,8 @@
 #[cfg(feature = "grpc")]
 mod http2;
 #[cfg(feature = "grpc")]
+mod turns;
+#[cfg(feature = "grpc")]
 mod unsent;
 
 use std::convert::Infallible;

@@ -9,7 +9,7 @@ trait Shop: Send + Sync {
 
     async fn upload(&self, name: String, lines: RpcStream<String>) -> RpcResult<()>;
 
-    #[rpc(idempotent, retry)]
+    #[rpc(idempotent, retry = 2)]
     async fn sum(&self, numbers: RpcStream<u64>) -> RpcResult<u64>;
 }
 

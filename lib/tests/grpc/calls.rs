@@ -100,7 +100,7 @@ async fn bad_requests_get_a_clear_status_and_nothing_is_executed() {
     let server = Running::start(Limits::default().body_bytes(10_000)).await;
     let (mut raw, zipped) = (server.connect().await, [("grpc-encoding", "gzip")]);
     let deep = (0..100).fold(Vec::new(), |inner, _| delimited(&inner));
-    let cases: [(&str, &[(&str, &str)], Vec<u8>); 14] = [
+    let cases: [(_, &[_], _); 14] = [
         ("Record", &[], Vec::new()),
         ("Record", &[], envelope(0, b"\x0a\x00")[..6].to_vec()),
         ("Record", &[], envelope(0, b"").repeat(2)),

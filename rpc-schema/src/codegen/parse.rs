@@ -108,12 +108,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
                     extensions.freeing.extend(flags.frees_space.then(|| method.wire_name.text.clone()));
                     extensions.timers.extend(flags.is_timer.then(|| method.wire_name.text.clone()));
                     live.extend(flags.is_live.then(|| method.ident().clone()));
-                    match flags.grpc {
-                        Some(name) if attributes.grpc.name.is_none() => {
-                            diagnostics.report(name, "this is for gRPC: add `grpc = \"shop.v1\"` to the service");
-                        }
-                        name => attributes.grpc.method_names.extend(name.map(|it| (method.wire_name.text.clone(), it))),
-                    }
+                    attributes.grpc.method_names.extend(flags.grpc.map(|name| (method.wire_name.text.clone(), name)));
                     methods.push(method);
                 }
                 None => broken.push(member.clone()),
@@ -124,12 +119,9 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
         return Parsed::TraitOnly(Box::new(item), attributes.runtime);
     }
     let members = item.items.len();
-    if upgrade.found.is_some() && members == 1 {
-        let message = format_args!("the service `{}` has only an upgrade method: add a command or a query", item.ident);
-        diagnostics.report(&item.ident, message);
-    } else if extensions.has_timers && extensions.timers.len() + usize::from(upgrade.found.is_some()) == members {
-        let message = format_args!("no client can call the service `{}`: add a command or a query", item.ident);
-        diagnostics.report(&item.ident, message);
+    check_callable(&item, &extensions, upgrade.found.is_some(), diagnostics);
+    for (_, name) in attributes.grpc.method_names.iter().filter(|_| attributes.grpc.name.is_none()) {
+        diagnostics.report(name, "this is for gRPC: add `grpc = \"shop.v1\"` to the service");
     }
     broken.append(&mut upgrade.broken);
     let mut service = Service {
@@ -150,16 +142,20 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
     };
     validate(&mut service, diagnostics);
     followed::add_streams(&mut service, extensions.events.as_ref(), &live, members, diagnostics);
-    Parsed::Service(
-        Box::new(service),
-        Box::new(Extensions {
-            upgrade: upgrade.found,
-            context,
-            screen: attributes.screen,
-            grpc: attributes.grpc,
-            ..extensions
-        }),
-    )
+    let (screen, grpc) = (attributes.screen, attributes.grpc);
+    let extensions = Extensions { upgrade: upgrade.found, context, screen, grpc, ..extensions };
+    Parsed::Service(Box::new(service), Box::new(extensions))
+}
+
+/// Reports a service whose methods are all for timers or for upgrades.
+fn check_callable(item: &ItemTrait, extensions: &Extensions, has_upgrade: bool, diagnostics: &mut Diagnostics) {
+    let (name, members) = (&item.ident, item.items.len());
+    if has_upgrade && members == 1 {
+        let message = format_args!("the service `{name}` has only an upgrade method: add a command or a query");
+        diagnostics.report(name, message);
+    } else if extensions.has_timers && extensions.timers.len() + usize::from(has_upgrade) == members {
+        diagnostics.report(name, format_args!("no client can call the service `{name}`: add a command or a query"));
+    }
 }
 
 /// What the options of replicated services say. They are errors in any other service.

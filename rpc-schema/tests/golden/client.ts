@@ -196,7 +196,7 @@ export class Transport {
       const headers: Record<string, string> = {
         ...this.options.headers,
         ...options.headers,
-        "Content-Type": "application/json",
+        "Content-Type": args instanceof JsonLines ? "application/jsonl" : "application/json",
       };
       if (timeoutMs !== undefined) {
         headers["Connect-Timeout-Ms"] = String(Math.min(Math.max(Math.ceil(timeoutMs), 0), 9_999_999_999));
@@ -205,7 +205,7 @@ export class Transport {
       const response = await send(`${this.baseUrl.replace(/\/+$/, "")}/${method}`, {
         method: "POST",
         headers,
-        body: stringify(args),
+        body: bodyOf(args),
         signal: controller.signal,
       });
       const text = await response.text();
@@ -284,13 +284,13 @@ export class Transport {
       const headers: Record<string, string> = {
         ...this.options.headers,
         ...options.headers,
-        "Content-Type": "application/json",
+        "Content-Type": args instanceof JsonLines ? "application/jsonl" : "application/json",
         Accept: "application/jsonl",
       };
       if (last !== undefined) headers["Last-Event-ID"] = last;
       const send = this.options.fetch ?? ((url, init) => fetch(url, init));
       const url = `${this.baseUrl.replace(/\/+$/, "")}/${method}`;
-      const response = await send(url, { method: "POST", headers, body: stringify(args), signal: controller.signal });
+      const response = await send(url, { method: "POST", headers, body: bodyOf(args), signal: controller.signal });
       if (!response.ok || response.body === null) {
         throw errorOf(method, response.status, await response.text(), nothing);
       }
@@ -318,6 +318,15 @@ export class Transport {
       abort();
     }
   }
+}
+
+/** The items that a caller sends. They leave together, before any reply arrives. */
+class JsonLines {
+  constructor(readonly items: Iterable<unknown>) {}
+}
+
+function bodyOf(args: unknown): string {
+  return args instanceof JsonLines ? Array.from(args.items, (item) => `${stringify(item)}\n`).join("") : stringify(args);
 }
 
 /** A line of a stream: an item with its position, a sign of life, or the end. */

@@ -30,7 +30,7 @@ fn every_method_and_every_document_is_described() {
             let text = catalogue.show(method.name, "http://x").unwrap();
             assert!(text.contains(docs), "{text}");
             let files = catalogue.files();
-            let is_whole = |path: &str| !path.starts_with("types/") && !path.starts_with("proto/");
+            let is_whole = |path: &str| !path.contains('/');
             for (path, text) in files.iter().filter(|(path, _)| is_whole(path)) {
                 assert!(text.contains(method.name) && text.contains(&escaped(path, docs)), "{path}: {}", method.name);
             }

@@ -1,6 +1,6 @@
-//! HTTP/2 on a connection. hyper speaks the protocol; the bounds that it lacks are here and in `unsent.rs`.
+//! HTTP/2 on a connection. hyper speaks the protocol; the bounds that it lacks are here, in `turns.rs` and in
+//! `unsent.rs`.
 
-use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -14,9 +14,10 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
+use super::turns::InTurns;
 use super::unsent::{Executor, Unsent, WatchedBody};
 use super::{HEADER_BYTES_MIN, SHUTDOWN_STALL_MAX, Served};
 use crate::server::admission::limits::Limits;
@@ -24,9 +25,6 @@ use crate::server::sockets::table::CloseRequest;
 
 /// What a client sends first (RFC 9113, 3.4).
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-
-/// A connection that has read this much lets the others have their turn. Tiny frames cost much for their size.
-const TURN_BYTES: usize = 16 << 10;
 
 /// The longest time between two looks at the bounds of a connection.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -53,7 +51,7 @@ pub(super) async fn serve(socket: impl AsyncRead + AsyncWrite + Send + Unpin + '
             Ok::<_, h2::Error>(response.map(|body| WatchedBody::new(body, unsent, (active, room))))
         }
     });
-    let socket = TokioIo::new(InTurns { socket, turn_bytes: 0 });
+    let socket = TokioIo::new(InTurns::new(socket, PREFACE.len()));
     let mut serving = pin!(settings(limits).serve_connection(socket, respond));
     let period = CHECK_INTERVAL.min(limits.write_timeout.min(limits.header_timeout) / 2).max(Duration::from_millis(1));
     let mut checks = interval_at(Instant::now() + period, period);
@@ -131,56 +129,5 @@ impl hyper::body::Body for RequestBody {
 
     fn size_hint(&self) -> SizeHint {
         self.0.size_hint()
-    }
-}
-
-/// A socket that does not keep its thread, however much its caller sends.
-struct InTurns<S> {
-    socket: S,
-    /// What was read since the last pause.
-    turn_bytes: usize,
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for InTurns<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.turn_bytes >= TURN_BYTES {
-            self.turn_bytes = 0;
-            // This wakes the task once the runtime has looked at the other sockets.
-            ready!(pin!(tokio::task::yield_now()).poll(context));
-        }
-        let before = buffer.filled().len();
-        let read = Pin::new(&mut self.socket).poll_read(context, buffer);
-        self.turn_bytes = if read.is_ready() { self.turn_bytes + buffer.filled().len() - before } else { 0 };
-        read
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for InTurns<S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(context)
     }
 }

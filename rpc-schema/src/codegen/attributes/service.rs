@@ -67,7 +67,7 @@ impl ServiceAttributes {
                 }
                 "validate" => attributes.screen.validates = setting.flag(diagnostics).is_some(),
                 "grpc" => {
-                    attributes.grpc.name = setting.text(diagnostics).and_then(|it| grpc::package(it, diagnostics))
+                    attributes.grpc.name = setting.text(diagnostics).and_then(|it| grpc::package(it, diagnostics));
                 }
                 "numbers" if !seen.contains("grpc") => {
                     diagnostics.report(&setting.name, "`numbers` is for gRPC: add `grpc = \"shop.v1\"`, or remove it");

@@ -1,0 +1,129 @@
+//! Bounds the work that the frames of one connection of HTTP/2 cause, before hyper sees them.
+
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Instant;
+
+/// A connection that has read this much lets the others have their turn. Tiny frames cost much for their size.
+const TURN_BYTES: usize = 16 << 10;
+
+/// The length, the type, the flags and the stream of a frame.
+const HEAD_BYTES: usize = 9;
+const SETTINGS: u8 = 4;
+
+/// A connection ends if it sends more frames of settings in a second. Each can change the windows of all its streams.
+const SETTINGS_PER_SECOND: u32 = 50;
+
+/// A socket that does not keep its thread, however much its caller sends.
+pub(super) struct InTurns<S> {
+    socket: S,
+    /// What was read since the last pause.
+    turn_bytes: usize,
+    /// The bytes before the next frame, and what has arrived of its head.
+    skipped: usize,
+    head: Vec<u8>,
+    /// The frames of settings since this time.
+    settings: (u32, Instant),
+}
+
+impl<S> InTurns<S> {
+    pub(super) fn new(socket: S, preface_bytes: usize) -> Self {
+        Self { socket, turn_bytes: 0, skipped: preface_bytes, head: Vec::new(), settings: (0, Instant::now()) }
+    }
+
+    fn count_frames(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while let Some(rest) = bytes.get(self.skipped..).filter(|rest| !rest.is_empty()) {
+            let part;
+            (part, bytes) = rest.split_at(rest.len().min(HEAD_BYTES - self.head.len()));
+            self.head.extend_from_slice(part);
+            self.skipped = 0;
+            let Ok([high, middle, low, kind, ..]) = <[u8; HEAD_BYTES]>::try_from(&self.head[..]) else { continue };
+            self.head.clear();
+            self.skipped = u32::from_be_bytes([0, high, middle, low]) as usize;
+            if kind == SETTINGS {
+                self.count_settings()?;
+            }
+        }
+        self.skipped -= bytes.len();
+        Ok(())
+    }
+
+    fn count_settings(&mut self) -> io::Result<()> {
+        let (count, since) = &mut self.settings;
+        if since.elapsed() >= Duration::from_secs(1) {
+            (*count, *since) = (0, Instant::now());
+        }
+        *count += 1;
+        if *count > SETTINGS_PER_SECOND { Err(io::Error::other("the caller sends too many settings")) } else { Ok(()) }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for InTurns<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.turn_bytes >= TURN_BYTES {
+            self.turn_bytes = 0;
+            // This wakes the task once the runtime has looked at the other sockets.
+            ready!(pin!(tokio::task::yield_now()).poll(context));
+        }
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.socket).poll_read(context, buffer)?;
+        let bytes = &buffer.filled()[before..];
+        self.turn_bytes = if read.is_ready() { self.turn_bytes + bytes.len() } else { 0 };
+        read.map(|()| self.count_frames(bytes))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for InTurns<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn settings_are_counted_wherever_the_reads_end() {
+        let frame = |kind, payload: &[u8]| [&[0, 0, payload.len() as u8, kind, 0, 0, 0, 0, 0], payload].concat();
+        // Data that looks like settings does not count.
+        let allowed = [frame(SETTINGS, &[0; 6]), frame(0, &frame(SETTINGS, &[]))].concat().repeat(50);
+        for size in 1..40 {
+            let mut socket = InTurns::new((), 3);
+            socket.count_frames(b"PRI").unwrap();
+            for _ in 0..2 {
+                tokio::time::advance(Duration::from_secs(1)).await;
+                allowed.chunks(size).for_each(|read| socket.count_frames(read).unwrap());
+            }
+            assert!(socket.count_frames(&frame(SETTINGS, &[])).is_err());
+        }
+    }
+}
