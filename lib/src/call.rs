@@ -2,7 +2,9 @@
 
 use std::any::Any;
 use std::borrow::Cow;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -325,9 +327,12 @@ impl CallContext {
         CURRENT.scope(self, future)
     }
 
-    /// Runs `function` as a part of the handler of a call with this context.
-    pub(crate) fn sync_scope<T>(self, function: impl FnOnce() -> T) -> T {
-        CURRENT.sync_scope(self, function)
+    /// Polls `future` as a part of the handler of a call. The context is moved in and back: a clone is slower.
+    pub(crate) fn poll_within<F: Future>(own: &mut Option<Self>, future: F, task: &mut Context<'_>) -> Poll<F::Output> {
+        let mut scoped = pin!(CURRENT.scope(own.take().expect("only a panic keeps the context"), future));
+        let polled = scoped.as_mut().poll(task);
+        *own = scoped.take_value();
+        polled
     }
 
     /// Lets an outgoing call inherit the deadline, if that is earlier than its own, and the trace, if it has none.

@@ -145,7 +145,7 @@ fn leave<T: Send + 'static>(
     if let Some(slot) = context.stream.take() {
         // The deadline was for the call, which has ended.
         context.deadline = None;
-        slot.put(Box::pin(Encoded { method, items: Some(items), encode, context }));
+        slot.put(Box::pin(Encoded { method, items: Some(items), encode, context: Some(context) }));
     }
 }
 
@@ -155,7 +155,7 @@ struct Encoded<T, E> {
     /// `None` after the end.
     items: Option<RpcStream<T>>,
     encode: E,
-    context: CallContext,
+    context: Option<CallContext>,
 }
 
 impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
@@ -165,7 +165,7 @@ impl<T, E: Fn(T) -> RpcResult<StreamItem> + Unpin> Stream for Encoded<T, E> {
         let Self { method, items, encode, context: call } = &mut *self;
         let Some(stream) = items else { return Poll::Ready(None) };
         let polled = std::panic::catch_unwind(AssertUnwindSafe(|| {
-            call.clone().sync_scope(|| stream.as_mut().poll_next(context))
+            CallContext::poll_within(call, futures_util::StreamExt::next(stream), context)
         }));
         let item = match polled {
             Ok(Poll::Pending) => return Poll::Pending,

@@ -27,14 +27,9 @@ struct Service {
 /// # Errors
 /// If one has invalid numbers, or a file of numbers that lacks a field.
 pub(crate) fn packages(services: &[&'static ServiceDescriptor]) -> Result<Vec<Package>, SchemaError> {
-    let packages = Package::all(services)?;
-    for table in packages.iter().flat_map(|package| &package.tables) {
-        let (Some(field), name) = (table.unrecorded.first(), table.service.name) else { continue };
-        if let Some((file, _)) = table.service.extensions().grpc().and_then(|options| options.numbers) {
-            return Err(SchemaError::Document(format!(
-                "{file} has no number for `{field}` of the service `{name}`: run `schema bless`, and build again"
-            )));
-        }
+    let packages = Package::all_in_use(services)?;
+    for table in packages.iter().flat_map(|package| &package.tables).filter(|table| !table.unrecorded.is_empty()) {
+        let name = table.service.name;
         tracing::warn!(
             "the gRPC fields of `{name}` are numbered in the order of the source, so that an edit can break its \
              callers: add `numbers = \"numbers.json\"`, and run `schema bless`"

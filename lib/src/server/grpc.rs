@@ -91,7 +91,7 @@ impl<'a> GrpcRequest<'a> {
         };
         match route.method.descriptor().stream {
             None => replies.single(state, run(call).await).await,
-            Some(stream) => match streams::open(state, stream, call, Box::new(replies.clone()), run).await {
+            Some(stream) => match Box::pin(streams::open(state, stream, call, Box::new(replies.clone()), run)).await {
                 Ok(body) => replies.response(body),
                 Err(error) => replies.fail(&error),
             },

@@ -281,6 +281,9 @@ impl HttpServer {
     }
 
     /// Turns the server into a service for an application that owns the connections, such as one of axum.
+    ///
+    /// # Panics
+    /// Where [`HttpServer::serve`] fails.
     pub fn into_service(self) -> HttpService {
         HttpService::new(ServerState::new(self.parts))
     }
@@ -299,7 +302,12 @@ impl HttpServer {
 
     /// Serves on `listener` until `shutdown` completes. Then it accepts no more connections and refuses new calls, and
     /// calls that are under way have [`Limits::shutdown_timeout`] to finish.
+    ///
+    /// # Errors
+    /// If the numbers of a gRPC service are invalid, or missing from its file.
     pub async fn serve(self, listener: impl Listener, shutdown: impl Future<Output = ()>) -> io::Result<()> {
+        #[cfg(feature = "grpc")]
+        traitwire_schema::grpc::Package::all_in_use(&self.parts.server.services()).map_err(io::Error::other)?;
         let state = ServerState::new(self.parts);
         let mut shutdown = pin!(shutdown);
         let for_monitoring = state.for_monitoring();

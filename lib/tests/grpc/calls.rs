@@ -217,7 +217,7 @@ struct Reflected {
 }
 
 /// Describes a service, and answers nothing.
-struct Described(&'static ServiceDescriptor);
+pub(super) struct Described(pub(super) &'static ServiceDescriptor);
 
 #[traitwire::async_trait]
 impl Server for Described {

@@ -6,6 +6,8 @@ use traitwire::schema::grpc::Package;
 use traitwire::schema::{Catalogue, Contract};
 use traitwire::{GrpcTransport, RpcClient, ServiceDescriptor};
 
+use super::calls::Described;
+
 /// A version of the service in a module of its own.
 macro_rules! version {
     ($module:ident, ($($options:tt)*), $name:ident { $($fields:tt)* }) => {
@@ -81,6 +83,9 @@ async fn a_missing_or_doubled_number_is_refused_with_its_remedy() {
             RpcClient::with_transport(std::sync::Arc::new(GrpcTransport::new("http://127.0.0.1:1", &[service])));
         let error = client.build().forward(traitwire::Call::new("order", "{}")).await.unwrap_err();
         assert!(error.message().contains(expected), "{error}");
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let error = traitwire::serve(listener, Described(service), async {}).await.unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
     }
 }
 

@@ -66,8 +66,13 @@ impl Oracle {
         let Some((method, bytes)) = input.split_first() else { return false };
         let (at, descriptor) = self.message(usize::from(*method) % self.table.methods.len());
         for codec in [&self.codec, &self.proto_json] {
-            let mut binary = Vec::new();
-            if codec.to_binary(at, bytes, Role::Request, &mut binary).is_ok() {
+            let [request, reply] = [Role::Request, Role::Reply].map(|role| {
+                let mut binary = Vec::new();
+                codec.to_binary(at, bytes, role, &mut binary).ok().map(|()| binary)
+            });
+            // Replies take a shortcut.
+            assert!(request.is_none() || request == reply, "the shortcut reads another message in {bytes:?}");
+            if let Some(binary) = reply {
                 DynamicMessage::decode(descriptor.clone(), &binary[..]).expect("the transcoder writes Protobuf");
             }
         }

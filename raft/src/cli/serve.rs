@@ -134,6 +134,7 @@ struct Identity {
 
 impl Serve {
     pub(super) async fn run(self, service: Box<dyn Service>) -> Result<u8, Failure> {
+        traitwire_schema::grpc::Package::all_in_use(&application().services).map_err(Failure::new)?;
         let tls = self.tls()?;
         let mut config = self.config(tls.as_ref()).await?;
         let tokens = self.tokens.clone().map(TokenFile::open).transpose()?;

@@ -1,10 +1,11 @@
 //! JSON to binary messages. serde_json reads the text, and drives the seeds here, which write as they go.
 
+mod direct;
 mod scalar;
 
 use std::fmt;
 
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use prost::encoding::{WireType, encode_varint, encoded_len_varint};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 use traitwire_schema::grpc::{Element, Field, Form, Label, Type};
@@ -30,18 +31,37 @@ pub(super) fn transcode(
     out: &mut Vec<u8>,
 ) -> Result<(), Mistake> {
     let text = std::str::from_utf8(json).map_err(Mistake::invalid)?;
-    let mut deserializer = serde_json::Deserializer::from_str(text);
+    let begin = out.len();
     let mut writer = Writer { types, out, role, depth: 0, key: "" };
+    if role == Role::Reply && direct::transcode(&mut writer, &types[message], text).is_some() {
+        return Ok(());
+    }
+    writer.out.truncate(begin);
+    (writer.depth, writer.key) = (0, "");
+    let mut deserializer = serde_json::Deserializer::from_str(text);
     let written = Message(&mut writer, &types[message]).deserialize(&mut deserializer);
     let ended = written.and_then(|()| deserializer.end());
     ended.map_err(|error| Mistake::Invalid { path: writer.key.to_owned(), why: error.to_string() })
+}
+
+/// prost's function writes to any buffer, and takes longer.
+fn push_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}
+
+fn push_key(out: &mut Vec<u8>, number: u32, wire_type: WireType) {
+    push_varint(out, u64::from(number) << 3 | wire_type as u64);
 }
 
 impl<'a> Writer<'a> {
     /// Writes a field whose length is only known after `write`. It is left out if `write` returns `false`.
     fn delimited<E>(&mut self, number: u32, write: impl FnOnce(&mut Self) -> Result<bool, E>) -> Result<bool, E> {
         let before = self.out.len();
-        encode_key(number, WireType::LengthDelimited, self.out);
+        push_key(self.out, number, WireType::LengthDelimited);
         // Most lengths take one byte.
         self.out.push(0);
         let start = self.out.len();
@@ -51,10 +71,12 @@ impl<'a> Writer<'a> {
         }
         let end = self.out.len();
         let more = encoded_len_varint((end - start) as u64) - 1;
-        if more > 0 {
-            self.out.resize(end + more, 0);
-            self.out.copy_within(start..end, start + more);
+        if more == 0 {
+            self.out[start - 1] = (end - start) as u8;
+            return Ok(true);
         }
+        self.out.resize(end + more, 0);
+        self.out.copy_within(start..end, start + more);
         encode_varint((end - start) as u64, &mut &mut self.out[start - 1..start + more]);
         Ok(true)
     }

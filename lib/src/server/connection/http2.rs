@@ -44,10 +44,12 @@ pub(super) async fn serve(socket: impl AsyncRead + AsyncWrite + Send + Unpin + '
         let room = served.state.reserve_request(memory(request.headers()));
         let active = (room.is_some() || connection.requests() < OWN_REQUESTS).then(|| connection.begin_request());
         let (served, unsent) = (Arc::clone(&served), Arc::clone(&unsent));
+        let request = request.map(|body| Body::new(RequestBody(body)));
         async move {
             // Clients know from this that the request was not executed.
             let active = active.ok_or_else(|| h2::Error::from(h2::Reason::REFUSED_STREAM))?;
-            let response = served.respond(request.map(|body| Body::new(RequestBody(body)))).await;
+            // The future is large, and hyper and tokio move this one several times.
+            let response = Box::pin(served.respond(request)).await;
             Ok::<_, h2::Error>(response.map(|body| WatchedBody::new(body, unsent, (active, room))))
         }
     });

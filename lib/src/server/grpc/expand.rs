@@ -30,7 +30,7 @@ pub(super) async fn request(
     mut message: Bytes,
 ) -> RpcResult<Bytes> {
     if is_compressed {
-        message = decompress_body(state, message).await?;
+        message = Box::pin(decompress_body(state, message)).await?;
     }
     let method = Arc::clone(method);
     expand(state, message, LARGE_ARGUMENTS_BYTES, move |message, max_bytes| {

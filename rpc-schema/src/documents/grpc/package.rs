@@ -29,6 +29,23 @@ impl Package {
         Self::join(tables.collect::<Result<_, _>>()?)
     }
 
+    /// The same for a program that uses the numbers.
+    ///
+    /// # Errors
+    /// Also fails if a file of numbers lacks a field.
+    pub fn all_in_use(services: &[&'static ServiceDescriptor]) -> Result<Vec<Self>, SchemaError> {
+        let packages = Self::all(services)?;
+        for Table { service, unrecorded, .. } in packages.iter().flat_map(|package| &package.tables) {
+            let (Some(field), name) = (unrecorded.first(), service.name) else { continue };
+            if let Some((file, _)) = service.extensions().grpc().and_then(|options| options.numbers) {
+                return Err(SchemaError::Document(format!(
+                    "{file} has no number for `{field}` of the service `{name}`: run `schema bless`, and build again"
+                )));
+            }
+        }
+        Ok(packages)
+    }
+
     /// The packages of these tables.
     ///
     /// # Errors

@@ -4,13 +4,13 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_PAD_INDIFFERENT, URL_SAFE_PAD_INDIFFERENT};
-use prost::encoding::{WireType, encode_key, encode_varint};
+use prost::encoding::WireType;
 use serde::Deserialize as _;
 use serde::de::{DeserializeSeed, Deserializer, Error, Unexpected, Visitor};
 use serde_json::value::RawValue;
 use traitwire_schema::grpc::{Element, Integer, Type};
 
-use super::{Key, wire_type};
+use super::{Key, push_key, push_varint, wire_type};
 
 /// Writes one scalar. One in a packed list has no number.
 pub(super) struct Scalar<'a> {
@@ -28,19 +28,19 @@ impl Scalar<'_> {
         }
         let wire_type = wire_type(self.element);
         if let Some(number) = self.number {
-            encode_key(number, wire_type, self.out);
+            push_key(self.out, number, wire_type);
         }
         match wire_type {
             WireType::ThirtyTwoBit => self.out.extend_from_slice(&(bits as u32).to_le_bytes()),
             WireType::SixtyFourBit => self.out.extend_from_slice(&bits.to_le_bytes()),
-            _ => encode_varint(bits, self.out),
+            _ => push_varint(self.out, bits),
         }
     }
 
-    fn bytes(self, bytes: &[u8]) {
+    pub(super) fn bytes(self, bytes: &[u8]) {
         if let Some(number) = self.number.filter(|_| !(bytes.is_empty() && self.skips_zero)) {
-            encode_key(number, WireType::LengthDelimited, self.out);
-            encode_varint(bytes.len() as u64, self.out);
+            push_key(self.out, number, WireType::LengthDelimited);
+            push_varint(self.out, bytes.len() as u64);
             self.out.extend_from_slice(bytes);
         }
     }
