@@ -118,8 +118,8 @@ pub(super) async fn closed_windows(targets: Arc<Targets>) {
 }
 
 pub(super) async fn held_streams(targets: Arc<Targets>) {
-    let begun = |stream| [head(stream, "Kv/Put", END_HEADERS), frame(DATA, 0, stream, &[0]).repeat(2)].concat();
-    flood(targets, 30, move |round| if round < 10 { streams(round, 100, begun) } else { Vec::new() }).await;
+    let begun = |stream| head(stream, "Kv/Put", END_HEADERS);
+    flood(targets, 90, move |round| if round < 200 { streams(round, 5, begun) } else { Vec::new() }).await;
 }
 
 pub(super) async fn gzip_bombs(targets: Arc<Targets>) {

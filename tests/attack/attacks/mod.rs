@@ -91,7 +91,7 @@ pub(crate) enum Attack {
     HeaderFragments,
     /// Large replies to callers that never open their windows.
     ClosedWindows,
-    /// Thirty thousand streams whose messages never come whole.
+    /// Ever more streams whose messages never come: up to a thousand on each of 90 connections.
     HeldStreams,
     /// Small requests that expand to megabytes, by gzip and by transcoding.
     GzipBombs,
