@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154
+# shellcheck shell=bash disable=SC2154,SC2164,SC2317
 # The part of `.ci/foreign` for gRPC: its interoperability cases, and the clients of others at a single node and at a
 # follower of a secured cluster.
 
