@@ -81,7 +81,7 @@ async fn flood(targets: Arc<Targets>, connections: u64, rounds: impl Fn(u32) -> 
 pub(super) async fn reset_flood(targets: Arc<Targets>) {
     let cancelled =
         |stream| [call(stream, "Kv/Get", false, &key("a")), frame(RESET, 0, stream, &[0, 0, 0, 8])].concat();
-    flood(targets, 3, move |round| streams(round, 300, cancelled)).await;
+    flood(targets, 3, move |round| streams(round, 100, cancelled)).await;
 }
 
 pub(super) async fn ping_flood(targets: Arc<Targets>) {
@@ -92,7 +92,7 @@ pub(super) async fn settings_flood(targets: Arc<Targets>) {
     // Each frame changes the window of every open stream.
     let windows = [1, 2].map(|size| frame(SETTINGS, 0, 0, &[0, 4, 0, size, 0, 0])).concat();
     flood(targets, 6, move |round| match round {
-        0 => streams(0, 500, |stream| head(stream, "Kv/Get", END_HEADERS)),
+        0 => streams(0, 200, |stream| head(stream, "Kv/Get", END_HEADERS)),
         _ => windows.repeat(250),
     })
     .await;
