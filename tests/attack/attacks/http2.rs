@@ -33,11 +33,12 @@ fn header(name: &str, value: &str) -> Vec<u8> {
     [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat()
 }
 
-/// The headers of a call of the store.
+/// The headers of a call of the store. Every other stream uses gzip, and so does its reply.
 fn head(stream: u32, method: &str, flags: u8) -> Vec<u8> {
     let path = format!("/traitwire.kv.v1.{method}");
     let pseudo = [(":method", "POST"), (":scheme", "http"), (":authority", "127.0.0.1"), (":path", &path)];
-    let others = [("content-type", "application/grpc"), ("grpc-encoding", "gzip")];
+    let others =
+        [("content-type", "application/grpc"), ("grpc-encoding", if stream % 4 == 1 { "gzip" } else { "identity" })];
     let all = pseudo.into_iter().chain(others).chain(authorization().trim_end().split_once(": "));
     frame(HEADERS, flags, stream, &all.flat_map(|(name, value)| header(name, value)).collect::<Vec<_>>())
 }
@@ -133,7 +134,7 @@ pub(super) async fn gzip_bombs(targets: Arc<Targets>) {
     let json = Arc::new(post_with("/put", "content-encoding: gzip\r\n", &put));
     let by_grpc = flood(Arc::clone(&targets), 3, move |round| match round {
         0 => call(1, "Kv/Put", true, &put),
-        _ if round % 5 == 0 => call(2 * round + 1, "Kv/Txn", true, &txn),
+        _ if round % 5 == 0 => call(4 * round + 1, "Kv/Txn", true, &txn),
         _ => Vec::new(),
     });
     let by_json = repeat(2, 2 * EVERY, move |number| {

@@ -28,6 +28,9 @@ use crate::stream::StreamItem;
 /// The flags of the envelope in which gRPC-Web sends its trailers.
 const WEB_TRAILERS: u8 = 0x80;
 
+/// How much unused room a reply may keep, beyond its own size.
+const SPARE_BYTES_MAX: usize = 1 << 10;
+
 /// Writes what the caller of one call receives.
 #[derive(Clone)]
 pub(super) struct Replies {
@@ -135,6 +138,10 @@ impl Replies {
             envelope::write(out, envelope::COMPRESSED, |out| out.extend_from_slice(&compressed));
         }
         self.finish_envelope(out, begin);
+        // An unread reply is counted by its length, so it must not keep the room of its JSON or of its plain form.
+        if out.capacity() > 2 * out.len() + SPARE_BYTES_MAX {
+            out.shrink_to_fit();
+        }
         Ok(())
     }
 
