@@ -205,3 +205,24 @@ impl Framing for Replies {
 fn body<const N: usize>(frames: [Frame<Bytes>; N]) -> Body {
     Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Infallible>))))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::grpc::method::packages;
+
+    #[crate::service(crate = "crate", grpc = "text.v1")]
+    trait Text: Send + Sync {
+        async fn get(&self) -> RpcResult<String>;
+    }
+
+    #[test]
+    fn a_compressed_reply_keeps_little_more_room_than_it_is_counted_with() {
+        let wire = Wire { protocol: Protocol::Grpc, is_json: false, media_type: "application/grpc" };
+        let method = GrpcMethod::all(&packages(&[&TEXT_SERVICE]).unwrap()).next();
+        let replies = Replies { wire, method, metadata: ReplyHeaders::default(), compressed_bytes: Some(0) };
+        let mut out = Vec::new();
+        replies.write_message(&mut out, json!("v".repeat(300_000)).to_string().as_bytes()).unwrap();
+        assert!(out.capacity() < 10_000, "{} bytes for {}", out.capacity(), out.len());
+    }
+}
