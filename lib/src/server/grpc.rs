@@ -34,7 +34,7 @@ use crate::stream::StreamSlot;
 pub(super) struct GrpcRequest<'a> {
     /// `None` if its content type is not known.
     wire: Option<Wire>,
-    /// `None` if there is no method at its path.
+    /// The method at the path of the request, or `None` if there is none.
     route: Option<&'a Route>,
 }
 
