@@ -16,6 +16,7 @@ Figure = Callable[[Row], float | None]
 Table = list[list[str]]
 
 PUTS = ["traitwire put-if-version", "etcd put-if-version", "etcd put"]
+GETS = ["traitwire get", "etcd get", ""]
 
 
 def number(value: float) -> str:
@@ -52,10 +53,9 @@ def processor_us(row: Row) -> float | None:
 
 
 def store(rows: list[Row]) -> Table:
-    gets = ["traitwire get", "etcd get", ""]
     lines: list[tuple[str, list[str], list[int], Figure]] = [
         ("puts a second", PUTS, [1, 64, 256], rate),
-        ("gets a second", gets, [1, 64, 256], rate),
+        ("gets a second", GETS, [1, 64, 256], rate),
         ("median latency of a put, ms", PUTS, [1], milliseconds("p50_us")),
         ("p99 latency of a put, ms", PUTS, [256], milliseconds("p99_us")),
         ("processor time of a put, µs", PUTS, [256], processor_us),
@@ -67,17 +67,23 @@ def store(rows: list[Row]) -> Table:
 
 
 def connections(rows: list[Row]) -> Table:
-    table = [["", "callers", "Traitwire", "etcd, HTTP gateway"]]
-    for op in ["put", "get"]:
-        names = [f"traitwire {op}", f"etcd {op}"]
-        table += [[f"{op}s a second", str(callers), *cells(rows, names, callers, rate)] for callers in [1, 64, 256]]
+    table = [["", "callers", "Traitwire", "etcd", "etcd, plain put"]]
+    for node, counts in [("the leader", [1, 64, 256]), ("a follower", [256])]:
+        for op, cases in [("puts", PUTS), ("gets", GETS)]:
+            label, names = f"{op} a second at {node}", [f"{case}, at {node}" for case in cases]
+            table += [[label, str(callers), *cells(rows, names, callers, rate)] for callers in counts]
     return table
 
 
+def lists(rows: list[Row]) -> Table:
+    names = ["traitwire range", "etcd range"]
+    return [["", "Traitwire", "etcd"], ["lists a second", *cells(rows, names, 64, rate)]]
+
+
 def large(rows: list[Row]) -> Table:
-    names = [f"{name}, 65536 B" for name in PUTS]
+    names = [f"{name}, 65536 B" for name in [*PUTS, "bare put"]]
     return [
-        ["", "Traitwire", "etcd", "etcd, plain put"],
+        ["", "Traitwire", "etcd", "etcd, plain put", "bare round"],
         ["puts a second", *cells(rows, names, 256, rate)],
         ["p99 latency, ms", *cells(rows, names, 256, milliseconds("p99_us"))],
     ]
@@ -140,6 +146,7 @@ def keys(rows: list[Row]) -> Table:
 SECTIONS: list[tuple[str, Callable[[list[Row]], Table]]] = [
     ("Callers that share a client", store),
     ("Callers that share nothing", connections),
+    ("Lists", lists),
     ("Large values", large),
     ("A million keys", keys),
     ("Failover", failover),

@@ -135,6 +135,13 @@ impl Cluster {
         self.nodes.values().map(|node| node.url.clone()).collect()
     }
 
+    /// The same, once all follow one leader. That of the leader comes first.
+    pub async fn leader_first(&self) -> Result<Vec<String>> {
+        let (leader, mut urls) = (self.leader_known_to_all().await?, self.urls());
+        urls.sort_by_key(|url| *url != self.nodes[&leader].url);
+        Ok(urls)
+    }
+
     /// A client that reaches all nodes directly. It also learns the URLs of the links, but uses one only when the URL
     /// that it was given for that node no longer answers. So it must be given those of all nodes.
     pub fn client(&self) -> ClusterKvClient {

@@ -26,13 +26,23 @@ pub trait Store: Clone + Send + Sync + 'static {
     fn get(&self, key: &str) -> impl Future<Output = Result<(String, u64)>> + Send;
 
     /// Removes a key if it is at this version.
-    fn delete(&self, key: &str, version: u64) -> impl Future<Output = Result<()>> + Send;
+    fn delete(&self, _key: &str, _version: u64) -> impl Future<Output = Result<()>> + Send {
+        not_measured()
+    }
 
     /// Writes a value to both keys if both are at these versions.
-    fn put_both(&self, keys: [(&str, u64); 2], value: &str) -> impl Future<Output = Result<()>> + Send;
+    fn put_both(&self, _keys: [(&str, u64); 2], _value: &str) -> impl Future<Output = Result<()>> + Send {
+        not_measured()
+    }
 
     /// The number of keys that begin with `prefix`, after their values have arrived.
-    fn list(&self, prefix: &str) -> impl Future<Output = Result<usize>> + Send;
+    fn list(&self, _prefix: &str) -> impl Future<Output = Result<usize>> + Send {
+        not_measured()
+    }
+}
+
+async fn not_measured<T>() -> Result<T> {
+    Err(anyhow!("only puts and gets are measured with this client"))
 }
 
 /// A store that can be filled quickly.

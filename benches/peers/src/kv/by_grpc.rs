@@ -1,6 +1,6 @@
 //! Our store through tonic, the client that etcd is measured with. Fields that are not used are left out.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::harness::grpc::unary;
@@ -55,17 +55,5 @@ impl Store for Client {
         let GetReply { value, version } = unary(&self.0, "/traitwire.kv.v1.Kv/Get", request).await?;
         ensure!(version > 0, "there is no such key");
         Ok((value, version))
-    }
-
-    async fn delete(&self, _: &str, _: u64) -> Result<()> {
-        bail!("only puts and gets are measured by gRPC")
-    }
-
-    async fn put_both(&self, _: [(&str, u64); 2], _: &str) -> Result<()> {
-        bail!("only puts and gets are measured by gRPC")
-    }
-
-    async fn list(&self, _: &str) -> Result<usize> {
-        bail!("only puts and gets are measured by gRPC")
     }
 }

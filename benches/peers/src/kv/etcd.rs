@@ -107,8 +107,8 @@ impl Cluster {
         self.members.iter().map(Process::pid).collect()
     }
 
-    /// Waits until all members follow one leader, and returns the clients that workers share.
-    pub async fn clients(&mut self, etcd: &Etcd) -> Result<Vec<Client>> {
+    /// The URLs of the members, once all follow one leader. That of the leader comes first.
+    pub async fn leader_first(&mut self) -> Result<Vec<String>> {
         let end = Instant::now() + ELECTION_TIME;
         let leader = loop {
             if let Ok(Some(leader)) = tokio::time::timeout(STATUS_TIME, self.leader()).await {
@@ -122,13 +122,20 @@ impl Cluster {
             }
             tokio::time::sleep(ASK_EVERY).await;
         };
-        let mut clients = Vec::new();
+        let mut urls = self.urls.clone();
+        urls.swap(0, leader);
+        Ok(urls)
+    }
+
+    /// Waits until all members follow one leader, and returns the clients that workers share.
+    pub async fn clients(&mut self, etcd: &Etcd) -> Result<Vec<Client>> {
+        let (urls, mut clients) = (self.leader_first().await?, Vec::new());
         for number in 0..etcd.etcd_clients {
             let place = match etcd.etcd_target {
-                Target::Leader => leader,
-                Target::All => number % self.urls.len(),
+                Target::Leader => 0,
+                Target::All => number % urls.len(),
             };
-            clients.push(Client::connect(&self.urls[place]).await?);
+            clients.push(Client::connect(&urls[place]).await?);
         }
         Ok(clients)
     }

@@ -3,6 +3,7 @@
 pub mod api;
 pub mod bare;
 mod by_grpc;
+mod by_http;
 pub mod etcd;
 
 use std::path::PathBuf;
@@ -10,6 +11,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 
 use self::api::Plain;
+use self::by_http::Api;
 use self::etcd::Etcd;
 use crate::harness::cluster::{Cluster, Program, Shape};
 use crate::harness::comparison::{self, Row};
@@ -29,6 +31,9 @@ pub struct Arguments {
     /// Only these.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<System>,
+    /// How workers reach the store.
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "shared")]
+    callers: Vec<Callers>,
     /// Bytes of a value.
     #[arg(long, value_delimiter = ',', default_value = "64")]
     value_bytes: Vec<usize>,
@@ -63,6 +68,17 @@ pub struct Stores {
     /// Their data.
     #[command(flatten)]
     pub folder: Folder,
+}
+
+/// How workers reach the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Callers {
+    /// They share the usual client of the store.
+    Shared,
+    /// Each has an HTTP connection of its own to the leader.
+    AtLeader,
+    /// Each has an HTTP connection of its own to the same follower.
+    AtFollower,
 }
 
 /// The store, and how puts are made.
@@ -109,15 +125,32 @@ struct Case {
     concurrency: usize,
     value_bytes: usize,
     round_trip_ms: usize,
+    callers: Callers,
     system: System,
 }
 
 impl Case {
+    /// Whether this case has a client for the operation.
+    fn measures(&self, op: Op) -> bool {
+        let is_shared = self.callers == Callers::Shared;
+        match self.system {
+            System::Bare => op == Op::Put && is_shared,
+            System::EtcdPlain => op == Op::Put,
+            System::OursByGrpc => matches!(op, Op::Put | Op::Get) && is_shared,
+            System::Ours | System::Baseline | System::Etcd => matches!(op, Op::Put | Op::Get) || is_shared,
+        }
+    }
+
     fn name(&self, op: Op) -> String {
         let op = if op == Op::Put && !self.system.is_plain() { "put-if-version" } else { op.name() };
         let mut parts = vec![format!("{} {op}", self.system.name())];
         if self.value_bytes != Size::default().value_bytes {
             parts.push(format!("{} B", self.value_bytes));
+        }
+        match self.callers {
+            Callers::Shared => {}
+            Callers::AtLeader => parts.push("at the leader".to_owned()),
+            Callers::AtFollower => parts.push("at a follower".to_owned()),
         }
         if self.round_trip_ms > 0 {
             parts.push(format!("{} ms", self.round_trip_ms));
@@ -132,10 +165,12 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 }
 
 async fn measure(arguments: &Arguments) -> Result<()> {
-    if arguments.wants(System::Ours) || arguments.wants(System::OursByGrpc) {
+    let cases = arguments.cases();
+    let needs = |systems: [System; 2]| cases.iter().any(|case| systems.contains(&case.system));
+    if needs([System::Ours, System::OursByGrpc]) {
         arguments.stores.program.check()?;
     }
-    if arguments.wants(System::Etcd) || arguments.wants(System::EtcdPlain) {
+    if needs([System::Etcd, System::EtcdPlain]) {
         arguments.stores.etcd.check()?;
     }
     let mut baseline = arguments.stores.clone();
@@ -143,12 +178,14 @@ async fn measure(arguments: &Arguments) -> Result<()> {
         baseline.program = Program::at(path);
         baseline.program.check().context("--baseline")?;
     }
-    let cases = arguments.cases();
     let name = |case: &Case| format!("{} at {}", case.system.name(), case.concurrency);
     let runs = turns::take(&cases, arguments.repeat.rounds, name, async |case: &Case| {
         let stores = if case.system == System::Baseline { &baseline } else { &arguments.stores };
-        let loads = arguments.loads(case);
-        stores.measure(case.system, Shape::with_round_trip_ms(case.round_trip_ms), &loads).await
+        let (shape, loads) = (Shape::with_round_trip_ms(case.round_trip_ms), arguments.loads(case));
+        match case.callers {
+            Callers::Shared => stores.measure(case.system, shape, &loads).await,
+            Callers::AtLeader | Callers::AtFollower => stores.measure_apart(case, shape, &loads).await,
+        }
     });
     let runs = runs.await?;
     comparison::show(&arguments.rows(&cases, &runs), "ops/s", &arguments.output)
@@ -159,16 +196,11 @@ impl Arguments {
         if system == System::Baseline {
             return self.baseline.is_some();
         }
-        (self.only.is_empty() || self.only.contains(&system)) && !self.ops(system).is_empty()
+        self.only.is_empty() || self.only.contains(&system)
     }
 
-    fn ops(&self, system: System) -> Vec<Op> {
-        let is_measured = |op: &Op| match op {
-            Op::Put => true,
-            Op::Get => !system.is_plain(),
-            _ => !system.is_plain() && system != System::OursByGrpc,
-        };
-        self.op.iter().copied().filter(is_measured).collect()
+    fn ops(&self, case: &Case) -> Vec<Op> {
+        self.op.iter().copied().filter(|op| case.measures(*op)).collect()
     }
 
     fn cases(&self) -> Vec<Case> {
@@ -178,25 +210,28 @@ impl Arguments {
         for &round_trip_ms in &self.round_trip_ms {
             for &value_bytes in &self.value_bytes {
                 for &concurrency in &self.concurrency {
-                    let wanted = systems.into_iter().filter(|system| self.wants(*system));
-                    cases.extend(wanted.map(|system| Case { concurrency, value_bytes, round_trip_ms, system }));
+                    for &callers in &self.callers {
+                        let case = |system| Case { concurrency, value_bytes, round_trip_ms, callers, system };
+                        cases.extend(systems.map(case));
+                    }
                 }
             }
         }
+        cases.retain(|case| self.wants(case.system) && !self.ops(case).is_empty());
         cases
     }
 
     fn loads(&self, case: &Case) -> Vec<Load> {
         let size = Size { value_bytes: case.value_bytes, keys_per_worker: self.keys_per_worker };
         let load = |op: Op| Load { op, concurrency: case.concurrency, size: size.clone(), time: self.repeat.timing() };
-        self.ops(case.system).into_iter().map(load).collect()
+        self.ops(case).into_iter().map(load).collect()
     }
 
     /// `runs` has the samples by case, round and operation.
     fn rows(&self, cases: &[Case], runs: &[Vec<Vec<Sample>>]) -> Vec<Row> {
         let median_of = |case: Case, op: Op| -> Option<Sample> {
             let rounds = &runs[cases.iter().position(|it| *it == case)?];
-            let place = self.ops(case.system).iter().position(|it| *it == op)?;
+            let place = self.ops(&case).iter().position(|it| *it == op)?;
             let samples: Vec<Sample> = rounds.iter().map(|round| round[place]).collect();
             Some(Sample::medians(&samples))
         };
@@ -221,10 +256,8 @@ impl Stores {
         }
         if system == System::OursByGrpc {
             let cluster = self.start_ours(shape).await?;
-            let leader = cluster.leader_known_to_all().await?;
-            let url =
-                cluster.ids().into_iter().zip(cluster.urls()).find(|(id, _)| *id == leader).context("no leader")?.1;
-            return run_loads(loads, &[by_grpc::Client::connect(&url).await?], &cluster.pids()).await;
+            let client = by_grpc::Client::connect(&cluster.leader_first().await?[0]).await?;
+            return run_loads(loads, &[client], &cluster.pids()).await;
         }
         if system == System::Bare {
             let mut samples = Vec::new();
@@ -240,6 +273,21 @@ impl Stores {
         }
         let clients: Vec<_> = clients.into_iter().map(Plain).collect();
         run_loads(loads, &clients, &cluster.pids()).await
+    }
+
+    /// The same for workers with a connection each.
+    async fn measure_apart(&self, case: &Case, shape: Shape, loads: &[Load]) -> Result<Vec<Sample>> {
+        let run = async |api, urls: Vec<String>, servers: Vec<u32>| {
+            let url = &urls[usize::from(case.callers == Callers::AtFollower)];
+            run_loads(loads, &by_http::Client::connect(api, url, case.concurrency).await?, &servers).await
+        };
+        if matches!(case.system, System::Ours | System::Baseline) {
+            let cluster = self.start_ours(shape).await?;
+            return run(Api::Traitwire, cluster.leader_first().await?, cluster.pids()).await;
+        }
+        let mut cluster = self.start_etcd(shape).await?;
+        let api = if case.system.is_plain() { Api::EtcdPlain } else { Api::Etcd };
+        run(api, cluster.leader_first().await?, cluster.pids()).await
     }
 
     /// Starts a cluster of our nodes.
