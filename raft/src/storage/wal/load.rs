@@ -73,15 +73,16 @@ impl Visit for Found {
 }
 
 impl Found {
-    fn take(&mut self, mut body: &[u8]) -> Result<(), String> {
+    fn take(&mut self, body: &[u8]) -> Result<(), String> {
         let EntrySpan { first, last, term } = self.span;
-        while let Some(record) = record::first(body) {
-            let next = first + self.entries.len() as u64;
+        let mut wanted = Vec::new();
+        for record in record::all(body) {
+            let next = first + (self.entries.len() + wanted.len()) as u64;
             if record.kind.is_entry() && (record.index, record.term) == (next, term) && next <= last {
-                self.entries.push(record::entry(&record)?);
+                wanted.push(record);
             }
-            body = &body[record.bytes()..];
         }
+        self.entries.append(&mut record::entries(&wanted)?);
         Ok(())
     }
 }

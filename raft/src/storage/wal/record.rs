@@ -3,7 +3,7 @@
 use super::super::super::core::Op;
 use super::super::log_state::Change;
 use super::format::{u32_at, u64_at};
-use crate::services::raft::{Command, Entry, Payload, SnapshotMeta};
+use crate::services::raft::{Command, Entry, Membership, Payload, SnapshotMeta};
 
 /// The bytes of a record before its payload.
 pub(super) const RECORD_HEADER_BYTES: usize = 24;
@@ -140,52 +140,56 @@ pub(super) fn bytes_within(records: &[u8], room: usize) -> usize {
     bytes
 }
 
+/// The whole records at the beginning of a body.
+pub(super) fn all(body: &[u8]) -> impl Iterator<Item = Record<'_>> {
+    let mut rest = body;
+    std::iter::from_fn(move || first(rest).inspect(|record| rest = &rest[record.bytes()..]))
+}
+
 /// Decodes the operations in a body. If its checksum is correct, an error cannot be due to accidental damage.
-pub(super) fn decode(mut body: &[u8]) -> Result<Vec<Op>, String> {
-    let mut ops: Vec<Op> = Vec::new();
-    while !body.is_empty() {
-        let record = first(body).ok_or("a record that this version does not know")?;
-        body = &body[record.bytes()..];
-        let (index, term) = (record.index, record.term);
-        let op = match record.kind {
-            Kind::Vote => Op::Vote { term, voted_for: record.flag.then_some(index) },
+pub(super) fn decode(body: &[u8]) -> Result<Vec<Op>, String> {
+    let records: Vec<_> = all(body).collect();
+    if records.iter().map(Record::bytes).sum::<usize>() < body.len() {
+        return Err("a record that this version does not know".to_owned());
+    }
+    let is_run = |one: &Record<'_>, next: &Record<'_>| {
+        one.kind.is_entry() && next.kind.is_entry() && one.index.checked_add(1) == Some(next.index)
+    };
+    let op = |run: &[Record<'_>]| {
+        let record @ Record { flag, index, term, .. } = run[0];
+        Ok(match record.kind {
+            Kind::Vote => Op::Vote { term, voted_for: flag.then_some(index) },
             Kind::Truncate => Op::Truncate(index),
-            Kind::Install => Op::Install { snapshot: snapshot(&record)?, keep_suffix: record.flag },
+            Kind::Install => Op::Install { snapshot: snapshot(&record)?, keep_suffix: flag },
             Kind::Compact => Op::Compact { index, term },
-            Kind::Blank | Kind::Command | Kind::Membership => {
-                let entry = entry(&record)?;
-                match ops.last_mut() {
-                    Some(Op::Append { first, entries }) if *first + entries.len() as u64 == index => {
-                        entries.push(entry);
-                        continue;
-                    }
-                    _ => Op::Append { first: index, entries: vec![entry] },
-                }
-            }
+            Kind::Blank | Kind::Command | Kind::Membership => Op::Append { first: index, entries: entries(run)? },
+        })
+    };
+    records.chunk_by(is_run).map(op).collect()
+}
+
+/// Decodes the records of entries. Their commands share one buffer, and are not parsed: they were JSON when they were
+/// written, and the checksum of their frame shows that they are unchanged.
+pub(super) fn entries(records: &[Record<'_>]) -> Result<Vec<Entry>, String> {
+    let mut texts = Vec::with_capacity(records.len());
+    for Record { index, payload, .. } in records {
+        texts.push([std::str::from_utf8(payload).map_err(|error| format!("entry {index}: {error}"))?]);
+    }
+    let mut entries = Vec::with_capacity(records.len());
+    for (record, command) in records.iter().zip(Command::pack(texts.iter().copied())) {
+        let payload = match record.kind {
+            Kind::Command => Payload::Command(command),
+            Kind::Membership => Payload::Membership(membership(record)?),
+            Kind::Blank | Kind::Vote | Kind::Truncate | Kind::Install | Kind::Compact => Payload::Blank,
         };
-        ops.push(op);
+        entries.push(Entry { term: record.term, payload });
     }
-    Ok(ops)
+    Ok(entries)
 }
 
-/// Decodes the record of an entry.
-pub(super) fn entry(record: &Record<'_>) -> Result<Entry, String> {
-    Ok(Entry { term: record.term, payload: payload(record)? })
-}
-
-fn payload(record: &Record<'_>) -> Result<Payload, String> {
-    let wrong = |error: &dyn std::fmt::Display| format!("entry {}: {error}", record.index);
-    match record.kind {
-        Kind::Command => {
-            let text = std::str::from_utf8(record.payload).map_err(|error| wrong(&error))?;
-            Command::from_json(text.to_owned()).map(Payload::Command).map_err(|error| wrong(&error))
-        }
-        Kind::Membership => {
-            let membership = crate::storage::format::read(record.payload, 1);
-            membership.map(Payload::Membership).map_err(|error| wrong(&format_args!("its membership {error}")))
-        }
-        Kind::Blank | Kind::Vote | Kind::Truncate | Kind::Install | Kind::Compact => Ok(Payload::Blank),
-    }
+pub(super) fn membership(record: &Record<'_>) -> Result<Box<Membership>, String> {
+    let read = crate::storage::format::read(record.payload, 1);
+    read.map_err(|error| format!("entry {}: its membership {error}", record.index))
 }
 
 fn snapshot(record: &Record<'_>) -> Result<SnapshotMeta, String> {
@@ -197,7 +201,6 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::services::raft::Membership;
 
     #[test]
     fn operations_survive_their_records() {

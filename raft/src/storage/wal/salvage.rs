@@ -6,7 +6,7 @@ use super::read::walk_from;
 use super::record::{self, Kind};
 use super::recovery::{Recovery, reconcile};
 use super::segments::{file_name, number};
-use crate::services::raft::{Membership, Payload};
+use crate::services::raft::Membership;
 
 /// The segment from which the log is whole, if nobody needs the damaged ones before it. The header of a segment has
 /// the term and the vote, so they are needed only for entries that no snapshot contains.
@@ -45,16 +45,13 @@ pub(crate) fn remains(disk: &dyn Disk) -> Remains {
     for name in disk.list().unwrap_or_default().iter().filter(|name| number(name).is_some()) {
         let bytes = read_all(disk, name).unwrap_or_default();
         owner = owner.or_else(|| Some(SegmentHeader::decode(&bytes).ok()?.0.identity));
-        for mut body in bodies(&bytes) {
-            while let Some(record) = record::first(body) {
-                let place = (record.term, record.index);
-                if record.kind == Kind::Membership
-                    && newest.as_ref().is_none_or(|(known, _)| *known < place)
-                    && let Ok(Payload::Membership(membership)) = record::entry(&record).map(|entry| entry.payload)
-                {
-                    newest = Some((place, *membership));
-                }
-                body = &body[record.bytes()..];
+        for record in bodies(&bytes).flat_map(record::all) {
+            let place = (record.term, record.index);
+            if record.kind == Kind::Membership
+                && newest.as_ref().is_none_or(|(known, _)| *known < place)
+                && let Ok(membership) = record::membership(&record)
+            {
+                newest = Some((place, *membership));
             }
         }
     }
