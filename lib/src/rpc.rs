@@ -195,6 +195,17 @@ impl RpcClient {
         self.invoke_encoded(method, Ok(json)).await
     }
 
+    /// The same with a typed error, and a reply that is neither decoded nor checked.
+    #[doc(hidden)]
+    pub async fn invoke_undecoded<E>(&self, method: &'static MethodDescriptor, json: Vec<u8>) -> Result<Bytes, E>
+    where
+        E: From<RpcError> + DeserializeOwned,
+    {
+        let call = self.new_call(Cow::Borrowed(method.name), Some(method), Ok(json))?;
+        let reply = self.shared.pipeline.run(call, self.shared.retry.as_ref()).await;
+        reply.map_err(|error| error.typed_as().unwrap_or_else(|| error.into()))
+    }
+
     /// [`RpcClient::invoke`] for a server that decodes the arguments as the same type. They are freed before the wait.
     pub(crate) async fn invoke_message<A, R>(&self, method: &'static MethodDescriptor, args: A) -> RpcResult<R>
     where

@@ -89,9 +89,6 @@ pub(super) fn encode_reply_into<R>(method: &'static MethodDescriptor, reply: &R,
 where
     R: DeserializeOwned + Serialize,
 {
-    if buffer.capacity() == 0 {
-        return encode_reply(method, reply);
-    }
     encode::typed_into(reply, buffer).map_err(|error| unencodable(method, "reply", &error))
 }
 

@@ -1,9 +1,10 @@
 //! Encodes messages as JSON. What JSON cannot hold is an error, and never silently becomes something else.
 //!
-//! serde_json writes null for numbers that are not finite, and writes `Some(None)` and `None` alike. A text without
-//! null has therefore lost nothing, and that is the only check most messages need. All others are walked once more.
+//! A number that is not finite is written as null, and so are both `Some(None)` and `None`. The writer notices such
+//! a null. Only then is the message walked once more, to find its place.
 
 mod loss;
+mod writer;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,8 +31,8 @@ impl std::fmt::Display for Unencodable {
 /// Encodes a message whose receiver may decode it as any type.
 #[inline]
 pub(crate) fn untyped<T: Serialize + ?Sized>(message: &T) -> Result<String, Unencodable> {
-    let json = serde_json::to_string(message).map_err(Unencodable::Failed)?;
-    match may_have_lost(&json).then(|| loss::find(message)).flatten() {
+    let (json, may_have_lost) = writer::write(message, String::new()).map_err(Unencodable::Failed)?;
+    match may_have_lost.then(|| loss::find(message)).flatten() {
         None => Ok(json),
         Some(loss) => Err(Unencodable::Lost(loss)),
     }
@@ -43,29 +44,17 @@ pub(crate) fn untyped<T: Serialize + ?Sized>(message: &T) -> Result<String, Unen
 /// is an error only if it does not come back the same.
 #[inline]
 pub(crate) fn typed<T: Serialize + DeserializeOwned>(message: &T) -> Result<String, Unencodable> {
-    complete(message, serde_json::to_string(message).map_err(Unencodable::Failed)?)
+    typed_into(message, String::new())
 }
 
 /// The same, with an empty buffer for the text.
-pub(crate) fn typed_into<T: Serialize + DeserializeOwned>(message: &T, buffer: String) -> Result<String, Unencodable> {
-    let mut bytes = buffer.into_bytes();
-    serde_json::to_writer(&mut bytes, message).map_err(Unencodable::Failed)?;
-    let json = String::from_utf8(bytes).map_err(|error| Unencodable::Failed(serde::ser::Error::custom(error)))?;
-    complete(message, json)
-}
-
-/// Returns the text of a message if it has lost nothing.
 #[inline]
-fn complete<T: Serialize + DeserializeOwned>(message: &T, json: String) -> Result<String, Unencodable> {
-    match may_have_lost(&json).then(|| loss::find(message)).flatten() {
+pub(crate) fn typed_into<T: Serialize + DeserializeOwned>(message: &T, buffer: String) -> Result<String, Unencodable> {
+    let (json, may_have_lost) = writer::write(message, buffer).map_err(Unencodable::Failed)?;
+    match may_have_lost.then(|| loss::find(message)).flatten() {
         Some(loss) if !comes_back(message, &json) => Err(Unencodable::Lost(loss)),
         Some(_) | None => Ok(json),
     }
-}
-
-#[inline]
-fn may_have_lost(json: &str) -> bool {
-    json.contains("null")
 }
 
 /// Whether decoding restores the values that seem to be lost.

@@ -55,10 +55,6 @@ impl Splitter {
         let mut begin = 0;
         let mut at = self.scanned;
         let end = loop {
-            // Only at the start of a block: most strings are too short to gain anything.
-            if self.in_string && !self.escaped && at.is_multiple_of(PLAIN_BLOCK_BYTES) {
-                at += count_plain_bytes(&self.buffer[at..]);
-            }
             let Some(byte) = self.buffer.get(at) else { break None };
             at += 1;
             if self.in_string {
@@ -95,17 +91,6 @@ impl Splitter {
         self.scanned = 0;
         Some(object)
     }
-}
-
-/// The size of the blocks in which long strings are skipped. The compiler compares a whole block at once, and long
-/// strings make up most of a large reply.
-const PLAIN_BLOCK_BYTES: usize = 32;
-
-/// The length of the blocks at the start of `part` that contain neither a quote nor a backslash.
-fn count_plain_bytes(part: &[u8]) -> usize {
-    let is_plain =
-        |block: &&[u8]| !block.iter().fold(false, |special, byte| special | (*byte == b'"') | (*byte == b'\\'));
-    PLAIN_BLOCK_BYTES * part.chunks_exact(PLAIN_BLOCK_BYTES).take_while(is_plain).count()
 }
 
 #[cfg(test)]

@@ -10,13 +10,15 @@ use std::time::Duration;
 use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use traitwire::RpcError;
+use traitwire::log::Excerpt;
 use traitwire::sync::Mutex;
 use traitwire::task::after_others;
+use traitwire::{Bytes, RpcError};
 
+use crate::replicated::{bytes_of, member};
 use crate::services::rsm::{
-    BATCH_ITEMS_MAX, BatchOutcome, BatchReply, NumberedCommand, QueryArgs, QueryBatchArgs, ReplyErr, Rsm as _, RsmStub,
-    SubmitArgs, SubmitBatchArgs, Ticket,
+    BATCH_ITEMS_MAX, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, QueryReply, ReplyErr, Rsm as _,
+    RsmStub, SubmitArgs, SubmitBatchArgs, Ticket,
 };
 
 /// With fewer calls under way, a batch costs more than it saves.
@@ -86,33 +88,62 @@ enum Batched {
 }
 
 impl Attempt<'_> {
-    /// Sends a command with its ticket, or a query without one. Sets `maybe_executed` if it sends a second copy
-    /// after one that may have taken effect. An error describes only the last copy.
-    pub(super) async fn call(
+    /// Sends a command. Sets `maybe_executed` if it sends a second copy after one that may have taken effect. An error
+    /// describes only the last copy.
+    pub(super) async fn submit(
+        &self,
+        ticket: Ticket,
+        command: &RawValue,
+        maybe_executed: &mut bool,
+    ) -> Result<Box<RawValue>, ReplyErr> {
+        let (_counted, ticket) = (self.batcher.map(Counted::new), Some(ticket));
+        if let Some(result) = self.in_batch(ticket, command, maybe_executed).await {
+            return result;
+        }
+        Ok(self.stub.submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply)
+    }
+
+    /// Sends a query.
+    pub(super) async fn ask(&self, question: &RawValue) -> Result<Bytes, ReplyErr> {
+        let _counted = self.batcher.map(Counted::new);
+        if let Some(result) = self.in_batch(None, question, &mut false).await {
+            return result.map(bytes_of);
+        }
+        let arguments = member("question", question.get()).into_bytes();
+        answer_in(&self.stub.client().invoke_undecoded::<ReplyErr>(RsmStub::QUERY, arguments).await?)
+    }
+
+    /// `None` if the item must be sent alone.
+    async fn in_batch(
         &self,
         ticket: Option<Ticket>,
         text: &RawValue,
         maybe_executed: &mut bool,
-    ) -> Result<Box<RawValue>, ReplyErr> {
-        let _counted = self.batcher.map(Counted::new);
-        if let Some(batcher) = self.batcher
-            && let Some(batched) = batcher.join(&self.stub, ticket, text)
-        {
-            // The task of the batch may have been dropped with its runtime.
-            match batched.await.unwrap_or(Batched::Answered(BatchOutcome::Omitted)) {
-                Batched::Answered(outcome) => match outcome.into_result() {
-                    Some(result) => return result,
-                    None => *maybe_executed = true,
-                },
-                Batched::Refused => {}
-            }
-            batcher.state.lock().paused_until = Some(Instant::now() + PAUSE);
+    ) -> Option<Result<Box<RawValue>, ReplyErr>> {
+        let batcher = self.batcher?;
+        // The task of the batch may have been dropped with its runtime.
+        match batcher.join(&self.stub, ticket, text)?.await.unwrap_or(Batched::Answered(BatchOutcome::Omitted)) {
+            Batched::Answered(outcome) => match outcome.into_result() {
+                Some(result) => return Some(result),
+                None => *maybe_executed = true,
+            },
+            Batched::Refused => {}
         }
-        Ok(match ticket {
-            Some(_) => self.stub.submit(SubmitArgs { ticket, command: text.to_owned() }).await?.reply,
-            None => self.stub.query(QueryArgs { question: text.to_owned() }).await?.answer,
-        })
+        batcher.state.lock().paused_until = Some(Instant::now() + PAUSE);
+        None
     }
+}
+
+/// The answer in a [`QueryReply`]. Answers that go alone are often long, and the decoder of their type reads them
+/// anyway.
+fn answer_in(reply: &Bytes) -> Result<Bytes, ReplyErr> {
+    if let Some(answer) = reply.strip_prefix(br#"{"answer":"#).and_then(|rest| rest.strip_suffix(b"}")) {
+        return Ok(reply.slice_ref(answer));
+    }
+    let unreadable = |error: serde_json::Error| {
+        RpcError::internal(format!("the node's answer cannot be read: {}", Excerpt(&error.to_string())))
+    };
+    Ok(bytes_of(serde_json::from_slice::<QueryReply>(reply).map_err(unreadable)?.answer))
 }
 
 impl Batcher {
@@ -225,5 +256,22 @@ impl<'a> Counted<'a> {
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn an_answer_is_found_in_every_form_of_its_reply() {
+        let answer = RawValue::from_string(r#"{"a":[1]}"#.to_owned()).unwrap();
+        let usual = serde_json::to_string(&QueryReply { answer }).unwrap();
+        for reply in [&usual, r#"{"new":1,"answer":{"a":[1]}}"#, "{ \"answer\": {\"a\":[1]} }\n"] {
+            assert_eq!(answer_in(&reply.to_owned().into()).unwrap(), r#"{"a":[1]}"#);
+        }
+        assert!(answer_in(&"{}".into()).unwrap_err().to_string().contains("missing field `answer`"));
     }
 }

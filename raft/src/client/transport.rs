@@ -159,8 +159,8 @@ impl ClusterTransport {
             let batcher = may_batch(options, &tries).then_some(&endpoint.queries);
             let asked = pin!(async {
                 match route {
-                    Route::Leader(stub) => match (Attempt { stub, batcher }).call(None, logged, &mut false).await {
-                        Ok(answer) => Ok(Ok(bytes_of(answer))),
+                    Route::Leader(stub) => match (Attempt { stub, batcher }).ask(logged).await {
+                        Ok(answer) => Ok(Ok(answer)),
                         Err(ReplyErr::Failed(error)) => Ok(Err(error)),
                         Err(error) => Err(error),
                     },
@@ -313,9 +313,9 @@ impl ClusterTransport {
             }
         };
         let again = (!rules::retries_with_same_ticket()).then(|| command.session.try_ticket()).flatten();
-        let ticket = Some(**again.as_ref().unwrap_or(&command.ticket));
+        let ticket = **again.as_ref().unwrap_or(&command.ticket);
         let replied = {
-            let asked = pin!(attempt.call(ticket, logged, &mut command.maybe_executed));
+            let asked = pin!(attempt.submit(ticket, logged, &mut command.maybe_executed));
             self.router.call(endpoint, tries, deadline, asked).await.map(read_outcome)
         };
         if let Err(error) = &replied {

@@ -54,7 +54,7 @@ pub(super) fn first_member(object: &str) -> Option<(&str, &str)> {
 }
 
 /// An object with one member. The names of declared methods need no escapes in JSON.
-pub(super) fn member(method: &str, value: &str) -> String {
+pub(crate) fn member(method: &str, value: &str) -> String {
     ["{\"", method, "\":", value, "}"].concat()
 }
 

@@ -167,6 +167,10 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
     fn query_raw(&self, cx: &ApplyContext, query: &str) -> Result<RpcResult<Unwritten>, InvalidInput> {
         LoggedCall::read(query, |name, arguments| self.answer(cx, name, arguments).map_err(invalid))
     }
+
+    fn serializes_answers() -> bool {
+        true
+    }
 }
 
 fn invalid(error: RpcError) -> InvalidInput {

@@ -107,7 +107,7 @@ use traitwire::{Bytes, MethodDescriptor, RpcResult, ServiceDescriptor};
 use crate::rsm::{ApplyContext, Snapshot};
 
 pub use self::both::Both;
-pub(crate) use self::call::{LoggedCall, bytes_of, read_outcome};
+pub(crate) use self::call::{LoggedCall, bytes_of, member, read_outcome};
 pub use self::consistency::{CONSISTENCY, Consistency};
 pub use self::follow::{Emits, Emitted, LIVE_QUERIES_MAX};
 pub use self::history::assert_history_holds;

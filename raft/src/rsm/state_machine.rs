@@ -242,6 +242,12 @@ pub trait RawStateMachine: Snapshot {
     /// # Errors
     /// If the query is invalid. Its sender receives the message.
     fn query_raw(&self, cx: &ApplyContext, query: &str) -> Result<RpcResult<Unwritten>, InvalidInput>;
+
+    /// Whether a serializer writes all answers, so that the node need not check that they are JSON.
+    #[doc(hidden)]
+    fn serializes_answers() -> bool {
+        false
+    }
 }
 
 impl<M: StateMachine> RawStateMachine for M {
@@ -274,6 +280,10 @@ impl<M: StateMachine> RawStateMachine for M {
         let mut answer = serde_json::to_string(&answer)
             .map_err(|error| InvalidInput(format!("the answer has no JSON form: {error}")))?;
         Ok(Ok(Box::new(move |_| Ok(std::mem::take(&mut answer)))))
+    }
+
+    fn serializes_answers() -> bool {
+        true
     }
 }
 

@@ -107,6 +107,7 @@ pub struct QueryArgs {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QueryReply {
     /// The answer, in the format of the state machine.
+    // Clients take it for the last field if it is the first one. So a new field must precede it.
     pub answer: Box<RawValue>,
 }
 

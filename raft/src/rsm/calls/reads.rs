@@ -3,8 +3,9 @@
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
+use traitwire::codegen::Verbatim;
 
 use crate::rsm::apply::state::Replica;
 use crate::rsm::large::LargeAnswers;
@@ -56,7 +57,9 @@ impl<M: RawStateMachine> RsmHandle<M> {
     async fn answer_raw(&self, query: &str) -> Result<Box<RawValue>, ReplyErr> {
         let answer = self.answer(&query, |cx, machine| machine.query_raw(cx, query)).await??;
         let answer = answer.map_err(ReplyErr::Failed)?;
-        RawValue::from_string(answer).map_err(|error| undecodable(&error, false))
+        let raw =
+            if M::serializes_answers() { to_raw_value(&Verbatim(&answer)) } else { RawValue::from_string(answer) };
+        raw.map_err(|error| undecodable(&error, false))
     }
 
     /// Reads the state, which contains every command acknowledged before this call.

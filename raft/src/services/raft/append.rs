@@ -1,9 +1,6 @@
-//! Writes and reads the JSON of `append_entries` with a single copy of each command. The text matches serde's
-//! output.
+//! Writes and reads the JSON of `append_entries` with a single copy of each command.
 
-use std::io::Write as _;
-
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use super::{AppendEntriesArgs, Command, Entry, Membership, Payload, Sender, Term};
@@ -13,35 +10,16 @@ const MESSAGE_BYTES: usize = 512;
 const ENTRY_BYTES: usize = 56;
 
 impl AppendEntriesArgs {
-    /// The arguments of the call. Serde would parse each command before it copies it.
-    pub(crate) fn encode(&self, sender: &Sender) -> std::io::Result<Vec<u8>> {
-        let Self { term, round, prev_index, prev_term, entries, commit, delay } = self;
-        let bytes: usize = entries.iter().map(|entry| ENTRY_BYTES + entry.command_bytes()).sum();
+    /// The arguments of the call, in a buffer that need not grow.
+    pub(crate) fn encode(&self, sender: &Sender) -> serde_json::Result<Vec<u8>> {
+        #[derive(Serialize)]
+        struct Arguments<'a> {
+            sender: &'a Sender,
+            args: &'a AppendEntriesArgs,
+        }
+        let bytes: usize = self.entries.iter().map(|entry| ENTRY_BYTES + entry.command_bytes()).sum();
         let mut json = Vec::with_capacity(MESSAGE_BYTES + bytes);
-        json.extend(br#"{"sender":"#);
-        serde_json::to_writer(&mut json, sender)?;
-        write!(json, r#","args":{{"term":{term},"round":{round},"#)?;
-        write!(json, r#""prev_index":{prev_index},"prev_term":{prev_term},"entries":["#)?;
-        for entry in entries {
-            match &entry.payload {
-                Payload::Command(command) => {
-                    json.extend(br#"{"term":"#);
-                    serde_json::to_writer(&mut json, &entry.term)?;
-                    json.extend(br#","payload":{"command":"#);
-                    json.extend(command.json().as_bytes());
-                    json.extend(b"}}");
-                }
-                Payload::Blank | Payload::Membership(_) => serde_json::to_writer(&mut json, entry)?,
-            }
-            json.push(b',');
-        }
-        json.pop_if(|last| *last == b',');
-        write!(json, r#"],"commit":{commit}"#)?;
-        if let Some(delay) = delay {
-            json.extend(br#","delay":"#);
-            serde_json::to_writer(&mut json, delay)?;
-        }
-        json.extend(b"}}");
+        serde_json::to_writer(&mut json, &Arguments { sender, args: self })?;
         Ok(json)
     }
 }
@@ -100,7 +78,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_text_is_that_of_serde_and_comes_back(
+        fn the_text_comes_back(
             [term, round, prev_index, prev_term, commit] in any::<[u64; 5]>(),
             entries in prop::collection::vec((any::<Term>(), 0..5_u8, ".{0,8}").prop_map(entry), 0..6),
             delay in any::<Option<(u64, u64)>>(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
+use traitwire::codegen::Verbatim;
 
 /// A command to the state machine: any JSON value. Its text is kept as it arrived, and shared between clones.
 #[derive(Clone)]
@@ -80,7 +81,7 @@ impl PartialEq for Command {
 
 impl Serialize for Command {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serde_json::from_str::<&RawValue>(self.json()).map_err(serde::ser::Error::custom)?.serialize(serializer)
+        Verbatim(self.json()).serialize(serializer)
     }
 }
 

@@ -1,0 +1,296 @@
+//! Writes the same text as serde_json, which looks up each byte of each string in a table.
+//!
+//! Here a string is checked many bytes at a time, and copied if it needs no escapes. Other strings, numbers and the
+//! keys of maps are left to serde_json.
+
+use std::io;
+
+use serde::ser::{
+    Serialize, SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
+    SerializeTupleStruct, SerializeTupleVariant, Serializer,
+};
+use serde_json::ser::Formatter;
+use serde_json::{Error, Result};
+
+use crate::json::verbatim;
+
+/// How the names of the structs begin as which serde_json's own types pass their text.
+const VERBATIM_PREFIX: &str = "$serde_json::private::";
+
+/// Enough for most messages.
+const FIRST_BYTES: usize = 256;
+
+/// Room for what follows a string, so that the end of a long one does not double the buffer.
+const SPARE_BYTES: usize = 64;
+
+/// The JSON of a message, written to an empty buffer. Also returns whether it has a null in place of a number or of
+/// `Some`.
+#[inline]
+pub(super) fn write<T: Serialize + ?Sized>(message: &T, buffer: String) -> Result<(String, bool)> {
+    let mut writer = Writer { out: buffer.into_bytes(), may_have_lost: false, is_verbatim: false };
+    writer.out.reserve(FIRST_BYTES);
+    if verbatim::is_understood() {
+        message.serialize(&mut writer)?;
+    } else {
+        writer.may_have_lost = true;
+        writer.by_serde(message)?;
+    }
+    Ok((String::from_utf8(writer.out).map_err(serde::ser::Error::custom)?, writer.may_have_lost))
+}
+
+struct Writer {
+    out: Vec<u8>,
+    may_have_lost: bool,
+    /// Whether the next string is JSON already.
+    is_verbatim: bool,
+}
+
+impl Writer {
+    #[inline]
+    fn write(&mut self, text: &str) -> Result<()> {
+        self.out.extend_from_slice(text.as_bytes());
+        Ok(())
+    }
+
+    fn by_serde<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        serde_json::to_writer(&mut self.out, value)
+    }
+
+    // Always, so that the names of fields are checked when the program is compiled.
+    #[inline(always)]
+    fn string(&mut self, text: &str) -> Result<()> {
+        // Without an early return, the compiler checks many bytes at once.
+        if text.bytes().fold(false, |any, byte| any | (byte < b' ') | (byte == b'"') | (byte == b'\\')) {
+            return self.by_serde(text);
+        }
+        self.out.reserve(text.len() + SPARE_BYTES);
+        self.out.push(b'"');
+        self.out.extend_from_slice(text.as_bytes());
+        self.write("\"")
+    }
+
+    /// Writes the name of a field or a variant.
+    #[inline(always)]
+    fn name(&mut self, name: &str) -> Result<()> {
+        self.string(name)?;
+        self.write(":")
+    }
+
+    /// Begins the object around the content of a variant.
+    fn variant(&mut self, name: &str) -> Result<&mut Self> {
+        self.write("{")?;
+        self.name(name).map(|()| self)
+    }
+
+    #[inline]
+    fn parts(&mut self, begin: &str, end: &'static str) -> Result<Parts<'_>> {
+        self.write(begin).map(|()| Parts { writer: self, end, is_first: true })
+    }
+}
+
+macro_rules! by_serde {
+    ($($method:ident: $ty:ty),*) => {
+        $(#[inline]
+        fn $method(self, value: $ty) -> Result<()> {
+            self.by_serde(&value)
+        })*
+    };
+}
+
+impl<'a> Serializer for &'a mut Writer {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Parts<'a>;
+    type SerializeTuple = Parts<'a>;
+    type SerializeTupleStruct = Parts<'a>;
+    type SerializeTupleVariant = Parts<'a>;
+    type SerializeMap = Parts<'a>;
+    type SerializeStruct = Parts<'a>;
+    type SerializeStructVariant = Parts<'a>;
+
+    by_serde! {
+        serialize_bool: bool, serialize_char: char, serialize_bytes: &[u8],
+        serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64, serialize_i128: i128,
+        serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64, serialize_u128: u128
+    }
+
+    fn serialize_f32(self, float: f32) -> Result<()> {
+        self.may_have_lost |= !float.is_finite();
+        self.by_serde(&float)
+    }
+
+    fn serialize_f64(self, float: f64) -> Result<()> {
+        self.may_have_lost |= !float.is_finite();
+        self.by_serde(&float)
+    }
+
+    fn serialize_str(self, text: &str) -> Result<()> {
+        if std::mem::take(&mut self.is_verbatim) {
+            self.out.reserve(text.len() + SPARE_BYTES);
+            return self.write(text);
+        }
+        self.string(text)
+    }
+
+    fn serialize_none(self) -> Result<()> {
+        self.write("null")
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<()> {
+        let begin = self.out.len();
+        value.serialize(&mut *self)?;
+        self.may_have_lost |= self.out[begin..].trim_ascii() == b"null";
+        Ok(())
+    }
+
+    fn serialize_unit(self) -> Result<()> {
+        self.write("null")
+    }
+
+    fn serialize_unit_struct(self, _: &'static str) -> Result<()> {
+        self.write("null")
+    }
+
+    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Result<()> {
+        self.serialize_str(variant)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<()> {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        value: &T,
+    ) -> Result<()> {
+        value.serialize(self.variant(variant)?)?;
+        self.write("}")
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<'a>> {
+        self.parts("[", "]")
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Parts<'a>> {
+        self.parts("[", "]")
+    }
+
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>> {
+        self.parts("[", "]")
+    }
+
+    fn serialize_tuple_variant(self, _: &'static str, _: u32, variant: &'static str, _: usize) -> Result<Parts<'a>> {
+        self.variant(variant)?.parts("[", "]}")
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Parts<'a>> {
+        self.parts("{", "}")
+    }
+
+    #[inline]
+    fn serialize_struct(self, name: &'static str, _: usize) -> Result<Parts<'a>> {
+        self.is_verbatim = name.starts_with(VERBATIM_PREFIX);
+        if self.is_verbatim { self.parts("", "") } else { self.parts("{", "}") }
+    }
+
+    fn serialize_struct_variant(self, _: &'static str, _: u32, variant: &'static str, _: usize) -> Result<Parts<'a>> {
+        self.variant(variant)?.parts("{", "}}")
+    }
+}
+
+/// Writes the elements of a list, a map or a struct.
+struct Parts<'a> {
+    writer: &'a mut Writer,
+    end: &'static str,
+    is_first: bool,
+}
+
+impl Parts<'_> {
+    #[inline]
+    fn next(&mut self) -> &mut Writer {
+        if !std::mem::take(&mut self.is_first) {
+            self.writer.out.push(b',');
+        }
+        self.writer
+    }
+}
+
+macro_rules! elements {
+    ($($interface:ident: $method:ident),*) => {
+        $(impl $interface for Parts<'_> {
+            type Ok = ();
+            type Error = Error;
+
+            #[inline]
+            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+                value.serialize(self.next())
+            }
+
+            #[inline]
+            fn end(self) -> Result<()> {
+                self.writer.write(self.end)
+            }
+        })*
+    };
+}
+
+macro_rules! fields {
+    ($($interface:ident),*) => {
+        $(impl $interface for Parts<'_> {
+            type Ok = ();
+            type Error = Error;
+
+            #[inline(always)]
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<()> {
+                if !self.writer.is_verbatim {
+                    self.next().name(name)?;
+                }
+                value.serialize(&mut *self.writer)
+            }
+
+            #[inline]
+            fn end(self) -> Result<()> {
+                self.writer.write(self.end)
+            }
+        })*
+    };
+}
+
+elements! {
+    SerializeSeq: serialize_element, SerializeTuple: serialize_element, SerializeTupleStruct: serialize_field,
+    SerializeTupleVariant: serialize_field
+}
+fields! { SerializeStruct, SerializeStructVariant }
+
+impl SerializeMap for Parts<'_> {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
+        serde_json::Serializer::with_formatter(&mut self.next().out, KeyOnly).serialize_map(None)?.serialize_key(key)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        self.writer.write(":")?;
+        value.serialize(&mut *self.writer)
+    }
+
+    fn end(self) -> Result<()> {
+        self.writer.write(self.end)
+    }
+}
+
+/// Lets serde_json write the first key of a map without the brace before it.
+struct KeyOnly;
+
+impl Formatter for KeyOnly {
+    fn begin_object<W: io::Write + ?Sized>(&mut self, _: &mut W) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;
