@@ -42,6 +42,9 @@ use crate::sync::Mutex;
 /// its own calls wait less.
 const FEW_CALLS: usize = 32;
 
+/// So few calls are spread over no more batches than keep both sides busy. A request costs as much as many calls in it.
+const FEW_CALLS_BATCHES: usize = 2;
+
 /// Whether the path of a URL can end with `name` unchanged, so that the server reads the same name. Any other name is
 /// sent in JSON.
 fn is_path_segment(name: &str) -> bool {
@@ -184,7 +187,9 @@ impl Batcher {
         if !is_due && !self.has_room(&state) {
             return None;
         }
-        let share = state.waiting_calls().div_ceil(self.max_inflight_batches(&state));
+        let calls = state.waiting_calls();
+        let batches = if calls <= FEW_CALLS { FEW_CALLS_BATCHES } else { self.max_inflight_batches(&state) };
+        let share = calls.div_ceil(batches);
         let max_calls = share.max(self.limits.min_batch_calls).min(self.limits.max_batch_calls);
         let mut batch = Vec::with_capacity(max_calls.min(state.queue.len()));
         let mut bytes = 0;

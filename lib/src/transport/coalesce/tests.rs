@@ -368,3 +368,19 @@ fn a_deadline_does_not_depend_on_another_runtime() {
         assert!(tokio::time::timeout(Duration::from_secs(2), busy.transport.send(call)).await.unwrap().is_err());
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn few_calls_are_spread_over_two_requests_and_many_over_all() {
+    for (calls, expected) in [(16, &[8, 8][..]), (60, &[20, 20, 20])] {
+        let (sender, mut requests) = mpsc::unbounded_channel();
+        let transport = HttpTransport::with_network(Arc::new(Held(sender)), CoalesceLimits::default());
+        // As after a batch, so that the first calls do not leave alone.
+        transport.batcher.state().last_batch_calls = 2;
+        let _sent: Vec<_> = (0..calls).map(|number| transport.send(call_number(number))).collect();
+        let mut held = Vec::new();
+        for _ in expected {
+            held.push(requests.recv().await.unwrap());
+        }
+        assert_eq!(held.iter().map(|request| request.calls().len()).collect::<Vec<_>>(), expected);
+    }
+}
