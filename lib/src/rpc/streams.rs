@@ -1,8 +1,10 @@
 //! Calls whose reply is a stream. After a broken connection, the stream continues if its method says how.
 
 use std::borrow::Cow;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -51,10 +53,9 @@ impl RpcClient {
         A: Serialize + DeserializeOwned + Send + Sync + 'static,
         R: DeserializeOwned + Send + 'static,
     {
-        let mut continued =
-            Continued { client: self.clone(), method, arguments, set_position, items: None, attempts: 0 };
-        continued.items = Some(continued.open().await?);
-        Ok(Box::pin(stream::unfold(continued, async |mut continued| Some((continued.next().await?, continued)))))
+        let call = Box::new(Continued { client: self.clone(), method, arguments, set_position, attempts: 0 });
+        let mut state = Progress::Reading(call.open().await?, call);
+        Ok(Box::pin(stream::poll_fn(move |context| state.poll_item(context))))
     }
 
     /// Sends a call that wants a stream.
@@ -89,50 +90,62 @@ pub(super) fn decoded<R: DeserializeOwned + Send + 'static>(items: Items) -> Rpc
 }
 
 /// A stream that outlives its connections.
+enum Progress<A> {
+    Reading(Items, Box<Continued<A>>),
+    Reopening(BoxFuture<'static, RpcResult<Self>>),
+    Ended,
+}
+
+impl<A: Serialize + DeserializeOwned + Send + Sync + 'static> Progress<A> {
+    /// The next item. An error is the last one.
+    fn poll_item<R: DeserializeOwned>(&mut self, context: &mut Context<'_>) -> Poll<Option<RpcResult<R>>> {
+        let last = loop {
+            let (items, call) = match self {
+                Self::Reading(items, call) => (items, call),
+                Self::Reopening(reopened) => match ready!(reopened.as_mut().poll(context)) {
+                    Ok(reading) => {
+                        *self = reading;
+                        continue;
+                    }
+                    Err(error) => break Some(error),
+                },
+                Self::Ended => break None,
+            };
+            match ready!(items.as_mut().poll_next(context)) {
+                None => break None,
+                Some(Ok(item)) => match call.take(item) {
+                    None => {}
+                    Some(Ok(item)) => return Poll::Ready(Some(Ok(item))),
+                    Some(Err(error)) => break Some(error.for_method(Some(call.method))),
+                },
+                Some(Err(error)) if call.set_position.is_some() && error.code() == Code::Unavailable => {
+                    if let Self::Reading(_, call) = std::mem::replace(self, Self::Ended) {
+                        *self = Self::Reopening(Box::pin(call.reopen()));
+                    }
+                }
+                Some(Err(error)) => break Some(error.for_method(Some(call.method))),
+            }
+        };
+        *self = Self::Ended;
+        Poll::Ready(last.map(Err))
+    }
+}
+
+/// The call of such a stream.
 struct Continued<A> {
     client: RpcClient,
     method: &'static MethodDescriptor,
     /// The arguments of the next call, which include the position of the last item.
     arguments: A,
     set_position: Option<SetPosition<A>>,
-    /// `None` after the end.
-    items: Option<Items>,
     /// The number of attempts to continue since the last item.
     attempts: u32,
 }
 
 impl<A: Serialize + DeserializeOwned> Continued<A> {
-    async fn open(&mut self) -> RpcResult<Items> {
+    async fn open(&self) -> RpcResult<Items> {
         let name = Cow::Borrowed(self.method.name);
         self.client.open(self.client.new_call(name, Some(self.method), encode::typed(&self.arguments))?).await
-    }
-
-    /// The next item. An error is the last one.
-    async fn next<R: DeserializeOwned>(&mut self) -> Option<RpcResult<R>> {
-        let last = loop {
-            let error = match self.items.as_mut()?.next().await {
-                None => {
-                    self.items = None;
-                    return None;
-                }
-                Some(Ok(item)) => match self.take(item) {
-                    None => continue,
-                    Some(Ok(item)) => return Some(Ok(item)),
-                    Some(Err(error)) => break error,
-                },
-                Some(Err(error)) => error,
-            };
-            if self.set_position.is_none() || error.code() != Code::Unavailable {
-                break error;
-            }
-            // Boxed, or the future of every item would have room for a call.
-            match Box::pin(self.reopen()).await {
-                Ok(items) => self.items = Some(items),
-                Err(error) => break error,
-            }
-        };
-        self.items = None;
-        Some(Err(last.for_method(Some(self.method))))
     }
 
     /// Notes the position of an item, and decodes it.
@@ -149,7 +162,7 @@ impl<A: Serialize + DeserializeOwned> Continued<A> {
     }
 
     /// Makes the call again, from the position of the last item.
-    async fn reopen(&mut self) -> RpcResult<Items> {
+    async fn reopen(mut self: Box<Self>) -> RpcResult<Progress<A>> {
         let end = Instant::now() + RESUME_TIME;
         loop {
             tokio::time::sleep(RESUME_BACKOFF.delay(self.attempts)).await;
@@ -160,7 +173,8 @@ impl<A: Serialize + DeserializeOwned> Continued<A> {
                 {
                     tracing::debug!(method = self.method.name, %error, "a stream cannot continue yet");
                 }
-                opened => return opened,
+                Err(error) => return Err(error.for_method(Some(self.method))),
+                Ok(items) => return Ok(Progress::Reading(items, self)),
             }
         }
     }

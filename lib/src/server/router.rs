@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody as _};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
@@ -45,7 +45,7 @@ pub(super) async fn respond(state: &ServerState, source: RequestSource<'_>, requ
                 (None, Some(grpc)) => Box::pin(grpc.answer(state, source, head, body)).await,
                 (None, None) => route(state, source, head, body).await.unwrap_or_else(Rejection::into_response),
             };
-            if accepts_gzip {
+            if accepts_gzip && is_large(state, &response) {
                 response = Box::pin(grpc::compress_reply(state, response)).await;
             }
             cors.apply(&mut response);
@@ -58,6 +58,11 @@ pub(super) async fn respond(state: &ServerState, source: RequestSource<'_>, requ
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+/// Whether a response is worth compressing.
+fn is_large(state: &ServerState, response: &Response<Body>) -> bool {
+    response.body().size_hint().exact().is_some_and(|bytes| bytes >= state.limits().compressed_reply_bytes as u64)
 }
 
 async fn route(

@@ -18,7 +18,7 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use traitwire_schema::StreamDescriptor;
 
-use super::admission::budget::UNCOUNTED_BYTES;
+use super::admission::budget::{UNCOUNTED_BYTES, without_spare_room};
 use super::admission::content::{list_items, media_type};
 use super::connect::ConnectCall;
 use super::response::{ACCEL_BUFFERING, Rejection};
@@ -31,6 +31,9 @@ use self::encoding::Encoding;
 
 /// Items that are ready are sent together, up to this size.
 const CHUNK_BYTES: usize = 16 << 10;
+
+/// Room for a chunk, and for the small item that completes it.
+const FULL_CHUNK_BYTES: usize = CHUNK_BYTES + (1 << 10);
 
 /// A stream that has sent this much lets the server look for other work.
 const TURN_BYTES: usize = 64 << 10;
@@ -138,6 +141,7 @@ pub(super) async fn open(
         silence: Box::pin(sleep(heartbeat)),
         written: Instant::now(),
         has_begun: false,
+        was_full: false,
         turn_bytes: 0,
         pause: None,
         has_large_items: false,
@@ -171,6 +175,8 @@ struct StreamBody {
     /// When something was last written.
     written: Instant,
     has_begun: bool,
+    /// Whether the last chunk was full. Then the next one probably is, too.
+    was_full: bool,
     /// What was sent since the last pause.
     turn_bytes: usize,
     pause: Option<JoinHandle<()>>,
@@ -263,8 +269,10 @@ impl hyper::body::Body for StreamBody {
             self.pause = None;
         }
         let room = self.poll_room(context);
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(if self.was_full { FULL_CHUNK_BYTES } else { 0 });
         self.poll_write(context, room.is_ready(), &mut out);
+        self.was_full = out.len() >= CHUNK_BYTES;
+        let out = without_spare_room(out);
         if out.is_empty() {
             return if self.open.is_none() { self.poll_frame(context) } else { Poll::Pending };
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use crate::error::{Code, RpcError, RpcResult};
 use crate::json::decode::present;
@@ -60,8 +60,8 @@ pub(crate) struct Line<'a> {
     #[serde(borrow, default)]
     pub(crate) id: Option<Cow<'a, str>>,
     /// Null is an item like any other.
-    #[serde(borrow, default, deserialize_with = "present")]
-    pub(crate) item: Option<&'a str>,
+    #[serde(borrow, default, deserialize_with = "present_bytes")]
+    pub(crate) item: Option<&'a [u8]>,
     #[serde(default)]
     pub(crate) end: Option<End>,
 }
@@ -69,21 +69,25 @@ pub(crate) struct Line<'a> {
 impl<'a> Line<'a> {
     /// Reads a line. An item is the last member of its line, so that only its own decoder needs to read it.
     pub(crate) fn read(line: &'a [u8]) -> serde_json::Result<Self> {
-        std::str::from_utf8(line).ok().and_then(Self::recognize_item).map_or_else(|| serde_json::from_slice(line), Ok)
+        Self::recognize_item(line).map_or_else(|| serde_json::from_slice(line), Ok)
     }
 
-    fn recognize_item(line: &'a str) -> Option<Self> {
-        let members = line.strip_prefix('{')?.strip_suffix("}\n")?;
-        let (id, rest) = match members.strip_prefix(r#""id":""#) {
+    fn recognize_item(line: &'a [u8]) -> Option<Self> {
+        let members = line.strip_prefix(b"{")?.strip_suffix(b"}\n")?;
+        let (id, rest) = match members.strip_prefix(br#""id":""#) {
             Some(rest) => {
                 // An id with escapes needs the parser.
-                let (id, rest) = rest.split_at(rest.find(['"', '\\'])?);
-                (Some(id.into()), rest.strip_prefix("\",")?)
+                let (id, rest) = rest.split_at(rest.iter().position(|byte| matches!(byte, b'"' | b'\\'))?);
+                (Some(std::str::from_utf8(id).ok()?.into()), rest.strip_prefix(b"\",")?)
             }
             None => (None, members),
         };
-        Some(Self { id, item: Some(rest.strip_prefix(r#""item":"#)?), end: None })
+        Some(Self { id, item: Some(rest.strip_prefix(br#""item":"#)?), end: None })
     }
+}
+
+fn present_bytes<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'a [u8]>, D::Error> {
+    Ok(present(deserializer)?.map(str::as_bytes))
 }
 
 /// How a stream has ended.

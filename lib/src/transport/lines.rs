@@ -1,9 +1,14 @@
 //! The client's side of a stream over HTTP: a response of JSON lines that arrives bit by bit.
 
+use std::mem::take;
+use std::ops::ControlFlow;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use futures_util::stream;
+use bytes::{Buf, Bytes};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt};
 use http::header;
 use reqwest::Response;
 use tokio::time::timeout;
@@ -29,16 +34,12 @@ pub(super) fn items(response: Response, heartbeat: Duration, max_item_bytes: usi
         return Err(RpcError::unimplemented("the server has sent a single reply instead of a stream"));
     }
     let silence_max = heartbeat.saturating_mul(MISSED_HEARTBEATS_MAX);
-    let lines = Lines { response, received: BytesMut::new(), searched: 0, silence_max, max_item_bytes };
-    // Boxed, because it is moved twice for each item.
-    Ok(Box::pin(stream::unfold(Some(Box::new(lines)), async |lines| {
-        let mut lines = lines?;
-        match lines.next().await {
-            Ok(Some(item)) => Some((Ok(item), Some(lines))),
-            Ok(None) => None,
-            Err(error) => Some((Err(error), None)),
-        }
-    })))
+    let chunks = stream::try_unfold(response, move |mut response| async move {
+        let silent = |_| RpcError::unavailable(format!("the server was silent for {silence_max:?}"));
+        let chunk = timeout(silence_max, next_chunk(&mut response)).await.map_err(silent)??;
+        Ok(chunk.map(|chunk| (chunk, response)))
+    });
+    Ok(Box::pin(Lines::new(chunks.boxed(), max_item_bytes)))
 }
 
 /// Appends an item of the caller. Line breaks can only occur between its tokens, where a space means the same.
@@ -47,54 +48,108 @@ pub(super) fn write_line(out: &mut Vec<u8>, json: &[u8]) -> RpcResult<()> {
     Ok(())
 }
 
+/// The items in the chunks of a body. An error is the last one.
 struct Lines {
-    response: Response,
-    /// What has arrived of the next lines.
-    received: BytesMut,
-    /// How much of that has no line break.
-    searched: usize,
-    silence_max: Duration,
+    /// `None` after the end.
+    chunks: Option<BoxStream<'static, RpcResult<Bytes>>>,
+    /// What is left of the last chunk. Its items share its memory.
+    chunk: Bytes,
+    /// What earlier chunks had of the next line.
+    begun: Vec<u8>,
     max_item_bytes: usize,
 }
 
 impl Lines {
+    fn new(chunks: BoxStream<'static, RpcResult<Bytes>>, max_item_bytes: usize) -> Self {
+        Self { chunks: Some(chunks), chunk: Bytes::new(), begun: Vec::new(), max_item_bytes }
+    }
+
     /// The next item; `None` at the end of the stream.
-    async fn next(&mut self) -> RpcResult<Option<StreamItem>> {
-        loop {
-            let line = self.line().await?;
-            let Line { id, item, end } = Line::read(&line).map_err(|error| {
-                RpcError::internal(format!("the server has sent an invalid line in a stream: {}", brief(error)))
-            })?;
-            match end {
-                Some(end) => return end.error.map_or(Ok(None), Err),
-                // A sign of life.
-                None if id.is_none() && item.is_none() => {}
-                None => {
-                    let json = item.map(|item| line.slice_ref(item.as_bytes()));
-                    return Ok(Some(StreamItem { id: id.map(Into::into), json }));
-                }
+    fn poll_item(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Option<StreamItem>>> {
+        while let Some(chunks) = &mut self.chunks {
+            let Some(length) = memchr::memchr(b'\n', &self.chunk).map(|at| at + 1) else {
+                self.begun.extend_from_slice(&take(&mut self.chunk));
+                // Checked before each read, so that a line without an end cannot fill the memory.
+                check_reply_bytes(self.begun.len(), self.max_item_bytes)?;
+                // A stream ends with a closing line, so a body without one was truncated.
+                let truncated = || RpcError::unavailable("the connection has ended before the stream");
+                self.chunk = ready!(chunks.poll_next_unpin(context)).ok_or_else(truncated)??;
+                continue;
+            };
+            let read = if self.begun.is_empty() {
+                read_line(&self.chunk, length)
+            } else {
+                self.begun.extend_from_slice(&self.chunk[..length]);
+                let line = Bytes::from(take(&mut self.begun));
+                read_line(&line, line.len())
+            };
+            self.chunk.advance(length);
+            match read? {
+                ControlFlow::Break(item) => return Poll::Ready(Ok(item)),
+                ControlFlow::Continue(()) => {}
             }
+        }
+        Poll::Ready(Ok(None))
+    }
+}
+
+/// Reads the line with which `bytes` begin: an item, the end, or a sign of life after which reading continues.
+fn read_line(bytes: &Bytes, length: usize) -> RpcResult<ControlFlow<Option<StreamItem>>> {
+    let Line { id, item, end } = Line::read(&bytes[..length]).map_err(|error| {
+        RpcError::internal(format!("the server has sent an invalid line in a stream: {}", brief(error)))
+    })?;
+    match end {
+        Some(end) => end.error.map_or(Ok(ControlFlow::Break(None)), Err),
+        None if id.is_none() && item.is_none() => Ok(ControlFlow::Continue(())),
+        None => {
+            let json = item.map(|item| bytes.slice_ref(item));
+            Ok(ControlFlow::Break(Some(StreamItem { id: id.map(Into::into), json })))
+        }
+    }
+}
+
+impl Stream for Lines {
+    type Item = RpcResult<StreamItem>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let item = ready!(self.poll_item(context));
+        if !matches!(item, Ok(Some(_))) {
+            self.chunks = None;
+        }
+        Poll::Ready(item.transpose())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::error::Code;
+
+    /// The ids and items of a body that arrives in chunks of this size, or the codes of its errors.
+    fn read(body: &'static str, chunk_bytes: usize, max_item_bytes: usize) -> Vec<Result<String, Code>> {
+        let chunks = stream::iter(body.as_bytes().chunks(chunk_bytes).map(|chunk| Ok(Bytes::from_static(chunk))));
+        let shown = |StreamItem { id, json }| {
+            format!("{}:{}", id.unwrap_or_default(), String::from_utf8_lossy(&json.unwrap_or_default()))
+        };
+        let items = Lines::new(chunks.boxed(), max_item_bytes).map(|item| item.map(shown).map_err(|it| it.code()));
+        items.collect().now_or_never().unwrap_or_default()
+    }
+
+    #[test]
+    fn the_items_do_not_depend_on_where_chunks_end() {
+        let body = "{}\n{\"item\":\"é\"}\n{\"id\":\"7\",\"item\":[1]}\n{\"id\":\"8\"}\n{\"end\":{}}\n{\"item\":2}\n";
+        for chunk_bytes in 1..=body.len() {
+            assert_eq!(read(body, chunk_bytes, 100), [":\"é\"", "7:[1]", "8:"].map(|item| Ok(item.to_owned())));
         }
     }
 
-    /// The next complete line. A stream ends with a closing line, so a body without one was truncated.
-    async fn line(&mut self) -> RpcResult<Bytes> {
-        loop {
-            let length = memchr::memchr(b'\n', &self.received[self.searched..]);
-            if let Some(length) = length {
-                let line = self.received.split_to(self.searched + length + 1).freeze();
-                self.searched = 0;
-                return Ok(line);
-            }
-            self.searched = self.received.len();
-            // Checked before each read, so that a line without an end cannot fill the memory.
-            check_reply_bytes(self.searched, self.max_item_bytes)?;
-            let chunk = Box::pin(timeout(self.silence_max, next_chunk(&mut self.response))).await;
-            let silent = |_| RpcError::unavailable(format!("the server was silent for {:?}", self.silence_max));
-            match chunk.map_err(silent)?? {
-                Some(chunk) => self.received.extend_from_slice(&chunk),
-                None => return Err(RpcError::unavailable("the connection has ended before the stream")),
-            }
-        }
+    #[test]
+    fn an_error_is_the_last_item() {
+        let first = || Ok(":1".to_owned());
+        assert_eq!(read("{\"item\":1}\n{\"item\":2}", 4, 100), [first(), Err(Code::Unavailable)]);
+        assert_eq!(read("{\"item\":1}\n?\n{\"item\":2}\n", 100, 100), [first(), Err(Code::Internal)]);
+        assert_eq!(read("{\"item\":1}\n{\"item\":222222222}\n", 4, 12), [first(), Err(Code::ResourceExhausted)]);
     }
 }

@@ -12,6 +12,14 @@ const SMALL_BYTES: usize = 64 << 10;
 /// Replies of up to this size are not counted: a connection takes more memory than that anyway.
 pub(in crate::server) const UNCOUNTED_BYTES: usize = 1 << 10;
 
+/// An unread reply is counted by its length, so its buffer must not be much larger.
+pub(in crate::server) fn without_spare_room(mut reply: Vec<u8>) -> Vec<u8> {
+    if reply.capacity() > 2 * reply.len() + UNCOUNTED_BYTES {
+        reply.shrink_to_fit();
+    }
+    reply
+}
+
 /// A limit on the bytes of all reservations together.
 #[derive(Debug)]
 pub(in crate::server) struct Budget {

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{HeaderValue, Response, header};
 use http_body_util::BodyExt;
-use hyper::body::Body as _;
 
 use crate::error::{RpcError, RpcResult};
 use crate::grpc::method::GrpcMethod;
@@ -82,12 +81,10 @@ fn counted(state: &ServerState, converted: Result<Vec<u8>, Mistake>) -> RpcResul
     state.count_body(bodies.reserve(converted.len()).ok_or_else(|| bodies.no_room())?.attach_to(converted.into()))
 }
 
-/// Compresses a response for a caller that accepts gzip, if it is one large message.
+/// Compresses a response of known size for a caller that accepts gzip, if it is one message.
 pub(in crate::server) async fn compress_reply(state: &ServerState, response: Response<Body>) -> Response<Body> {
     let is_message = |it: &HeaderValue| it == "application/json" || it == "application/proto";
-    let is_large =
-        response.body().size_hint().exact().is_some_and(|it| it >= state.limits().compressed_reply_bytes as u64);
-    if !is_large || !response.headers().get(header::CONTENT_TYPE).is_some_and(is_message) {
+    if !response.headers().get(header::CONTENT_TYPE).is_some_and(is_message) {
         return response;
     }
     let (mut head, body) = response.into_parts();

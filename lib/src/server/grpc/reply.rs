@@ -20,6 +20,7 @@ use crate::error::{RpcError, RpcResult};
 use crate::grpc::method::GrpcMethod;
 use crate::grpc::{Mistake, Role, frame, status};
 use crate::log::brief;
+use crate::server::admission::budget::without_spare_room;
 use crate::server::response::{self, Rejection};
 use crate::server::state::{LARGE_ARGUMENTS_BYTES, ServerState};
 use crate::server::streams::Framing;
@@ -27,9 +28,6 @@ use crate::stream::StreamItem;
 
 /// The flags of the envelope in which gRPC-Web sends its trailers.
 const WEB_TRAILERS: u8 = 0x80;
-
-/// How much unused room a reply may keep, beyond its own size.
-const SPARE_BYTES_MAX: usize = 1 << 10;
 
 /// Writes what the caller of one call receives.
 #[derive(Clone)]
@@ -46,17 +44,13 @@ impl Replies {
     /// The response to a call with one reply.
     pub(super) async fn single(mut self, state: &ServerState, result: RpcResult<Bytes>) -> Response<Body> {
         let descriptor = self.method.as_ref().map(|method| method.descriptor());
-        let encode = |replies: &Self, json: &[u8]| {
-            let mut out = Vec::with_capacity(json.len() + envelope::HEAD_BYTES);
-            replies.write_message(&mut out, json).map(|()| out)
-        };
         let encoded = match result {
             Ok(json) if json.len() >= LARGE_ARGUMENTS_BYTES => {
                 let replies = self.clone();
-                let encoded = Box::pin(state.clone().compute(move || encode(&replies, &json))).await;
+                let encoded = Box::pin(state.clone().compute(move || replies.message(&json))).await;
                 encoded.map_err(RpcError::maybe_executed).flatten()
             }
-            result => result.and_then(|json| encode(&self, &json)),
+            result => result.and_then(|json| self.message(&json)),
         };
         let counted = encoded.and_then(|mut out| {
             let trailers = self.write_end(&mut out, None);
@@ -121,6 +115,11 @@ impl Replies {
         response
     }
 
+    fn message(&self, json: &[u8]) -> RpcResult<Vec<u8>> {
+        let mut out = Vec::with_capacity(json.len() + envelope::HEAD_BYTES);
+        self.write_message(&mut out, json).map(|()| without_spare_room(out))
+    }
+
     /// Appends a reply, or nothing if it fails.
     fn write_message(&self, out: &mut Vec<u8>, json: &[u8]) -> RpcResult<()> {
         let begin = out.len();
@@ -138,10 +137,6 @@ impl Replies {
             envelope::write(out, envelope::COMPRESSED, |out| out.extend_from_slice(&compressed));
         }
         self.finish_envelope(out, begin);
-        // An unread reply is counted by its length, so it must not keep the room of its JSON or of its plain form.
-        if out.capacity() > 2 * out.len() + SPARE_BYTES_MAX {
-            out.shrink_to_fit();
-        }
         Ok(())
     }
 
@@ -221,8 +216,7 @@ mod tests {
         let wire = Wire { protocol: Protocol::Grpc, is_json: false, media_type: "application/grpc" };
         let method = GrpcMethod::all(&packages(&[&TEXT_SERVICE]).unwrap()).next();
         let replies = Replies { wire, method, metadata: ReplyHeaders::default(), compressed_bytes: Some(0) };
-        let mut out = Vec::new();
-        replies.write_message(&mut out, json!("v".repeat(300_000)).to_string().as_bytes()).unwrap();
+        let out = replies.message(json!("v".repeat(300_000)).to_string().as_bytes()).unwrap();
         assert!(out.capacity() < 10_000, "{} bytes for {}", out.capacity(), out.len());
     }
 }

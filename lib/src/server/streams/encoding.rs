@@ -137,9 +137,8 @@ fn write_json(out: &mut Vec<u8>, value: &impl Serialize) {
 fn write_on_one_line(out: &mut Vec<u8>, json: &[u8]) {
     let begin = out.len();
     out.extend_from_slice(json);
-    for byte in &mut out[begin..] {
-        // Without a branch, the compiler handles many bytes at a time.
-        *byte = if matches!(*byte, b'\n' | b'\r') { b' ' } else { *byte };
+    for at in memchr::memchr2_iter(b'\n', b'\r', json) {
+        out[begin + at] = b' ';
     }
 }
 
