@@ -1,10 +1,10 @@
 //! The other nodes of the cluster, which this node calls on behalf of its clients.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard};
+use std::sync::{Arc, MutexGuard, OnceLock};
 
 use traitwire::sync::{Mutex, RwLock};
-use traitwire::{CallOptions, HttpClientSource, RpcClient, RpcResult};
+use traitwire::{HttpClientSource, RpcClient, RpcResult};
 
 use crate::SenderRejection;
 use crate::access::cluster_header;
@@ -35,6 +35,22 @@ struct Other {
     /// Unknown if the caller has made the client.
     url: Option<String>,
     client: RpcClient,
+    /// The same with the header of a cluster. Calls that share their headers join a batch without a comparison.
+    bound: OnceLock<(ClusterId, RpcClient)>,
+}
+
+impl Other {
+    fn new(url: Option<&str>, client: RpcClient) -> Self {
+        Self { url: url.map(str::to_owned), client, bound: OnceLock::new() }
+    }
+
+    fn in_cluster(&self, id: ClusterId) -> RpcClient {
+        let bind = || self.client.with(cluster_header::options(id));
+        match self.bound.get_or_init(|| (id, bind())) {
+            (bound_to, client) if *bound_to == id => client.clone(),
+            _ => bind(),
+        }
+    }
 }
 
 impl Others {
@@ -49,12 +65,12 @@ impl Others {
 
     fn connect(&self, to: NodeId, url: &str) -> Other {
         let http = only_to(self.http.as_ref(), &self.cluster, to);
-        Other { url: Some(url.to_owned()), client: node_client(http.as_ref(), self.id, url).build() }
+        Other::new(Some(url), node_client(http.as_ref(), self.id, url).build())
     }
 
     /// The nodes that these clients reach.
     pub(super) fn with_clients(id: NodeId, clients: impl IntoIterator<Item = (NodeId, RpcClient)>) -> Self {
-        let nodes = clients.into_iter().map(|(peer, client)| (peer, Other { url: None, client })).collect();
+        let nodes = clients.into_iter().map(|(peer, client)| (peer, Other::new(None, client))).collect();
         Self {
             id,
             cluster: String::new(),
@@ -98,8 +114,8 @@ impl Others {
 
     /// A client whose calls only a node of this cluster accepts.
     fn client(&self, node: NodeId) -> Option<RpcClient> {
-        let options = self.cluster_id().map_or_else(CallOptions::new, cluster_header::options);
-        Some(self.nodes.read().get(&node)?.client.with(options))
+        let id = self.cluster_id();
+        self.nodes.read().get(&node).map(|other| id.map_or_else(|| other.client.clone(), |id| other.in_cluster(id)))
     }
 
     /// Asks a node for its status, and fails if it belongs to another cluster. `None` if the node is unknown.
