@@ -14,6 +14,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use compact_str::CompactString;
 use traitwire::{KVError, RpcError, RpcResult, Version};
 use traitwire_raft::rsm::{ApplyContext, Digest};
 
@@ -46,7 +47,8 @@ pub(crate) const LEASE_TIMER_VERSION: u32 = 3;
 pub struct KvState {
     store: Store,
     /// The keys in order. Only keys that are new or removed change it, so that most puts cost nothing here.
-    names: BTreeSet<Box<str>>,
+    /// Short keys are in the nodes of the tree, where comparing them causes no further cache miss.
+    names: BTreeSet<CompactString>,
     leases: Leases,
     /// The wrapping sum of [`record_hash`] over all keys. Nodes compare it in place of the keys.
     sum: u64,

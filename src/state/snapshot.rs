@@ -5,17 +5,23 @@ use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Arc;
 
+use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use traitwire::Version;
 use traitwire_raft::backup::REVISION_JUMP_MIN;
 use traitwire_raft::rsm::{Digest, Snapshot};
 
-use super::leases::Leases;
 use super::{KEY_OVERHEAD_BYTES, KvState, escapes, has_escapes, record_hash};
-use crate::store::{Found, Store};
+use crate::store::Found;
 
 /// The greatest length of a line. No command is that long.
 const LINE_BYTES_MAX: u64 = 4 << 20;
+
+/// Keys are restored in groups of about this size, so that their cache misses overlap.
+const GROUP_BYTES: usize = 32 << 10;
+
+/// Fewer names are sorted within milliseconds.
+const NAMES_FOR_TWO_THREADS: usize = 1 << 16;
 
 /// A key: `["colour","blue",1,7]`. Snapshots of earlier versions have no revisions.
 #[derive(Serialize, Deserialize)]
@@ -50,6 +56,31 @@ impl KvState {
         for_each_line(snapshot, |line| keys += u64::from(matches!(line, Line::Key(_))))?;
         Ok(keys)
     }
+
+    /// Moves keys into the store, and their names to `names`.
+    fn restore_keys(&mut self, keys: &mut Vec<KeyLine>, names: &mut Vec<CompactString>) {
+        self.store.prefetch(keys.iter().map(|key| key.0.as_str()));
+        for KeyLine(key, value, version, revision) in keys.drain(..) {
+            self.store.insert(&key, Found { value: &value, version, revision });
+            self.sum = self.sum.wrapping_add(record_hash(&key, &value, version));
+            self.escape_bytes += escapes(&key) + escapes(&value);
+            names.push(key.into());
+        }
+    }
+}
+
+/// Makes a set of all names at once, which is faster than inserting them one by one.
+fn sorted(mut names: Vec<CompactString>) -> BTreeSet<CompactString> {
+    if names.len() >= NAMES_FOR_TWO_THREADS {
+        let half = names.len() / 2;
+        let (first, second) = names.split_at_mut(half);
+        std::thread::scope(|scope| {
+            // The set sorts whatever is left, and merges halves that are in order.
+            let _optional = std::thread::Builder::new().spawn_scoped(scope, || first.sort_unstable());
+            second.sort_unstable();
+        });
+    }
+    BTreeSet::from_iter(names)
 }
 
 impl Snapshot for KvState {
@@ -78,27 +109,28 @@ impl Snapshot for KvState {
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        let (mut store, mut leases, mut names, mut revision) = (Store::new(), Leases::default(), Vec::new(), 0);
-        let (mut sum, mut escape_bytes) = (0_u64, 0);
+        let mut state = Self { events: Arc::clone(&self.events), ..Self::default() };
+        let (mut names, mut keys, mut bytes) = (Vec::new(), Vec::new(), 0);
         for_each_line(snapshot, |line| match line {
             // Version 0 marks a missing key, which must stay out of `names`.
             Line::Key(KeyLine(_, _, 0, _)) => {}
-            Line::Key(KeyLine(key, value, version, revision)) => {
-                store.insert(&key, Found { value: &value, version, revision });
-                sum = sum.wrapping_add(record_hash(&key, &value, version));
-                escape_bytes += escapes(&key) + escapes(&value);
-                names.push(key.into_boxed_str());
+            Line::Key(key) => {
+                bytes += KEY_OVERHEAD_BYTES + key.0.len() + key.1.len();
+                keys.push(key);
+                if bytes >= GROUP_BYTES {
+                    state.restore_keys(&mut keys, &mut names);
+                    bytes = 0;
+                }
             }
-            Line::Other(OtherLine::Revision(last)) => revision = last,
-            Line::Other(OtherLine::Lease(id, ttl_ms, due_ms)) => leases.restore(id, ttl_ms, due_ms),
-            Line::Other(OtherLine::Owner(id, owner)) => leases.set_owner(id, &owner),
-            Line::Other(OtherLine::Leased(id, key)) => leases.attach(&key, Some(id)),
+            Line::Other(OtherLine::Revision(last)) => state.revision = last,
+            Line::Other(OtherLine::Lease(id, ttl_ms, due_ms)) => state.leases.restore(id, ttl_ms, due_ms),
+            Line::Other(OtherLine::Owner(id, owner)) => state.leases.set_owner(id, &owner),
+            Line::Other(OtherLine::Leased(id, key)) => state.leases.attach(&key, Some(id)),
         })?;
-        let events = Arc::clone(&self.events);
-        events.restart(revision);
-        // A set that is made of all keys at once is sorted first, which is faster than inserting them one by one.
-        let names = BTreeSet::from_iter(names);
-        *self = Self { store, names, leases, sum, escape_bytes, revision, events, changes: Vec::new() };
+        state.restore_keys(&mut keys, &mut names);
+        state.events.restart(state.revision);
+        state.names = sorted(names);
+        *self = state;
         Ok(())
     }
 
@@ -185,6 +217,21 @@ impl<I: Iterator<Item = Vec<u8>>> Read for Pieces<I> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_snapshot_of_many_groups_comes_back_with_its_names_in_order() {
+        // Some names are too long to be stored in place.
+        let name = |number: usize| format!("{:01$}", number.wrapping_mul(7_919) % 100_003, number % 40);
+        let names: BTreeSet<String> = (0..NAMES_FOR_TWO_THREADS + 7).map(name).collect();
+        let mut lines = Vec::new();
+        for key in (0..NAMES_FOR_TWO_THREADS + 7).map(name) {
+            write_key(&mut lines, &key, Found { value: &key, version: 1, revision: 1 });
+        }
+        let mut state = KvState::default();
+        assert!(state.restore(&mut &lines[..]).is_ok());
+        assert!(state.names.iter().map(CompactString::as_str).eq(names.iter().map(String::as_str)));
+        assert!(names.iter().all(|key| state.store.get(key) == Some((key, 1))));
+    }
 
     #[test]
     fn keys_are_written_as_serde_writes_them() {
