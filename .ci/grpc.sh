@@ -42,6 +42,11 @@ their_interop_client() {
     done
 }
 
+typescript_sends() {
+    listening interop "$built/examples/interop"
+    node "$typescript/out/sending.js" "$at"
+}
+
 our_interop_client() {
     buf build /usr/share/grpc-proto --path /usr/share/grpc-proto/grpc/testing/test.proto --output "$work/interop.binpb"
     listening grpcio "$python/bin/python" "$given/grpc/interop_server.py" "$work/interop.binpb"
