@@ -21,9 +21,6 @@ const LINGER: Duration = Duration::from_secs(1);
 /// How many bytes are read at once while lingering.
 const LINGER_BYTES: usize = 8 << 10;
 
-/// Slices up to this size are copied into one. That costs less than the longer way of `writev` through the kernel.
-const GATHERED_BYTES_MAX: usize = 2 << 10;
-
 /// A socket that reports to its [`Connection`].
 pub(in crate::server) struct Socket<S> {
     socket: S,
@@ -126,14 +123,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if slices.iter().map(|slice| slice.len()).sum::<usize>() <= GATHERED_BYTES_MAX {
-            let (mut gathered, mut end) = ([0; GATHERED_BYTES_MAX], 0);
-            for slice in slices {
-                gathered[end..][..slice.len()].copy_from_slice(slice);
-                end += slice.len();
-            }
-            return self.poll_write(context, &gathered[..end]);
-        }
         let written = Pin::new(&mut self.socket).poll_write_vectored(context, slices);
         self.check_progress(context, written)
     }
