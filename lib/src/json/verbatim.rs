@@ -51,7 +51,7 @@ mod tests {
         assert!(is_understood(), "serde_json has changed, so that everything takes the slow way");
         let list = [Verbatim(r#"{ "a": 1.50 }"#), Verbatim("null")];
         assert_eq!(serde_json::to_string(&list).unwrap(), r#"[{ "a": 1.50 },null]"#);
-        assert_eq!(crate::json::encode::untyped(&list).unwrap(), r#"[{ "a": 1.50 },null]"#);
+        assert_eq!(crate::json::encode::untyped(&list).ok().unwrap(), r#"[{ "a": 1.50 },null]"#);
         assert_eq!(serde_json::to_value(list).unwrap(), json!([{ "a": 1.5 }, null]));
     }
 }
