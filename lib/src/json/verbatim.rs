@@ -6,7 +6,7 @@ use serde::ser::{Error as _, Serialize, SerializeStruct, Serializer};
 use serde_json::value::RawValue;
 
 /// The name of the struct, and of its field, as which a [`RawValue`] passes its text to serde_json.
-const RAW_VALUE: &str = "$serde_json::private::RawValue";
+pub(super) const RAW_VALUE: &str = "$serde_json::private::RawValue";
 
 /// Whether the version of serde_json in this program uses that name, which it does not promise.
 pub(super) fn is_understood() -> bool {

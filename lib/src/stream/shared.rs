@@ -165,8 +165,7 @@ mod tests {
         for _ in 0..3 {
             assert_eq!(serde_json::to_string(&(1, shared.clone())).unwrap(), "[1,[null,null]]");
         }
-        // Once as JSON, and once to see that nothing is lost.
-        assert_eq!(ENCODED.load(Ordering::Relaxed), 4);
+        assert_eq!(ENCODED.load(Ordering::Relaxed), 2);
         assert_eq!(serde_json::to_value(&shared).unwrap(), serde_json::json!([null, null]));
         assert_eq!(serde_json::from_str::<Shared<u8>>("7").unwrap(), Shared::new(7));
     }

@@ -8,8 +8,7 @@ use serde::ser::{
     SerializeTupleStruct, SerializeTupleVariant, Serializer,
 };
 
-/// The name of the struct as which `serde_json::value::RawValue` serializes its text.
-const RAW_VALUE: &str = "$serde_json::private::RawValue";
+use crate::json::verbatim::RAW_VALUE;
 
 /// A value that JSON cannot hold, and its place in the message.
 #[derive(Debug)]

@@ -1,3 +1,5 @@
+//! The writer agrees with serde_json on every shape, and notices each value that JSON loses.
+
 use std::collections::BTreeMap;
 
 use proptest::collection::{btree_map, vec};
