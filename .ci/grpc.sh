@@ -13,7 +13,7 @@ built=$(realpath -m "${CARGO_TARGET_DIR:-target}/debug")
 PATH=$PATH:$cache/grpcurl/bin
 
 install_judges() {
-    need chromium -- chromium
+    need chromium
     ruby -r grpc -r googleauth -e 'exit Dir.exist?("/usr/share/grpc-proto")' 2>/dev/null ||
         install_packages ruby ruby-grpc ruby-googleauth grpc-proto
     hash grpcurl 2>/dev/null || micromamba create --yes --quiet --prefix "$cache/grpcurl" -c conda-forge grpcurl=1.9.3

@@ -20,15 +20,16 @@ install_packages() {
         >"$log" 2>&1 </dev/null || tail -n 5 "$log"
 }
 
-# `need PROGRAM... -- PACKAGE...` installs the Debian packages if a program is missing, and fails if one still is.
+# `need PROGRAM[=PACKAGE]...` installs the Debian packages of the missing programs, and fails if one is still missing. It
+# leaves the others alone: a program from another source can conflict with Debian's package of it.
 need() {
-    local programs=()
-    while [ "$1" != -- ]; do
-        programs+=("$1")
-        shift
+    local it programs=() packages=()
+    for it in "$@"; do
+        hash "${it%=*}" 2>/dev/null && continue
+        programs+=("${it%=*}")
+        packages+=("${it#*=}")
     done
-    shift
-    hash "${programs[@]}" 2>/dev/null && return
-    install_packages "$@"
-    hash "${programs[@]}" || { echo "install what is missing; on Debian, the packages are: $*" && return 1; }
+    [ ${#programs[@]} != 0 ] || return 0
+    install_packages "${packages[@]}"
+    hash "${programs[@]}" || { echo "install what is missing; on Debian, the packages are: ${packages[*]}" && return 1; }
 }
