@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Result;
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt, stream};
 use jsonrpsee_core::client::{Subscription, SubscriptionClientT};
 use jsonrpsee_core::params::ArrayParams;
 use jsonrpsee_server::{RpcModule, ServerBuilder, ServerConfig};
 use jsonrpsee_ws_client::WsClientBuilder;
 use tokio::net::TcpListener;
+use tokio::task::unconstrained;
 
 use super::Open;
 use crate::rpc::message::Message;
@@ -55,7 +56,9 @@ pub async fn connect(address: SocketAddr) -> Result<Open> {
         Box::pin(async move {
             let mut params = ArrayParams::new();
             params.insert(endless)?;
-            let items: Subscription<Message> = client.subscribe("follow", params, "stop").await?;
+            let mut items: Subscription<Message> = client.subscribe("follow", params, "stop").await?;
+            // Within Tokio's budget, a reader takes fewer items in its turn than the client's own task receives.
+            let items = stream::poll_fn(move |context| unconstrained(StreamExt::next(&mut items)).poll_unpin(context));
             Ok(items.map(|item| Ok(item?)).boxed())
         })
     }))
