@@ -39,6 +39,7 @@ pub(super) fn extras() -> Extras {
 }
 
 fn start(config: Option<&NodeConfig>) -> Result<Started, OpenError> {
+    tokio::spawn(crate::allocator::keep_purging());
     let Some(config) = config else {
         let kv = Arc::new(SingleKvServer::new());
         STATE.get_or_init(|| kv.clone());

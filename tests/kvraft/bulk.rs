@@ -8,6 +8,7 @@ use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 use traitwire::{KVError, KvClient, Retry, RpcClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
+use traitwire_kv::services::kv::{KvStub, Operation, Txn};
 use traitwire_kv::services::rsm::{ReplyErr, Rsm, RsmStub, SubmitArgs, Ticket};
 use traitwire_kv::state::KEPT_BYTES_MAX;
 
@@ -35,11 +36,10 @@ const VALUE_BYTES: usize = 1_000;
 /// What a snapshot holds at most: of each session two numbers of entries, its name, its owner, the number of its one
 /// reply, that reply and the checksum of its command, in JSON; and the keys.
 const SNAPSHOT_BYTES_MAX: u64 = (SESSIONS_MAX * 176 + GROUPS * (VALUE_BYTES + 64)) as u64;
-/// By how much the memory of a node may grow. A session takes 600 bytes: a node of a tree for its replies (384), the
-/// reply (48), and its places in two more trees. There may be two copies of all of them while a snapshot is made (12
-/// MB), and the snapshot itself in JSON (2 MB). Of the log there are twice the bytes of a snapshot (3 MB). Keys are a
-/// quarter of a megabyte. What the allocator does not give back is allowed as much again. With the log of all puts the
-/// nodes would need 25 MB more.
+/// By how much the memory of a node may grow. A session takes at most 600 bytes, with its reply and its places in four
+/// trees. There may be two copies of all of them while a snapshot is made (12 MB), and the snapshot itself in JSON (2
+/// MB). Of the log there are twice the bytes of a snapshot (3 MB). Keys are a quarter of a megabyte. What the allocator
+/// does not give back is allowed as much again. With the log of all puts the nodes would need 25 MB more.
 const GROWTH_BYTES_MAX: u64 = 2 * (12 + 2 + 3) * 1_000_000;
 
 /// Connections to all nodes, which many clients share.
@@ -159,6 +159,24 @@ async fn twenty_thousand_clients_are_served_and_forgotten() {
         assert!(!sizes.is_empty() && sizes.iter().all(|size| *size <= SNAPSHOT_BYTES_MAX), "node {id}: {sizes:?}");
     }
     cluster.finish().await;
+}
+
+/// The requests are small enough to start no thread, whose end would make the allocator return memory by itself.
+#[tokio::test]
+async fn an_idle_server_returns_the_memory_of_deleted_keys() {
+    const KEYS: usize = 128;
+    const LARGE_BYTES: usize = 250_000;
+    let server = ServerProcess::start(["--memory"]).await;
+    let kv = KvStub::new(RpcClient::new(server.url().to_owned(), 1));
+    let bound = server.resident_bytes().unwrap() + (KEPT_BYTES_MAX + KEYS * LARGE_BYTES * 3 / 4) as u64;
+    let txn = async |then| soon(kv.txn(Txn { then, ..Txn::default() })).await.unwrap();
+    for key in (0..KEYS).map(key) {
+        txn(vec![Operation::Put { key, value: "v".repeat(LARGE_BYTES), lease: None }]).await;
+    }
+    assert!(server.resident_bytes().unwrap() > bound);
+    txn((0..KEYS).map(key).map(|key| Operation::Delete { key }).collect()).await;
+    let is_within = async || server.resident_bytes().filter(|bytes| *bytes <= bound);
+    until(PATIENCE, format!("the server to need at most {bound} bytes"), is_within).await;
 }
 
 /// One client has more commands under way than its session has room for replies, and none of them gets stuck.

@@ -1,0 +1,25 @@
+//! The allocator of the program.
+
+use std::hint::black_box;
+use std::time::Duration;
+
+/// A busy leader spends a quarter of its time in the system's allocator, and far less in this one.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// How long mimalloc keeps free pages for reuse.
+const PURGE_DELAY: Duration = Duration::from_secs(1);
+
+/// mimalloc gives a block of this size a page of its own.
+const OWN_PAGE_BYTES: usize = 1 << 20;
+
+/// Returns free memory to the system while the process is idle.
+///
+/// mimalloc has no thread of its own, and looks for expired pages only when it gives up another page. An idle node
+/// never does, and would keep whatever its last snapshot or deletion has freed. `mi_collect` would need `unsafe`.
+pub(crate) async fn keep_purging() {
+    loop {
+        tokio::time::sleep(PURGE_DELAY).await;
+        drop(black_box(Vec::<u8>::with_capacity(OWN_PAGE_BYTES)));
+    }
+}
