@@ -1,6 +1,8 @@
 //! Remembers the commands of each client, so that a repeated command takes effect only once (Raft dissertation, 6.3).
 //! The sessions are a part of the replicated state: they are the same on all nodes at the same index.
 
+mod replies;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
 
@@ -8,6 +10,7 @@ use traitwire::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 
+use self::replies::{Kept, Replies};
 use crate::services::raft::Index;
 use crate::services::rsm::Ticket;
 
@@ -17,11 +20,8 @@ const SESSIONS_MAX: usize = 10_000;
 /// The greatest number of replies that one session keeps.
 pub(crate) const REPLIES_MAX: usize = 4_096;
 
-/// The greatest size of all kept replies, each with [`REPLY_OVERHEAD`].
+/// The greatest size of all kept replies; see [`Kept::bytes`].
 const REPLY_BYTES_MAX: usize = 64 << 20;
-
-/// The approximate memory that a reply takes beside its text.
-const REPLY_OVERHEAD: usize = 64;
 
 /// A client with at most this many sessions is protected from clients that open many; see [`Sessions::make_room`].
 const PROTECTED_PER_CLIENT: usize = 32;
@@ -63,8 +63,8 @@ impl SessionNames {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(from = "SavedSession", into = "SavedSession")]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(from = "SavedSession")]
 struct Session {
     /// The index of the last entry that used the session, or of the entry that opened it.
     last_used: Index,
@@ -72,22 +72,11 @@ struct Session {
     placed_at: Index,
     /// The client has all replies below this number.
     answered_below: u64,
-    /// The replies by number.
-    replies: BTreeMap<u64, Kept>,
+    replies: Replies,
     /// The client that opened the session, as a hash of its name.
     owner: u64,
     /// The name that the client uses. Sessions from earlier versions have none, and are known by their index.
     name: Option<u64>,
-    /// The size of `replies`; see [`reply_cost`].
-    reply_bytes: usize,
-}
-
-/// The reply to a command.
-#[derive(Clone, Debug, PartialEq)]
-struct Kept {
-    reply: String,
-    /// The CRC-32 of the command. Snapshots of earlier versions lack it.
-    command: Option<u32>,
 }
 
 /// A session in a snapshot.
@@ -95,7 +84,7 @@ struct Kept {
 struct SavedSession {
     last_used: Index,
     answered_below: u64,
-    replies: BTreeMap<u64, String>,
+    replies: BTreeMap<u64, Box<str>>,
     /// The CRC-32 of each command in `replies`. These fields have short names because a snapshot contains thousands of
     /// them.
     #[serde(default, rename = "c", skip_serializing_if = "BTreeMap::is_empty")]
@@ -108,19 +97,20 @@ struct SavedSession {
 
 impl From<SavedSession> for Session {
     fn from(saved: SavedSession) -> Self {
-        let SavedSession { last_used, answered_below, replies, commands, owner, name } = saved;
-        let reply_bytes = replies.values().map(|reply| reply_cost(reply)).sum();
-        let kept = |(number, reply)| (number, Kept { reply, command: commands.get(&number).copied() });
-        let replies = replies.into_iter().map(kept).collect();
-        Self { last_used, placed_at: last_used, answered_below, replies, owner, name, reply_bytes }
+        let SavedSession { last_used, answered_below, commands, owner, name, .. } = saved;
+        let mut replies = Replies::default();
+        for (number, reply) in saved.replies {
+            replies.add(Kept { number, reply, command: commands.get(&number).copied() });
+        }
+        Self { last_used, placed_at: last_used, answered_below, replies, owner, name }
     }
 }
 
-impl From<Session> for SavedSession {
-    fn from(session: Session) -> Self {
-        let Session { last_used, answered_below, replies, owner, name, .. } = session;
-        let commands = replies.iter().filter_map(|(number, kept)| Some((*number, kept.command?))).collect();
-        let replies = replies.into_iter().map(|(number, kept)| (number, kept.reply)).collect();
+impl From<&Session> for SavedSession {
+    fn from(session: &Session) -> Self {
+        let Session { last_used, answered_below, ref replies, owner, name, .. } = *session;
+        let commands = replies.iter().filter_map(|kept| Some((kept.number, kept.command?))).collect();
+        let replies = replies.iter().map(|kept| (kept.number, kept.reply.clone())).collect();
         Self { last_used, answered_below, replies, commands, owner, name }
     }
 }
@@ -153,10 +143,6 @@ impl Session {
     fn name(&self, id: Index) -> u64 {
         self.name.unwrap_or(id)
     }
-}
-
-fn reply_cost(reply: &str) -> usize {
-    reply.len() + REPLY_OVERHEAD
 }
 
 impl Sessions {
@@ -196,7 +182,7 @@ impl Sessions {
     }
 
     fn add(&mut self, id: Index, session: Session) {
-        self.reply_bytes += session.reply_bytes;
+        self.reply_bytes += session.replies.bytes();
         self.names.lock().insert(session.name(id), id);
         let owner = session.owner;
         self.by_id.insert(id, session);
@@ -212,7 +198,7 @@ impl Sessions {
     fn end(&mut self, id: Index) {
         let Some(session) = self.by_id.remove(&id) else { return };
         self.names.lock().remove(&session.name(id));
-        self.reply_bytes -= session.reply_bytes;
+        self.reply_bytes -= session.replies.bytes();
         self.protected.remove(&(session.placed_at, id));
         self.exposed.remove(&(session.placed_at, id));
         let Some(owned) = self.owners.get_mut(&session.owner) else { return };
@@ -243,7 +229,7 @@ impl Sessions {
     }
 
     pub(super) fn has_reply(&self, ticket: &Ticket) -> bool {
-        self.by_id.get(&ticket.session).is_some_and(|session| session.replies.contains_key(&ticket.number))
+        self.by_id.get(&ticket.session).is_some_and(|session| session.replies.get(ticket.number).is_some())
     }
 
     /// Decides about the command of `ticket`, in the entry at `index`.
@@ -253,22 +239,16 @@ impl Sessions {
         let is_first_use = std::mem::replace(&mut session.last_used, index) == id;
         if ticket.answered_below > session.answered_below {
             session.answered_below = ticket.answered_below;
-            while let Some(first) = session.replies.first_entry()
-                && *first.key() < ticket.answered_below
-            {
-                let freed = reply_cost(&first.remove().reply);
-                session.reply_bytes -= freed;
-                self.reply_bytes -= freed;
-            }
+            self.reply_bytes -= session.replies.drop_below(ticket.answered_below);
         }
-        let verdict = match session.replies.get(&ticket.number) {
-            Some(Kept { reply, command: known }) => {
+        let verdict = match session.replies.get(ticket.number) {
+            Some(Kept { reply, command: known, .. }) => {
                 let is_other = known.is_some_and(|known| known != crc32fast::hash(command.as_bytes()));
-                if is_other { Verdict::NumberTaken } else { Verdict::Done(reply.clone()) }
+                if is_other { Verdict::NumberTaken } else { Verdict::Done(reply.to_string()) }
             }
             // This is a late copy of a command whose reply the client has acknowledged. Nobody waits for it.
             None if ticket.number < session.answered_below => Verdict::NoSession,
-            None if session.replies.len() >= REPLIES_MAX => Verdict::TooManyUnanswered,
+            None if session.replies.iter().len() >= REPLIES_MAX => Verdict::TooManyUnanswered,
             None => Verdict::Run,
         };
         if is_first_use {
@@ -285,7 +265,7 @@ impl Sessions {
     /// the largest ones ends. If that is this session, there is no space.
     fn has_space_for_reply(&mut self, id: Index) -> bool {
         while self.reply_bytes >= REPLY_BYTES_MAX {
-            let largest = self.by_id.iter().max_by_key(|(_, session)| session.reply_bytes);
+            let largest = self.by_id.iter().max_by_key(|(_, session)| session.replies.bytes());
             match largest.map(|(largest, _)| *largest) {
                 Some(largest) if largest != id => self.end(largest),
                 Some(_) | None => return false,
@@ -294,13 +274,13 @@ impl Sessions {
         true
     }
 
-    /// Keeps the reply of a command.
+    /// Keeps the reply of a command that was new.
     pub(in crate::rsm) fn keep(&mut self, ticket: &Ticket, command: &str, reply: &str) {
         if let Some(session) = self.by_id.get_mut(&ticket.session) {
-            session.reply_bytes += reply_cost(reply);
-            self.reply_bytes += reply_cost(reply);
             let command = Some(crc32fast::hash(command.as_bytes()));
-            session.replies.insert(ticket.number, Kept { reply: reply.to_owned(), command });
+            let kept = Kept { number: ticket.number, reply: reply.into(), command };
+            self.reply_bytes += kept.bytes();
+            session.replies.add(kept);
         }
     }
 
@@ -320,7 +300,7 @@ impl Sessions {
 
 impl Serialize for Sessions {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(&self.by_id)
+        serializer.collect_seq(self.by_id.iter().map(|(id, session)| (id, SavedSession::from(session))))
     }
 }
 

@@ -1,0 +1,102 @@
+//! The replies that one session keeps until its client has them.
+
+use std::collections::VecDeque;
+
+/// The approximate memory that a reply takes beside its text. It decides when sessions end, so it never changes.
+const REPLY_OVERHEAD: usize = 64;
+
+/// The queue shrinks once it has room for this many times its replies, so that a burst leaves no memory behind.
+const ROOM_MAX: usize = 4;
+
+/// The reply to a command.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Kept {
+    pub(super) number: u64,
+    pub(super) reply: Box<str>,
+    /// The CRC-32 of the command. Snapshots of earlier versions lack it.
+    pub(super) command: Option<u32>,
+}
+
+impl Kept {
+    pub(super) fn bytes(&self) -> usize {
+        self.reply.len() + REPLY_OVERHEAD
+    }
+}
+
+/// Replies in the order of their numbers. Nearly all arrive and leave in that order.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Replies {
+    queue: VecDeque<Kept>,
+    /// The sum of [`Kept::bytes`].
+    bytes: usize,
+}
+
+impl Replies {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &Kept> {
+        self.queue.iter()
+    }
+
+    pub(super) fn get(&self, number: u64) -> Option<&Kept> {
+        self.queue.get(self.count_below(number)).filter(|kept| kept.number == number)
+    }
+
+    /// Adds a reply whose number is new.
+    pub(super) fn add(&mut self, kept: Kept) {
+        // Most sessions never have a second one.
+        if self.queue.is_empty() {
+            self.queue.reserve_exact(1);
+        }
+        self.bytes += kept.bytes();
+        self.queue.insert(self.count_below(kept.number), kept);
+    }
+
+    /// Drops the replies below a number, and returns their size.
+    pub(super) fn drop_below(&mut self, number: u64) -> usize {
+        let freed = self.queue.drain(..self.count_below(number)).map(|kept| kept.bytes()).sum();
+        self.bytes -= freed;
+        let needed = self.queue.len() + 1;
+        if self.queue.capacity() > ROOM_MAX * needed {
+            self.queue.shrink_to(2 * needed);
+        }
+        freed
+    }
+
+    fn count_below(&self, number: u64) -> usize {
+        match self.queue.back() {
+            Some(last) if last.number >= number => self.queue.partition_point(|kept| kept.number < number),
+            Some(_) | None => self.queue.len(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn replies_in_any_order_agree_with_a_map_and_leave_no_room_behind() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let (mut replies, mut model) = (Replies::default(), BTreeMap::new());
+        for step in 0..5_000 {
+            let number = step + random.u64(..100);
+            assert_eq!(replies.get(number), model.get(&number));
+            if random.u8(..100) == 0 {
+                let freed = model.extract_if(..number, |_, _| true).map(|(_, kept)| Kept::bytes(&kept)).sum::<usize>();
+                assert_eq!(replies.drop_below(number), freed);
+            } else if replies.get(number).is_none() {
+                let kept = Kept { number, reply: step.to_string().into(), command: None };
+                replies.add(kept.clone());
+                model.insert(number, kept);
+            }
+            assert!(replies.iter().eq(model.values()));
+            assert_eq!(replies.bytes(), model.values().map(Kept::bytes).sum::<usize>());
+            assert!(replies.queue.capacity() <= ROOM_MAX * (model.len() + 1));
+        }
+    }
+}
