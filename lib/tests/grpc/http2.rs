@@ -11,20 +11,23 @@ use crate::common::soon;
 
 const SHORT: Duration = Duration::from_millis(300);
 
-#[tokio::test]
-async fn a_stream_that_is_not_read_is_reset_and_its_connection_goes_on() {
-    let mut server = Running::start(Limits::default().write_timeout(4 * SHORT)).await;
-    let mut raw = server.connect().await;
-    let waiting = raw.send("Wait", &[], envelope(0, b""));
-    server.seen().await;
-    let mut unread = soon(raw.send("Fill", &[], number(1 << 20))).await.unwrap().into_body();
-    // The data is taken, but the window is never opened again.
+/// Takes the data of a response, but never opens its window again.
+async fn expect_reset(mut unread: h2::RecvStream) {
     let reset = loop {
         if let Err(error) = soon(unread.data()).await.unwrap() {
             break error;
         }
     };
     assert!(reset.is_reset(), "{reset}");
+}
+
+#[tokio::test]
+async fn a_stream_that_is_not_read_is_reset_and_its_connection_goes_on() {
+    let mut server = Running::start(Limits::default().write_timeout(4 * SHORT)).await;
+    let mut raw = server.connect().await;
+    let waiting = raw.send("Wait", &[], envelope(0, b""));
+    server.seen().await;
+    expect_reset(soon(raw.send("Fill", &[], number(1 << 20))).await.unwrap().into_body()).await;
     server.go.notify_one();
     assert_eq!(Answer::read(waiting).await.unwrap().status(), "0");
 }
@@ -77,6 +80,21 @@ async fn a_shutdown_finishes_calls_and_ends_streams_with_a_status() {
     server.seen().await;
     server.stop.notify_one();
     assert!(Answer::read(summing).await.unwrap().status().starts_with("14 "));
+    server.go.notify_one();
+    assert_eq!(Answer::read(waiting).await.unwrap().status(), "0");
+    soon(server.serving).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_shutdown_resets_an_unread_stream_and_answers_the_calls_beside_it() {
+    let long = Duration::from_secs(600);
+    let mut server = Running::start(Limits::default().shutdown_timeout(long).write_timeout(long)).await;
+    let mut raw = server.connect().await;
+    let waiting = raw.send("Wait", &[], envelope(0, b""));
+    server.seen().await;
+    let unread = soon(raw.send("Fill", &[], number(1 << 20))).await.unwrap().into_body();
+    server.stop.notify_one();
+    expect_reset(unread).await;
     server.go.notify_one();
     assert_eq!(Answer::read(waiting).await.unwrap().status(), "0");
     soon(server.serving).await.unwrap().unwrap();

@@ -77,10 +77,12 @@ pub(super) async fn serve(socket: impl AsyncRead + AsyncWrite + Send + Unpin + '
         let stalled = connection.stalled_for();
         // A caller that does not answer GOAWAY is not waited for.
         let is_done = closing_since.is_some_and(|since| since.elapsed().min(idle) >= SHUTDOWN_STALL_MAX);
-        if (is_done && stalled.is_zero())
-            || (is_shutting_down && stalled >= SHUTDOWN_STALL_MAX)
-            || !unsent.check(connection, limits.write_timeout)
-        {
+        let gives_up = is_shutting_down && stalled >= SHUTDOWN_STALL_MAX;
+        if gives_up {
+            // The other calls of the connection still get their replies.
+            unsent.reset_after(SHUTDOWN_STALL_MAX);
+        }
+        if (is_done && (stalled.is_zero() || gives_up)) || !unsent.check(connection, limits.write_timeout) {
             return;
         }
     }

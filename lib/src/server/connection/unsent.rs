@@ -61,15 +61,21 @@ impl Unsent {
     /// Resets the streams that have waited for `timeout`, and tells the connection whether any waits. Returns `false`
     /// if a piece has outlasted the reset of its stream.
     pub(super) fn check(&self, connection: &Connection, timeout: Duration) -> bool {
+        self.reset_after(timeout);
         let mut pieces = self.0.lock();
         let oldest = pieces.waiting.keys().next().copied();
         let has_changed = std::mem::replace(&mut pieces.oldest, oldest) != oldest;
         if has_changed || (oldest.is_some() && connection.stalled_for().is_zero()) {
             connection.set_stalled(oldest.is_some());
         }
+        pieces.waiting.values().next().is_none_or(|(since, _)| since.elapsed() < timeout.saturating_mul(2))
+    }
+
+    /// Resets the streams that have waited for `timeout`.
+    pub(super) fn reset_after(&self, timeout: Duration) {
+        let mut pieces = self.0.lock();
         let late = pieces.waiting.values_mut().take_while(|(since, _)| since.elapsed() >= timeout);
         late.filter_map(|(_, task)| task.take()).for_each(|task| task.abort());
-        pieces.waiting.values().next().is_none_or(|(since, _)| since.elapsed() < timeout.saturating_mul(2))
     }
 }
 
