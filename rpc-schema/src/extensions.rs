@@ -38,6 +38,8 @@ pub struct GrpcOptions {
     pub method_names: &'static [(&'static str, &'static str)],
     /// Whether the service has `unknown_fields = "deny"`.
     pub denies_unknown: bool,
+    /// Whether the service has `unknown_fields = "typos"`.
+    pub refuses_typos: bool,
 }
 
 impl ServiceDescriptor {

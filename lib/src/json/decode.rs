@@ -9,7 +9,7 @@ mod integers;
 mod round_trip;
 mod rules;
 mod strict;
-mod unknown;
+pub(crate) mod unknown;
 
 use std::borrow::Cow;
 

@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, Response, StatusCode, Version, header};
+use traitwire_schema::nearest;
 
 pub(super) use self::expand::{compress_reply, decompress_body};
 use self::reply::Replies;
@@ -131,7 +132,9 @@ impl<'a> GrpcRequest<'a> {
 
 #[cold]
 fn unknown_method(state: &ServerState, path: &str) -> RpcError {
-    let hint = match (traitwire_schema::nearest(path, state.routes().paths()), state.routes().paths().next()) {
+    let elsewhere = state.routes().paths().filter(|known| known.rsplit('/').next() == path.rsplit('/').next());
+    let near = nearest(path, elsewhere).or_else(|| nearest(path, state.routes().paths()));
+    let hint = match (near, state.routes().paths().next()) {
         (Some(near), _) => format!("did you mean `{near}`?"),
         (None, Some(_)) => "reflection and /_schema/grpc list the methods".to_owned(),
         (None, None) => "no service of this server has the option `grpc`".to_owned(),

@@ -171,6 +171,46 @@ async fn connect_and_grpc_web_work_over_http_1() {
     assert_eq!(get("Fail").await.unwrap().status(), 405);
 }
 
+#[traitwire::service(grpc = "notes.v1", unknown_fields = "typos")]
+trait Notes: Send + Sync {
+    #[rpc(read_only)]
+    async fn count(&self, page_title: String, lines: Vec<Line>) -> RpcResult<u32>;
+}
+
+#[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+struct Line {
+    text: String,
+    indent: u32,
+}
+
+struct Pad;
+
+#[traitwire::service]
+impl Notes for Pad {
+    async fn count(&self, _: String, lines: Vec<Line>) -> RpcResult<u32> {
+        Ok(lines.len() as u32)
+    }
+}
+
+/// Protobuf has no required fields, so a misspelt one would otherwise run the call with a zero in its place.
+#[tokio::test]
+async fn typos_in_the_json_of_protobuf_are_refused_with_their_place() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/notes.v1.Notes/Count", listener.local_addr().unwrap());
+    tokio::spawn(traitwire::serve(listener, NotesServer::new(Pad), std::future::pending()));
+    for (body, expected) in [
+        (r#"{"pageTitel":"a","lines":[]}"#, "invalid: `pageTitel` is an unknown field; did you mean `pageTitle`?"),
+        (r#"{"lines":[{"text":"a","indnet":1}]}"#, "`lines`: `indnet` is an unknown field; did you mean `indent`?"),
+        (r#"{"pageTitle":"a","text":"b"}"#, "it belongs into an item of `lines`"),
+        (r#"{"page_title":"a","pageTitles":1,"lines":[{"text":"a","colour":1}]}"#, r#"{"value":1}"#),
+    ] {
+        let answer = soon(reqwest::Client::new().post(&url).body(body).send()).await.unwrap().text().await.unwrap();
+        assert!(answer.contains(expected), "{body}: {answer}");
+    }
+    let answer = soon(reqwest::get(&url)).await.unwrap().text().await.unwrap();
+    assert!(answer.contains("a GET needs the query"), "{answer}");
+}
+
 #[tokio::test]
 async fn json_calls_are_compressed_in_both_directions() {
     let server = Running::start(Limits::default().body_bytes(100_000)).await;

@@ -12,6 +12,7 @@ use traitwire_schema::grpc::{Element, Field, Form, Label, Type};
 
 use self::scalar::Scalar;
 use super::{DEPTH_MAX, Mistake, Role, wire_type};
+use crate::json::decode::unknown::{FieldNames, UnknownFields};
 use crate::log::Excerpt;
 
 struct Writer<'a> {
@@ -19,8 +20,10 @@ struct Writer<'a> {
     out: &'a mut Vec<u8>,
     role: Role,
     depth: usize,
-    /// The field that was begun last, for errors.
+    /// The innermost open field, for errors.
     key: &'a str,
+    /// How many unknown fields were compared with the known ones.
+    compared: usize,
 }
 
 pub(super) fn transcode(
@@ -32,7 +35,7 @@ pub(super) fn transcode(
 ) -> Result<(), Mistake> {
     let text = std::str::from_utf8(json).map_err(Mistake::invalid)?;
     let begin = out.len();
-    let mut writer = Writer { types, out, role, depth: 0, key: "" };
+    let mut writer = Writer { types, out, role, depth: 0, key: "", compared: 0 };
     if role == Role::Reply && direct::transcode(&mut writer, &types[message], text).is_some() {
         return Ok(());
     }
@@ -85,7 +88,10 @@ impl<'a> Writer<'a> {
     fn members<'de, A: MapAccess<'de>>(&mut self, it: &'a Type, mut map: A) -> Result<(), A::Error> {
         let (mut next, mut has_variant) = (0, false);
         let denies_unknown = it.form == Form::Keyed || (it.denies_unknown && self.role == Role::Request);
-        while let Some(found) = map.next_key_seed(Key { it, next, denies_unknown })? {
+        let is_screened = it.refuses_typos && self.role == Role::Request;
+        let known: Option<Vec<_>> = is_screened.then(|| it.fields.iter().map(|field| &*field.key).collect());
+        let mut names = known.as_deref().map(FieldNames::new);
+        while let Some(found) = self.next_field(&mut map, Key { it, next, denies_unknown }, names.as_mut())? {
             let Some(place) = found else {
                 map.next_value::<IgnoredAny>()?;
                 continue;
@@ -97,7 +103,27 @@ impl<'a> Writer<'a> {
             }
             next = place + 1;
         }
-        Ok(())
+        let items_have = |list: &str, name: &str| {
+            let has_name = |at: usize| self.types[at].fields.iter().any(|field| field.key == name);
+            let mut lists = it.fields.iter().filter(|field| field.key == list && field.label == Label::Repeated);
+            lists.any(|field| matches!(field.element, Element::Message(at) if has_name(at)))
+        };
+        let refusal = names.and_then(|names| names.refusal(UnknownFields::Typos, items_have));
+        refusal.map_or(Ok(()), |refusal| Err(A::Error::custom(refusal)))
+    }
+
+    /// Reads the name of the next member, and notes it in `names`.
+    fn next_field<'de, A: MapAccess<'de>>(
+        &mut self,
+        map: &mut A,
+        key: Key<'a>,
+        names: Option<&mut FieldNames<'_>>,
+    ) -> Result<Option<Option<usize>>, A::Error> {
+        let Some(names) = names else { return map.next_key_seed(key) };
+        let Some(name) = map.next_key::<String>()? else { return Ok(None) };
+        let (fields, found) = (&key.it.fields, key.visit_str::<A::Error>(&name)?);
+        names.note(found.map_or(name.as_str(), |place| &fields[place].key), &mut self.compared);
+        Ok(Some(found))
     }
 
     /// Writes an object in which the member `tag` names the variant.
@@ -293,8 +319,12 @@ impl<'de> DeserializeSeed<'de> for Whole<'_, '_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
-        self.0.key = &self.1.key;
-        if self.1.is_nullable { deserializer.deserialize_option(self) } else { self.visit_some(deserializer) }
+        let Self(writer, field) = self;
+        let outer = std::mem::replace(&mut writer.key, &field.key);
+        let whole = Whole(writer, field);
+        if field.is_nullable { deserializer.deserialize_option(whole) } else { whole.visit_some(deserializer) }?;
+        writer.key = outer;
+        Ok(())
     }
 }
 

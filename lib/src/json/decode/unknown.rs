@@ -54,44 +54,60 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Screened<'_, V> {
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<V::Value, A::Error> {
         let Self { visitor, known, search } = self;
-        let mut object = Object { known, left_out: known.to_vec(), unknown: Vec::new() };
+        let mut object = FieldNames::new(known);
         search.borrow_mut().depth += 1;
         let visited = visitor.visit_map(Keys { map, object: &mut object, search });
         let mut search = search.borrow_mut();
         search.depth -= 1;
         if search.refusal.is_none() {
-            search.refusal = object.refusal(&search);
+            let method = search.method.filter(|_| search.depth == 0);
+            let items_have = |list: &str, name: &str| method.is_some_and(|it| rules(it).items_have(list, name));
+            search.refusal = object.refusal(search.policy, items_have);
         }
         visited
     }
 }
 
 /// The names in one object.
-struct Object {
-    known: &'static [&'static str],
-    left_out: Vec<&'static str>,
+pub(crate) struct FieldNames<'a> {
+    known: &'a [&'a str],
+    left_out: Vec<&'a str>,
     unknown: Vec<String>,
 }
 
-impl Object {
-    fn refusal(&self, search: &Search) -> Option<String> {
+impl<'a> FieldNames<'a> {
+    pub(crate) fn new(known: &'a [&'a str]) -> Self {
+        Self { known, left_out: known.to_vec(), unknown: Vec::new() }
+    }
+
+    /// Notes the name of a member. `compared` counts the unknown ones of the whole message.
+    pub(crate) fn note(&mut self, name: &str, compared: &mut usize) {
+        if self.known.contains(&name) {
+            self.left_out.retain(|known| *known != name);
+        } else if *compared < COMPARED_MAX {
+            *compared += 1;
+            self.unknown.push(name.to_owned());
+        }
+    }
+
+    /// Why the object is refused, if it is. `items_have` says whether a field is a list whose items have a name.
+    pub(crate) fn refusal(&self, policy: UnknownFields, items_have: impl Fn(&str, &str) -> bool) -> Option<String> {
         let first = self.unknown.first()?;
         let left_out = || self.left_out.iter().copied();
-        let rules = search.method.filter(|_| search.depth == 0).map(rules);
         let mistake = self.unknown.iter().find_map(|name| {
             let shown = Excerpt(name);
             let mut similar = left_out().filter(|known| resembles(name, known));
             if let Some(meant) = nearest(name, similar.clone()).or_else(|| similar.next()) {
                 return Some(format!("`{shown}` is an unknown field; did you mean `{meant}`?"));
             }
-            let list = left_out().find(|list| rules.as_ref().is_some_and(|rules| rules.items_have(list, name)))?;
+            let list = left_out().find(|list| items_have(list, name))?;
             Some(format!("`{shown}` is an unknown field here; it belongs into an item of `{list}`"))
         });
         let has_only_unknown = !self.known.is_empty() && self.left_out.len() == self.known.len();
         mistake.or_else(|| {
             let known: Vec<_> = self.known.iter().map(|name| format!("`{name}`")).collect();
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            (has_only_unknown || search.policy == UnknownFields::Deny)
+            (has_only_unknown || policy == UnknownFields::Deny)
                 .then(|| format!("`{}` is an unknown field; known fields are {known}", Excerpt(first)))
         })
     }
@@ -100,7 +116,7 @@ impl Object {
 /// Notes the keys of an object on their way to its visitor.
 struct Keys<'a, A> {
     map: A,
-    object: &'a mut Object,
+    object: &'a mut FieldNames<'static>,
     search: &'a RefCell<Search>,
 }
 
@@ -109,14 +125,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Keys<'_, A> {
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
         let Some(name) = self.map.next_key::<String>()? else { return Ok(None) };
-        let mut search = self.search.borrow_mut();
-        if self.object.known.contains(&name.as_str()) {
-            self.object.left_out.retain(|known| *known != name);
-        } else if search.compared < COMPARED_MAX {
-            search.compared += 1;
-            self.object.unknown.push(name.clone());
-        }
-        drop(search);
+        self.object.note(&name, &mut self.search.borrow_mut().compared);
         seed.deserialize(StringDeserializer::new(name)).map(Some)
     }
 

@@ -59,7 +59,8 @@ impl Wire {
     pub(super) fn new(head: &Parts) -> Option<Self> {
         let known = |name: &str| MEDIA_TYPES.iter().find(|(known, _)| name.eq_ignore_ascii_case(known));
         let (media_type, protocol) = *if head.method == Method::GET {
-            known(&format!("application/{}", content::query_value(head.uri.query()?, "encoding").unwrap_or("json")))
+            let encoding = head.uri.query().and_then(|query| content::query_value(query, "encoding"));
+            known(&format!("application/{}", encoding.unwrap_or("json")))
         } else {
             let text = head.headers.get(header::CONTENT_TYPE).map_or(Ok(""), |value| value.to_str()).ok()?;
             let as_json = || known("application/json").filter(|_| content::is_json(text));

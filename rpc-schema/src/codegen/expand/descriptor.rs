@@ -96,12 +96,14 @@ fn grpc(service: &Service, extensions: &Extensions) -> Option<(TokenStream, Toke
     let numbers = option(numbers.as_ref().map(|it| quote_spanned! { it.span() => (#it, ::core::include_str!(#it)) }));
     let method_names = method_names.iter().map(|(method, name)| quote! { (#method, #name) });
     let denies_unknown = extensions.screen.unknown_fields == Some("Deny");
+    let refuses_typos = extensions.screen.unknown_fields == Some("Typos");
     let options = quote! {
         .with_grpc(#runtime::codegen::GrpcOptions {
             name: #name,
             numbers: #numbers,
             method_names: &[#(#method_names),*],
             denies_unknown: #denies_unknown,
+            refuses_typos: #refuses_typos,
         })
     };
     Some((needs_feature.unwrap_or_default(), options))

@@ -60,7 +60,10 @@ impl Table {
             builder.method(method, &catalogue, options);
         }
         let Builder { mut table, mistake, .. } = builder;
-        table.types.iter_mut().for_each(|it| it.denies_unknown |= options.denies_unknown);
+        for it in &mut table.types {
+            it.denies_unknown |= options.denies_unknown;
+            it.refuses_typos = options.refuses_typos;
+        }
         let numbered = mistake.map_or_else(|| table.number(options), Err);
         numbered.map_err(|mistake| {
             let ServiceDescriptor { name, file, line, .. } = service;

@@ -58,6 +58,8 @@ pub struct Type {
     pub is_oneof: bool,
     /// Whether a request with an unknown field is refused.
     pub denies_unknown: bool,
+    /// Whether a request in JSON is refused for an unknown field that is probably a mistake.
+    pub refuses_typos: bool,
     /// The fields, or the values of an enum, in the order of their numbers.
     pub fields: Vec<Field>,
     /// The numbers of removed fields, with the keys that they had.
@@ -259,6 +261,7 @@ impl Type {
             is_oneof: matches!(form, Form::Keyed | Form::Tagged(_) | Form::Untagged),
             form,
             denies_unknown: false,
+            refuses_typos: false,
             fields: Vec::new(),
             reserved: BTreeMap::new(),
             unspecified: None,
