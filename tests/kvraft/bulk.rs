@@ -164,17 +164,18 @@ async fn twenty_thousand_clients_are_served_and_forgotten() {
 /// The requests are small enough to start no thread, whose end would make the allocator return memory by itself.
 #[tokio::test]
 async fn an_idle_server_returns_the_memory_of_deleted_keys() {
-    const KEYS: usize = 128;
+    const KEYS: usize = 256;
     const LARGE_BYTES: usize = 250_000;
     let server = ServerProcess::start(["--memory"]).await;
     let kv = KvStub::new(RpcClient::new(server.url().to_owned(), 1));
     let bound = server.resident_bytes().unwrap() + (KEPT_BYTES_MAX + KEYS * LARGE_BYTES * 3 / 4) as u64;
-    let txn = async |then| soon(kv.txn(Txn { then, ..Txn::default() })).await.unwrap();
+    let lease = soon(kv.grant_lease(3_600_000, None)).await.unwrap().lease;
     for key in (0..KEYS).map(key) {
-        txn(vec![Operation::Put { key, value: "v".repeat(LARGE_BYTES), lease: None }]).await;
+        let put = Operation::Put { key, value: "v".repeat(LARGE_BYTES), lease: Some(lease) };
+        soon(kv.txn(Txn { then: vec![put], ..Txn::default() })).await.unwrap();
     }
     assert!(server.resident_bytes().unwrap() > bound);
-    txn((0..KEYS).map(key).map(|key| Operation::Delete { key }).collect()).await;
+    assert_eq!(soon(kv.revoke_lease(lease, None)).await, Ok(true));
     let is_within = async || server.resident_bytes().filter(|bytes| *bytes <= bound);
     until(PATIENCE, format!("the server to need at most {bound} bytes"), is_within).await;
 }
