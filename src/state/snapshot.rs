@@ -1,31 +1,26 @@
 //! Snapshots of the state: a line of JSON for each key, and for everything else. Their format has the version of the
 //! service, which the head of the snapshot names.
 
-use std::collections::BTreeSet;
+mod restore;
+
+use std::borrow::Cow;
 use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Arc;
 
-use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use traitwire::Version;
 use traitwire_raft::backup::REVISION_JUMP_MIN;
 use traitwire_raft::rsm::{Digest, Snapshot};
 
-use super::{KEY_OVERHEAD_BYTES, KvState, escapes, has_escapes, record_hash};
+use super::{KEY_OVERHEAD_BYTES, KvState, has_escapes};
 use crate::store::Found;
 
 /// The greatest length of a line. No command is that long.
 const LINE_BYTES_MAX: u64 = 4 << 20;
 
-/// Keys are restored in groups of about this size, so that their cache misses overlap.
-const GROUP_BYTES: usize = 32 << 10;
-
-/// Fewer names are sorted within milliseconds.
-const NAMES_FOR_TWO_THREADS: usize = 1 << 16;
-
 /// A key: `["colour","blue",1,7]`. Snapshots of earlier versions have no revisions.
 #[derive(Serialize, Deserialize)]
-struct KeyLine(String, String, Version, #[serde(default)] u64);
+struct KeyLine<'a>(#[serde(borrow)] Cow<'a, str>, #[serde(borrow)] Cow<'a, str>, Version, #[serde(default)] u64);
 
 /// Anything else, as an object with one field.
 #[derive(Serialize, Deserialize)]
@@ -41,8 +36,8 @@ enum OtherLine {
     Leased(u64, String),
 }
 
-enum Line {
-    Key(KeyLine),
+enum Line<'a> {
+    Key(KeyLine<'a>),
     Other(OtherLine),
 }
 
@@ -52,35 +47,12 @@ impl KvState {
     /// # Errors
     /// If it is not one.
     pub fn count_keys(snapshot: &mut dyn Read) -> io::Result<u64> {
-        let mut keys = 0;
-        for_each_line(snapshot, |line| keys += u64::from(matches!(line, Line::Key(_))))?;
+        let (mut lines, mut keys) = (Lines::new(snapshot), 0);
+        while let Some(line) = lines.read()? {
+            keys += u64::from(matches!(line, Line::Key(_)));
+        }
         Ok(keys)
     }
-
-    /// Moves keys into the store, and their names to `names`.
-    fn restore_keys(&mut self, keys: &mut Vec<KeyLine>, names: &mut Vec<CompactString>) {
-        self.store.prefetch(keys.iter().map(|key| key.0.as_str()));
-        for KeyLine(key, value, version, revision) in keys.drain(..) {
-            self.store.insert(&key, Found { value: &value, version, revision });
-            self.sum = self.sum.wrapping_add(record_hash(&key, &value, version));
-            self.escape_bytes += escapes(&key) + escapes(&value);
-            names.push(key.into());
-        }
-    }
-}
-
-/// Makes a set of all names at once, which is faster than inserting them one by one.
-fn sorted(mut names: Vec<CompactString>) -> BTreeSet<CompactString> {
-    if names.len() >= NAMES_FOR_TWO_THREADS {
-        let half = names.len() / 2;
-        let (first, second) = names.split_at_mut(half);
-        std::thread::scope(|scope| {
-            // The set sorts whatever is left, and merges halves that are in order.
-            let _optional = std::thread::Builder::new().spawn_scoped(scope, || first.sort_unstable());
-            second.sort_unstable();
-        });
-    }
-    BTreeSet::from_iter(names)
 }
 
 impl Snapshot for KvState {
@@ -110,26 +82,8 @@ impl Snapshot for KvState {
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
         let mut state = Self { events: Arc::clone(&self.events), ..Self::default() };
-        let (mut names, mut keys, mut bytes) = (Vec::new(), Vec::new(), 0);
-        for_each_line(snapshot, |line| match line {
-            // Version 0 marks a missing key, which must stay out of `names`.
-            Line::Key(KeyLine(_, _, 0, _)) => {}
-            Line::Key(key) => {
-                bytes += KEY_OVERHEAD_BYTES + key.0.len() + key.1.len();
-                keys.push(key);
-                if bytes >= GROUP_BYTES {
-                    state.restore_keys(&mut keys, &mut names);
-                    bytes = 0;
-                }
-            }
-            Line::Other(OtherLine::Revision(last)) => state.revision = last,
-            Line::Other(OtherLine::Lease(id, ttl_ms, due_ms)) => state.leases.restore(id, ttl_ms, due_ms),
-            Line::Other(OtherLine::Owner(id, owner)) => state.leases.set_owner(id, &owner),
-            Line::Other(OtherLine::Leased(id, key)) => state.leases.attach(&key, Some(id)),
-        })?;
-        state.restore_keys(&mut keys, &mut names);
+        restore::restore(snapshot, &mut state)?;
         state.events.restart(state.revision);
-        state.names = sorted(names);
         *self = state;
         Ok(())
     }
@@ -142,7 +96,7 @@ impl Snapshot for KvState {
     }
 
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
-        for_each_line(snapshot, |_| {})
+        Self::count_keys(snapshot).map(drop)
     }
 
     fn add_to_digest(&self, digest: &mut Digest) {
@@ -172,23 +126,29 @@ fn write_json(lines: &mut Vec<u8>, value: &impl Serialize, end: &str) {
     lines.extend(end.as_bytes());
 }
 
-/// Calls `take` for each line of a snapshot.
-fn for_each_line(snapshot: &mut dyn Read, mut take: impl FnMut(Line)) -> io::Result<()> {
-    let mut snapshot = BufReader::new(snapshot);
-    let mut line = Vec::new();
-    loop {
+/// Reads the lines of a snapshot.
+struct Lines<'a> {
+    snapshot: BufReader<&'a mut dyn Read>,
+    line: Vec<u8>,
+}
+
+impl<'a> Lines<'a> {
+    fn new(snapshot: &'a mut dyn Read) -> Self {
+        Self { snapshot: BufReader::new(snapshot), line: Vec::new() }
+    }
+
+    fn read(&mut self) -> io::Result<Option<Line<'_>>> {
+        let Self { snapshot, line } = self;
         line.clear();
-        if (&mut snapshot).take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? == 0 {
-            return Ok(());
-        }
-        if line.len() as u64 == LINE_BYTES_MAX {
+        if snapshot.take(LINE_BYTES_MAX).read_until(b'\n', line)? as u64 == LINE_BYTES_MAX {
             let message = format!("a key takes more than {LINE_BYTES_MAX} bytes");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
-        take(match line.first() {
-            Some(b'{') => Line::Other(serde_json::from_slice(&line)?),
-            _ => Line::Key(serde_json::from_slice(&line)?),
-        });
+        Ok(match line.first() {
+            None => None,
+            Some(b'{') => Some(Line::Other(serde_json::from_slice(line)?)),
+            Some(_) => Some(Line::Key(serde_json::from_slice(line)?)),
+        })
     }
 }
 
@@ -217,21 +177,6 @@ impl<I: Iterator<Item = Vec<u8>>> Read for Pieces<I> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_snapshot_of_many_groups_comes_back_with_its_names_in_order() {
-        // Some names are too long to be stored in place.
-        let name = |number: usize| format!("{:01$}", number.wrapping_mul(7_919) % 100_003, number % 40);
-        let names: BTreeSet<String> = (0..NAMES_FOR_TWO_THREADS + 7).map(name).collect();
-        let mut lines = Vec::new();
-        for key in (0..NAMES_FOR_TWO_THREADS + 7).map(name) {
-            write_key(&mut lines, &key, Found { value: &key, version: 1, revision: 1 });
-        }
-        let mut state = KvState::default();
-        assert!(state.restore(&mut &lines[..]).is_ok());
-        assert!(state.names.iter().map(CompactString::as_str).eq(names.iter().map(String::as_str)));
-        assert!(names.iter().all(|key| state.store.get(key) == Some((key, 1))));
-    }
 
     #[test]
     fn keys_are_written_as_serde_writes_them() {

@@ -143,8 +143,10 @@ pub(super) fn prefetch(lookups: &[(&Records, u64)]) {
     }
     // The first candidate is nearly always the right one.
     let slots: Vec<_> = lookups.iter().map(|(records, hash)| records.table.find(*hash, |_| true)).collect();
-    let positions: Vec<_> = slots.into_iter().map(|at| *at.unwrap_or(&0) as usize).collect();
+    let positions: Vec<_> = slots.into_iter().map(|at| at.copied()).collect();
     for ((records, _), at) in lookups.iter().zip(positions) {
+        // A new key goes to the end.
+        let at = at.map_or(records.bytes.len().saturating_sub(1), |at| at as usize);
         for line in 0..PREFETCHED_LINES {
             black_box(records.bytes.get(at + line * CACHE_LINE_BYTES).copied());
         }

@@ -29,7 +29,7 @@ use self::halt::Halt;
 use self::ledger::Standing;
 use self::rebuild::{Initial, Stuck};
 use self::saver::Saver;
-use self::state::Replica;
+use self::state::{Replica, Upcoming};
 use super::decision::Decision;
 use super::large::LARGE_BYTES;
 use super::progress::Progress;
@@ -245,9 +245,10 @@ impl<M: RawStateMachine> Applier<M> {
         let (mut count, mut bytes, mut halt) = (0, 0, None);
         let answered = self.progress.applied.index();
         let mut replica = locked(&self.replica);
-        replica.prefetch(entries);
-        for (index, entry) in (first..).zip(entries) {
-            let applied = match replica.apply(index, entry) {
+        let upcoming: Vec<_> = entries.iter().map(Upcoming::new).collect();
+        replica.prefetch(&upcoming);
+        for ((index, entry), upcoming) in (first..).zip(entries).zip(upcoming) {
+            let applied = match replica.apply(index, upcoming) {
                 Ok(applied) => applied,
                 Err(error) => {
                     self.progress.set_rebuilding(true);

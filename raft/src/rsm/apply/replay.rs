@@ -7,7 +7,7 @@ use super::answers::Answered;
 use super::halt::Halt;
 use super::head::Head;
 use super::ledger::{Mismatch, changed_calls};
-use super::state::Replica;
+use super::state::{Replica, Upcoming};
 use crate::rsm::RawStateMachine;
 use crate::rsm::decision::Decision;
 use crate::rsm::digest::DIGEST_FORMAT;
@@ -49,7 +49,7 @@ fn replay_to<M: RawStateMachine>(
     replica.known.history_end = opened.restored.last_index();
     for read in entries() {
         let (index, entry) = read.map_err(unreadable)?;
-        if let Err(halt) = replica.apply(index, &entry) {
+        if let Err(halt) = replica.apply(index, Upcoming::new(&entry)) {
             return Ok(Err(halt));
         }
     }

@@ -78,6 +78,19 @@ pub(in crate::rsm) struct Known {
     pub(super) lenient_to: Index,
 }
 
+/// An entry whose head is read once, for both [`Replica::prefetch`] and [`Replica::apply`].
+pub(super) struct Upcoming<'a> {
+    entry: &'a raft::Entry,
+    run: Option<RunEntry<'a>>,
+}
+
+impl<'a> Upcoming<'a> {
+    pub(super) fn new(entry: &'a raft::Entry) -> Self {
+        let run = if let Payload::Command(command) = &entry.payload { RunEntry::recognize(command) } else { None };
+        Self { entry, run }
+    }
+}
+
 impl<M: RawStateMachine> Replica<M> {
     /// Whether the command of a ticket has run, and its reply is kept.
     pub(in crate::rsm) fn has_reply(&self, ticket: &Ticket) -> bool {
@@ -115,18 +128,16 @@ impl<M: RawStateMachine> Replica<M> {
     }
 
     /// Announces the commands in these entries to the state machine.
-    pub(in crate::rsm) fn prefetch(&self, entries: &[raft::Entry]) {
-        self.machine.prefetch(&mut entries.iter().filter_map(|entry| match &entry.payload {
-            Payload::Command(command) => RunEntry::recognize(command).map(|run| run.command),
-            Payload::Blank | Payload::Membership(_) => None,
-        }));
+    pub(super) fn prefetch(&self, entries: &[Upcoming<'_>]) {
+        self.machine.prefetch(&mut entries.iter().filter_map(|entry| Some(entry.run.as_ref()?.command)));
     }
 
     /// Applies an entry. Returns its id and the outcome for the waiting caller.
     ///
     /// # Errors
     /// After [`Halt::Panicked`] the state may be half changed, and must be restored.
-    pub(super) fn apply(&mut self, index: Index, entry: &raft::Entry) -> Result<Option<(u64, CommandOutcome)>, Halt> {
+    pub(super) fn apply(&mut self, index: Index, entry: Upcoming<'_>) -> Result<Option<(u64, CommandOutcome)>, Halt> {
+        let Upcoming { entry, run } = entry;
         let outcome = match &entry.payload {
             Payload::Command(command) if self.known.skipped.contains(&index) => {
                 tracing::warn!(index, "skipped a command at an operator's request: {}", Excerpt(command.json()));
@@ -141,7 +152,7 @@ impl<M: RawStateMachine> Replica<M> {
                 }
                 None
             }
-            Payload::Command(command) => self.apply_command(index, command)?,
+            Payload::Command(command) => self.apply_command(index, command, run)?,
             Payload::Membership(membership) => {
                 // Nodes that disagree about the members must not continue, even if their states are the same.
                 self.note(index, membership);
@@ -154,8 +165,13 @@ impl<M: RawStateMachine> Replica<M> {
         Ok(outcome)
     }
 
-    fn apply_command(&mut self, index: Index, command: &Command) -> Result<Option<(u64, CommandOutcome)>, Halt> {
-        if let Some(RunEntry { id, stamp, ticket, command }) = RunEntry::recognize(command) {
+    fn apply_command(
+        &mut self,
+        index: Index,
+        command: &Command,
+        run: Option<RunEntry<'_>>,
+    ) -> Result<Option<(u64, CommandOutcome)>, Halt> {
+        if let Some(RunEntry { id, stamp, ticket, command }) = run {
             let cx = self.stamped(index, stamp, id);
             let outcome = self.run_once(&cx, ticket.as_ref(), command);
             // A command that is not JSON has not run: its entry has more members, and needs the parser below.

@@ -1,0 +1,145 @@
+//! Builds a state from the lines of a snapshot. For a large one, a second thread fills the store while the first reads
+//! the lines and sorts the names.
+
+use std::io::{self, Read};
+use std::ops::Range;
+use std::sync::mpsc::sync_channel;
+use std::thread;
+
+use compact_str::CompactString;
+use traitwire::Version;
+
+use super::{KeyLine, Line, Lines, OtherLine};
+use crate::state::{KEY_OVERHEAD_BYTES, KvState, escapes, record_hash};
+use crate::store::{Found, Store};
+
+/// Keys reach the store in groups of about this size. A snapshot with a single group needs no second thread.
+const GROUP_BYTES: usize = 1 << 20;
+
+/// The most groups that wait for the second thread.
+const GROUPS_MAX: usize = 8;
+
+/// The cache misses of this many keys overlap.
+const PREFETCHED_KEYS: usize = 128;
+
+/// Reads a snapshot into an empty state.
+pub(super) fn restore(snapshot: &mut dyn Read, state: &mut KvState) -> io::Result<()> {
+    let (mut reader, mut store) = (Reader { lines: Lines::new(snapshot), state, names: Vec::new() }, Store::new());
+    reader.group()?.insert_into(&mut store);
+    let mut next = reader.group()?;
+    if !next.keys.is_empty() {
+        thread::scope(|scope| {
+            let (sender, groups) = sync_channel::<Group>(GROUPS_MAX);
+            let fill = || groups.into_iter().for_each(|group| group.insert_into(&mut store));
+            thread::Builder::new().name("restore".to_owned()).spawn_scoped(scope, fill)?;
+            // Sending fails only after a panic of that thread, which the scope passes on.
+            while !next.keys.is_empty() && sender.send(next).is_ok() {
+                next = reader.group()?;
+            }
+            io::Result::Ok(())
+        })?;
+    }
+    // The set merges the sorted groups, which is faster than inserting names one by one.
+    state.names = reader.names.into_iter().collect();
+    state.store = store;
+    Ok(())
+}
+
+struct Reader<'a> {
+    lines: Lines<'a>,
+    /// It gets everything but the store and the names.
+    state: &'a mut KvState,
+    names: Vec<CompactString>,
+}
+
+impl Reader<'_> {
+    /// Reads on until it has a group, which is empty at the end of the snapshot.
+    fn group(&mut self) -> io::Result<Group> {
+        let Self { lines, state, names } = self;
+        let (mut group, sorted) = (Group::default(), names.len());
+        while group.text.len() + KEY_OVERHEAD_BYTES * group.keys.len() < GROUP_BYTES
+            && let Some(line) = lines.read()?
+        {
+            match line {
+                // Version 0 marks a missing key, which must stay out of `names`.
+                Line::Key(KeyLine(_, _, 0, _)) => {}
+                Line::Key(KeyLine(key, value, version, revision)) => {
+                    state.sum = state.sum.wrapping_add(record_hash(&key, &value, version));
+                    state.escape_bytes += escapes(&key) + escapes(&value);
+                    names.push(CompactString::new(&key));
+                    let (key, value) = (group.keep(&key), group.keep(&value));
+                    group.keys.push(Key { key, value, version, revision });
+                }
+                Line::Other(OtherLine::Revision(last)) => state.revision = last,
+                Line::Other(OtherLine::Lease(id, ttl_ms, due_ms)) => state.leases.restore(id, ttl_ms, due_ms),
+                Line::Other(OtherLine::Owner(id, owner)) => state.leases.set_owner(id, &owner),
+                Line::Other(OtherLine::Leased(id, key)) => state.leases.attach(&key, Some(id)),
+            }
+        }
+        names[sorted..].sort_unstable();
+        Ok(group)
+    }
+}
+
+/// Keys whose texts share one buffer.
+#[derive(Default)]
+struct Group {
+    text: String,
+    keys: Vec<Key>,
+}
+
+struct Key {
+    key: Range<usize>,
+    value: Range<usize>,
+    version: Version,
+    revision: u64,
+}
+
+impl Group {
+    fn keep(&mut self, text: &str) -> Range<usize> {
+        self.text.push_str(text);
+        self.text.len() - text.len()..self.text.len()
+    }
+
+    fn insert_into(&self, store: &mut Store) {
+        let text = |range: &Range<usize>| &self.text[range.clone()];
+        for keys in self.keys.chunks(PREFETCHED_KEYS) {
+            store.prefetch(keys.iter().map(|it| text(&it.key)));
+            for it in keys {
+                let found = Found { value: text(&it.value), version: it.version, revision: it.revision };
+                store.insert(text(&it.key), found);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use traitwire_raft::rsm::Snapshot;
+
+    use super::super::write_key;
+    use super::*;
+
+    #[test]
+    fn a_snapshot_of_many_groups_comes_back_in_order_or_not_at_all() {
+        const KEYS: usize = GROUPS_MAX * GROUP_BYTES / KEY_OVERHEAD_BYTES;
+        // Some names are too long to be stored in place.
+        let name = |number: usize| format!("{:01$}", number.wrapping_mul(7_919) % 100_003, number % 40);
+        let names: BTreeSet<String> = (0..KEYS).map(name).collect();
+        let mut lines = Vec::new();
+        for key in (0..KEYS).map(name) {
+            write_key(&mut lines, &key, Found { value: &key, version: 1, revision: 1 });
+        }
+        let mut state = KvState::default();
+        assert!(state.restore(&mut &lines[..]).is_ok());
+        assert!(state.names.iter().map(CompactString::as_str).eq(names.iter().map(String::as_str)));
+        assert!(names.iter().all(|key| state.store.get(key) == Some((key, 1))));
+
+        lines.extend(b"[\"cut off");
+        let mut state = KvState::default();
+        assert!(state.restore(&mut &lines[..]).is_err());
+        assert!(state.store.is_empty() && state.names.is_empty());
+    }
+}
