@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use serde_json::value::RawValue;
 use tokio::task::JoinSet;
-use traitwire::{KVError, KvClient, Retry, RpcClient};
+use traitwire::{CallOptions, KVError, KvClient, Retry, RpcClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{KvStub, Operation, Txn};
 use traitwire_kv::services::rsm::{ReplyErr, Rsm, RsmStub, SubmitArgs, Ticket};
@@ -167,7 +167,8 @@ async fn an_idle_server_returns_the_memory_of_deleted_keys() {
     const KEYS: usize = 256;
     const LARGE_BYTES: usize = 250_000;
     let server = ServerProcess::start(["--memory"]).await;
-    let kv = KvStub::new(RpcClient::new(server.url().to_owned(), 1));
+    // An unoptimized server takes seconds to delete that much.
+    let kv = KvStub::new(RpcClient::new(server.url().to_owned(), 1)).with(CallOptions::new().timeout(PATIENCE));
     let bound = server.resident_bytes().unwrap() + (KEPT_BYTES_MAX + KEYS * LARGE_BYTES * 3 / 4) as u64;
     let lease = soon(kv.grant_lease(3_600_000, None)).await.unwrap().lease;
     for key in (0..KEYS).map(key) {
