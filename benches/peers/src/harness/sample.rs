@@ -19,8 +19,10 @@ pub struct Sample {
     /// Calls that failed. Of several runs it is the sum.
     pub errors: u64,
     /// Processor time of this process per call.
+    #[serde(deserialize_with = "number_or_null")]
     pub client_cpu_us: f64,
     /// Processor time of all servers together per call.
+    #[serde(deserialize_with = "number_or_null")]
     pub servers_cpu_us: f64,
 }
 
@@ -88,7 +90,7 @@ impl Sample {
     }
 }
 
-/// JSON has no number for a latency where there were no calls.
+/// JSON has no number for a time per call where there were no calls.
 fn number_or_null<'a, D: Deserializer<'a>>(deserializer: D) -> Result<f64, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or(f64::NAN))
 }
@@ -131,6 +133,14 @@ pub fn median(figures: impl Iterator<Item = f64>) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn runs_in_which_no_call_succeeded_are_read_back() -> serde_json::Result<()> {
+        let text = serde_json::to_string(&Sample { calls_per_second: 0.0, errors: 7, ..Sample::joined(&[]) })?;
+        let sample: Sample = serde_json::from_str(&text)?;
+        assert!(sample.errors == 7 && sample.cpu_us().is_nan());
+        Ok(())
+    }
 
     #[test]
     fn combined_runs_keep_all_errors() {
