@@ -11,6 +11,10 @@ use super::{Browser, with_browser};
 use crate::cluster::secure::Secured;
 use crate::common::machines::{Machines, PATIENCE, Program};
 
+/// An expression for whether the console of the store shows all figures of its node.
+const HAS_FIGURES: &str = "document.querySelectorAll('#tiles polyline:not([points=\"\"])').length === 8 \
+    && document.querySelector('#space').textContent";
+
 /// An expression for whether an element shows a text.
 fn shows(selector: &str, text: &str) -> String {
     format!("document.querySelector({}).textContent.includes({})", json!(selector), json!(text))
@@ -51,7 +55,7 @@ async fn cluster(browser: Arc<Browser>) {
     let leader = machines.leader().await;
     browser.open(&machines.url(leader)).await;
     browser.until(&shows("#health", "All 3 nodes serve")).await;
-    browser.until("document.querySelectorAll('#tiles li').length === 8").await;
+    browser.until(HAS_FIGURES).await;
 
     browser.click("#new").await;
     browser.fill("#key", "colour").await;
@@ -131,10 +135,14 @@ async fn tokens(browser: Arc<Browser>) {
     browser.open(&secured.machines.url(1)).await;
     browser.until(&shows("#live", "A token is needed")).await;
     browser.until("document.querySelector('#token-dialog').open").await;
+    let height = "return document.querySelector('#tiles').parentNode.offsetHeight";
+    let without_figures = browser.run(height).await;
     browser.fill("#token-input", &token).await;
     browser.click("#token-dialog button.primary").await;
     browser.until(&shows("#health", "All 3 nodes serve")).await;
     browser.until(&shows("#keys-state", "`ada` may not read")).await;
+    browser.until(HAS_FIGURES).await;
+    assert_eq!(browser.run(height).await, without_figures, "figures that arrive late move the buttons below them");
     browser.fill("#prefix", "config/").await;
     browser.click("#search button").await;
     browser.until(&shows("#keys-state", "No keys")).await;

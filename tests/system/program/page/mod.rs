@@ -27,7 +27,8 @@ async fn with_browser<F: Future<Output = ()> + Send + 'static>(steps: impl FnOnc
     let ended = tokio::spawn(steps(Arc::clone(&browser))).await;
     browser.quit().await;
     if let Err(error) = ended {
-        std::panic::resume_unwind(error.into_panic());
+        // The logs of the nodes follow the first message, so it is repeated at the end.
+        panic!("{error}");
     }
 }
 

@@ -322,8 +322,18 @@ function showMethods(now, before, seconds) {
   }));
 }
 
+/** Shows the last value and the curve of each tile. One without values takes the same room. */
+function showTiles(history) {
+  $("#tiles").replaceChildren(...TILES.map(([name, , write], place) => {
+    const values = history[place];
+    return element("li", {}, element("span", { className: "fact", textContent: name }),
+      element("div", { className: "number", textContent: values.length > 0 ? write(values.at(-1)) : "–" }), curve(values));
+  }));
+}
+
 async function followMetrics() {
   const history = TILES.map(() => []);
+  showTiles(history);
   let before = null;
   let at = 0;
   for (;;) {
@@ -335,12 +345,8 @@ async function followMetrics() {
       const started = "process_start_time_seconds";
       // The counters of a node that has started again begin with 0.
       if (before !== null && sum(before, started) === sum(now, started)) {
-        $("#tiles").replaceChildren(...TILES.map(([name, read, write], place) => {
-          const value = read(now, before, seconds);
-          history[place] = [...history[place], value].slice(-POINTS);
-          return element("li", {}, element("span", { className: "fact", textContent: name }),
-            element("div", { className: "number", textContent: write(value) }), curve(history[place]));
-        }));
+        TILES.forEach(([, read], place) => { history[place] = [...history[place], read(now, before, seconds)].slice(-POINTS); });
+        showTiles(history);
         showMethods(now, before, seconds);
       }
       before = now;
