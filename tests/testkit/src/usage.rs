@@ -36,6 +36,10 @@ pub fn cpu_time(pids: &[u32]) -> io::Result<Duration> {
 /// Fields 14 and 15 are the times. The second field is a name in parentheses that may contain anything.
 fn ticks(stat: &str) -> io::Result<u32> {
     let after_name = stat.rsplit_once(')').map_or("", |(_, after)| after);
+    // A process keeps its times until its parent waits for it.
+    if after_name.starts_with(" Z ") {
+        return Err(io::Error::other("the process has ended"));
+    }
     let mut times = after_name.split_whitespace().skip(11).map_while(|field| field.parse::<u32>().ok());
     match (times.next(), times.next()) {
         (Some(user), Some(system)) => Ok(user + system),
@@ -92,6 +96,7 @@ mod tests {
     fn the_times_are_found_after_any_name() {
         let stat = "7 (a) 1 b) S 1 2 3 4 5 6 7 8 9 10 140 3 15 16";
         assert_eq!(ticks(stat).unwrap(), 143);
+        assert!(ticks(&stat.replace('S', "Z")).is_err());
         assert!(ticks("7 (a) S 1").is_err());
     }
 
