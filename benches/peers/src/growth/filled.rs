@@ -2,6 +2,7 @@
 //! saves a snapshot during the run of another one.
 
 use std::any::Any;
+use std::time::Duration;
 
 use anyhow::Result;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
@@ -16,6 +17,12 @@ use crate::kv::{Stores, api};
 
 /// The size of each value.
 const VALUE_BYTES: usize = 100;
+
+/// A cluster that is idle for this long has saved its snapshots.
+const IDLE_TIME: Duration = Duration::from_secs(2);
+
+/// How long to wait for that. A cluster that stays busy is measured anyway.
+const SETTLE_TIME_PER_KEY: Duration = Duration::from_micros(30);
 
 /// A suspended cluster of three nodes, and its keys.
 pub struct Filled {
@@ -67,6 +74,18 @@ impl Filled {
         }?;
         self.signal("STOP").await;
         Ok(sample)
+    }
+
+    /// Lets the cluster finish the snapshots that earlier writes have caused, so that later runs do not pay for them.
+    pub async fn settle(&self) -> Result<()> {
+        let keys = match &self.keys {
+            Keys::Ours(population) => population.keys(),
+            Keys::Etcd(population) => population.keys(),
+        };
+        self.signal("CONT").await;
+        load::until_idle(&self.servers, IDLE_TIME, SETTLE_TIME_PER_KEY * u32::try_from(keys)?).await?;
+        self.signal("STOP").await;
+        Ok(())
     }
 
     async fn suspended(keys: Keys, servers: Vec<u32>, cluster: impl Any) -> Self {

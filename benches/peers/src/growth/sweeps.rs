@@ -151,16 +151,17 @@ async fn run_filled(arguments: &Arguments, cases: &[Case], rounds: usize) -> Res
         };
         clusters.push((case, filled.with_context(|| case.name())?));
     }
-    let loads: Vec<_> = clusters.iter().flat_map(|cluster| arguments.op.iter().map(move |op| (cluster, *op))).collect();
-    let time = arguments.repeat.timing();
-    let runs = turns::take(
-        &loads,
-        rounds,
-        |((case, _), _)| case.name(),
-        async |((_, filled), op)| filled.run(*op, workers, time).await,
-    );
-    let points = loads.iter().zip(runs.await?);
-    Ok(points.map(|(((case, _), op), runs)| case.point(arguments, op.name(), Sample::joined(&runs))).collect())
+    let (time, mut points) = (arguments.repeat.timing(), Vec::new());
+    for &op in &arguments.op {
+        for (case, filled) in &clusters {
+            filled.settle().await.with_context(|| case.name())?;
+        }
+        let run = async |(_, filled): &(&Case, Filled)| filled.run(op, workers, time).await;
+        let runs = turns::take(&clusters, rounds, |(case, _)| case.name(), run).await?;
+        points
+            .extend(cases.iter().zip(runs).map(|(case, runs)| case.point(arguments, op.name(), Sample::joined(&runs))));
+    }
+    Ok(points)
 }
 
 #[cfg(test)]

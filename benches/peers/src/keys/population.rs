@@ -39,6 +39,11 @@ impl<S: Fill> Population<S> {
         Self { client, value: "v".repeat(value_bytes).into(), versions }
     }
 
+    /// The number of keys.
+    pub fn keys(&self) -> usize {
+        self.versions.len()
+    }
+
     /// Gives each key its first value, in transactions of many keys.
     pub async fn create_all(&self) -> Result<()> {
         let mut fillers = JoinSet::new();

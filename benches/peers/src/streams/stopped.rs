@@ -1,8 +1,8 @@
 //! What readers that have stopped cost a server: its memory, and the latency of ordinary calls.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use serde::Serialize;
 use traitwire_testkit::usage;
 
@@ -10,10 +10,10 @@ use super::traitwire::SourceStub;
 use super::{Arguments, Peer};
 use crate::harness::sample::{self, Sample, median};
 use crate::harness::table::{Column, Table, figure, print_json};
-use crate::harness::turns;
+use crate::harness::{load, turns};
 use crate::rpc;
 
-/// A server that uses no processor time for this long has filled all buffers.
+/// A server that is idle for this long has filled all buffers.
 const IDLE_TIME: Duration = Duration::from_millis(100);
 
 /// How long to wait for that. A server that stays busy is measured anyway, before it disconnects the readers.
@@ -67,22 +67,10 @@ async fn run_one(arguments: &Arguments, readers: usize) -> Result<(Sample, f64)>
     for _ in 0..readers {
         unread.push(open(true).await?);
     }
-    until_idle(server.pid()).await?;
+    load::until_idle(&[server.pid()], IDLE_TIME, FILL_TIME).await?;
     let grown = usage::resident_bytes(server.pid())?.saturating_sub(before);
     let client = SourceStub::connect(format!("http://{address}"));
     let calls = rpc::call(client, server.pid(), arguments.concurrency, arguments.repeat.timing()).await?;
     drop(unread);
     Ok((calls, grown as f64 / 1e3 / readers as f64))
-}
-
-async fn until_idle(server: u32) -> Result<()> {
-    let cpu_time = || usage::cpu_time(&[server]).context("the server has ended");
-    let end = Instant::now() + FILL_TIME;
-    loop {
-        let before = cpu_time()?;
-        tokio::time::sleep(IDLE_TIME).await;
-        if cpu_time()? == before || Instant::now() >= end {
-            return Ok(());
-        }
-    }
 }
