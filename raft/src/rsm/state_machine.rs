@@ -245,7 +245,10 @@ pub trait RawStateMachine: Snapshot {
 
     /// Whether a serializer writes all answers, so that the node need not check that they are JSON.
     #[doc(hidden)]
-    fn serializes_answers() -> bool {
+    fn serializes_answers() -> bool
+    where
+        Self: Sized,
+    {
         false
     }
 }
