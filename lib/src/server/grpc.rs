@@ -132,8 +132,9 @@ impl<'a> GrpcRequest<'a> {
 
 #[cold]
 fn unknown_method(state: &ServerState, path: &str) -> RpcError {
-    let elsewhere = state.routes().paths().filter(|known| known.rsplit('/').next() == path.rsplit('/').next());
-    let near = nearest(path, elsewhere).or_else(|| nearest(path, state.routes().paths()));
+    let elsewhere = || state.routes().paths().filter(|known| known.rsplit('/').next() == path.rsplit('/').next());
+    let near =
+        nearest(path, elsewhere()).or_else(|| elsewhere().min()).or_else(|| nearest(path, state.routes().paths()));
     let hint = match (near, state.routes().paths().next()) {
         (Some(near), _) => format!("did you mean `{near}`?"),
         (None, Some(_)) => "reflection and /_schema/grpc list the methods".to_owned(),

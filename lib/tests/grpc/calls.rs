@@ -100,7 +100,7 @@ async fn bad_requests_get_a_clear_status_and_nothing_is_executed() {
     let server = Running::start(Limits::default().body_bytes(10_000)).await;
     let (mut raw, zipped) = (server.connect().await, [("grpc-encoding", "gzip")]);
     let deep = (0..100).fold(Vec::new(), |inner, _| delimited(&inner));
-    let cases: [(_, &[_], _); 14] = [
+    let cases: [(_, &[_], _); 15] = [
         ("Record", &[], Vec::new()),
         ("Record", &[], envelope(0, b"\x0a\x00")[..6].to_vec()),
         ("Record", &[], envelope(0, b"").repeat(2)),
@@ -114,6 +114,7 @@ async fn bad_requests_get_a_clear_status_and_nothing_is_executed() {
         ("Record", &[("grpc-encoding", "snappy")], envelope(1, b"")),
         ("Record", &[("grpc-timeout", "5")], envelope(0, b"")),
         ("Recrod", &[], envelope(0, b"")),
+        ("shop.v2.Inventory/Record", &[], envelope(0, b"")),
         ("Record", &[("origin", "http://elsewhere.example")], envelope(0, b"")),
     ];
     let mut statuses = String::new();
@@ -134,6 +135,7 @@ async fn bad_requests_get_a_clear_status_and_nothing_is_executed() {
         12 the compression `snappy` is not supported: use `gzip`, or none
         3 `grpc-timeout` must be a number and a unit, such as `500m`
         12 there is no gRPC method `/lab.v1.Lab/Recrod`; did you mean `/lab.v1.Lab/Record`?
+        12 there is no gRPC method `/shop.v2.Inventory/Record`; did you mean `/lab.v1.Lab/Record`?
         7 pages of the origin `http://elsewhere.example` may not use this server unless the origin is allowed (`HttpServer::allow_origin`, or --allow-origin)
     "#]].assert_eq(&statuses);
     assert_eq!(server.records.load(Ordering::SeqCst), 0);
