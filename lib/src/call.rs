@@ -30,6 +30,10 @@ pub static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 /// The header with the position of the last item that the caller of a stream has received (HTML, "Server-sent events").
 pub(crate) static LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
+/// The option of the header `Connection` by which a client asks for a last response before its connection is closed.
+#[cfg(any(feature = "client", feature = "server"))]
+pub(crate) static FAREWELL: HeaderValue = HeaderValue::from_static("farewell");
+
 /// The header that marks a request as coming from another server of the same cluster; see
 /// [`HttpServer::reserve_for_peers`](crate::HttpServer::reserve_for_peers).
 pub static PEER: HeaderName = HeaderName::from_static("x-traitwire-peer");

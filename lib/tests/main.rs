@@ -9,6 +9,7 @@ mod arguments_test;
 mod client_test;
 mod context_test;
 mod fail;
+mod farewell_test;
 #[path = "../../tests/user/tests/e36efbb/mocks.rs"]
 mod frozen_mocks;
 mod grpc;

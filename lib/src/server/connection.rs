@@ -1,5 +1,6 @@
 //! One connection: HTTP on a socket, until the caller closes it, another one needs its place, or the server shuts down.
 
+mod farewell;
 #[cfg(feature = "grpc")]
 mod http2;
 #[cfg(feature = "grpc")]
@@ -8,8 +9,10 @@ mod turns;
 mod unsent;
 
 use std::convert::Infallible;
-use std::pin::{Pin, pin};
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -36,6 +39,9 @@ const SHUTDOWN_STALL_MAX: Duration = Duration::from_millis(500);
 
 /// hyper panics if the limit for headers is smaller.
 const HEADER_BYTES_MIN: usize = 8 << 10;
+
+/// What a client of HTTP/2 sends first (RFC 9113, 3.4).
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// What all requests of a connection share.
 struct Served {
@@ -64,35 +70,30 @@ where
         connection: Arc::clone(connection),
         extensions: Arc::new(info.extensions),
     });
-    let socket = Socket::new(socket, Arc::clone(connection), state.limits().write_timeout);
-    #[cfg(feature = "grpc")]
-    let socket = {
-        let mut socket = socket;
-        match speaks_http2(&mut socket, &served).await {
-            Some(true) => return Box::pin(http2::serve(socket, served)).await,
-            Some(false) => socket,
-            None => return,
-        }
+    let mut socket = Socket::new(socket, Arc::clone(connection), state.limits().write_timeout);
+    let is_http2 = tokio::select! {
+        biased;
+        begun = tokio::time::timeout(state.limits().header_timeout, socket.begins_with(HTTP2_PREFACE)) => begun,
+        request = connection.close_requested() => match request {
+            CloseRequest::Abort => return,
+            CloseRequest::Graceful => return farewell::at_shutdown(socket).await,
+        },
     };
-    serve_http1(socket, &served).await;
-}
-
-/// Looks at the first bytes of a connection. `None` if it has ended before they came.
-#[cfg(feature = "grpc")]
-async fn speaks_http2<S: AsyncRead + Unpin>(socket: &mut Socket<S>, served: &Served) -> Option<bool> {
-    let timeout = served.state.limits().header_timeout;
-    let mut begun = pin!(tokio::time::timeout(timeout, socket.begins_with(http2::PREFACE)));
-    loop {
-        tokio::select! {
-            begun = &mut begun => return begun.ok()?.ok(),
-            // During a shutdown, a request that is on its way gets an error like any other.
-            request = served.connection.close_requested() => if matches!(request, CloseRequest::Abort) { return None },
-        }
+    match is_http2 {
+        #[cfg(feature = "grpc")]
+        Ok(Ok(true)) => Box::pin(http2::serve(socket, served)).await,
+        Ok(Ok(_)) => serve_http1(socket, &served, &open).await,
+        Ok(Err(_)) | Err(_) => {}
     }
 }
 
-async fn serve_http1<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(socket: Socket<S>, served: &Arc<Served>) {
+async fn serve_http1<S>(socket: Socket<S>, served: &Arc<Served>, open: &OpenConnection)
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let wants_farewell = AtomicBool::new(false);
     let respond = service_fn(|request: Request<hyper::body::Incoming>| {
+        wants_farewell.store(farewell::is_requested(request.headers()), Ordering::Relaxed);
         let served = Arc::clone(served);
         async move {
             let active = served.connection.begin_request();
@@ -105,24 +106,39 @@ async fn serve_http1<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(socket:
     http.timer(TokioTimer::new())
         .header_read_timeout(limits.header_timeout)
         .max_buf_size(limits.header_bytes.max(HEADER_BYTES_MIN));
-    let mut serving = pin!(http.serve_connection(TokioIo::new(socket), respond).with_upgrades());
+    let mut serving = http.serve_connection(TokioIo::new(socket), respond).with_upgrades();
+    // Only between two requests is it true that the next one is not executed.
+    let is_farewell_due = || wants_farewell.load(Ordering::Relaxed) && connection.is_idle();
     let mut is_closing = false;
     loop {
         tokio::select! {
+            biased;
             ended = &mut serving => {
                 if let Err(error) = ended {
                     tracing::debug!(%error, "a connection ended");
                 }
                 break;
             }
+            // This needs no waker: it can only change while `serving` is polled.
+            () = poll_fn(|_| if is_farewell_due() { Poll::Ready(()) } else { Poll::Pending }), if is_closing => {
+                let Some(parts) = serving.into_parts() else { return };
+                return farewell::at_shutdown(parts.io.into_inner()).await;
+            }
             request = connection.close_requested() => match request {
-                CloseRequest::Abort => return,
+                CloseRequest::Abort => {
+                    if is_farewell_due() && let Some(parts) = serving.into_parts() {
+                        farewell::at_once(parts.io.into_inner());
+                    }
+                    return;
+                }
+                CloseRequest::Graceful if wants_farewell.load(Ordering::Relaxed) => is_closing = true,
                 CloseRequest::Graceful => {
                     is_closing = true;
-                    // A request may be on its way on an idle connection. It gets an error instead of a closed
-                    // connection, which would leave its caller in doubt whether it was executed.
-                    if !connection.is_idle() {
-                        serving.as_mut().graceful_shutdown();
+                    if connection.is_idle() {
+                        // It stays open as long as the server runs, so that a request on its way gets an error.
+                        open.release();
+                    } else {
+                        Pin::new(&mut serving).graceful_shutdown();
                     }
                 }
             },

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::items::ItemsBody;
 use super::lines;
 use super::receive::{connection_error, read_body};
-use crate::call::{Call, TIMEOUT_MS, TIMEOUT_MS_MAX};
+use crate::call::{Call, FAREWELL, TIMEOUT_MS, TIMEOUT_MS_MAX};
 use crate::error::{Code, RpcError, RpcResult};
 use crate::log::Excerpt;
 use crate::sync::Mutex;
@@ -144,6 +144,7 @@ impl HttpClient {
         let mut request = Request::new(Method::POST, self.url(base, path));
         *request.headers_mut() = headers.clone();
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+        request.headers_mut().entry(header::CONNECTION).or_insert_with(|| FAREWELL.clone());
         if let Some(deadline) = deadline {
             let left = deadline.saturating_duration_since(Instant::now());
             let left_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).min(TIMEOUT_MS_MAX);

@@ -19,12 +19,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::turns::InTurns;
 use super::unsent::{Executor, Unsent, WatchedBody};
-use super::{HEADER_BYTES_MIN, SHUTDOWN_STALL_MAX, Served};
+use super::{HEADER_BYTES_MIN, HTTP2_PREFACE, SHUTDOWN_STALL_MAX, Served};
 use crate::server::admission::limits::Limits;
 use crate::server::sockets::table::CloseRequest;
-
-/// What a client sends first (RFC 9113, 3.4).
-pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The longest time between two looks at the bounds of a connection.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,7 +36,6 @@ const OWN_REQUESTS: usize = 4;
 /// Serves a connection until it closes.
 pub(super) async fn serve(socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, served: Arc<Served>) {
     let (connection, limits, unsent) = (&served.connection, served.state.limits(), Arc::new(Unsent::default()));
-    connection.set_multiplexed();
     let respond = service_fn(|request: Request<Incoming>| {
         let room = served.state.reserve_request(memory(request.headers()));
         let active = (room.is_some() || connection.requests() < OWN_REQUESTS).then(|| connection.begin_request());
@@ -53,7 +49,7 @@ pub(super) async fn serve(socket: impl AsyncRead + AsyncWrite + Send + Unpin + '
             Ok::<_, h2::Error>(response.map(|body| WatchedBody::new(body, unsent, (active, room))))
         }
     });
-    let socket = TokioIo::new(InTurns::new(socket, PREFACE.len()));
+    let socket = TokioIo::new(InTurns::new(socket, HTTP2_PREFACE.len()));
     let mut serving = pin!(settings(limits).serve_connection(socket, respond));
     let period = CHECK_INTERVAL.min(limits.write_timeout.min(limits.header_timeout) / 2).max(Duration::from_millis(1));
     let mut checks = interval_at(Instant::now() + period, period);

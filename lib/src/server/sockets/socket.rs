@@ -96,7 +96,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
     }
 }
 
-#[cfg(feature = "grpc")]
 impl<S: AsyncRead + Unpin> Socket<S> {
     /// Waits until it is clear whether the caller begins with `prefix`. No byte is used up.
     pub(in crate::server) async fn begins_with(&mut self, prefix: &[u8]) -> io::Result<bool> {
@@ -131,12 +130,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         self.socket.is_write_vectored()
     }
 
-    /// Hyper calls this after everything has been written, so the caller is reading again.
+    /// Hyper calls this after everything has been written. TLS may still hold the end of it.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.socket).poll_flush(context);
+        if flushed.is_pending() {
+            return self.check_progress(context, Poll::Pending).map_ok(drop);
+        }
         if self.stall.take().is_some() {
             self.connection.set_stalled(false);
         }
-        Pin::new(&mut self.socket).poll_flush(context)
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -161,5 +164,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
             }
         }
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncWriteExt, BufWriter, duplex};
+
+    use super::*;
+    use crate::server::sockets::table::Connections;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reply_in_the_buffer_of_a_lower_layer_is_unread() {
+        let (open, (ours, _theirs)) = (Connections::new().add(1).unwrap(), duplex(1));
+        let mut socket = Socket::new(BufWriter::new(ours), Arc::clone(&open.connection), Duration::from_secs(1));
+        socket.write_all(b"reply").await.unwrap();
+        assert!(socket.flush().now_or_never().is_none());
+        assert!(!open.connection.is_idle());
+        assert_eq!(socket.flush().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 }

@@ -42,7 +42,7 @@ pub(in crate::server) struct Connections {
     next_id: AtomicU64,
     /// The limit with which the last connection was added.
     limit: AtomicUsize,
-    /// Notified whenever a connection has closed.
+    /// Notified whenever a connection has closed or was released.
     closed: Notify,
 }
 
@@ -59,8 +59,6 @@ pub(in crate::server) struct Connection {
     requests: AtomicUsize,
     /// The requests whose bodies are arriving.
     arriving_bodies: AtomicUsize,
-    /// Whether it speaks HTTP/2.
-    is_multiplexed: AtomicBool,
     /// Whether a response has been sent.
     has_served: AtomicBool,
     /// Whether a call has succeeded. If the server checks its callers, strangers cannot achieve that.
@@ -71,6 +69,8 @@ pub(in crate::server) struct Connection {
     has_unread_body: AtomicBool,
     /// Whether the request under way is a WebSocket on which nothing is happening.
     is_quiet: AtomicBool,
+    /// Whether a shutdown may close it without a word once it is idle.
+    is_released: AtomicBool,
     is_aborted: AtomicBool,
     close_requested: Notify,
     /// What the connection does after HTTP.
@@ -161,7 +161,7 @@ impl Connections {
         }
         loop {
             let closed = self.closed.notified();
-            if self.open().values().all(|one| one.is_idle()) {
+            if self.open().values().all(|one| one.is_released.load(Ordering::Relaxed) && one.is_idle()) {
                 return;
             }
             closed.await;
@@ -222,12 +222,12 @@ impl Connection {
             is_slow_reader: AtomicBool::new(false),
             requests: AtomicUsize::new(0),
             arriving_bodies: AtomicUsize::new(0),
-            is_multiplexed: AtomicBool::new(false),
             has_served: AtomicBool::new(false),
             has_succeeded: Arc::default(),
             is_peer: AtomicBool::new(false),
             has_unread_body: AtomicBool::new(false),
             is_quiet: AtomicBool::new(false),
+            is_released: AtomicBool::new(false),
             is_aborted: AtomicBool::new(false),
             close_requested: Notify::new(),
             continuation: Mutex::default(),
@@ -299,11 +299,9 @@ impl Connection {
             >= if self.is_slow_reader.load(Ordering::Relaxed) { SLOW_READER_STALL_MAX } else { STALL_MAX }
     }
 
-    /// Whether there is no request to answer and no response to read. In HTTP/2, a response can still be in the queue
-    /// of the connection when its request has ended.
+    /// Whether there is no request to answer and no response to read. This is exact for HTTP/1.1 only.
     pub(in crate::server) fn is_idle(&self) -> bool {
-        let is_waiting = self.requests.load(Ordering::Relaxed) == 0 && self.stalled_us.load(Ordering::Relaxed) == 0;
-        is_waiting && !self.is_multiplexed.load(Ordering::Relaxed)
+        self.requests.load(Ordering::Relaxed) == 0 && self.stalled_us.load(Ordering::Relaxed) == 0
     }
 
     /// Waits until the connection is asked to close.
@@ -343,6 +341,14 @@ impl Connection {
 
     fn now_us(&self) -> u64 {
         u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX)
+    }
+}
+
+impl OpenConnection {
+    /// Tells a server that shuts down not to wait for this connection while it is idle.
+    pub(in crate::server) fn release(&self) {
+        self.connection.is_released.store(true, Ordering::Relaxed);
+        self.all.closed.notify_waiters();
     }
 }
 

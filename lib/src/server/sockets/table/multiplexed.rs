@@ -25,10 +25,6 @@ impl Connections {
 }
 
 impl Connection {
-    pub(in crate::server) fn set_multiplexed(&self) {
-        self.is_multiplexed.store(true, Ordering::Relaxed);
-    }
-
     /// How many requests are open.
     pub(in crate::server) fn requests(&self) -> usize {
         self.requests.load(Ordering::Relaxed)

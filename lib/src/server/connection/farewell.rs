@@ -1,0 +1,48 @@
+//! The last response on an idle connection of HTTP/1.1, which has nothing like the GOAWAY of HTTP/2.
+//!
+//! A request may be on its way when a server closes an idle connection, and its caller cannot tell that from a crash
+//! during the call. So the server refuses the next request in advance. A client that has sent none drops the
+//! connection. Clients must ask for this, because some would read the response much later, in place of reconnecting.
+
+use std::io;
+
+use http::{HeaderMap, header};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+
+use super::SHUTDOWN_STALL_MAX;
+use crate::call::FAREWELL;
+use crate::error::RpcError;
+use crate::server::response::error_json;
+use crate::server::state::shutting_down;
+
+/// Whether the caller that has sent these headers expects a farewell.
+pub(super) fn is_requested(headers: &HeaderMap) -> bool {
+    headers.get(header::CONNECTION) == Some(&FAREWELL)
+}
+
+/// Closes a connection for a shutdown. A caller that is still sending gets time to read the response.
+pub(super) async fn at_shutdown(mut socket: impl AsyncRead + AsyncWrite + Unpin) {
+    let closing = async {
+        // After a response with `Connection: close`, only reading is left.
+        let _closed = send(&mut socket, &shutting_down()).await;
+        tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
+    };
+    let _gone = tokio::time::timeout(SHUTDOWN_STALL_MAX, closing).await;
+}
+
+/// Closes a connection whose file descriptor is needed now.
+pub(super) fn at_once(mut socket: impl AsyncWrite + Unpin) {
+    let error = RpcError::unavailable("the server has closed an idle connection").not_executed();
+    let _gone = futures_util::FutureExt::now_or_never(send(&mut socket, &error));
+}
+
+async fn send(socket: &mut (impl AsyncWrite + Unpin), error: &RpcError) -> io::Result<()> {
+    let body = error_json(error);
+    let head = format!(
+        "HTTP/1.1 {}\r\nconnection: close\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
+        error.http_status(),
+        body.len()
+    );
+    socket.write_all(&[head.as_bytes(), &body].concat()).await?;
+    socket.shutdown().await
+}
