@@ -10,6 +10,7 @@ import os
 import re
 import shutil
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -38,6 +39,7 @@ def units(folder: Path) -> Iterator[tuple[Path, str, str]]:
 def save(target: Path, generation: Path) -> None:
     lock = (ROOT / "Cargo.lock").read_text()
     foreign = set(re.findall(r'name = "(.+)"\nversion = .+\nsource = "registry', lock))
+    foreign -= set(re.findall(r'name = "(.+)"\nversion = .+\n(?!source)', lock))
     shutil.rmtree(generation.parent, ignore_errors=True)
     unfinished = generation.with_name("unfinished")
     unfinished.mkdir(parents=True)
@@ -61,7 +63,9 @@ def main(action: str, target: Path, cache: Path) -> None:
         if action == "save" and not generation.exists():
             save(target, generation)
         elif action == "restore" and generation.exists() and not target.exists():
-            shutil.copytree(generation, target, symlinks=True)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            with tempfile.TemporaryDirectory(dir=target.parent) as unfinished:
+                os.rename(shutil.copytree(generation, Path(unfinished, "target"), symlinks=True), target)
 
 
 if __name__ == "__main__":
