@@ -4,12 +4,13 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Mutex, Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use traitwire::stream::{self, RpcStream};
-use traitwire::{Code, Executed, HttpServer, Limits, RpcClient, RpcResult};
+use traitwire::{Code, ConnectionInfo, Executed, HttpServer, Limits, Listener, RpcClient, RpcResult};
 
 use crate::common::soon;
 
@@ -71,9 +72,7 @@ impl Running {
     /// A connection on which the response to a call has begun.
     fn call(&self, method: &str, connection: &str) -> TcpStream {
         let mut socket = self.connect();
-        let headers = format!("host: localhost\r\nconnection: {connection}\r\ncontent-type: application/json");
-        let request = format!("POST /{method} HTTP/1.1\r\n{headers}\r\ncontent-length: 2\r\n\r\n{{}}");
-        socket.write_all(request.as_bytes()).unwrap();
+        socket.write_all(&request(method, connection)).unwrap();
         let mut status = [0; 12];
         socket.read_exact(&mut status).unwrap();
         assert_eq!(&status, b"HTTP/1.1 200");
@@ -84,6 +83,11 @@ impl Running {
         self.stop.send(()).unwrap();
         self.runtime.block_on(soon(self.task)).unwrap().unwrap();
     }
+}
+
+fn request(method: &str, connection: &str) -> Vec<u8> {
+    let headers = format!("host: localhost\r\nconnection: {connection}\r\ncontent-type: application/json");
+    format!("POST /{method} HTTP/1.1\r\n{headers}\r\ncontent-length: 2\r\n\r\n{{}}").into_bytes()
 }
 
 fn rest(socket: TcpStream) -> String {
@@ -115,10 +119,10 @@ fn a_stub_that_has_not_noticed_a_shutdown_is_not_in_doubt() {
 fn a_farewell_follows_whole_responses_and_spares_other_clients() {
     let server = Running::start(Limits::default());
     let unused = server.connect();
-    let (idle, streaming) = (server.call("knock", "farewell"), server.call("listen", "farewell"));
+    let (idle, streaming) = (server.call("knock", "farewell"), server.call("listen", "keep-alive, Farewell"));
     let others = [server.call("knock", "keep-alive"), server.call("listen", "keep-alive")];
     server.stop();
-    assert_eq!(before_farewell(unused), "");
+    assert_eq!(rest(unused), "");
     assert!(before_farewell(idle).ends_with("\r\n\r\nnull"));
     assert!(before_farewell(streaming).ends_with("\r\n0\r\n\r\n"));
     for other in others {
@@ -126,12 +130,49 @@ fn a_farewell_follows_whole_responses_and_spares_other_clients() {
     }
 }
 
-#[test]
-fn a_connection_that_makes_room_gets_a_farewell() {
-    let server = Running::start(Limits::default().connections(1));
-    let idle = server.call("knock", "farewell");
-    let _next = server.call("knock", "farewell");
-    assert!(before_farewell(idle).ends_with("\r\n\r\nnull"));
+/// Connections in memory, for tests that decide the order of events.
+struct Pipes(Mutex<mpsc::UnboundedReceiver<DuplexStream>>);
+
+impl Listener for Pipes {
+    type Connection = DuplexStream;
+
+    async fn accept(&self) -> std::io::Result<(DuplexStream, ConnectionInfo)> {
+        Ok((self.0.lock().await.recv().await.unwrap(), ConnectionInfo::default()))
+    }
+}
+
+/// Starts a server for one connection at a time, which stops after a second, and returns a way to connect to it.
+fn serve_in_memory() -> impl Fn() -> DuplexStream {
+    let (arriving, pipes) = mpsc::unbounded_channel();
+    let server = HttpServer::new(DoorServer::new(Silent)).limits(Limits::default().connections(1));
+    tokio::spawn(server.serve(Pipes(Mutex::new(pipes)), tokio::time::sleep(Duration::from_secs(1))));
+    move || {
+        let (ours, theirs) = duplex(1 << 16);
+        arriving.send(theirs).unwrap();
+        ours
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_makes_room_begins_no_call() {
+    let connect = serve_in_memory();
+    let (mut idle, mut answers) = (connect(), String::new());
+    idle.write_all(&request("knock", "farewell")).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    let _next = connect();
+    idle.write_all(&request("knock", "farewell")).await.unwrap();
+    soon(idle.read_to_string(&mut answers)).await.unwrap();
+    assert_eq!((answers.matches("200 OK").count(), answers.matches(FAREWELL).count()), (1, 1), "{answers}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_refuses_a_first_request_that_is_on_its_way() {
+    let connect = serve_in_memory();
+    let (mut unused, mut answer) = (connect(), String::new());
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    unused.write_all(&request("knock", "keep-alive")).await.unwrap();
+    soon(unused.read_to_string(&mut answer)).await.unwrap();
+    assert!(answer.starts_with(FAREWELL) && answer.contains(r#""executed":"no""#), "{answer}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ mod unsent;
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::{Extensions, Request, Response};
 use hyper::body::{Frame, SizeHint};
@@ -25,6 +26,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::timeout;
 
 use super::admission::access::LocalAddress;
 use super::admission::source::RequestSource;
@@ -34,7 +36,7 @@ use super::sockets::socket::Socket;
 use super::sockets::table::{ActiveRequest, CloseRequest, Connection, OpenConnection};
 use super::state::ServerState;
 
-/// How long a server that shuts down waits for a caller that does not read its reply.
+/// How long a server that shuts down waits for a caller that does not read, send or close.
 const SHUTDOWN_STALL_MAX: Duration = Duration::from_millis(500);
 
 /// hyper panics if the limit for headers is smaller.
@@ -71,20 +73,29 @@ where
         extensions: Arc::new(info.extensions),
     });
     let mut socket = Socket::new(socket, Arc::clone(connection), state.limits().write_timeout);
-    let is_http2 = tokio::select! {
-        biased;
-        begun = tokio::time::timeout(state.limits().header_timeout, socket.begins_with(HTTP2_PREFACE)) => begun,
-        request = connection.close_requested() => match request {
-            CloseRequest::Abort => return,
-            CloseRequest::Graceful => return farewell::at_shutdown(socket).await,
+    match speaks_http2(&mut socket, &served).await {
+        #[cfg(feature = "grpc")]
+        Some(true) => Box::pin(http2::serve(socket, served)).await,
+        Some(_) => serve_http1(socket, &served, &open).await,
+        None => {}
+    }
+}
+
+/// Looks at the first bytes of a connection. `None` if it has ended before they came.
+async fn speaks_http2<S: AsyncRead + Unpin>(socket: &mut Socket<S>, served: &Served) -> Option<bool> {
+    let mut begun = pin!(timeout(served.state.limits().header_timeout, socket.begins_with(HTTP2_PREFACE)));
+    let begun = tokio::select! {
+        begun = &mut begun => begun,
+        request = served.connection.close_requested() => match request {
+            CloseRequest::Abort => return None,
+            // A first request that is on its way gets an error, in its own protocol.
+            CloseRequest::Graceful => {
+                served.connection.request_close();
+                timeout(SHUTDOWN_STALL_MAX, begun).await.ok()?
+            }
         },
     };
-    match is_http2 {
-        #[cfg(feature = "grpc")]
-        Ok(Ok(true)) => Box::pin(http2::serve(socket, served)).await,
-        Ok(Ok(_)) => serve_http1(socket, &served, &open).await,
-        Ok(Err(_)) | Err(_) => {}
-    }
+    begun.ok()?.ok()
 }
 
 async fn serve_http1<S>(socket: Socket<S>, served: &Arc<Served>, open: &OpenConnection)
@@ -113,7 +124,8 @@ where
     loop {
         tokio::select! {
             biased;
-            ended = &mut serving => {
+            // No request may begin whose reply would be dropped.
+            ended = poll_fn(|cx| if connection.is_aborted() { Poll::Pending } else { serving.poll_unpin(cx) }) => {
                 if let Err(error) = ended {
                     tracing::debug!(%error, "a connection ended");
                 }

@@ -17,7 +17,9 @@ use crate::server::state::shutting_down;
 
 /// Whether the caller that has sent these headers expects a farewell.
 pub(super) fn is_requested(headers: &HeaderMap) -> bool {
-    headers.get(header::CONNECTION) == Some(&FAREWELL)
+    let lists = headers.get_all(header::CONNECTION).into_iter();
+    let mut options = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
+    options.any(|option| option.trim_ascii().eq_ignore_ascii_case(FAREWELL.as_bytes()))
 }
 
 /// Closes a connection for a shutdown. A caller that is still sending gets time to read the response.

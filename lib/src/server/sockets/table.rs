@@ -157,7 +157,7 @@ impl Connections {
     /// Asks all connections to close, and waits until none is in use any more.
     pub(in crate::server) async fn finish(&self) {
         for one in self.open().values() {
-            one.close_requested.notify_one();
+            one.request_close();
         }
         loop {
             let closed = self.closed.notified();
@@ -307,12 +307,20 @@ impl Connection {
     /// Waits until the connection is asked to close.
     pub(in crate::server) async fn close_requested(&self) -> CloseRequest {
         self.close_requested.notified().await;
-        if self.is_aborted.load(Ordering::Relaxed) { CloseRequest::Abort } else { CloseRequest::Graceful }
+        if self.is_aborted() { CloseRequest::Abort } else { CloseRequest::Graceful }
+    }
+
+    pub(in crate::server) fn request_close(&self) {
+        self.close_requested.notify_one();
+    }
+
+    pub(in crate::server) fn is_aborted(&self) -> bool {
+        self.is_aborted.load(Ordering::Relaxed)
     }
 
     fn abort(&self) {
         self.is_aborted.store(true, Ordering::Relaxed);
-        self.close_requested.notify_one();
+        self.request_close();
     }
 
     /// What closing this connection would cost: lower ranks are closed first. `None` if it must not be closed.

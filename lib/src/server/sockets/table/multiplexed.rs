@@ -12,7 +12,7 @@ impl Connections {
     /// Closes the connection with the most requests that wait for their bodies, or for their caller to read.
     pub(in crate::server) fn close_most_waiting(&self) {
         let waiting = |one: &Connection| match one.is_stuck() {
-            _ if one.is_aborted.load(Ordering::Relaxed) => 0,
+            _ if one.is_aborted() => 0,
             true => one.requests(),
             false => one.arriving_bodies.load(Ordering::Relaxed),
         };
