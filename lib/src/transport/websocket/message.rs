@@ -11,7 +11,7 @@ const MESSAGE_BYTES: usize = 16 << 10;
 /// Room for a request besides its arguments.
 const REQUEST_BYTES: usize = 128;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Message {
     /// A JSON array without its end.
     text: Vec<u8>,
@@ -19,14 +19,6 @@ pub(super) struct Message {
     calls: Vec<(usize, usize)>,
     /// Whether a caller has given up since.
     pub(super) has_withdrawn: bool,
-    /// When it was begun. The time until a deadline counts from here, which saves each call a look at the clock.
-    since: Instant,
-}
-
-impl Default for Message {
-    fn default() -> Self {
-        Self { text: Vec::new(), calls: Vec::new(), has_withdrawn: false, since: Instant::now() }
-    }
 }
 
 impl Message {
@@ -43,7 +35,7 @@ impl Message {
         let before = self.text.len();
         self.text.reserve(REQUEST_BYTES + call.arguments.len());
         self.push_separator();
-        let time_left = call.deadline.map(|deadline| deadline.saturating_duration_since(self.since));
+        let time_left = call.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let left_ms = time_left.map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
         jsonrpc::write_request(&mut self.text, id, &call.method, &call.arguments, left_ms, trace);
         self.calls.push((id, self.text.len()));

@@ -65,6 +65,15 @@ async fn calls_share_messages_and_those_withdrawn_in_time_are_not_sent() {
     assert_eq!(sent(&calls), "nothing");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_call_that_joins_an_older_message_gains_no_time() {
+    let calls = Calls::new(CoalesceLimits::default());
+    let _first = begin(&calls, &call("a"));
+    advance(Duration::from_millis(300)).await;
+    let _second = begin(&calls, &Call { deadline: deadline_after(Duration::from_millis(500)), ..call("b") });
+    assert_eq!(sent(&calls)[1]["timeout_ms"], 500);
+}
+
 /// An id is not given to another call while the server may still answer the old one.
 #[tokio::test(start_paused = true)]
 async fn a_late_reply_never_reaches_another_caller() {
