@@ -8,6 +8,7 @@ use traitwire::sync::Mutex;
 
 use crate::Contacted;
 use crate::services::raft::Index;
+use crate::shared::contacts::reason;
 
 /// A peer that answers nothing for this long is unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
@@ -15,6 +16,8 @@ const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
 const UNREACHABLE_AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// How recently.
 const RECENTLY: Duration = Duration::from_secs(60);
+/// How many different reasons are reported during one outage. A peer that was down may return with a wrong setup.
+const REASONS_MAX: usize = 8;
 
 /// A peer that was sent nothing for this long gets a probe. Followers send each other nothing else.
 const PROBE_AFTER: Duration = Duration::from_secs(5);
@@ -86,6 +89,8 @@ pub(super) struct PeerContact {
     failing: Option<Instant>,
     /// The last time that something was sent to the peer, approximately.
     contacted: Instant,
+    /// What was reported since the last answer.
+    reasons: Vec<String>,
 }
 
 /// A change to report.
@@ -93,13 +98,13 @@ pub(super) struct PeerContact {
 pub(super) enum ContactChange {
     /// The peer answers, after an outage of this length if it had one.
     Reachable(Option<Duration>),
-    /// The peer no longer answers. The last call failed with this error.
+    /// The peer no longer answers, or now for another reason. The last call failed with this error.
     Unreachable(RpcError),
 }
 
 impl PeerContact {
     pub(super) fn new(now: Instant) -> Self {
-        Self { reach: Reach::Unknown, changed: now, down: None, failing: None, contacted: now }
+        Self { reach: Reach::Unknown, changed: now, down: None, failing: None, contacted: now, reasons: Vec::new() }
     }
 
     /// Whether the last call to the peer has failed.
@@ -113,6 +118,7 @@ impl PeerContact {
             Contacted::Not => None,
             Contacted::Answered => {
                 (self.failing, self.contacted) = (None, now);
+                self.reasons.clear();
                 let was_down = self.reach == Reach::Unreachable;
                 let after = was_down.then(|| now.saturating_duration_since(self.changed));
                 self.enter(Reach::Reachable, now).then_some(ContactChange::Reachable(after))
@@ -123,10 +129,15 @@ impl PeerContact {
                 let was_recently = self.down.is_some_and(|at| now.saturating_duration_since(at) < RECENTLY);
                 let patience = if was_recently { UNREACHABLE_AGAIN_AFTER } else { UNREACHABLE_AFTER };
                 let is_down = now.saturating_duration_since(since) >= patience;
-                if !is_down || !self.enter(Reach::Unreachable, now) {
+                if is_down && self.enter(Reach::Unreachable, now) {
+                    self.down = Some(now);
+                }
+                let reason = reason(error.message()).to_owned();
+                let is_news = self.reasons.len() < REASONS_MAX && !self.reasons.contains(&reason);
+                if self.reach != Reach::Unreachable || !is_news {
                     return None;
                 }
-                self.down = Some(now);
+                self.reasons.push(reason);
                 Some(ContactChange::Unreachable(error))
             }
         }
@@ -244,6 +255,21 @@ mod tests {
             let contacted = if tick % 4 == 0 { Contacted::Answered } else { failed() };
             let change = peer.observe(start + POLL_INTERVAL * tick, contacted);
             assert!(tick == 0 || change.is_none(), "{change:?}");
+        }
+    }
+
+    #[test]
+    fn each_reason_of_an_outage_is_reported_once_up_to_a_limit() {
+        let start = Instant::now();
+        let mut peer = PeerContact::new(start);
+        for outage in [start, start + RECENTLY * 2] {
+            peer.observe(outage, Contacted::Answered);
+            peer.observe(outage, failed());
+            let mut is_reported = |why: &str| {
+                peer.observe(outage + secs(1), Contacted::Failed(RpcError::unavailable(why.to_owned()))).is_some()
+            };
+            assert_eq!(["refused", "wiped", "refused", "wiped"].map(&mut is_reported), [true, true, false, false]);
+            assert_eq!((0..100).filter(|number| is_reported(&number.to_string())).count(), REASONS_MAX - 2);
         }
     }
 

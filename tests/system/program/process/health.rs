@@ -64,11 +64,11 @@ async fn a_lost_quorum_and_its_return_are_reported() {
     assert!(get(&url, "/livez?verbose").await.1.starts_with("[+]disk ok\n"));
     first.logged(&["no leader:", &peers[0], &peers[1]]).await;
     for peer in &peers {
-        soon(first.log.any_with(&["peer unreachable", peer])).await.unwrap();
+        soon(first.log.any_with(&["peer unreachable", peer, "refused"])).await.unwrap();
     }
     let log = first.log.lines();
     for peer in &peers {
-        let unreachable = |line: &&String| line.contains("peer unreachable") && line.contains(peer);
+        let unreachable = |line: &&String| ["peer unreachable", peer, "refused"].iter().all(|it| line.contains(it));
         assert_eq!(log.iter().filter(unreachable).count(), 1, "{log:#?}");
     }
     let mut second = node(2, first_port, folder.path());
