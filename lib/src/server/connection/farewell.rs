@@ -12,14 +12,13 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use super::SHUTDOWN_STALL_MAX;
 use crate::call::FAREWELL;
 use crate::error::RpcError;
+use crate::server::admission::content::list_items;
 use crate::server::response::error_json;
 use crate::server::state::shutting_down;
 
 /// Whether the caller that has sent these headers expects a farewell.
 pub(super) fn is_requested(headers: &HeaderMap) -> bool {
-    let lists = headers.get_all(header::CONNECTION).into_iter();
-    let mut options = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
-    options.any(|option| option.trim_ascii().eq_ignore_ascii_case(FAREWELL.as_bytes()))
+    list_items(headers, &header::CONNECTION).any(|option| option.as_bytes().eq_ignore_ascii_case(FAREWELL.as_bytes()))
 }
 
 /// Closes a connection for a shutdown. A caller that is still sending gets time to read the response.

@@ -1,7 +1,5 @@
 //! Requests that are sent together.
 
-use tokio::time::Instant;
-
 use crate::call::Call;
 use crate::jsonrpc;
 
@@ -35,8 +33,7 @@ impl Message {
         let before = self.text.len();
         self.text.reserve(REQUEST_BYTES + call.arguments.len());
         self.push_separator();
-        let time_left = call.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        let left_ms = time_left.map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
+        let left_ms = call.time_left().map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
         jsonrpc::write_request(&mut self.text, id, &call.method, &call.arguments, left_ms, trace);
         self.calls.push((id, self.text.len()));
         self.text.len() - before
