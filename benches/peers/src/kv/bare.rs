@@ -7,6 +7,7 @@
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -99,6 +100,8 @@ pub async fn measure(folder: &Path, shape: Shape, load: &Load) -> Result<Sample>
     processes.push(process);
     let leader = tokio::net::TcpStream::connect(address).await?;
     leader.set_nodelay(true)?;
+    // The processes end with this connection, so it must outlive the worker until their time has been read.
+    let _open = leader.as_fd().try_clone_to_owned()?;
     let values = vec![b'v'; (load.concurrency * load.size.value_bytes).max(1)];
     let message = |piece: &[u8]| [&(piece.len() as u32).to_le_bytes(), piece].concat();
     let client = Client { leader, messages: values.chunks(PIECE_BYTES).map(message).collect() };
