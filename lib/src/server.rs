@@ -1,29 +1,18 @@
 //! The server's side of a call: from an HTTP request to a handler and back.
 
 mod admission;
-mod batch;
-mod body;
-mod connect;
 mod connection;
-#[cfg(feature = "grpc")]
-mod grpc;
-#[cfg(not(feature = "grpc"))]
-#[path = "server/no_grpc.rs"]
-mod grpc;
 mod http;
-mod input;
 #[cfg(any(test, feature = "testing"))]
 mod network;
 mod pages;
+mod protocols;
 mod response;
-mod router;
 #[cfg(feature = "grpc")]
 mod routes;
 mod service;
 pub(crate) mod sockets;
 mod state;
-mod streams;
-mod websocket;
 
 pub use self::http::{HttpServer, serve};
 pub use admission::address::{AllowedHost, AllowedOrigin, InvalidAddress};

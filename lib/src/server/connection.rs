@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 use super::admission::access::LocalAddress;
 use super::admission::source::RequestSource;
-use super::router;
+use super::protocols::router;
 use super::sockets::listener::ConnectionInfo;
 use super::sockets::socket::Socket;
 use super::sockets::table::{ActiveRequest, CloseRequest, Connection, OpenConnection};

@@ -9,7 +9,7 @@ use tokio::sync::mpsc::{self, UnboundedSender};
 
 use super::admission::access::LocalAddress;
 use super::admission::source::RequestSource;
-use super::router;
+use super::protocols::router;
 use super::state::ServerState;
 use crate::error::{RpcError, RpcResult};
 use crate::network::{BodyChunks, Network};

@@ -13,7 +13,7 @@ use tower_service::Service;
 
 use super::admission::access::LocalAddress;
 use super::admission::source::RequestSource;
-use super::router;
+use super::protocols::router;
 use super::state::ServerState;
 
 /// An [`HttpServer`](crate::HttpServer) as a `tower::Service`, for applications that own the connections.

@@ -41,15 +41,15 @@ use self::incoming::Incoming;
 use self::inputs::Inputs;
 use self::socket::Socket;
 use self::subscriptions::{Cancelled, News, Subscriptions};
-use super::admission::budget::UNCOUNTED_BYTES;
 use super::batch;
 use super::batch::replies::{RESULT_CHUNK_BYTES, Reply, ReplyWriter};
 use super::batch::requests::{BatchItem, Envelope, RunningCall, single_item, start};
 use super::batch::turns::renew_budget;
-use super::sockets::table::Connection;
-use super::state::ServerState;
 use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc::{self, ErrorObject, Request, RequestId, is_array};
+use crate::server::admission::budget::UNCOUNTED_BYTES;
+use crate::server::sockets::table::Connection;
+use crate::server::state::ServerState;
 use crate::websocket::{CANCEL, CLOSING};
 
 pub(super) use self::handshake::{is_requested, upgrade};

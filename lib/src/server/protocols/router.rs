@@ -9,9 +9,6 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
-use super::admission::access;
-use super::admission::content;
-use super::admission::source::RequestSource;
 use super::batch;
 use super::batch::replies::Answer;
 use super::batch::requests::Envelope;
@@ -19,18 +16,25 @@ use super::body;
 use super::connect::ConnectCall;
 use super::grpc::{self, GrpcRequest};
 use super::input::Input;
-use super::response::{Rejection, add_headers, error_json, json};
-use super::state::ServerState;
 use super::streams;
 use super::websocket;
 use crate::call::{Call, PEER, ReplyHeaders};
 use crate::error::{Code, RpcError};
 use crate::jsonrpc::is_array;
 use crate::log::Excerpt;
+use crate::server::admission::access;
+use crate::server::admission::content;
+use crate::server::admission::source::RequestSource;
+use crate::server::response::{Rejection, add_headers, error_json, json};
+use crate::server::state::ServerState;
 use crate::stream::StreamSlot;
 
 /// Answers a request.
-pub(super) async fn respond(state: &ServerState, source: RequestSource<'_>, request: Request<Body>) -> Response<Body> {
+pub(in crate::server) async fn respond(
+    state: &ServerState,
+    source: RequestSource<'_>,
+    request: Request<Body>,
+) -> Response<Body> {
     state.on_request();
     let (head, body) = request.into_parts();
     let admitted = state.access().check(source.address, &head).and_then(|cors| {

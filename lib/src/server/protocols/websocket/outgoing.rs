@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{Disconnect, Session};
 use crate::jsonrpc::{ErrorObject, RequestId};
-use crate::server::batch::replies::ReplyWriter;
+use crate::server::protocols::batch::replies::ReplyWriter;
 
 impl Session {
     /// Answers a message that is not a request.

@@ -28,9 +28,9 @@ use traitwire_schema::MethodDescriptor;
 use self::replies::{Answer, Reply, ReplyWriter};
 use self::requests::{BatchItem, Envelope, RunningCall, empty_batch, items, single_item, start, text, texts};
 use self::turns::Turns;
-use super::state::ServerState;
 use crate::error::RpcError;
 use crate::jsonrpc::{self, ErrorObject, Request, RequestId, is_array};
+use crate::server::state::ServerState;
 
 /// How long the headers of a streamed response wait for the first reply. Sent alone, they would be one more packet; but
 /// a client that waits for them must get them soon even if all calls of the batch are slow.

@@ -15,7 +15,7 @@ use crate::call::PEER;
 use crate::error::RpcError;
 use crate::server::admission::content::list_items;
 use crate::server::admission::source::RequestSource;
-use crate::server::batch::requests::Envelope;
+use crate::server::protocols::batch::requests::Envelope;
 use crate::server::response::Rejection;
 use crate::server::state::ServerState;
 use crate::websocket::{STUB_PROTOCOL, accept_key};

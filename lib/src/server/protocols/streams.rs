@@ -18,13 +18,13 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use traitwire_schema::StreamDescriptor;
 
-use super::admission::budget::{UNCOUNTED_BYTES, without_spare_room};
-use super::admission::content::{list_items, media_type};
 use super::connect::ConnectCall;
-use super::response::{ACCEL_BUFFERING, Rejection};
-use super::state::{ServerCall, ServerState, StreamPermit, shutting_down};
 use crate::call::Call;
 use crate::error::{Code, RpcError, RpcResult};
+use crate::server::admission::budget::{UNCOUNTED_BYTES, without_spare_room};
+use crate::server::admission::content::{list_items, media_type};
+use crate::server::response::{ACCEL_BUFFERING, Rejection};
+use crate::server::state::{ServerCall, ServerState, StreamPermit, shutting_down};
 use crate::stream::{Items, StreamItem, StreamSlot};
 
 use self::encoding::Encoding;

@@ -9,10 +9,10 @@ use futures_util::StreamExt;
 use super::{Disconnect, Session};
 use crate::error::{Code, RpcError};
 use crate::jsonrpc::RequestId;
-use crate::server::batch::UNREAD_BYTES_MAX;
-use crate::server::batch::replies::{Reply, ReplyWriter};
-use crate::server::batch::requests::{RunningCall, items};
-use crate::server::batch::turns::Turns;
+use crate::server::protocols::batch::UNREAD_BYTES_MAX;
+use crate::server::protocols::batch::replies::{Reply, ReplyWriter};
+use crate::server::protocols::batch::requests::{RunningCall, items};
+use crate::server::protocols::batch::turns::Turns;
 use crate::websocket::WAVE_CALLS_MIN;
 
 /// How many calls a stub may send together, even if the limit for batches is lower: it does not know that.

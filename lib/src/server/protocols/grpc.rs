@@ -17,18 +17,18 @@ use traitwire_schema::nearest;
 pub(super) use self::expand::{compress_reply, decompress_body};
 use self::reply::Replies;
 use self::wire::{Protocol, Wire};
-use super::admission::content;
-use super::admission::source::RequestSource;
 use super::body;
 use super::input::Input;
-use super::response::Rejection;
-use super::routes::Route;
-use super::state::{ServerState, shutting_down};
 use super::streams;
 use crate::call::{Call, ReplyHeaders};
 use crate::envelope;
 use crate::error::{RpcError, RpcResult};
 use crate::log::Excerpt;
+use crate::server::admission::content;
+use crate::server::admission::source::RequestSource;
+use crate::server::response::Rejection;
+use crate::server::routes::Route;
+use crate::server::state::{ServerState, shutting_down};
 use crate::stream::StreamSlot;
 
 /// A request that is answered here.

@@ -10,13 +10,13 @@ use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use tokio::time::Instant;
 
-use super::admission::bodies::{Bodies, BodyBuffer};
-use super::admission::budget::Reservation;
-use super::admission::limits::Limits;
-use super::admission::source::RequestSource;
-use super::response::Rejection;
-use super::state::{ServerState, shutting_down};
 use crate::error::RpcError;
+use crate::server::admission::bodies::{Bodies, BodyBuffer};
+use crate::server::admission::budget::Reservation;
+use crate::server::admission::limits::Limits;
+use crate::server::admission::source::RequestSource;
+use crate::server::response::Rejection;
+use crate::server::state::{ServerState, shutting_down};
 
 /// What has arrived of a body.
 enum Arrived<'a> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use traitwire_schema::MethodDescriptor;
 
-use super::pages::documents::ConnectMethod;
+use crate::server::pages::documents::ConnectMethod;
 
 /// The method at such a path. It translates the messages of its calls.
 #[derive(Clone)]

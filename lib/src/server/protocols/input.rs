@@ -10,10 +10,10 @@ use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout};
 use traitwire_schema::MethodDescriptor;
 
-use super::admission::source::RequestSource;
 use super::body::{next_frame, too_large};
-use super::state::{ServerState, StreamPermit, shutting_down};
 use crate::error::{RpcError, RpcResult};
+use crate::server::admission::source::RequestSource;
+use crate::server::state::{ServerState, StreamPermit, shutting_down};
 use crate::stream::{Items, StreamItem, cut_off};
 
 /// The rest of a body.
@@ -63,7 +63,7 @@ impl Input {
             while input.wait().await? {
                 let (line, _) = input.take(0, |chunk, _| memchr::memchr(b'\n', chunk).map(|at| at + 1)).await?;
                 if !line.trim_ascii().is_empty() {
-                    return Ok(Some((super::admission::content::text(line)?, input)));
+                    return Ok(Some((crate::server::admission::content::text(line)?, input)));
                 }
                 tokio::task::coop::consume_budget().await;
             }

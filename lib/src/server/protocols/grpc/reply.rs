@@ -21,9 +21,9 @@ use crate::grpc::method::GrpcMethod;
 use crate::grpc::{Mistake, Role, frame, status};
 use crate::log::brief;
 use crate::server::admission::budget::without_spare_room;
+use crate::server::protocols::streams::Framing;
 use crate::server::response::{self, Rejection};
 use crate::server::state::{LARGE_ARGUMENTS_BYTES, ServerState};
-use crate::server::streams::Framing;
 use crate::stream::StreamItem;
 
 /// The flags of the envelope in which gRPC-Web sends its trailers.

@@ -5,10 +5,10 @@ use bytes::Bytes;
 use http::Response;
 use http::request::Parts;
 
-use super::admission::source::RequestSource;
-use super::response::Rejection;
-use super::state::ServerState;
 use crate::error::RpcResult;
+use crate::server::admission::source::RequestSource;
+use crate::server::response::Rejection;
+use crate::server::state::ServerState;
 
 pub(super) enum GrpcRequest {}
 

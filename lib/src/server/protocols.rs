@@ -1,0 +1,16 @@
+//! The protocols of a server: how a request becomes calls, and how their replies become a response.
+//!
+//! Every request enters through `router`, which picks the protocol.
+
+mod batch;
+mod body;
+mod connect;
+#[cfg(feature = "grpc")]
+mod grpc;
+#[cfg(not(feature = "grpc"))]
+#[path = "protocols/no_grpc.rs"]
+mod grpc;
+mod input;
+pub(super) mod router;
+mod streams;
+mod websocket;
