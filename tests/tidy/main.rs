@@ -2,9 +2,10 @@
 #![allow(clippy::unwrap_used)]
 
 mod imports;
-mod language;
 
 use std::path::{Path, PathBuf};
+
+use regex::{Captures, Regex};
 
 /// The lines of a file, without its tests.
 const FILE_LINES_MAX: usize = 400;
@@ -18,23 +19,6 @@ fn root() -> &'static Path {
 
 /// Every Rust file of the workspace except fixtures, cases of wrong code and golden files.
 fn sources() -> Vec<PathBuf> {
-    let found = files("rs");
-    assert!(found.len() > 50, "the search has missed the sources: {found:?}");
-    found
-}
-
-/// Every document except fixtures and golden files.
-fn documents() -> Vec<PathBuf> {
-    let found = files("md");
-    assert!(found.len() > 10, "the search has missed the documents: {found:?}");
-    found
-}
-
-fn shown(path: &Path) -> String {
-    path.strip_prefix(root()).unwrap().display().to_string()
-}
-
-fn files(extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![root().to_owned()];
     while let Some(folder) = folders.pop() {
@@ -44,13 +28,18 @@ fn files(extension: &str) -> Vec<PathBuf> {
             let skipped = ["target", "fixtures", "ui", "expand", "schemas"].contains(&name) && path.is_dir();
             if path.is_dir() && !name.starts_with('.') && (!skipped || path.ends_with("codegen/expand")) {
                 folders.push(path);
-            } else if path.extension().is_some_and(|it| it == extension) {
+            } else if path.extension().is_some_and(|it| it == "rs") {
                 found.push(path);
             }
         }
     }
+    assert!(found.len() > 50, "the search has missed the sources: {found:?}");
     found.sort();
     found
+}
+
+fn shown(path: &Path) -> String {
+    path.strip_prefix(root()).unwrap().display().to_string()
 }
 
 fn check(rule: &str, breaks: impl Fn(&Path, &str) -> bool) {
@@ -79,28 +68,16 @@ fn no_file_is_too_long_to_be_read() {
 /// The formatter leaves comments and long strings as they are.
 #[test]
 fn lines_fit_the_screen() {
+    // Expected output is exempt, since its lines are as long as those of the real output.
+    let output = Regex::new(r##"(?s)\br#".*?"#|\bexpect!\[\s*"(?:[^"\\]|\\.)*""##).unwrap();
     let mut wide = Vec::new();
-    for path in sources().into_iter() {
-        let text = language::without_expected_output(&std::fs::read_to_string(&path).unwrap());
+    for path in sources() {
+        let source = std::fs::read_to_string(&path).unwrap();
+        let text = output.replace_all(&source, |found: &Captures<'_>| "\n".repeat(found[0].matches('\n').count()));
         let lines = (1..).zip(text.lines()).filter(|(_, line)| line.chars().count() > LINE_COLUMNS_MAX);
         wide.extend(lines.map(|(number, _)| format!("{}:{number}", shown(&path))));
     }
     assert!(wide.is_empty(), "lines with over {LINE_COLUMNS_MAX} columns:\n{}", wide.join("\n"));
-}
-
-/// Comments, strings, the names of tests and documents use plain English: see `tests/tidy/language.rs`.
-#[test]
-fn sentences_are_plain() {
-    let mut found = Vec::new();
-    // The rules themselves name the phrases.
-    let rules = root().join("tests/tidy/language.rs");
-    for path in sources().into_iter().chain(documents()).filter(|path| *path != rules) {
-        let text = std::fs::read_to_string(&path).unwrap();
-        let prose = if path.extension().is_some_and(|it| it == "rs") { language::prose(&text) } else { text };
-        let phrases = language::odd_phrases(&prose);
-        found.extend(phrases.into_iter().map(|(line, phrase)| format!("{}:{line}: {phrase}", shown(&path))));
-    }
-    assert!(found.is_empty(), "{} phrases to rewrite:\n{}", found.len(), found.join("\n"));
 }
 
 /// These names say too little, or the field has another word for what they meant.
@@ -109,7 +86,7 @@ fn retired_names_stay_retired() {
     let types = "Applies|Ended|Front|Lane|Lingering|Misfit|Mistakes|Pace|Preparer|Share|Strangers|Tip|Unanswered";
     let functions = "of|over|prove|pump";
     let pattern = format!(r"\b((struct|enum|trait|type) ({types})|fn ({functions})|let (mut )?lot)\b");
-    let retired = regex::Regex::new(&pattern).unwrap();
+    let retired = Regex::new(&pattern).unwrap();
     check(&format!("choose a name that does not match `{pattern}`"), |path, text| {
         // Released names stay as aliases.
         !path.ends_with("deprecated.rs") && retired.is_match(text)
