@@ -36,6 +36,18 @@ const COMMAND: &str = "cargo run -- schema";
 /// Panics if a document is missing, differs, or describes nothing anymore, or if the lock cannot be read.
 #[track_caller]
 pub fn assert_documents_are_fresh(services: impl TryInto<Catalogue, Error: Display>, folder: impl AsRef<Path>) {
+    assert_documents_are_fresh_except(services, folder, &[]);
+}
+
+/// Like [`assert_documents_are_fresh`], but the `ignored` documents may be missing or out of date. For this project's
+/// own tests.
+#[doc(hidden)]
+#[track_caller]
+pub fn assert_documents_are_fresh_except(
+    services: impl TryInto<Catalogue, Error: Display>,
+    folder: impl AsRef<Path>,
+    ignored: &[&str],
+) {
     let folder = folder.as_ref();
     let lock = ContractLock::default_path();
     let catalogue = catalogue(services);
@@ -46,7 +58,8 @@ pub fn assert_documents_are_fresh(services: impl TryInto<Catalogue, Error: Displ
     };
     let is_stale =
         |(path, text): &&(String, String)| fs::read_to_string(folder.join(path)).ok().as_deref() != Some(text.as_str());
-    let stale: Vec<_> = files.iter().filter(is_stale).map(|(path, _)| folder.join(path)).collect();
+    let checked = files.iter().filter(|(path, _)| !ignored.contains(&path.as_str()));
+    let stale: Vec<_> = checked.filter(is_stale).map(|(path, _)| folder.join(path)).collect();
     assert!(
         stale.is_empty(),
         "these documents are missing or out of date:{}\nrun `{COMMAND} export {}`",

@@ -4,7 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use crate::common::{METHOD, service};
-use traitwire_schema::testing::{assert_contract_is_kept, assert_documents_are_fresh};
+use traitwire_schema::testing::{
+    assert_contract_is_kept, assert_documents_are_fresh, assert_documents_are_fresh_except,
+};
 use traitwire_schema::{
     Catalogue, Contract, ContractLock, DocumentInfo, MethodDescriptor, ServiceDescriptor, schema_of,
 };
@@ -59,6 +61,9 @@ fn exported_documents_are_fresh_until_a_service_changes() {
     check(&fresh(&[&GET]), &[]);
     fs::write(folder.join("openapi.json"), "{}").unwrap();
     check(&fresh(&[&GET]), &["openapi.json", &export_again]);
+    let except = |ignored| message(|| assert_documents_are_fresh_except(&[service(&[&GET])], &folder, &[ignored]));
+    check(&except("openapi.json"), &[]);
+    check(&except("docs.html"), &["openapi.json"]);
 }
 
 /// A catalogue takes the place of the list of services if its documents have settings.

@@ -6,7 +6,7 @@ use traitwire::{Code, RpcClient, Server};
 use traitwire_kv::index::SERVICES;
 use traitwire_kv::kv_single::server::SingleKvServer;
 use traitwire_schema::Catalogue;
-use traitwire_schema::testing::assert_documents_are_fresh;
+use traitwire_schema::testing::assert_documents_are_fresh_except;
 
 /// How long a request to a server in this process may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -17,7 +17,9 @@ fn http_client() -> reqwest::Client {
 
 #[test]
 fn the_documents_that_are_checked_in_are_fresh() {
-    assert_documents_are_fresh(SERVICES, "rpc-schema/schemas");
+    // `schema export` writes these too, but git ignores them.
+    let ignored = ["docs.html", "openapi-3.0.json", "openapi-3.1.json"];
+    assert_documents_are_fresh_except(SERVICES, "rpc-schema/schemas", &ignored);
 }
 
 #[test]
