@@ -1,26 +1,19 @@
 //! This project compared with its peers, and with itself: a table for each subcommand.
 //!
 //! - `harness`: what all benches share.
-//! - `consensus`: the algorithm alone, compared with raft-rs and openraft.
 //! - `kv`: the key-value store, compared with etcd.
 //! - `rpc`: calls, compared with other ways to make them.
 //! - `streams`: replies that are streams, compared with those of others.
-//! - `keys`, `nodes`, `failover`: the key-value store with more keys, with more nodes, and without its leader.
-//! - `locks`: how soon a lock that is released has its next holder.
-//! - `watch`: many watchers of the same keys, compared with etcd.
-//! - `growth`: how the cost of an operation grows, with charts.
+//! - `keys`, `failover`: the key-value store with more keys, and without its leader.
+//! - `growth`: how the cost of an operation grows.
 
-mod consensus;
 mod failover;
 mod growth;
 mod harness;
 mod keys;
 mod kv;
-mod locks;
-mod nodes;
 mod rpc;
 mod streams;
-mod watch;
 
 use std::process::ExitCode;
 
@@ -29,8 +22,6 @@ use clap::Parser;
 #[derive(Parser)]
 #[command(about = "Measures this project beside its peers", version)]
 enum Bench {
-    /// Commits per second of the consensus, compared with raft-rs and openraft, in one process and in memory.
-    Consensus(consensus::Arguments),
     /// Puts and gets of three nodes as processes, compared with three members of etcd.
     Kv(kv::Arguments),
     /// Calls that return a message of about 100 bytes, compared with other ways to make them.
@@ -39,15 +30,9 @@ enum Bench {
     Streams(streams::Arguments),
     /// The costs of a store with many keys: memory, snapshots and restarts.
     Keys(keys::Arguments),
-    /// The same load on clusters of several sizes.
-    Nodes(nodes::Arguments),
     /// How long a cluster is unavailable after its leader was killed.
     Failover(failover::Arguments),
-    /// How soon a lock that is released has its next holder.
-    Locks(locks::Arguments),
-    /// How soon many watchers receive each change, compared with etcd.
-    Watch(watch::Arguments),
-    /// How the cost of an operation grows, as a table and as charts.
+    /// How the cost of an operation grows.
     Growth(growth::Arguments),
     /// Serves for `kv`, which starts it.
     #[command(hide = true)]
@@ -62,14 +47,10 @@ enum Bench {
 
 fn main() -> ExitCode {
     let done = match Bench::parse() {
-        Bench::Consensus(arguments) => consensus::run(&arguments),
         Bench::Kv(arguments) => kv::run(&arguments),
         Bench::Rpc(arguments) => rpc::run(&arguments),
         Bench::Keys(arguments) => keys::run(&arguments),
-        Bench::Nodes(arguments) => nodes::run(&arguments),
         Bench::Failover(arguments) => failover::run(&arguments),
-        Bench::Locks(arguments) => locks::run(&arguments),
-        Bench::Watch(arguments) => watch::run(&arguments),
         Bench::Growth(arguments) => growth::run(&arguments),
         Bench::ServeBare(serve) => kv::bare::serve(&serve),
         Bench::ServeRpc(serve) => rpc::serve(&serve),

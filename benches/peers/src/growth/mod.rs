@@ -1,22 +1,16 @@
 //! How the cost of an operation grows with concurrency, keys, the log, nodes, values and the delay of links.
 //!
 //! - `sweeps`: what is measured; `filled`: the clusters with many keys or a long log.
-//! - `points`: what was measured, in a file and as a table.
-//! - `charts`: what of it is drawn; `plot` and `scale`: how.
+//! - `points`: what was measured, and its table.
 
-mod charts;
 mod filled;
-mod plot;
 mod points;
-mod scale;
 mod sweeps;
 
-use std::path::{Path, PathBuf};
-
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
 
-use self::points::{Point, Points, Sweep};
+use self::points::Sweep;
 use crate::harness::workload::Op;
 use crate::harness::{Output, Repeat, block_on, positive};
 use crate::kv::Stores;
@@ -24,7 +18,7 @@ use crate::kv::Stores;
 /// What to measure.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Only these; what was measured of the others before stays.
+    /// Only these sweeps.
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Sweep>,
     /// How many operations are under way at once, in `concurrency` and `calls`.
@@ -54,12 +48,6 @@ pub struct Arguments {
     /// How many operations are under way at once, in the sweeps where something else grows.
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = positive)]
     fixed_concurrency: usize,
-    /// Where `growth.json` and the pictures are.
-    #[arg(long, value_name = "DIR", default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/../growth"))]
-    out: PathBuf,
-    /// Draw what was measured before, and measure nothing.
-    #[arg(long)]
-    draw_only: bool,
     /// The threads of the tokio runtime of the clients, and of each server of `calls`; 0 is the runtime of the current
     /// thread.
     #[arg(long, default_value_t = 0)]
@@ -79,25 +67,12 @@ impl Arguments {
     }
 }
 
-/// Measures, draws, and shows the table.
+/// Measures and shows the tables.
 pub fn run(arguments: &Arguments) -> Result<()> {
-    std::fs::create_dir_all(&arguments.out)
-        .with_context(|| format!("cannot make the folder {}", arguments.out.display()))?;
-    if !arguments.draw_only {
-        block_on(arguments.workers, measure(arguments))?;
-    }
-    let points = Points::read(&arguments.out)?;
-    let points: Vec<_> = arguments.sweeps().flat_map(|sweep| points.for_sweep(sweep)).collect();
-    draw(&arguments.out, &points, arguments.sweeps())?;
-    points::show(&points, &arguments.output)?;
-    let bad: Vec<_> = points.iter().filter(|point| point.is_bad()).map(|point| format!("\n  {point}")).collect();
-    if !bad.is_empty() {
-        bail!("where operations failed or none succeeded:{}", bad.concat());
-    }
-    Ok(())
+    block_on(arguments.workers, measure(arguments))
 }
 
-/// Measures one sweep after the other, and keeps each when it is done.
+/// Measures one sweep after the other, and shows each when it is done.
 async fn measure(arguments: &Arguments) -> Result<()> {
     if arguments.sweeps().any(|sweep| sweep != Sweep::Calls) {
         arguments.stores.program.check()?;
@@ -109,23 +84,14 @@ async fn measure(arguments: &Arguments) -> Result<()> {
         let has_keys = sizes.iter().all(|size| *size >= workers);
         ensure!(has_keys || !is_wanted, "each worker of {filled} has keys of its own: at least {workers}, please");
     }
-    // An unreadable file is reported now and not after all measurements.
-    Points::read(&arguments.out)?;
+    let mut bad = Vec::new();
     for sweep in arguments.sweeps() {
-        let measured = sweeps::measure(arguments, sweep).await?;
-        let mut points = Points::read(&arguments.out)?;
-        points.replace(sweep, measured);
-        points.write(&arguments.out)?;
+        let points = sweeps::measure(arguments, sweep).await?;
+        points::show(&points, &arguments.output)?;
+        bad.extend(points.iter().filter(|point| point.is_bad()).map(|point| format!("\n  {point}")));
     }
-    Ok(())
-}
-
-fn draw(out: &Path, points: &[Point], sweeps: impl Iterator<Item = Sweep>) -> Result<()> {
-    for sweep in sweeps {
-        for chart in charts::for_sweep(sweep, points) {
-            let path = out.join(format!("{}.svg", chart.name));
-            std::fs::write(&path, plot::svg(&chart)).with_context(|| format!("cannot write {}", path.display()))?;
-        }
+    if !bad.is_empty() {
+        bail!("where operations failed or none succeeded:{}", bad.concat());
     }
     Ok(())
 }

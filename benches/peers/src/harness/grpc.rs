@@ -1,11 +1,9 @@
 //! Calls and servers with tonic, as its code generator would write them.
 
 use std::convert::Infallible;
-use std::future::ready;
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
 use tokio::net::TcpListener;
 use tonic::body::Body;
 use tonic::client::Grpc;
@@ -14,7 +12,7 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Server};
-use tonic::{Request, Status, Streaming};
+use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
 /// How many calls and streams may be under way on a connection: more than there ever are.
@@ -62,18 +60,4 @@ where
     grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
     let codec = ProstCodec::<A, R>::default();
     Ok(grpc.unary(Request::new(args), PathAndQuery::from_static(path), codec).await?.into_inner())
-}
-
-/// Calls a method whose reply is a stream, with one message.
-pub async fn server_stream<A, R>(channel: &Channel, path: &'static str, args: A) -> Result<Streaming<R>, Status>
-where
-    A: prost::Message + 'static,
-    R: prost::Message + Default + 'static,
-{
-    let mut grpc = Grpc::new(channel.clone());
-    grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-    let codec = ProstCodec::<A, R>::default();
-    // The request stays open, since some servers take its end for that of the call.
-    let request = Request::new(stream::once(ready(args)).chain(stream::pending()));
-    Ok(grpc.streaming(request, PathAndQuery::from_static(path), codec).await?.into_inner())
 }

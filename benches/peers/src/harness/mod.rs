@@ -44,7 +44,7 @@ pub struct Repeat {
     /// How many seconds each run is measured.
     #[arg(long, default_value_t = 2.0, value_parser = seconds)]
     seconds: f64,
-    /// How many seconds the load runs before it is measured; `watch` has no warm-up.
+    /// How many seconds the load runs before it is measured.
     #[arg(long, value_name = "SECONDS", default_value_t = WARM_UP.as_secs_f64(), value_parser = seconds)]
     warm_up: f64,
     /// How many runs there are of each case, in turn; the table has their medians.

@@ -1,28 +1,24 @@
 //! The figures of a run, the medians of several, and how they are shown.
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::Serialize;
 use traitwire_testkit::load::Figures;
 
 use super::table::{Column, figure};
 
 /// The figures of one run, or of several.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Sample {
     /// Calls per second that succeeded.
     pub calls_per_second: f64,
     /// The median latency of the calls that succeeded.
-    #[serde(deserialize_with = "number_or_null")]
     pub p50_us: f64,
     /// The 99th percentile of the same.
-    #[serde(deserialize_with = "number_or_null")]
     pub p99_us: f64,
     /// Calls that failed. Of several runs it is the sum.
     pub errors: u64,
     /// Processor time of this process per call.
-    #[serde(deserialize_with = "number_or_null")]
     pub client_cpu_us: f64,
     /// Processor time of all servers together per call.
-    #[serde(deserialize_with = "number_or_null")]
     pub servers_cpu_us: f64,
 }
 
@@ -90,11 +86,6 @@ impl Sample {
     }
 }
 
-/// JSON has no number for a time per call where there were no calls.
-fn number_or_null<'a, D: Deserializer<'a>>(deserializer: D) -> Result<f64, D::Error> {
-    Ok(Option::deserialize(deserializer)?.unwrap_or(f64::NAN))
-}
-
 /// The columns of a sample, of which the first one counts the calls.
 pub fn columns(calls: &'static str) -> [Column<'static>; 6] {
     [calls, "p50 us", "p99 us", "errors", "client us", "servers us"].map(Column::Figure)
@@ -133,14 +124,6 @@ pub fn median(figures: impl Iterator<Item = f64>) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn runs_in_which_no_call_succeeded_are_read_back() -> serde_json::Result<()> {
-        let text = serde_json::to_string(&Sample { calls_per_second: 0.0, errors: 7, ..Sample::joined(&[]) })?;
-        let sample: Sample = serde_json::from_str(&text)?;
-        assert!(sample.errors == 7 && sample.cpu_us().is_nan());
-        Ok(())
-    }
 
     #[test]
     fn combined_runs_keep_all_errors() {

@@ -3,10 +3,9 @@
 //! out, as protobuf allows.
 
 use anyhow::{Result, bail, ensure};
-use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::harness::grpc::{server_stream, unary};
+use crate::harness::grpc::unary;
 use crate::harness::workload::{CALL_TIME, Fill, Store};
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -25,14 +24,12 @@ struct RangeResponse {
     kvs: Vec<KeyValue>,
 }
 
-/// A key.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct KeyValue {
+struct KeyValue {
     #[prost(int64, tag = "4")]
     version: i64,
-    /// Its value.
     #[prost(bytes = "vec", tag = "5")]
-    pub value: Vec<u8>,
+    value: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -101,28 +98,6 @@ struct ResponseHeader {
     member_id: u64,
 }
 
-#[derive(Clone, PartialEq, prost::Message)]
-struct WatchRequest {
-    #[prost(message, optional, tag = "1")]
-    create_request: Option<RangeRequest>,
-}
-
-/// What a watcher receives.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct WatchResponse {
-    /// The changes.
-    #[prost(message, repeated, tag = "11")]
-    pub events: Vec<Event>,
-}
-
-/// A change.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct Event {
-    /// The key as it is now.
-    #[prost(message, optional, tag = "2")]
-    pub kv: Option<KeyValue>,
-}
-
 /// A client of one member; clones share its connection.
 #[derive(Clone)]
 pub struct Client {
@@ -153,16 +128,6 @@ impl Client {
         Ok(Status { member, leader: reply.leader })
     }
 
-    /// Watches the keys that begin with `prefix`.
-    pub async fn watch(&self, prefix: &str) -> Result<Streaming<WatchResponse>> {
-        let request = WatchRequest { create_request: Some(prefix_request(prefix)) };
-        let mut reports: Streaming<WatchResponse> =
-            server_stream(&self.channel, "/etcdserverpb.Watch/Watch", request).await?;
-        // The first report says that the watch has begun.
-        reports.message().await?;
-        Ok(reports)
-    }
-
     /// Carries out these operations if the keys are at these versions.
     async fn txn(&self, keys: &[(&str, u64)], success: Vec<RequestOp>) -> Result<()> {
         let compare = keys.iter().map(|(key, version)| {
@@ -181,7 +146,7 @@ impl Client {
     }
 }
 
-/// A request for the keys that begin with `prefix`. Ranges and watches name them in the same way.
+/// A request for the keys that begin with `prefix`.
 fn prefix_request(prefix: &str) -> RangeRequest {
     let key = prefix.as_bytes().to_vec();
     let mut range_end = key.clone();
