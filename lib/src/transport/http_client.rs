@@ -229,14 +229,13 @@ pub(crate) fn http_client_builder() -> ClientBuilder {
 
 fn connect(url: &str) -> RpcResult<(Connector, Url)> {
     let Address { base, socket } = parse(url)?;
-    let mut client = http_client_builder();
-    match socket {
+    let client = match socket {
         #[cfg(unix)]
-        Some(socket) => client = client.unix_socket(socket),
+        Some(socket) => http_client_builder().unix_socket(socket),
         #[cfg(not(unix))]
         Some(_) => return Err(RpcError::invalid_argument("this system has no Unix sockets")),
-        None => {}
-    }
+        None => http_client_builder(),
+    };
     #[cfg(not(feature = "tls"))]
     if base.scheme() == "https" {
         return Err(RpcError::invalid_argument(

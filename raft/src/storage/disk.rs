@@ -1,9 +1,12 @@
 //! What a node needs from a disk, and its implementation on the file system.
 
+#[cfg_attr(unix, path = "disk/unix.rs")]
+#[cfg_attr(not(unix), path = "disk/unsupported.rs")]
+mod os;
+
 use std::any::Any;
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 /// One folder without subfolders.
@@ -114,13 +117,6 @@ pub(super) const TEMPORARY_RESERVE_NAME: &str = "reserve.tmp";
 /// The file with the replies since the last comparison.
 pub(crate) const ANSWERS_NAME: &str = "answers.json";
 
-/// The permissions of a data folder and its files: only the owner has access.
-const FOLDER_MODE: u32 = 0o700;
-const FILE_MODE: u32 = 0o600;
-
-/// The permissions of everybody except the owner.
-const OTHERS: u32 = 0o077;
-
 /// A folder of the file system. Its files are regular files: a symbolic link, a pipe, a device or a folder with the
 /// name of one of them is an error, and is neither followed nor replaced.
 #[derive(Debug)]
@@ -134,44 +130,11 @@ impl RealDisk {
     /// files; others lose theirs.
     ///
     /// # Errors
-    /// If the folder cannot be created or read.
+    /// If the folder cannot be created or read. On a system other than Unix, the error is always
+    /// [`io::ErrorKind::Unsupported`], and nothing is created.
     pub fn new(folder: &Path) -> io::Result<Self> {
-        let missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.is_dir();
-        let made: Vec<&Path> = folder.ancestors().take_while(missing).collect();
-        DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder)?;
-        for folder in made {
-            let above = folder.parent().filter(|above| !above.as_os_str().is_empty());
-            File::open(above.unwrap_or(Path::new(".")))?.sync_all()?;
-        }
-        let disk = Self { folder: folder.to_owned(), writable: true };
-        disk.close_to_others()?;
-        Ok(disk)
-    }
-
-    /// Removes the access of everybody except the owner to the folder and its files.
-    fn close_to_others(&self) -> io::Result<()> {
-        let mut is_shared = false;
-        for entry in fs::read_dir(&self.folder)? {
-            let entry = entry?;
-            let is_own = entry.file_name().to_str().is_some_and(is_data);
-            is_shared |= !is_own;
-            let metadata = entry.metadata()?;
-            if is_own && metadata.is_file() && metadata.permissions().mode() & OTHERS != 0 {
-                fs::set_permissions(entry.path(), Permissions::from_mode(FILE_MODE))?;
-            }
-        }
-        if fs::metadata(&self.folder)?.permissions().mode() & OTHERS == 0 {
-            return Ok(());
-        }
-        if is_shared {
-            let folder = self.folder.display();
-            tracing::warn!(
-                "{folder} can be used by others and has files of others, so it stays open to them: give the node a \
-                 folder of its own"
-            );
-            return Ok(());
-        }
-        fs::set_permissions(&self.folder, Permissions::from_mode(FOLDER_MODE))
+        os::create_folder(folder)?;
+        Ok(Self { folder: folder.to_owned(), writable: true })
     }
 
     /// The path of a file. An error if something else has its name.
@@ -210,7 +173,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let file = writable().truncate(true).open(self.regular(name)?)?;
+        let file = os::writable()?.truncate(true).open(self.regular(name)?)?;
         Ok(Box::new(RealFile(file)))
     }
 
@@ -232,7 +195,7 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self) -> io::Result<DiskLock> {
-        let file = writable().truncate(false).open(self.regular(LOCK_NAME)?)?;
+        let file = os::writable()?.truncate(false).open(self.regular(LOCK_NAME)?)?;
         file.try_lock()?;
         Ok(Box::new(Locked(file)))
     }
@@ -258,13 +221,6 @@ impl Drop for Locked {
         // If that fails, the lock ends with the last copy of the descriptor.
         let _ = self.0.unlock();
     }
-}
-
-/// Creates a file, or opens it.
-fn writable() -> OpenOptions {
-    let mut options = File::options();
-    options.read(true).write(true).create(true).mode(FILE_MODE);
-    options
 }
 
 /// Whether a file with this name belongs to a node.
@@ -310,7 +266,7 @@ impl DiskFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut read = 0;
         while read < buffer.len() {
-            match self.0.read_at(&mut buffer[read..], offset + read as u64) {
+            match os::read_at(&self.0, &mut buffer[read..], offset + read as u64) {
                 Ok(0) => break,
                 Ok(bytes) => read += bytes,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -321,7 +277,7 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        os::write_all_at(&self.0, bytes, offset)
     }
 
     fn sync(&self) -> io::Result<()> {

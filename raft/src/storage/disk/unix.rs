@@ -1,0 +1,68 @@
+//! The operations of a real disk that need Unix: permissions, and reads and writes at an offset.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+
+use super::is_data;
+
+/// The permissions of a data folder and its files: only the owner has access.
+const FOLDER_MODE: u32 = 0o700;
+const FILE_MODE: u32 = 0o600;
+
+/// The permissions of everybody except the owner.
+const OTHERS: u32 = 0o077;
+
+/// Creates a folder durably if it does not exist, and restricts it to its owner.
+pub(super) fn create_folder(folder: &Path) -> io::Result<()> {
+    let missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.is_dir();
+    let made: Vec<&Path> = folder.ancestors().take_while(missing).collect();
+    DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder)?;
+    for folder in made {
+        let above = folder.parent().filter(|above| !above.as_os_str().is_empty());
+        File::open(above.unwrap_or(Path::new(".")))?.sync_all()?;
+    }
+    close_to_others(folder)
+}
+
+/// Options that create a file for its owner alone, or open it.
+pub(super) fn writable() -> io::Result<OpenOptions> {
+    let mut options = File::options();
+    options.read(true).write(true).create(true).mode(FILE_MODE);
+    Ok(options)
+}
+
+pub(super) fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+    file.read_at(buffer, offset)
+}
+
+pub(super) fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+    file.write_all_at(bytes, offset)
+}
+
+/// Removes the access of everybody except the owner to the folder and its files.
+fn close_to_others(folder: &Path) -> io::Result<()> {
+    let mut is_shared = false;
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let is_own = entry.file_name().to_str().is_some_and(is_data);
+        is_shared |= !is_own;
+        let metadata = entry.metadata()?;
+        if is_own && metadata.is_file() && metadata.permissions().mode() & OTHERS != 0 {
+            fs::set_permissions(entry.path(), Permissions::from_mode(FILE_MODE))?;
+        }
+    }
+    if fs::metadata(folder)?.permissions().mode() & OTHERS == 0 {
+        return Ok(());
+    }
+    if is_shared {
+        let folder = folder.display();
+        tracing::warn!(
+            "{folder} can be used by others and has files of others, so it stays open to them: give the node a \
+             folder of its own"
+        );
+        return Ok(());
+    }
+    fs::set_permissions(folder, Permissions::from_mode(FOLDER_MODE))
+}
