@@ -1,4 +1,4 @@
-// The served client sends streams to `lib/examples/interop.rs`.
+// The served client sends streams to `tests/runtime/examples/interop.rs`.
 
 import assert from "node:assert/strict";
 

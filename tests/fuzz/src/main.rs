@@ -2,9 +2,9 @@
 #![no_main]
 #![allow(dead_code)]
 
-#[path = "../../../lib/tests/grpc/oracle.rs"]
+#[path = "../../runtime/tests/grpc/oracle.rs"]
 mod oracle;
-#[path = "../../../lib/tests/grpc/shapes.rs"]
+#[path = "../../runtime/tests/grpc/shapes.rs"]
 mod shapes;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {

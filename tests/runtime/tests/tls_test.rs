@@ -1,5 +1,4 @@
 //! TLS with certificates from files: which connections are accepted, and what happens when a file is replaced.
-#![cfg(feature = "tls")]
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -8,9 +8,8 @@ mod way;
 mod arguments_test;
 mod client_test;
 mod context_test;
-mod fail;
 mod farewell_test;
-#[path = "../../tests/user/tests/e36efbb/mocks.rs"]
+#[path = "../../user/tests/e36efbb/mocks.rs"]
 mod frozen_mocks;
 mod grpc;
 mod http_test;
