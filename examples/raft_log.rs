@@ -19,6 +19,7 @@ use std::ops::Bound;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Parser;
 use schemars::JsonSchema;
@@ -218,6 +219,9 @@ struct Arguments {
     /// How many entries stay in the log after a snapshot.
     #[arg(long, default_value_t = 1_000)]
     trailing_entries: u64,
+    /// How long a node waits for a heartbeat before it starts an election, in milliseconds.
+    #[arg(long, default_value_t = 200)]
+    election_timeout_ms: u64,
 }
 
 fn peer(text: &str) -> Result<(NodeId, String), String> {
@@ -246,6 +250,7 @@ async fn run(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
     let disk = Arc::new(RealDisk::new(&arguments.data)?);
     let opened = Wal::open(disk, identity, WalConfig::default())?;
     let config = RaftConfig::new(id, Membership::from_voters(nodes), fastrand::u64(..))
+        .election_timeout(Duration::from_millis(arguments.election_timeout_ms))
         .trailing_entries(arguments.trailing_entries);
     let transport = Arc::new(RpcTransport::new(CLUSTER, id, &peers));
     let (raft, apply_stream) = RaftHandle::start(CLUSTER, config, opened, transport)?;

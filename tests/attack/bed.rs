@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use tokio::process::Command;
 use tokio::task::{JoinHandle, JoinSet};
 use traitwire::{KVError, KvClient};
 
 use crate::attacks::{Attack, BIG_KEY, BIG_VALUE_BYTES, FORBIDDEN_KEY, MEDIUM_KEY, MEDIUM_VALUE_BYTES};
 use crate::common::credentials::Credentials;
 use crate::common::kv_cluster::{Cluster, drained, load_at};
+use crate::common::process::new_command;
 use crate::common::wait::soon;
 use crate::wire::Counts;
 use crate::{DESCRIPTORS_MAX, Security};
@@ -241,7 +241,7 @@ pub(crate) fn percentile(sorted: &[Duration], percent: usize) -> Duration {
 /// Runs this program as an attacker, with as many descriptors as it may have, and returns what it reports.
 async fn run_attacker(arguments: &[String], time: Duration) -> Counts {
     let program = std::env::current_exe().expect("a test is a program");
-    let output = Command::new("sh")
+    let output = new_command("sh")
         .args(["-c", "ulimit -n \"$(ulimit -Hn)\"; exec \"$0\" \"$@\""])
         .arg(program)
         .args(arguments)

@@ -6,7 +6,6 @@ use std::process::Output;
 use std::sync::Arc;
 
 use tempfile::TempDir;
-use tokio::process::Command;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -16,6 +15,7 @@ use traitwire::http::{HeaderValue, header};
 use traitwire::{RpcClient, Tls, TlsFiles};
 use traitwire_raft::client::ClusterTransport;
 
+use super::process::new_command;
 use super::wait::{PATIENCE, within};
 
 /// Makes clients for URLs.
@@ -37,7 +37,7 @@ pub(crate) fn connector(authority: &Path) -> TlsConnector {
 
 /// Runs `traitwire` with a file or a folder as the last argument, and returns what it prints.
 async fn traitwire(arguments: &[&str], path: &Path) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+    let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
     command.args(arguments).arg(path).kill_on_drop(true);
     let Output { status, stdout, stderr } = within(PATIENCE, "a command", command.output()).await.unwrap();
     assert!(status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&stderr));

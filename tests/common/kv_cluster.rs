@@ -18,7 +18,7 @@ use super::credentials::{Connect, Credentials};
 use super::history::{RecordedClient, Recorder};
 use super::machines::{Machines, Program, required_status};
 use super::network::NetworkConfig;
-use super::process::{ServerProcess, traitwire};
+use super::process::ServerProcess;
 use super::proxy::Proxy;
 use super::wait::{promised, until, within};
 
@@ -47,7 +47,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster with this network between the nodes and in front of them.
+    /// A cluster with this network between the nodes and in front of them, and with a long election timeout.
     pub(crate) async fn start(nodes: u64, config: NetworkConfig) -> Self {
         Self::start_with(nodes, config.clone(), config, &[]).await
     }
@@ -59,11 +59,16 @@ impl Cluster {
         in_front: NetworkConfig,
         arguments: &[&str],
     ) -> Self {
-        let machines = Machines::with_room(nodes, Program::Store(traitwire())).await;
-        Self::start_on(machines, between, in_front, arguments).await
+        Self::start_on(Machines::new(nodes).await, between, in_front, arguments).await
     }
 
-    /// The same on these machines.
+    /// A cluster with the default election timeout, for a test that has many elections or little time for one.
+    pub(crate) async fn for_elections(nodes: u64, config: NetworkConfig, arguments: &[&str]) -> Self {
+        let machines = Machines::new(nodes).await.with_default_election_timeout();
+        Self::start_on(machines, config.clone(), config, arguments).await
+    }
+
+    /// A cluster on these machines.
     pub(crate) async fn start_on(
         mut machines: Machines,
         between: NetworkConfig,
@@ -88,7 +93,8 @@ impl Cluster {
         descriptors_max: usize,
         credentials: Option<(&Credentials, &str)>,
     ) -> Self {
-        let mut machines = Machines::with_room(nodes, Program::LimitedStore(descriptors_max)).await;
+        let mut machines =
+            Machines::with_room(nodes, Program::LimitedStore(descriptors_max)).await.with_default_election_timeout();
         if credentials.is_some() {
             machines = machines.with_certificates();
         }
@@ -301,9 +307,9 @@ pub(crate) async fn load_at(
     keys: usize,
     is_over: impl Fn() -> bool + Clone + Send + 'static,
 ) -> u64 {
-    let mut running = JoinSet::new();
+    let (mut running, mut random) = (JoinSet::new(), super::random());
     for (place, client) in clients.into_iter().enumerate() {
-        let is_over = is_over.clone();
+        let (is_over, mut random) = (is_over.clone(), random.fork());
         running.spawn(async move {
             let mut done = 0;
             for number in 0_u64.. {
@@ -311,7 +317,7 @@ pub(crate) async fn load_at(
                     break;
                 }
                 let next = tokio::time::Instant::now() + every;
-                let key = format!("k{}", fastrand::usize(..keys));
+                let key = format!("k{}", random.usize(..keys));
                 let version = match client.get(&key).await {
                     Ok((_, version)) => version,
                     Err(KVError::NoKey) => 0,

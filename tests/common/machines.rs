@@ -5,19 +5,18 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::process::Child;
 use tokio::task::JoinSet;
 use traitwire::RpcClient;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::rsm::{NodeRole, Rsm, RsmStub, StatusReply};
 
-use super::process::{ServerProcess, example, free_ports, traitwire};
+use super::permit::Permit;
+use super::process::{ServerProcess, example, free_ports, new_command, traitwire};
 use super::wait::{promised, until, within};
 
 /// How long anything may take before a test fails instead of hanging.
@@ -31,11 +30,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a test asks for a status.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Limits the nodes of all tests that watch elections: with more of them per core, heartbeats come late.
-static NODES: LazyLock<Semaphore> = LazyLock::new(|| {
-    let cores = std::thread::available_parallelism().map_or(2, usize::from);
-    Semaphore::new((5 * cores).max(7))
-});
+/// The election timeout of nodes whose test is not about elections. A node that waits for a core keeps its role.
+pub(crate) const LONG_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a machine runs.
 #[derive(Clone, Debug)]
@@ -67,8 +63,10 @@ pub(crate) struct Machines {
     routes: BTreeMap<(u64, u64), String>,
     /// The processes that keep small disks mounted.
     mounts: Vec<Child>,
+    /// The election timeout of nodes whose arguments name none; `None` for the default of the program.
+    election_timeout: Option<Duration>,
     // After the processes, which end first.
-    permit: Option<SemaphorePermit<'static>>,
+    _permit: Permit,
 }
 
 /// Copies the files of a data folder to another one, whose earlier files are removed.
@@ -84,19 +82,25 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) {
 }
 
 impl Machines {
-    pub(crate) fn new(count: u64) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let first = free_ports(u16::try_from(count).unwrap());
-        let ports = (1..=count).zip(first..).collect();
-        let (running, acknowledged, routes, mounts) = Default::default();
-        let program = Program::Store(traitwire());
-        Self { ports, folder, running, acknowledged, scheme: "http", program, routes, mounts, permit: None }
+    /// Machines for the store.
+    pub(crate) async fn new(count: u64) -> Self {
+        Self::with_room(count, Program::Store(traitwire())).await
     }
 
     /// Machines for this program, as soon as few enough nodes of other tests run.
     pub(crate) async fn with_room(count: u64, program: Program) -> Self {
-        let permit = NODES.acquire_many(u32::try_from(count).unwrap()).await.unwrap();
-        Self { program, permit: Some(permit), ..Self::new(count) }
+        let _permit = Permit::for_nodes(count).await;
+        let folder = tempfile::tempdir().unwrap();
+        let first = free_ports(u16::try_from(count).unwrap());
+        let ports = (1..=count).zip(first..).collect();
+        let (running, acknowledged, routes, mounts) = Default::default();
+        let (scheme, election_timeout) = ("http", Some(LONG_ELECTION_TIMEOUT));
+        Self { ports, folder, running, acknowledged, scheme, program, routes, mounts, election_timeout, _permit }
+    }
+
+    /// Leaves the nodes their default election timeout, for tests that wait for elections or time them.
+    pub(crate) fn with_default_election_timeout(self) -> Self {
+        Self { election_timeout: None, ..self }
     }
 
     /// Gives each machine a file system of [`SMALL_DISK_BYTES`]. This needs user namespaces.
@@ -105,7 +109,7 @@ impl Machines {
         for id in self.ids() {
             let mount = self.data(id).with_extension("disk");
             std::fs::create_dir(&mount).unwrap();
-            let mut keeper = Command::new("unshare");
+            let mut keeper = new_command("unshare");
             keeper.args(["--map-root-user", "--mount", "sh", "-c", &script]).arg(&mount);
             let mut keeper = keeper.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
             let mut lines = BufReader::new(keeper.stdout.take().unwrap()).lines();
@@ -137,8 +141,8 @@ impl Machines {
     }
 
     /// Machines whose nodes are started with certificates.
-    pub(crate) fn secured(count: u64) -> Self {
-        Self::new(count).with_certificates()
+    pub(crate) async fn secured(count: u64) -> Self {
+        Self::new(count).await.with_certificates()
     }
 
     pub(crate) fn with_certificates(self) -> Self {
@@ -181,7 +185,7 @@ impl Machines {
 
     /// Machines whose nodes were all started with each other's URLs and have founded a cluster.
     pub(crate) async fn founded(count: u64) -> Self {
-        let mut machines = Self::new(count);
+        let mut machines = Self::new(count).await;
         machines.start_cluster(count).await;
         machines
     }
@@ -239,7 +243,13 @@ impl Machines {
     /// The program of a machine and its arguments: where it listens, where its data is, and `more`.
     fn command(&self, id: u64, more: Vec<OsString>) -> (PathBuf, Vec<OsString>) {
         let listen = format!("127.0.0.1:{}", self.ports[&id]);
-        let place: Vec<OsString> = vec!["--listen".into(), listen.into(), "--data".into(), self.data(id).into()];
+        let mut place: Vec<OsString> = vec!["--listen".into(), listen.into(), "--data".into(), self.data(id).into()];
+        if let Some(timeout) = self.election_timeout.filter(|_| !more.contains(&"--election-timeout".into())) {
+            place.push(match self.program {
+                Program::RaftLog => format!("--election-timeout-ms={}", timeout.as_millis()).into(),
+                _ => format!("--election-timeout={}ms", timeout.as_millis()).into(),
+            });
+        }
         let limited = |limit: String| {
             let script = format!("ulimit {limit} && exec \"$0\" serve \"$@\"");
             ("sh".into(), [vec!["-c".into(), script.into(), traitwire().into()], place.clone()].concat())
@@ -270,7 +280,7 @@ impl Machines {
     /// Starts a node that must refuse to run, and returns its exit code and its error message.
     pub(crate) async fn fails_to_start(&self, id: u64, more: &[&str]) -> (i32, String) {
         let (program, arguments) = self.command(id, more.iter().map(Into::into).collect());
-        let mut command = Command::new(program);
+        let mut command = new_command(program);
         command.args(arguments).kill_on_drop(true);
         let output = within(PATIENCE, "a start to be refused", command.output()).await;
         let Output { status, stderr, .. } = output.unwrap();

@@ -10,20 +10,25 @@ pub(crate) mod history;
 pub(crate) mod kv_cluster;
 pub(crate) mod machines;
 pub(crate) mod network;
+pub(crate) mod permit;
 pub(crate) mod proxy;
 pub(crate) mod script;
 pub(crate) mod shaper;
 
 pub(crate) use traitwire_testkit::{process, wait};
 
-/// The seed of a run's random choices: `TRAITWIRE_TEST_SEED`, or a new one each time. Its users print it when the test
-/// fails. It decides the random choices but not how processes interleave, so it repeats the kind of run and not the
-/// exact run.
+/// The seed of a run's random choices: `TRAITWIRE_TEST_SEED`, or 1. Its users print it when the test fails. It decides
+/// the random choices but not how processes interleave, so it repeats the kind of run and not the exact run.
 pub(crate) fn seed() -> u64 {
     match std::env::var("TRAITWIRE_TEST_SEED") {
         Ok(seed) => seed.parse().unwrap_or_else(|_| panic!("TRAITWIRE_TEST_SEED={seed} is not a number")),
-        Err(_) => fastrand::u64(..),
+        Err(_) => 1,
     }
+}
+
+/// A generator that starts from [`seed`].
+pub(crate) fn random() -> fastrand::Rng {
+    fastrand::Rng::with_seed(seed())
 }
 
 /// The settings of an HTTP client without TLS. Reading the system's authorities would cost more than most tests.

@@ -9,6 +9,7 @@
 //! - A request reaches the server even if the client disconnects meanwhile.
 //! - It carries no WebSockets, so that clients use HTTP.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -80,9 +81,15 @@ impl Held {
 }
 
 impl Proxy {
-    /// A network in front of the server at `target`, with the choices of [`super::seed`].
+    /// A network in front of the server at `target`, with choices that follow from [`super::seed`].
     pub(crate) async fn start(target: &str, config: NetworkConfig) -> Self {
-        Self::start_seeded(target, config, super::seed()).await
+        thread_local! {
+            /// Gives each network of a test other choices.
+            static SEEDS: RefCell<fastrand::Rng> = RefCell::new(super::random());
+        }
+        let proxy = Self::start_seeded(target, config, SEEDS.with_borrow_mut(|seeds| seeds.u64(..))).await;
+        proxy.network.state().seed = Some(super::seed());
+        proxy
     }
 
     /// A network whose random choices follow from `seed`.

@@ -4,9 +4,8 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use tokio::process::Command;
-
-use super::process::guard_group;
+use super::permit::Permit;
+use super::process::{guard_group, new_command};
 
 /// How long all commands of a script may take together.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -59,9 +58,10 @@ pub(crate) async fn run_script(script: &str, folder: &Path, port: u16) -> (Strin
 /// # Panics
 /// If the script fails or does not end in time.
 pub(crate) async fn run_script_within(limit: Duration, script: &str, folder: &Path, port: u16) -> (String, String) {
+    let _permit = Permit::for_nodes(3).await;
     let program = Path::new(env!("CARGO_BIN_EXE_traitwire"));
     let path = format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
-    let bash = Command::new("bash")
+    let bash = new_command("bash")
         .args(["-c", script])
         .current_dir(folder)
         .env("PATH", path)
@@ -78,7 +78,7 @@ pub(crate) async fn run_script_within(limit: Duration, script: &str, folder: &Pa
     let _guard = guard_group(bash.id().unwrap()).unwrap();
     let group = format!("-{}", bash.id().unwrap());
     let Ok(output) = tokio::time::timeout(limit, bash.wait_with_output()).await else {
-        let _ended = Command::new("kill").args(["-KILL", "--", &group]).status().await;
+        let _ended = new_command("kill").args(["-KILL", "--", &group]).status().await;
         panic!("the script did not end within {limit:?}: {script}");
     };
     let output = output.unwrap();

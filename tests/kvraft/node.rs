@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
 use tokio::task::JoinSet;
 use traitwire::{CallOptions, Code, Executed, KvClient, RpcClient, RpcError};
 use traitwire_kv::call::CallError;
@@ -14,7 +13,7 @@ use traitwire_kv::services::rsm::{ReplyErr, Rsm, RsmStub, SubmitArgs, Ticket};
 
 use crate::common::kv_cluster::{Cluster, ELECTION_TIMEOUT};
 use crate::common::network::NetworkConfig;
-use crate::common::process::ServerProcess;
+use crate::common::process::{ServerProcess, new_command};
 use crate::common::wait::{PATIENCE, soon, within};
 
 /// How long a node may take to end after a SIGTERM. One that waits for idle connections takes ten seconds.
@@ -261,7 +260,7 @@ async fn commands_that_are_too_large_are_refused() {
 }
 
 async fn serve(arguments: &[&str]) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_traitwire"))
+    let output = new_command(env!("CARGO_BIN_EXE_traitwire"))
         .args(["serve", "--listen", "127.0.0.1:0"])
         .args(arguments)
         .kill_on_drop(true)

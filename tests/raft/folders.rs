@@ -3,9 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use tokio::process::Command;
-
-use crate::common::process::{ServerProcess, example};
+use crate::common::process::{ServerProcess, example, new_command};
 use crate::raft::cluster::node_arguments;
 use crate::raft::log_node::LogNode;
 
@@ -18,7 +16,7 @@ async fn start(id: u64, folder: &Path) -> ServerProcess {
 
 /// Asserts that a node does not start in this folder, and says why.
 async fn does_not_start(id: u64, folder: &Path, says: &[&str]) {
-    let mut command = Command::new(example("raft_log"));
+    let mut command = new_command(example("raft_log"));
     command.args(node_arguments(id, &[].into(), folder)).kill_on_drop(true);
     let output = tokio::time::timeout(END_TIMEOUT, command.output()).await.expect("it ends").unwrap();
     let error = String::from_utf8(output.stderr).unwrap();

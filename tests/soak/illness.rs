@@ -5,14 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use fastrand::Rng;
-use tokio::process::Command;
 use traitwire_raft::services::member::{AddMemberArgs, MemberErr, MemberIdArgs, MemberRole, Members as _, MembersStub};
 use traitwire_raft::storage::RealDisk;
 use traitwire_raft::storage::wal::{Line, inspect};
 
 use crate::common::kv_cluster::Cluster;
 use crate::common::machines::{PATIENCE, SMALL_DISK_BYTES};
-use crate::common::process::traitwire;
+use crate::common::process::{new_command, traitwire};
 use crate::common::wait::{promised, soon, until};
 
 /// Kills a node, flips a bit in one of its files, and waits until it votes again.
@@ -82,7 +81,7 @@ pub(crate) async fn recover(cluster: &mut Cluster) {
     }
     // The newest log has all that was acknowledged.
     let (_, kept) = logs.into_iter().max().expect("there are nodes");
-    let mut recover = Command::new(traitwire());
+    let mut recover = new_command(traitwire());
     recover.args(["debug", "recover", "--force-new-cluster"]).arg(cluster.data(kept));
     let output = soon(recover.output()).await.unwrap();
     promised!(output.status.success(), "the recovery has failed: {}", String::from_utf8_lossy(&output.stderr));

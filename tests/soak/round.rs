@@ -108,21 +108,22 @@ impl Soak {
 
     /// The same on disks that can be filled.
     pub(crate) async fn start_on_small_disks() -> Self {
-        let mut machines = Machines::new(NODES);
+        let mut machines = Machines::new(NODES).await;
         machines.mount_small_disks().await;
         Self::start_on(machines, SNAPSHOT_LOG_BYTES).await
     }
 
     /// The same with another size of the log at which nodes take snapshots.
     pub(crate) async fn start_with(snapshot_log_bytes: &str) -> Self {
-        Self::start_on(Machines::with_room(NODES, Program::Store(traitwire())).await, snapshot_log_bytes).await
+        Self::start_on(Machines::new(NODES).await, snapshot_log_bytes).await
     }
 
     async fn start_on(machines: Machines, snapshot_log_bytes: &str) -> Self {
         let reliable = NetworkConfig::reliable();
         let arguments =
             ["--snapshot-log-bytes", snapshot_log_bytes, "--snapshot-ratio", "1", "--log-cache-bytes", LOG_CACHE_BYTES];
-        let cluster = Cluster::start_on(machines, reliable.clone(), reliable, &arguments).await;
+        let cluster =
+            Cluster::start_on(machines.with_default_election_timeout(), reliable.clone(), reliable, &arguments).await;
         let clients = clients_of(&cluster);
         let plain = (CLIENTS + 1..).zip(cluster.urls());
         let plain_clients = plain.map(|(id, url)| SingleKvClient::new(RpcClient::new(url, id))).collect();

@@ -17,7 +17,7 @@ const PUT_TIME: Duration = Duration::from_secs(5);
 
 /// Starts the nodes with these ids, of three machines with such links between them. Clients reach them directly.
 async fn start(config: LinkConfig, ids: &[u64], arguments: &[&str]) -> (Machines, impl Sized + use<>) {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     let links = machines.link(async |url| Link::start(url, config).await, Link::url).await;
     machines.start_together(ids, |_| arguments.iter().map(Into::into).collect()).await;
     (machines, links)

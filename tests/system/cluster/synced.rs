@@ -7,12 +7,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::task::JoinSet;
 use traitwire::{KVError, KvClient};
 
 use crate::common::machines::Machines;
-use crate::common::process::signal;
+use crate::common::process::{new_command, signal};
 use crate::common::wait::soon;
 
 /// How many clients put at the same time, and how often each of them.
@@ -32,7 +32,7 @@ impl Tracer {
     /// Begins to trace.
     async fn attach(pid: u32, folder: &TempDir) -> Self {
         let file = folder.path().join(pid.to_string());
-        let mut command = Command::new("strace");
+        let mut command = new_command("strace");
         // All threads, wall time, durations, and enough of what is written to find values in it.
         command.args(["-f", "-ttt", "-T", "-s", "1000000", "-e", "trace=pwrite64,fdatasync", "-o"]);
         command.arg(&file).arg("-p").arg(pid.to_string());

@@ -15,7 +15,7 @@ async fn answer(request: RequestBuilder, header: &str) -> (u16, String, String) 
 
 #[tokio::test]
 async fn an_event_source_tries_again_at_a_node_that_is_unavailable() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     let peers = machines.peers(1..=3);
     machines.start_with_peers(1, &peers, &[]).await;
     let watch = || Client::new().get(format!("{}/watch?message=%7B%7D", machines.url(1)));

@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use tokio::process::Command;
-
-use crate::common::process::{ServerProcess, free_ports};
+use crate::common::permit::Permit;
+use crate::common::process::{ServerProcess, free_ports, new_command};
 use crate::common::script::{run_script, shell_lines};
 use crate::common::wait::within;
 
@@ -118,7 +117,7 @@ impl Page {
         }
         let program = Path::new(env!("CARGO_BIN_EXE_traitwire"));
         let path = format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
-        let mut command = Command::new("bash");
+        let mut command = new_command("bash");
         command.args(["-euc", &line]).env("PATH", path).envs(self.environment.iter().cloned());
         command.current_dir(self.folder.path()).stdin(Stdio::null()).kill_on_drop(true);
         let output = within(COMMAND_TIME, format!("`{line}` to end"), command.output()).await.unwrap();
@@ -132,6 +131,7 @@ impl Page {
 async fn run(name: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(root.join("docs/operating").join(name)).unwrap();
+    let _permit = Permit::for_nodes(3).await;
     let mut page = Page::new();
     for step in steps(&text) {
         match step {

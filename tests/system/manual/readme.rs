@@ -1,9 +1,7 @@
 //! The commands of the README work as printed, in their order. Its Rust is tested as documentation of the crate.
 use std::path::Path;
 
-use tokio::process::Command;
-
-use crate::common::process::{Process, example, free_ports};
+use crate::common::process::{Process, example, free_ports, new_command};
 use crate::common::script::{local_script, run_script};
 use crate::common::wait::soon;
 
@@ -48,7 +46,7 @@ fn without_numbers(line: &str) -> String {
 /// An example that shows a URL serves it: the `curl` command that it prints works.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_that_the_greeter_prints_reaches_it() {
-    let mut greeter = Process::start(&mut Command::new(example("greeter"))).unwrap();
+    let mut greeter = Process::start(&mut new_command(example("greeter"))).unwrap();
     let mut printed = Vec::new();
     let curl = loop {
         let line = greeter.next_line().await;
@@ -59,7 +57,7 @@ async fn the_command_that_the_greeter_prints_reaches_it() {
         printed.push(line);
     };
     let command = curl.replacen("curl", "curl --fail --silent --show-error --max-time 20", 1);
-    let output = soon(Command::new("sh").args(["-c", &command]).output()).await.unwrap();
+    let output = soon(new_command("sh").args(["-c", &command]).output()).await.unwrap();
     let reply = String::from_utf8(output.stdout).unwrap();
     assert!(reply.contains("Hello, "), "{curl}: {reply}{}", String::from_utf8_lossy(&output.stderr));
     greeter.signal("INT").await;

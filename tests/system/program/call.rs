@@ -3,7 +3,7 @@ use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::common::process::{Process, ServerProcess, example};
+use crate::common::process::{Process, ServerProcess, example, new_command};
 use crate::common::wait::soon;
 use axum::Router;
 use axum::http::StatusCode;
@@ -21,7 +21,7 @@ fn ended(Output { status, stdout, stderr }: Output) -> Finished {
 }
 
 fn command(url: &str, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+    let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
     command.args(arguments).env("TRAITWIRE_ENDPOINTS", url).kill_on_drop(true);
     command
 }
@@ -187,7 +187,7 @@ async fn unreachable_nodes_are_skipped() {
 
 #[tokio::test]
 async fn the_items_of_a_stream_are_printed_line_by_line() {
-    let mut server = Process::start(Command::new(example("progress")).arg("127.0.0.1:0")).unwrap();
+    let mut server = Process::start(new_command(example("progress")).arg("127.0.0.1:0")).unwrap();
     let url = format!("{}/api", soon(server.out.next()).await.unwrap());
     assert_eq!(traitwire(&url, &["call", "jobs.start", r#"{"steps":3}"#]).await.1, "0\n");
     for check in [&["call"][..], &["call", "--no-check"]] {

@@ -2,12 +2,11 @@
 use std::path::PathBuf;
 use std::process::Output;
 
-use crate::common::process::ServerProcess;
+use crate::common::process::{ServerProcess, new_command};
 use crate::common::wait::soon;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio::process::Command;
 use traitwire_kv::index::SERVICES;
 use traitwire_kv::kv_raft::raft::core::Request;
 use traitwire_kv::kv_raft::raft::{PeerTransport, Profile, RpcTransport};
@@ -21,7 +20,7 @@ fn own() -> Contract {
 
 /// Runs `traitwire schema`: exit code, standard output, standard error.
 async fn schema(arguments: &[&str]) -> (i32, String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+    let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
     let output = command.arg("schema").args(arguments).kill_on_drop(true).output();
     let Output { status, stdout, stderr } = soon(output).await.unwrap();
     (status.code().unwrap(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
@@ -59,7 +58,7 @@ fn without_version(document: &mut Value) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_contract_is_checked_from_any_folder_below_its_lock() {
     for folder in ["rpc-schema/src", "tests/system/program", "."] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+        let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
         command.args(["schema", "check"]).current_dir(format!("{}/{folder}", env!("CARGO_MANIFEST_DIR")));
         let output = soon(command.kill_on_drop(true).output()).await.unwrap();
         assert!(output.status.success(), "{folder}: {}", String::from_utf8_lossy(&output.stderr));

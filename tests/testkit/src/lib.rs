@@ -14,6 +14,7 @@ mod built;
 pub mod disk;
 pub mod output;
 pub mod process;
+mod signals;
 pub mod usage;
 pub mod wait;
 

@@ -1,6 +1,6 @@
 //! Processes whose output is kept, so that a crash is a crash: SIGKILL, with no chance to tidy up.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::net::TcpListener;
 use std::ops::Range;
@@ -28,6 +28,13 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const FAILED_TEST_LINES: usize = 100;
 /// How many lines of a process's log an error shows.
 const ERROR_LINES: usize = 5;
+
+/// A command whose process has the default action for each signal, even if the tests run under `nohup`.
+#[must_use]
+pub fn new_command(program: impl AsRef<OsStr>) -> Command {
+    crate::signals::reset_for_children();
+    Command::new(program)
+}
 
 /// A process that is killed when this is dropped, or when the program that started it has ended in any way.
 ///
@@ -294,7 +301,7 @@ impl Drop for ServerProcess {
 /// Starts a server and reads the line that says where it listens.
 async fn launch(program: &PathBuf, arguments: &[OsString]) -> (Process, u64, String) {
     // Printing a backtrace can stop a node for longer than its election timeout.
-    let mut process = Process::start(Command::new(program).args(arguments).env("RUST_BACKTRACE", "0"))
+    let mut process = Process::start(new_command(program).args(arguments).env("RUST_BACKTRACE", "0"))
         .unwrap_or_else(|error| panic!("{} cannot be started: {error}", program.display()));
     let first = tokio::time::timeout(START_TIMEOUT, process.out.next()).await;
     let log = &process.log;

@@ -20,7 +20,7 @@ use traitwire_kv::kv_raft::client::ClusterKvClient;
 use crate::common::kv_cluster::Cluster;
 use crate::common::machines::Machines;
 use crate::common::network::NetworkConfig;
-use crate::common::process::ServerProcess;
+use crate::common::process::{ServerProcess, new_command};
 use crate::common::wait::soon;
 
 /// A folder with room for files, and the endpoints of a cluster.
@@ -40,7 +40,7 @@ impl Desk {
 
     /// A command that runs in the folder.
     fn command(&self, program: &str, arguments: &[&str]) -> Command {
-        let mut command = Command::new(program);
+        let mut command = new_command(program);
         command.args(arguments).current_dir(self.folder.path()).env("TRAITWIRE_ENDPOINTS", &self.endpoints);
         command.env("TRAITWIRE", env!("CARGO_BIN_EXE_traitwire")).stdin(Stdio::null()).kill_on_drop(true);
         command
@@ -259,7 +259,7 @@ async fn files_that_are_damaged_or_cut_off_are_refused_with_the_position_and_not
     put_all(&desk.endpoints, 0..20).await;
     desk.json(&["backup", "--out", "good", "--json"]).await;
     let good = fs::read(desk.path("good")).unwrap();
-    let mut random = fastrand::Rng::with_seed(crate::common::seed());
+    let mut random = crate::common::random();
     for _ in 0..6 {
         let at = random.usize(1..good.len());
         let mut damaged = good.clone();

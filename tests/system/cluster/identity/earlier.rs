@@ -23,7 +23,7 @@ fn written(folder: &Path, node: NodeId, voted_for: NodeId) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn folders_of_an_earlier_version_are_migrated_once() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     for id in machines.ids() {
         written(&machines.data(id), id, 2);
     }
@@ -58,7 +58,7 @@ async fn folders_of_an_earlier_version_are_migrated_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_node_of_an_earlier_version_goes_on() {
-    let mut machines = Machines::new(1);
+    let mut machines = Machines::new(1).await;
     written(&machines.data(1), 1, 1);
     machines.start(1, &[]).await;
     machines.leader().await;

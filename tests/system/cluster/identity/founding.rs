@@ -8,7 +8,7 @@ use crate::common::machines::Machines;
 /// that are missing.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_found_a_cluster_once_all_of_them_are_there() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     machines.start_with_peers(3, &machines.peers([3, 1, 2]), &[]).await;
     machines.start_with_peers(1, &machines.peers([1, 2, 3]), &[]).await;
     let missing = format!("node 2 ({}", machines.url(2));
@@ -34,7 +34,7 @@ async fn nodes_found_a_cluster_once_all_of_them_are_there() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_with_partial_lists_wait_and_say_so() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     machines.start_with_peers(1, &machines.peers([1, 2]), &[]).await;
     machines.start_with_peers(2, &machines.peers([1, 2, 3]), &[]).await;
     machines.start_with_peers(3, &machines.peers([1, 2, 3]), &[]).await;
@@ -53,7 +53,7 @@ async fn nodes_with_partial_lists_wait_and_say_so() {
 /// The node that was missing becomes a voter as soon as it appears.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_declared_cluster_begins_with_a_majority() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     let peers = machines.peers([1, 2, 3]);
     machines.start_with_peers(2, &peers, &["--bootstrap"]).await;
     machines.problem(2, &["node 1", "node 3"]).await;
@@ -73,7 +73,7 @@ async fn a_declared_cluster_begins_with_a_majority() {
 /// All nodes are killed as soon as some of them know of the new cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_while_a_cluster_is_founded_is_harmless() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     let peers = machines.peers([1, 2, 3]);
     for round in 0..4 {
         for id in 1..=3 {

@@ -2,7 +2,6 @@
 
 use std::process::Output;
 
-use tokio::process::Command;
 use traitwire::{Code, KVError, Retry, RpcClient};
 use traitwire_kv::call::CallError;
 use traitwire_kv::services::kv::KvStub;
@@ -10,6 +9,7 @@ use traitwire_kv::services::member::{MemberErr, MemberIdArgs, Members as _, Memb
 use traitwire_kv::services::rsm::StatusReply;
 
 use crate::common::machines::{Machines, PATIENCE};
+use crate::common::process::new_command;
 use crate::common::wait::within;
 
 /// The list of one cluster, with the URL of a node of the other one.
@@ -96,7 +96,7 @@ async fn new_nodes_neither_found_nor_join_a_cluster_by_a_wrong_url() {
     let mut existing = Machines::founded(3).await;
     existing.write(&[1, 2, 3], "existing").await;
     let before = existing.settled().await;
-    let mut new = Machines::new(3);
+    let mut new = Machines::new(3).await;
     let peers = crossed(&new, &existing, 3);
     for id in [1, 2] {
         new.start_with_peers(id, &peers, &["--bootstrap"]).await;
@@ -145,7 +145,7 @@ async fn an_old_copy_of_a_folder_does_not_take_part() {
 }
 
 async fn traitwire(arguments: &[&str]) {
-    let command = Command::new(env!("CARGO_BIN_EXE_traitwire")).args(arguments).kill_on_drop(true).output();
+    let command = new_command(env!("CARGO_BIN_EXE_traitwire")).args(arguments).kill_on_drop(true).output();
     let Output { status, stderr, .. } = within(PATIENCE, "a command to end", command).await.unwrap();
     assert!(status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&stderr));
 }

@@ -39,7 +39,7 @@ async fn a_wiped_node_rejoins_and_votes_once_it_has_caught_up() {
 /// down, and it comes back before them. It founds a cluster of its own, and no client uses both.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_was_founded_by_mistake_is_reported_and_mixed_with_no_other() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     machines.start(1, &[]).await;
     machines.leader().await;
     for machine in [2, 3] {

@@ -3,10 +3,9 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use tokio::process::Command;
-
 use crate::cluster::member::operator::{done, join, member, voters};
 use crate::common::machines::Machines;
+use crate::common::process::new_command;
 use crate::common::wait::soon;
 
 /// Asserts that a command fails with this code, and with a message that contains these parts.
@@ -26,7 +25,7 @@ async fn refused(machines: &Machines, at: &[u64], arguments: &[&str], code: &str
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_cannot_become_members_are_refused() {
-    let mut machines = Machines::new(6);
+    let mut machines = Machines::new(6).await;
     machines.start_cluster(3).await;
     machines.write(&[1, 2, 3], "before").await;
     let nobody = machines.url(4);
@@ -63,7 +62,7 @@ async fn nodes_that_cannot_become_members_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_would_leave_no_majority_alive_is_refused() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     machines.start_cluster(3).await;
     let leader = machines.leader().await;
     let [alive, dead] = machines.ids().into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..] else {
@@ -88,7 +87,7 @@ async fn interrupted(machines: &Machines, arguments: &[&str]) -> String {
         let waiting = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let pid = waiting.id().unwrap().to_string();
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        assert!(Command::new("kill").args(["-INT", &pid]).status().await.unwrap().success());
+        assert!(new_command("kill").args(["-INT", &pid]).status().await.unwrap().success());
         let output = soon(waiting.wait_with_output()).await.unwrap();
         if output.status.code() == Some(130) {
             return String::from_utf8(output.stderr).unwrap();
@@ -100,7 +99,7 @@ async fn interrupted(machines: &Machines, arguments: &[&str]) -> String {
 /// A second change during a change is refused, and names the one in progress, which can be cancelled.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_change_is_refused() {
-    let mut machines = Machines::new(5);
+    let mut machines = Machines::new(5).await;
     machines.start_cluster(3).await;
     let (four, five) = (join(&mut machines, 4, 1).await, join(&mut machines, 5, 1).await);
     assert_eq!((four, five), (4, 4), "the cluster does not know about the first one yet");

@@ -8,7 +8,7 @@ use crate::common::machines::Machines;
 /// One node becomes three, and three become five; clients and commands need to know one of them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_grows_from_one_node_to_five() {
-    let mut machines = Machines::new(5);
+    let mut machines = Machines::new(5).await;
     machines.start(1, &[]).await;
     machines.leader().await;
     machines.write(&[1], "alone").await;
@@ -38,7 +38,7 @@ async fn a_cluster_grows_from_one_node_to_five() {
 /// A learner gets everything and does not vote until it is promoted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_votes_once_it_is_promoted() {
-    let mut machines = Machines::new(4);
+    let mut machines = Machines::new(4).await;
     machines.start_cluster(3).await;
     join(&mut machines, 4, 2).await;
     let url = machines.url(4);
@@ -58,7 +58,7 @@ async fn a_learner_votes_once_it_is_promoted() {
 /// Each node is replaced in turn, the leader included, and then one that is dead.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_is_replaced() {
-    let mut machines = Machines::new(7);
+    let mut machines = Machines::new(7).await;
     machines.start_cluster(3).await;
     machines.write(&[1, 2, 3], "first").await;
     // A client that was started before goes on with the current members.
@@ -91,7 +91,7 @@ async fn every_node_is_replaced() {
 /// The machine of a dead node was repaired, without its data.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_replaced_by_a_new_one_at_the_same_url() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     machines.start_cluster(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.kill(2).await;
@@ -110,7 +110,7 @@ async fn a_node_is_replaced_by_a_new_one_at_the_same_url() {
 /// The id of a removed node was given to a new one, which is just restarting when the old one comes back.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removed_node_does_not_displace_the_new_one_that_has_its_id() {
-    let mut machines = Machines::new(4);
+    let mut machines = Machines::new(4).await;
     machines.start_cluster(3).await;
     done(member(&machines, &[1], &["remove", "3"]).await);
     machines.problem(3, &["removed"]).await;
@@ -133,7 +133,7 @@ async fn a_removed_node_does_not_displace_the_new_one_that_has_its_id() {
 /// With one of three down, a node can be added and the dead one removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_change_with_one_of_three_down() {
-    let mut machines = Machines::new(4);
+    let mut machines = Machines::new(4).await;
     machines.start_cluster(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.kill(3).await;
@@ -159,7 +159,7 @@ async fn members_change_with_one_of_three_down() {
 /// does not hide the new one from them.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_id_is_used_again() {
-    let mut machines = Machines::new(4);
+    let mut machines = Machines::new(4).await;
     machines.start_cluster(3).await;
     machines.write(&[1, 2, 3], "before").await;
     machines.kill(3).await;
@@ -177,7 +177,7 @@ async fn an_id_is_used_again() {
 /// A leader that removes itself hands over, and its clients follow.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_removes_itself() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     machines.start_cluster(3).await;
     machines.write(&[1, 2, 3], "before").await;
     for left in (1..=2).rev() {
@@ -198,7 +198,7 @@ async fn a_leader_removes_itself() {
 /// What `member list` shows people.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_listed() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     machines.start_cluster(3).await;
     let leader = machines.leader().await;
     let listed = done(member(&machines, &[1], &["list"]).await);

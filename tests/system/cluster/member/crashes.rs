@@ -17,7 +17,7 @@ enum Victim {
 
 /// Replaces a node, kills a process after some time, and starts it again.
 async fn check(victim: Victim, after: Duration) {
-    let mut machines = Machines::new(4);
+    let mut machines = Machines::new(4).await;
     machines.start_cluster(3).await;
     machines.write(&[1, 2, 3], "before").await;
     let leader = machines.leader().await;
@@ -58,7 +58,7 @@ async fn at_every_step(victim: Victim) {
 /// An operator who is impatient makes the same change twice, and both calls succeed.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_change_is_made_twice_at_the_same_time() {
-    let mut machines = Machines::new(4);
+    let mut machines = Machines::new(4).await;
     machines.start_cluster(3).await;
     assert_eq!(join(&mut machines, 4, 1).await, 4);
     let url = machines.url(4);

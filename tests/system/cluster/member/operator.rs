@@ -6,6 +6,7 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use crate::common::machines::Machines;
+use crate::common::process::new_command;
 use crate::common::wait::soon;
 
 /// What a command has come to.
@@ -27,7 +28,7 @@ impl Done {
 /// `traitwire member` with these arguments, at these machines.
 pub(crate) fn command(machines: &Machines, at: &[u64], arguments: &[&str]) -> Command {
     let urls: Vec<_> = at.iter().map(|id| machines.url(*id)).collect();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+    let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
     command.arg("member").args(arguments).env("TRAITWIRE_ENDPOINTS", urls.join(","));
     command.stdin(Stdio::null()).kill_on_drop(true);
     command

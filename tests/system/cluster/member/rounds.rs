@@ -21,7 +21,7 @@ const EVERY: Duration = Duration::from_millis(5);
 /// Clients that know the first three nodes alone see one store, whose nodes are replaced one after the other.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_under_load_are_replaced_in_rounds() {
-    let mut machines = Machines::new(6);
+    let mut machines = Machines::new(6).await;
     machines.start_cluster(3).await;
     let recorder = Recorder::new();
     let clients = (1..=CLIENTS).map(|id| recorder.client(id, machines.client([1, 2, 3]))).collect();

@@ -5,9 +5,9 @@ use crate::common::machines::Machines;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leadership_goes_where_the_operator_wants_it() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     // No election of its own comes between.
-    machines.start_all(&["--election-timeout", "1s"]).await;
+    machines.start_all(&[]).await;
     machines.settled().await;
     let first = machines.leader().await;
     let (next, last) = (first % 3 + 1, (first + 1) % 3 + 1);

@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::StreamExt;
 use serde_json::json;
-use tokio::process::Command;
 use traitwire::{Code, HttpClientSource, RpcClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{KeyRange, KvStub};
@@ -23,6 +22,7 @@ use traitwire_raft::replicated::Consistency;
 
 use crate::common::credentials::Credentials;
 use crate::common::machines::Machines;
+use crate::common::process::new_command;
 use crate::common::wait::{PATIENCE, soon, until, within};
 
 /// Three nodes with certificates and a file of tokens.
@@ -33,7 +33,7 @@ pub(crate) struct Secured {
 
 impl Secured {
     pub(crate) async fn start() -> Self {
-        let mut secured = Self { machines: Machines::secured(3), credentials: Credentials::create(3).await };
+        let mut secured = Self { machines: Machines::secured(3).await, credentials: Credentials::create(3).await };
         for id in 1..=3 {
             secured.start_node(id, &[]).await;
         }
@@ -81,7 +81,7 @@ impl Secured {
 
     /// Runs a command with the certificate of this name, and returns its exit code and what it says.
     async fn run(&self, name: &str, arguments: &[&str]) -> (Option<i32>, String) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+        let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
         command.args(arguments).env("TRAITWIRE_ENDPOINTS", self.machines.url(1)).kill_on_drop(true);
         for (variable, file) in [("CA", "ca.pem"), ("CERT", &format!("{name}.pem")), ("KEY", &format!("{name}.key"))] {
             command.env(format!("TRAITWIRE_{variable}"), self.credentials.file(file));
@@ -167,7 +167,7 @@ async fn callers_without_certificates_may_do_what_their_tokens_say() {
     let file = secured.credentials.file("ada.token");
     std::fs::write(&file, format!("{token}\n")).unwrap();
     let get = async |key: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+        let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
         command.args(["kv", "get", key]).env("TRAITWIRE_ENDPOINTS", secured.machines.url(3)).kill_on_drop(true);
         command.env("TRAITWIRE_CA", secured.credentials.file("ca.pem")).env("TRAITWIRE_TOKEN_FILE", &file);
         let Output { stdout, stderr, .. } = within(PATIENCE, "a command", command.output()).await.unwrap();
@@ -231,7 +231,7 @@ async fn a_watch_ends_with_its_token_and_not_before() {
 /// new one, and then the old one goes.
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_and_their_authority_are_renewed_under_load() {
-    let mut secured = Secured { machines: Machines::secured(3), credentials: Credentials::create(3).await };
+    let mut secured = Secured { machines: Machines::secured(3).await, credentials: Credentials::create(3).await };
     for id in 1..=3 {
         // An election on a busy machine would fail calls that are not repeated.
         secured.start_node(id, &["--election-timeout", "2s"]).await;

@@ -106,7 +106,7 @@ async fn no_edit_of_the_file_takes_a_revocation_back() {
 
 /// Revokes the node that `choose` returns for the id of the leader. Like a stolen machine, it never gets the new list.
 async fn check_revoked_node(choose: fn(u64) -> u64) {
-    let mut secured = Secured { machines: Machines::secured(3), credentials: Credentials::create(3).await };
+    let mut secured = Secured { machines: Machines::secured(3).await, credentials: Credentials::create(3).await };
     let Secured { machines, credentials } = &mut secured;
     credentials.cert(&["client", "ada"]).await;
     let (ca, peers) = (credentials.file("ca.pem"), machines.peers([1, 2, 3]));
@@ -166,7 +166,7 @@ async fn revocations_hold_while_the_authority_is_replaced() {
     }
     // This rewrites the file, and must keep what belongs to the new authority.
     revoke(&old, "node-3").await;
-    let mut secured = Secured { machines: Machines::secured(1), credentials: old };
+    let mut secured = Secured { machines: Machines::secured(1).await, credentials: old };
     secured.start_node(1, &[]).await;
     for credentials in [&secured.credentials, &new] {
         for name in ["node-1", "node-2", "node-3"] {

@@ -15,7 +15,7 @@ use crate::common::wait::{PATIENCE, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_client_auth_only_tokens_and_nodes_get_in() {
-    let mut secured = Secured { machines: Machines::secured(3), credentials: Credentials::create(3).await };
+    let mut secured = Secured { machines: Machines::secured(3).await, credentials: Credentials::create(3).await };
     let token = secured.credentials.token(&["add", "root", "--admin"]).await;
     secured.credentials.cert(&["client", "ada"]).await;
     secured.credentials.cert(&["client", "grace", "--admin"]).await;
@@ -51,7 +51,8 @@ async fn without_client_auth_only_tokens_and_nodes_get_in() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_start_names_the_file_the_problem_and_the_remedy() {
-    let (machines, own, other) = (Machines::secured(1), Credentials::create(2).await, Credentials::create(1).await);
+    let (machines, own, other) =
+        (Machines::secured(1).await, Credentials::create(2).await, Credentials::create(1).await);
     std::fs::copy(other.file("ca.pem"), own.file("other.pem")).unwrap();
     std::fs::write(own.file("text.txt"), "text").unwrap();
     let valid = "--id 1 --ca ca.pem --cert node-1.pem --key node-1.key --tokens tokens.json";
@@ -75,7 +76,7 @@ async fn a_failed_start_names_the_file_the_problem_and_the_remedy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_node_keeps_its_files_if_the_new_ones_are_unusable() {
-    let mut secured = Secured { machines: Machines::secured(1), credentials: Credentials::create(1).await };
+    let mut secured = Secured { machines: Machines::secured(1).await, credentials: Credentials::create(1).await };
     let token = secured.credentials.token(&["add", "root", "--admin"]).await;
     secured.start_node(1, &[]).await;
     let other = Credentials::create(1).await;
@@ -134,7 +135,7 @@ async fn a_token_counts_or_is_refused() {
         assert!(said.contains("`shop` may not"), "{said}");
     }
 
-    let mut machines = Machines::secured(1);
+    let mut machines = Machines::secured(1).await;
     let files = ["ca.pem", "node-1.pem", "node-1.key"].map(|name| secured.credentials.file(name));
     let [ca, cert, key] = files.each_ref().map(|file| file.to_str().unwrap());
     machines.start(1, &["--ca", ca, "--cert", cert, "--key", key]).await;

@@ -64,7 +64,7 @@ async fn cluster(count: u64) -> Machines {
 }
 
 async fn cluster_with(count: u64, options: &[&str]) -> Machines {
-    let mut machines = Machines::new(count);
+    let mut machines = Machines::new(count).await;
     machines.start_all(options).await;
     let (ids, kv) = (machines.ids(), machines.client(machines.ids()));
     machines.write(&ids, "early").await;
@@ -143,7 +143,7 @@ async fn a_running_node_replaces_files_that_were_removed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_damaged_files_brings_a_wiped_follower_back() {
     for (place, megabytes) in [(Place::Snapshot, 1), (Place::FirstEntry, 0)] {
-        let mut machines = Machines::new(3);
+        let mut machines = Machines::new(3).await;
         machines.start_all(&OPTIONS).await;
         machines.write(&[1, 2, 3], "early").await;
         for version in 0..megabytes {

@@ -11,14 +11,13 @@ mod watches;
 use std::process::Output;
 
 use serde_json::Value;
-use tokio::process::Command;
 
-use crate::common::process::traitwire;
+use crate::common::process::{new_command, traitwire};
 use crate::common::wait::soon;
 
 /// Runs the program for these endpoints, and returns its exit code and its last line, which is JSON.
 async fn run(endpoints: &str, arguments: &[&str]) -> (i32, Value) {
-    let mut command = Command::new(traitwire());
+    let mut command = new_command(traitwire());
     command.args(arguments).arg("--json").env("TRAITWIRE_ENDPOINTS", endpoints).kill_on_drop(true);
     let Output { status, stdout, stderr } = soon(command.output()).await.unwrap();
     let (stdout, stderr) = (String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap());

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::process::Command;
 use traitwire::{Code, KvClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{Operation, Txn};
@@ -11,7 +10,7 @@ use traitwire_kv::services::watch::KvWatch as _;
 
 use super::{run, status};
 use crate::common::machines::{Machines, PATIENCE};
-use crate::common::process::{ServerProcess, traitwire};
+use crate::common::process::{ServerProcess, new_command, traitwire};
 use crate::common::wait::soon;
 
 /// The id of a lease is a revision, as the token of a lock is.
@@ -21,7 +20,7 @@ async fn next_number(kv: &ClusterKvClient) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_revision_repeats_after_two_restores_of_one_backup_and_a_recovery() {
-    let mut machines = Machines::new(4);
+    let mut machines = Machines::new(4).await;
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup").display().to_string();
     machines.start_cluster(1).await;
@@ -98,7 +97,7 @@ async fn a_list_of_several_pages_has_all_of_a_transaction_or_nothing() {
         }
     });
     for _ in 0..4 {
-        let mut list = Command::new(traitwire());
+        let mut list = new_command(traitwire());
         list.args(["kv", "list", "--json", "--limit", "3", "--timeout", "30", "--endpoints", server.url()]);
         let out = String::from_utf8(soon(list.output()).await.unwrap().stdout).unwrap();
         let lines: Vec<serde_json::Value> = out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();

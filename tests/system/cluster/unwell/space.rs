@@ -76,7 +76,7 @@ async fn fills_and_recovers(machines: &mut Machines, bytes: usize, count_max: us
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_lowest_quota_of_all_members_refuses_growth_and_allows_deletes() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     let quota = |id| vec![format!("--quota-bytes={}", if id == 2 { 1_000_000 } else { 0 }).into()];
     machines.start_together(&[1, 2, 3], quota).await;
     machines.settled().await;
@@ -93,7 +93,7 @@ async fn the_lowest_quota_of_all_members_refuses_growth_and_allows_deletes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_above_the_quota_fails_alone_and_a_repeated_one_gets_its_reply() {
-    let mut machines = Machines::new(1);
+    let mut machines = Machines::new(1).await;
     machines.start(1, &["--quota-bytes", "100000"]).await;
     let refusal = create(&machines, "huge", 120_000).await.unwrap_err();
     assert!(refusal.message().contains("this command is larger"), "{refusal}");
@@ -121,7 +121,7 @@ async fn nodes_with_200_mb_of_memory_refuse_before_they_run_out() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs user namespaces, to mount small file systems"]
 async fn nodes_on_small_disks_outlive_any_number_of_writes() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     machines.mount_small_disks().await;
     machines.start_all(&[]).await;
     let kv = machines.client(1..=3).with_timeout(PATIENCE);
@@ -153,7 +153,7 @@ async fn nodes_on_small_disks_outlive_any_number_of_writes() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs user namespaces, to mount small file systems"]
 async fn deletes_free_the_space_of_the_last_snapshot() {
-    let mut machines = Machines::new(1);
+    let mut machines = Machines::new(1).await;
     machines.mount_small_disks().await;
     machines.start(1, &[]).await;
     let kv = machines.client([1]).with_timeout(PATIENCE);

@@ -20,7 +20,7 @@ impl Layer for NoMembers {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_lists_no_members_does_not_vouch_for_its_cluster() {
-    let mut machines = Machines::new(3);
+    let mut machines = Machines::new(3).await;
     machines.start_together(&[1, 2], |_| Vec::new()).await;
     let config = NodeConfig::new("traitwire", 3, machines.data(3)).election_timeout(std::time::Duration::from_secs(60));
     let node = server::start(&(1..=3).fold(config, |config, id| config.peer(id, machines.url(id)))).unwrap();

@@ -10,7 +10,7 @@ use super::{NotesReplica, NotesStub, Texts};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stale_queries_are_answered_without_a_majority() {
-    let mut nodes = Nodes::new();
+    let mut nodes = Nodes::new().await;
     for place in 0..3 {
         let node = NotesReplica::open(&nodes.config(place), Texts::default()).unwrap();
         nodes.serve(place, node).await;

@@ -12,7 +12,7 @@ use traitwire_raft::rsm::NodeConfig;
 use traitwire_testkit::wait::{PATIENCE, soon, until};
 
 use super::{NotesReplica, NotesStub, Texts, later};
-use crate::common::machines::Machines;
+use crate::common::machines::{LONG_ELECTION_TIMEOUT, Machines};
 
 /// Three nodes in this process, with the ports and folders of machines.
 pub(super) struct Nodes {
@@ -22,14 +22,14 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    pub(super) fn new() -> Self {
-        let machines = Machines::new(3);
+    pub(super) async fn new() -> Self {
+        let machines = Machines::new(3).await;
         Self { urls: machines.urls(), running: Default::default(), machines }
     }
 
     pub(super) fn config(&self, place: usize) -> NodeConfig {
         let id = place as u64 + 1;
-        let config = NodeConfig::new("notes", id, self.machines.data(id));
+        let config = NodeConfig::new("notes", id, self.machines.data(id)).election_timeout(LONG_ELECTION_TIMEOUT);
         (1..).zip(&self.urls).fold(config, |config, (id, url)| config.peer(id, url))
     }
 
@@ -66,7 +66,7 @@ fn repeat<F: Future<Output = ()> + Send>(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_upgraded_under_load() {
-    let mut nodes = Nodes::new();
+    let mut nodes = Nodes::new().await;
     for place in 0..3 {
         let node = NotesReplica::open(&nodes.config(place), Texts::default()).unwrap();
         nodes.serve(place, node).await;

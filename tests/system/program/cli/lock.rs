@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
-use crate::common::process::{ServerProcess, signal};
+use crate::common::process::{ServerProcess, new_command, signal};
 use crate::common::wait::within;
 use crate::program::cli::{command, server, traitwire};
 
@@ -184,7 +184,7 @@ async fn an_ignored_hangup_stays_ignored() {
         "trap '' HUP; exec {} lock l -- sh -c 'echo ready; while :; do sleep 0.05; done'",
         env!("CARGO_BIN_EXE_traitwire")
     );
-    let mut lock = tokio::process::Command::new("sh");
+    let mut lock = new_command("sh");
     lock.args(["-c", &line]).env("TRAITWIRE_ENDPOINTS", server.url()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut lock = lock.spawn().unwrap();
     let mut out = BufReader::new(lock.stdout.take().unwrap()).lines();

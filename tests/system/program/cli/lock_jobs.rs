@@ -5,10 +5,10 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 use super::{command, traitwire};
-use crate::common::process::{ServerProcess, signal};
+use crate::common::process::{ServerProcess, new_command, signal};
 use crate::common::wait::{PATIENCE, soon, until};
 
 /// An interactive shell in a terminal, in which `tw` is the program.
@@ -20,7 +20,7 @@ struct Shell {
 impl Shell {
     async fn start(url: &str, folder: &Path) -> Self {
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_traitwire"), folder.join("tw")).unwrap();
-        let mut script = Command::new("script");
+        let mut script = new_command("script");
         script.args(["-qec", "exec bash --norc --noediting -i", "/dev/null"]).current_dir(folder);
         script.env("TRAITWIRE_ENDPOINTS", url).env("SHELL", "/bin/sh").env("HISTFILE", "/dev/null");
         let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();

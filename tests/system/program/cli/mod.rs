@@ -11,14 +11,15 @@ mod variables;
 
 use std::process::{Output, Stdio};
 
-use crate::common::process::ServerProcess;
+use crate::common::permit::Permit;
+use crate::common::process::{ServerProcess, new_command};
 use crate::common::wait::soon;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 /// A command that uses these endpoints.
 fn command(url: &str, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+    let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
     command.args(arguments).env("TRAITWIRE_ENDPOINTS", url).stdin(Stdio::null()).kill_on_drop(true);
     command
 }
@@ -144,6 +145,7 @@ async fn calls_show_the_reply_or_what_is_wrong() {
 /// `demo` succeeds, and a missing server has an exit code of its own.
 #[tokio::test]
 async fn the_demo_succeeds_and_an_absent_server_is_reported() {
+    let _permit = Permit::for_nodes(3).await;
     let (code, out, error) = traitwire("", &["demo"]).await;
     assert_eq!((code, out.ends_with("all steps succeeded\n")), (0, true), "{out}{error}");
     let (code, _, error) = traitwire(&nobody(), &["kv", "get", "k", "--timeout", "1"]).await;

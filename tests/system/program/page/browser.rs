@@ -7,8 +7,8 @@ use reqwest::{Client, Method};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
-use traitwire_testkit::process::free_ports;
+use tokio::process::Child;
+use traitwire_testkit::process::{free_ports, new_command};
 
 /// How long chromedriver may take until it listens, and the browser until it has started.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,7 +49,7 @@ impl Browser {
     pub(crate) async fn start() -> Self {
         // With port 0, chromedriver gets a free IPv6 port, and exits if another test uses that number for IPv4.
         let port = free_ports(1);
-        let driver = Command::new("chromedriver")
+        let driver = new_command("chromedriver")
             .arg(format!("--port={port}"))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

@@ -87,7 +87,7 @@ async fn cluster(browser: Arc<Browser>) {
     browser.until(&shows("#health", "the state of the cluster is unknown")).await;
     browser.until("document.title.startsWith('!') && !document.querySelector('#members .role')").await;
 
-    let mut full = Machines::new(1);
+    let mut full = Machines::new(1).await;
     full.start(1, &["--quota-bytes", "1"]).await;
     browser.open(&full.url(1)).await;
     browser.until(&shows("#health", "This node has a problem: the state has reached its quota")).await;

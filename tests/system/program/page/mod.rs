@@ -7,7 +7,7 @@ mod console;
 use std::process::Command;
 use std::sync::Arc;
 
-use crate::common::process::{Process, ServerProcess, example};
+use crate::common::process::{Process, ServerProcess, example, new_command};
 use crate::common::wait::soon;
 use browser::Browser;
 use serde_json::{Value, json};
@@ -102,7 +102,7 @@ async fn a_page_follows_a_stream() {
 }
 
 async fn streams(browser: Arc<Browser>) {
-    let mut server = Process::start(tokio::process::Command::new(example("progress")).arg("127.0.0.1:0")).unwrap();
+    let mut server = Process::start(new_command(example("progress")).arg("127.0.0.1:0")).unwrap();
     let url = soon(server.out.next()).await.unwrap();
     browser.open(&url).await;
     browser.click("#start").await;
@@ -174,7 +174,7 @@ async fn the_exported_page_works_without_a_server() {
 async fn offline(browser: Arc<Browser>) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("page.html");
-    let export = Command::new(env!("CARGO_BIN_EXE_traitwire")).args(["schema", "export", "--html"]).arg(&file).status();
+    let export = new_command(env!("CARGO_BIN_EXE_traitwire")).args(["schema", "export", "--html"]).arg(&file).status();
     assert!(export.unwrap().success());
     browser.open(&format!("file://{}", file.display())).await;
     assert_eq!(search(&browser, "append").await[0], "method-raft.append_entries");

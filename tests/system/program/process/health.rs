@@ -4,11 +4,10 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use tokio::process::Command;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_single::client::SingleKvClient;
 
-use crate::common::process::{Process, free_ports};
+use crate::common::process::{Process, free_ports, new_command};
 use crate::common::wait::{PATIENCE, soon, until};
 use crate::program::process::traitwire;
 
@@ -142,7 +141,7 @@ async fn a_hung_disk_fails_the_liveness_check() {
     node.logged(&["became leader"]).await;
     let pid = node.pid().to_string();
     let inject = "inject=fdatasync,fsync:delay_enter=60000000";
-    let mut strace = Command::new("strace");
+    let mut strace = new_command("strace");
     strace.args(["-f", "-e", "trace=fdatasync,fsync", "-e", inject, "-p", &pid]).kill_on_drop(true);
     let mut strace = strace.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("strace is installed");
     let mut lines = tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(strace.stderr.take().unwrap()));

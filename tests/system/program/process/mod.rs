@@ -10,11 +10,11 @@ use std::ffi::OsStr;
 
 use tokio::process::Command;
 
-use crate::common::process::Process;
+use crate::common::process::{Process, new_command};
 
 /// Starts `traitwire` with these arguments.
 fn traitwire<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) -> Process {
-    start(Command::new(env!("CARGO_BIN_EXE_traitwire")).args(arguments))
+    start(new_command(env!("CARGO_BIN_EXE_traitwire")).args(arguments))
 }
 
 /// Starts a command that logs what it does by default.

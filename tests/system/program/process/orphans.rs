@@ -2,9 +2,8 @@
 
 use std::os::unix::process::ExitStatusExt;
 
-use tokio::process::Command;
-
-use crate::common::process::{Process, free_ports};
+use crate::common::permit::Permit;
+use crate::common::process::{Process, free_ports, new_command};
 use crate::program::process::relatives::{children, gone};
 use crate::program::process::{start, traitwire};
 
@@ -14,9 +13,10 @@ const SIGNALS: [(&str, Option<i32>); 5] =
 
 /// Starts a command, waits for its servers, sends it the signal, and waits until all of them have ended.
 async fn leaves_nobody(arguments: &[&str], servers: usize, signal: &str) -> Process {
+    let _permit = Permit::for_nodes(servers as u64).await;
     let folder = tempfile::tempdir().unwrap();
     let program = env!("CARGO_BIN_EXE_traitwire");
-    let mut command = start(Command::new(program).args(arguments).current_dir(folder.path()));
+    let mut command = start(new_command(program).args(arguments).current_dir(folder.path()));
     let servers = children(command.pid(), servers).await;
     command.signal(signal).await;
     let status = command.ended().await;
@@ -65,6 +65,7 @@ async fn a_demo_and_a_bench_take_their_servers_with_them() {
 /// The parent of a cluster may be killed, which closes the standard input of the cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn closing_standard_input_stops_what_asks_for_it() {
+    let _permit = Permit::for_nodes(2).await;
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_str().unwrap();
     let port = free_ports(2).to_string();

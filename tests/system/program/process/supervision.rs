@@ -1,9 +1,9 @@
 //! Signals to a node, and a cluster whose nodes die.
 
-use tokio::process::Command;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 
-use crate::common::process::{Process, free_ports, signal};
+use crate::common::permit::Permit;
+use crate::common::process::{Process, free_ports, new_command, signal};
 use crate::common::wait::{PATIENCE, until};
 use crate::program::process::relatives::{children, gone, state};
 use crate::program::process::{start, traitwire};
@@ -52,7 +52,7 @@ async fn nohup_keeps_a_node_alive() {
     let folder = tempfile::tempdir().unwrap();
     let script = r#"trap "" HUP; exec "$0" serve --listen 127.0.0.1:0 --data "$1""#;
     let program = env!("CARGO_BIN_EXE_traitwire");
-    let mut node = start(Command::new("sh").args(["-c", script, program]).arg(folder.path()));
+    let mut node = start(new_command("sh").args(["-c", script, program]).arg(folder.path()));
     node.url().await;
     node.logged(&["became leader"]).await;
     node.signal("HUP").await;
@@ -70,7 +70,7 @@ async fn a_node_tells_an_abstract_socket_that_it_is_ready() {
     let name = format!("traitwire-test-{}", fastrand::u64(..));
     let manager = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
     manager.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+    let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
     command.args(["serve", "--listen", "127.0.0.1:0", "--memory"]).env("NOTIFY_SOCKET", format!("@{name}"));
     let _node = start(&mut command);
     let mut message = [0; 16];
@@ -85,6 +85,7 @@ fn pid_of(line: &str) -> u32 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_dies_is_reported_and_started_again_while_the_cluster_goes_on() {
+    let _permit = Permit::for_nodes(3).await;
     let folder = tempfile::tempdir().unwrap();
     let port = free_ports(3);
     let arguments = ["cluster", "--port", &port.to_string(), "--data", folder.path().to_str().unwrap()];
@@ -117,6 +118,7 @@ async fn a_node_that_dies_is_reported_and_started_again_while_the_cluster_goes_o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_restarts_a_dead_node_stays_down_until_none_is_left() {
+    let _permit = Permit::for_nodes(2).await;
     let folder = tempfile::tempdir().unwrap();
     let port = free_ports(2).to_string();
     let data = folder.path().to_str().unwrap();

@@ -2,13 +2,12 @@
 
 use std::process::Output;
 
-use tokio::process::Command;
-
+use crate::common::process::new_command;
 use crate::common::wait::soon;
 use crate::program::process::start;
 
 async fn run(arguments: &[&str], folder: &std::path::Path) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+    let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
     let command = command.args(arguments).current_dir(folder).kill_on_drop(true);
     let Output { status, stderr, .. } = soon(command.output()).await.unwrap();
     (status.code(), String::from_utf8(stderr).unwrap())
@@ -61,7 +60,7 @@ async fn wrong_arguments_are_usage_errors_that_touch_nothing() {
 async fn an_invalid_rust_log_is_reported() {
     for (value, is_reported) in [("inof", true), ("traitwire=loud", true), ("warn,=", true), ("debug", false)] {
         let folder = tempfile::tempdir().unwrap();
-        let mut command = Command::new("env");
+        let mut command = new_command("env");
         command.arg(format!("RUST_LOG={value}")).arg(env!("CARGO_BIN_EXE_traitwire"));
         command.args(["serve", "--listen", "127.0.0.1:0", "--data"]).arg(folder.path());
         let mut node = start(&mut command);

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 
-use crate::common::process::{Process, free_ports};
+use crate::common::process::{Process, free_ports, new_command};
 use crate::common::wait::{PATIENCE, until};
 
 /// A cluster.
@@ -44,7 +44,7 @@ impl Etcd {
         let peers: Vec<_> = (0..).zip(peer_urls).map(|(place, url)| format!("m{place}={url}")).collect();
         let command = |(url, peer): (&String, &String)| {
             let (name, peer_url) = peer.split_once('=').unwrap();
-            let mut command = Command::new(program);
+            let mut command = new_command(program);
             command.args(["--name", name, "--initial-cluster", &peers.join(","), "--log-level", "error"]);
             command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
             command.args(["--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url]);

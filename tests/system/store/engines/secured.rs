@@ -4,16 +4,16 @@ use std::path::Path;
 use std::process::Output;
 
 use serde_json::{Value, json};
-use tokio::process::Command;
 use traitwire::{Code, Tls, TlsFiles};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 
 use super::etcd::{Etcd, programs};
+use crate::common::process::new_command;
 use crate::common::wait::{PATIENCE, until, within};
 
 /// Runs `traitwire`, and returns its exit code and what it says.
 async fn traitwire(arguments: &[&str], folder: &Path, endpoint: &str) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_traitwire"));
+    let mut command = new_command(env!("CARGO_BIN_EXE_traitwire"));
     command.args(arguments).current_dir(folder).env("TRAITWIRE_ENDPOINTS", endpoint).kill_on_drop(true);
     let Output { status, stdout, stderr } = within(PATIENCE, "a command", command.output()).await.unwrap();
     (status.code(), String::from_utf8([stdout, stderr].concat()).unwrap())

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::process::Command;
 use traitwire::{KVError, KvClient};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::{LeasedLock, LockGuard};
-use traitwire_testkit::process::Process;
+use traitwire_testkit::process::{Process, new_command};
 
 use crate::common::kv_cluster::Cluster;
 use crate::common::wait::soon;
@@ -29,7 +28,7 @@ async fn a_holder_that_was_stopped_writes_nothing() {
     // Without proxies: on a busy machine they could not carry the renewals of all these leases in time.
     let cluster = Cluster::start_exposed(3, 1_024, None).await;
     cluster.leader().await;
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    let mut command = new_command(std::env::current_exe().unwrap());
     command.args(["::a_holder_that_was_stopped_writes_nothing", "--nocapture"]);
     let mut holder = Process::start(command.env(NODES, cluster.urls().join(","))).unwrap();
     loop {
