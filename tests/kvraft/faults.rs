@@ -116,7 +116,7 @@ async fn a_node_that_ends_leaves_nobody_waiting() {
 /// Half of all requests and half of all replies are lost everywhere. Twenty puts end all the same.
 #[tokio::test]
 async fn half_of_everything_is_lost() {
-    let cluster = Cluster::start(5, NetworkConfig::unreliable()).await;
+    let cluster = Cluster::for_elections(5, NetworkConfig::unreliable(), &[]).await;
     let client = cluster.client();
     let mut version = 0;
     for put in 0..20 {
@@ -129,42 +129,6 @@ async fn half_of_everything_is_lost() {
     cluster.finish().await;
 }
 
-/// The nodes are partitioned again and again, while one client works, and while five do.
-#[tokio::test]
-async fn partitions_come_and_go() {
-    for clients in [1, 5] {
-        let cluster = Cluster::start(5, NetworkConfig::reliable()).await;
-        let clients: Vec<_> = (0..clients).map(|_| cluster.client()).collect();
-        let end = Instant::now() + LOAD_TIME;
-        let loading = tokio::spawn(load(clients, 3, LOAD_TIME));
-        while Instant::now() < end {
-            let mut ids = cluster.ids();
-            fastrand::shuffle(&mut ids);
-            cluster.partition(&ids[..fastrand::usize(1..3)]);
-            tokio::time::sleep(Duration::from_millis(fastrand::u64(200..900))).await;
-        }
-        cluster.heal();
-        assert!(drained(loading, end).await > 0, "no put succeeded");
-        cluster.finish().await;
-    }
-}
-
-/// All nodes are killed at once, three times, while clients work.
-#[tokio::test]
-async fn all_nodes_crash_while_clients_work() {
-    const UP: Duration = Duration::from_millis(900);
-    let mut cluster = Cluster::start(5, NetworkConfig::reliable()).await;
-    let clients: Vec<_> = (0..5).map(|_| cluster.client()).collect();
-    let end = Instant::now() + LOAD_TIME;
-    let loading = tokio::spawn(load(clients, 3, LOAD_TIME));
-    for _ in 0..3 {
-        tokio::time::sleep(UP).await;
-        cluster.restart_all().await;
-    }
-    assert!(drained(loading, end).await > 0, "no put succeeded");
-    cluster.finish().await;
-}
-
 /// A leader is stopped until another one is elected, which then overwrites the key. The reads that wait in the old
 /// leader when it continues began after that, so the old value would be a wrong answer.
 #[tokio::test]
@@ -173,7 +137,7 @@ async fn a_leader_that_sleeps_answers_nothing_stale() {
     const READERS: usize = 20;
     /// How long a read needs to reach the node.
     const SEND_TIME: Duration = Duration::from_millis(30);
-    let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
+    let cluster = Cluster::for_elections(3, NetworkConfig::reliable(), &[]).await;
     let writer = cluster.client();
     for version in 0..ROUNDS {
         assert_eq!(soon(writer.put("k", &version.to_string(), version * 2)).await, Ok(()));
@@ -205,7 +169,7 @@ async fn a_leader_that_sleeps_answers_nothing_stale() {
 async fn a_leader_that_is_cut_off_answers_nothing_stale() {
     const ROUNDS: usize = 5;
     const TIME_APART: Duration = Duration::from_millis(800);
-    let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
+    let cluster = Cluster::for_elections(3, NetworkConfig::reliable(), &[]).await;
     for _ in 0..ROUNDS {
         let leader = cluster.leader().await;
         let end = Instant::now() + TIME_APART;
@@ -230,13 +194,13 @@ async fn a_leader_that_is_cut_off_answers_nothing_stale() {
 #[tokio::test]
 async fn calls_that_are_given_up_take_effect_once_or_never() {
     const CLIENTS: usize = 6;
-    let mut cluster = Cluster::start(3, NetworkConfig::lossy()).await;
+    let mut cluster = Cluster::for_elections(3, NetworkConfig::lossy(), &[]).await;
     let first = cluster.client();
     while soon(first.put("k", "first", 0)).await == Err(KVError::Maybe) {}
     let end = Instant::now() + LOAD_TIME;
-    let mut running = JoinSet::new();
+    let (mut running, mut random) = (JoinSet::new(), crate::common::random());
     for place in 0..CLIENTS {
-        let client = cluster.client();
+        let (client, mut random) = (cluster.client(), random.fork());
         running.spawn(async move {
             let mut given_up = 0;
             for number in 0_u64.. {
@@ -245,7 +209,7 @@ async fn calls_that_are_given_up_take_effect_once_or_never() {
                 }
                 let version = client.get("k").await.map_or(0, |(_, version)| version);
                 // Sometimes enough even for a busy machine.
-                let patience = Duration::from_millis(fastrand::u64(0..80) << (number % 4));
+                let patience = Duration::from_millis(random.u64(0..80) << (number % 4));
                 let value = format!("{place}-{number}");
                 let put = tokio::time::timeout(patience, client.put("k", &value, version)).await;
                 given_up += u64::from(put.is_err());
@@ -263,56 +227,38 @@ async fn calls_that_are_given_up_take_effect_once_or_never() {
     cluster.finish().await;
 }
 
-/// Clients work while nodes are killed, started again and, if the test asks for it, partitioned.
-async fn chaos(nodes: u64, clients: usize, keys: usize, network: NetworkConfig, parts: bool, more: &[&str]) {
-    let mut cluster = Cluster::start_with(nodes, network.clone(), network, more).await;
-    let clients: Vec<_> = (0..clients).map(|_| cluster.client()).collect();
+/// Many clients work on many keys while seven nodes are killed, restarted and partitioned, lose messages, and take
+/// small snapshots. The simulator has each subset of these faults.
+#[tokio::test]
+async fn everything_goes_wrong_at_once() {
+    const KEYS: usize = 100;
+    let arguments = ["--snapshot-log-bytes", "20000", "--snapshot-ratio", "1", "--log-cache-bytes", "5000"];
+    let mut cluster = Cluster::for_elections(7, NetworkConfig::lossy(), &arguments).await;
+    let mut random = crate::common::random();
+    let clients: Vec<_> = (0..15).map(|_| cluster.client()).collect();
     let end = Instant::now() + LOAD_TIME;
-    let loading = tokio::spawn(load(clients, keys, LOAD_TIME));
+    let loading = tokio::spawn(load(clients, KEYS, LOAD_TIME));
     while Instant::now() < end {
-        let ids = cluster.ids();
-        if parts {
-            let mut shuffled = ids.clone();
-            fastrand::shuffle(&mut shuffled);
-            cluster.partition(&shuffled[..fastrand::usize(1..=ids.len() / 2)]);
-        }
-        let victim = ids[fastrand::usize(..ids.len())];
+        let mut ids = cluster.ids();
+        random.shuffle(&mut ids);
+        cluster.partition(&ids[..random.usize(1..=ids.len() / 2)]);
+        let victim = ids[random.usize(..ids.len())];
         cluster.kill(victim).await;
-        tokio::time::sleep(Duration::from_millis(fastrand::u64(100..500))).await;
+        tokio::time::sleep(Duration::from_millis(random.u64(100..500))).await;
         cluster.restart(victim).await;
-        tokio::time::sleep(Duration::from_millis(fastrand::u64(100..500))).await;
+        tokio::time::sleep(Duration::from_millis(random.u64(100..500))).await;
     }
     cluster.heal();
     let done = drained(loading, end).await;
-    println!("{nodes} nodes: {done} puts, the last {:?} after the faults", end.elapsed());
+    println!("{done} puts, the last {:?} after the faults", end.elapsed());
     assert!(done > 0, "no put succeeded");
     // What was acknowledged is still there after all nodes have crashed. The check of the history includes these reads.
     cluster.restart_all().await;
     let client = cluster.client();
-    for key in 0..keys {
+    for key in 0..KEYS {
         let _found = soon(client.get(&format!("k{key}"))).await;
     }
     cluster.finish().await;
-}
-
-/// Crashes and partitions together.
-#[tokio::test]
-async fn nodes_crash_and_are_partitioned() {
-    chaos(5, 3, 3, NetworkConfig::reliable(), true, &[]).await;
-}
-
-/// Crashes over networks that lose a tenth, and a half, of all messages.
-#[tokio::test]
-async fn nodes_crash_while_messages_are_lost() {
-    chaos(5, 5, 3, NetworkConfig::lossy(), false, &[]).await;
-    chaos(3, 5, 3, NetworkConfig::unreliable(), false, &[]).await;
-}
-
-/// All faults at once, with many clients, many keys, seven nodes and small snapshots.
-#[tokio::test]
-async fn everything_goes_wrong_at_once() {
-    let arguments = ["--snapshot-log-bytes", "20000", "--snapshot-ratio", "1", "--log-cache-bytes", "5000"];
-    chaos(7, 15, 100, NetworkConfig::lossy(), true, &arguments).await;
 }
 
 /// All networks duplicate requests and delay replies.

@@ -43,46 +43,24 @@ async fn clients_take_turns() {
     cluster.finish().await;
 }
 
-/// Half of all messages are lost, for one client, two and eight.
-#[tokio::test]
-async fn one_holder_at_a_time_while_half_is_lost() {
-    let cluster = Cluster::start(5, NetworkConfig::unreliable()).await;
-    for (count, seconds) in [(1, 1), (2, 2), (8, 4)] {
-        let cycles = contend(locks(&cluster, count), Duration::from_secs(seconds)).await;
-        println!("half is lost: {count} clients held the lock {cycles:?} times");
-        assert!(cycles.iter().sum::<u64>() >= 1, "{cycles:?}");
-    }
-    cluster.finish().await;
-}
-
-/// Nodes are killed and started again all the time.
-#[tokio::test]
-async fn one_holder_at_a_time_while_nodes_crash() {
-    contend_in_chaos(NetworkConfig::reliable(), 2).await;
-}
-
-/// The same while half of all messages are lost.
+/// Four clients fight for the lock while half of all messages are lost and, every 25 to 100 ms, a node is killed or
+/// restarted.
 #[tokio::test]
 async fn one_holder_at_a_time_while_nodes_crash_and_half_is_lost() {
-    contend_in_chaos(NetworkConfig::unreliable(), 4).await;
-}
-
-/// Clients fight for the lock while, every 25 to 100 ms, a node is killed or started again.
-async fn contend_in_chaos(network: NetworkConfig, clients: usize) {
     const TIME: Duration = Duration::from_secs(4);
-    let mut cluster = Cluster::start(5, network).await;
-    let contending = tokio::spawn(contend(locks(&cluster, clients), TIME));
+    let mut cluster = Cluster::for_elections(5, NetworkConfig::unreliable(), &[]).await;
+    let mut random = crate::common::random();
+    let contending = tokio::spawn(contend(locks(&cluster, 4), TIME));
     let end = Instant::now() + TIME;
-    let pause = async || tokio::time::sleep(Duration::from_millis(fastrand::u64(25..100))).await;
     while Instant::now() < end {
-        let victim = fastrand::u64(1..=5);
+        let victim = random.u64(1..=5);
         cluster.kill(victim).await;
-        pause().await;
+        tokio::time::sleep(Duration::from_millis(random.u64(25..100))).await;
         cluster.restart(victim).await;
-        pause().await;
+        tokio::time::sleep(Duration::from_millis(random.u64(25..100))).await;
     }
     let cycles = soon(contending).await.unwrap();
-    println!("nodes crash: {clients} clients held the lock {cycles:?} times, the last {:?} later", end.elapsed());
+    println!("the clients held the lock {cycles:?} times, the last {:?} later", end.elapsed());
     cluster.finish().await;
 }
 

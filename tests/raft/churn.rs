@@ -14,30 +14,14 @@ use crate::raft::client::{AGREEMENT_TIMEOUT, Client};
 use crate::raft::cluster::Cluster;
 use crate::raft::witness::{Process, View};
 
-/// Churn on a network without faults.
-#[tokio::test]
-async fn what_clients_saw_committed_survives_churn() {
-    churn(NetworkConfig::reliable()).await;
-}
-
-/// Churn on a network that loses and delays messages.
-#[tokio::test]
-async fn what_clients_saw_committed_survives_churn_on_a_bad_network() {
-    churn(NetworkConfig::lossy()).await;
-}
-
-/// Churn on a network that also duplicates requests, and delivers replies seconds late and out of order.
+/// The network loses and delays messages, duplicates requests, and delivers replies seconds late and out of order.
 #[tokio::test]
 async fn what_clients_saw_committed_survives_churn_and_messages_out_of_order() {
-    churn(NetworkConfig::lossy().with_duplicates().with_late_replies()).await;
-}
-
-async fn churn(config: NetworkConfig) {
     const CLIENTS: u32 = 3;
     const ROUNDS: u32 = 14;
     const ROUND_TIME: Duration = Duration::from_millis(450);
-    let mut cluster = Cluster::start(5, config).await;
-    let mut random = fastrand::Rng::with_seed(crate::common::seed());
+    let mut cluster = Cluster::for_elections(5, NetworkConfig::lossy().with_duplicates().with_late_replies()).await;
+    let mut random = crate::common::random();
     let stop = Arc::new(AtomicBool::new(false));
     let mut clients = JoinSet::new();
     for number in 0..CLIENTS {
@@ -109,7 +93,7 @@ async fn submit_until(client: Client, number: u32, stop: Arc<AtomicBool>) -> Vec
 async fn a_node_that_stood_still_catches_up() {
     const ROUNDS: u32 = 5;
     let cluster = Cluster::start(5, NetworkConfig::reliable()).await;
-    let mut random = fastrand::Rng::with_seed(crate::common::seed());
+    let mut random = crate::common::random();
     let stop = Arc::new(AtomicBool::new(false));
     let mut clients = JoinSet::new();
     for number in 0..3 {

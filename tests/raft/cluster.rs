@@ -21,13 +21,6 @@ pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a leader may keep its role without a majority.
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The traffic between the nodes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Traffic {
-    pub(crate) calls: u64,
-    pub(crate) bytes: u64,
-}
-
 /// A cluster, of nodes 1 to n. A test ends with [`Cluster::finish`].
 pub(crate) struct Cluster {
     machines: Machines,
@@ -38,13 +31,23 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
+    /// Starts nodes with a long election timeout.
     pub(crate) async fn start(nodes: usize, config: NetworkConfig) -> Self {
         Self::start_with(nodes, config, &[]).await
     }
 
     /// Starts nodes with more arguments.
     pub(crate) async fn start_with(nodes: usize, config: NetworkConfig, arguments: &[&str]) -> Self {
-        let mut machines = Machines::with_room(nodes as u64, Program::RaftLog).await;
+        Self::start_on(Machines::with_room(nodes as u64, Program::RaftLog).await, config, arguments).await
+    }
+
+    /// Starts nodes with the default election timeout, for a test with many elections.
+    pub(crate) async fn for_elections(nodes: usize, config: NetworkConfig) -> Self {
+        let machines = Machines::with_room(nodes as u64, Program::RaftLog).await;
+        Self::start_on(machines.with_default_election_timeout(), config, &[]).await
+    }
+
+    async fn start_on(mut machines: Machines, config: NetworkConfig, arguments: &[&str]) -> Self {
         let links = machines.link(async |url| Proxy::start(url, config.clone()).await, Proxy::url).await;
         machines.start_all(arguments).await;
         let witness = Witness::new();
@@ -155,23 +158,10 @@ impl Cluster {
         }
     }
 
-    /// Cuts the links between two nodes, in both directions, until nodes are moved.
-    pub(crate) fn cut_between(&self, one: NodeId, other: NodeId) {
-        self.links[&(one, other)].cut();
-        self.links[&(other, one)].cut();
-    }
-
     /// Cuts the links from a node, but not those to it, until nodes are moved: it can only answer.
     pub(crate) fn cut_from(&self, id: NodeId) {
         for (_, link) in self.links.iter().filter(|((from, _), _)| *from == id) {
             link.cut();
-        }
-    }
-
-    /// Changes the network between all nodes.
-    pub(crate) fn set_network(&self, config: &NetworkConfig) {
-        for link in self.links.values() {
-            link.set(config.clone());
         }
     }
 
@@ -225,18 +215,9 @@ impl Cluster {
         }
     }
 
-    /// Whether the test has taken a node from the main side.
-    pub(crate) fn is_cut(&self, id: NodeId) -> bool {
-        self.see(|view| view.nodes[&id].side != Side::Main)
-    }
-
-    /// The traffic between the nodes so far.
-    pub(crate) fn traffic(&self) -> Traffic {
-        let counts = self.links.values().map(Proxy::counts);
-        counts.fold(Traffic { calls: 0, bytes: 0 }, |sum, link| Traffic {
-            calls: sum.calls + link.calls,
-            bytes: sum.bytes + link.request_bytes + link.reply_bytes,
-        })
+    /// The bytes that the nodes have exchanged so far.
+    pub(crate) fn traffic_bytes(&self) -> u64 {
+        self.links.values().map(Proxy::counts).map(|link| link.request_bytes + link.reply_bytes).sum()
     }
 
     /// Brings all nodes back and commits one more record. Asserts that all nodes then have the same records, and that

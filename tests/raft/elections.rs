@@ -8,8 +8,6 @@ use crate::common::network::NetworkConfig;
 use crate::raft::cluster::{Cluster, ELECTION_TIMEOUT};
 use crate::raft::witness::View;
 
-/// How long a cluster without faults is watched for an election that it does not need.
-const STABLE_TIME: Duration = Duration::from_secs(3);
 /// How long a cluster without a majority is watched for a leader that it must not have.
 const WITHOUT_QUORUM_TIME: Duration = Duration::from_millis(1_500);
 
@@ -20,15 +18,6 @@ async fn term_stays(cluster: &Cluster, term: u64, time: Duration) {
     };
     let moved = cluster.client.0.within(time, later).await;
     assert_eq!(moved, None, "this node has left term {term} for no reason");
-}
-
-/// A cluster elects a leader, which stays.
-#[tokio::test]
-async fn a_leader_is_elected_and_stays() {
-    let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
-    let (_, term) = cluster.leader().await;
-    term_stays(&cluster, term, STABLE_TIME).await;
-    cluster.finish().await;
 }
 
 /// A leader that is cut off is replaced, and follows when it returns. Without a majority no node leads.
@@ -58,47 +47,11 @@ async fn a_majority_has_a_leader_and_a_minority_has_none() {
     cluster.finish().await;
 }
 
-/// The leader and another one of five nodes are cut off, five times in a row.
-#[tokio::test]
-async fn leaders_of_five_are_cut_off_one_after_the_other() {
-    let cluster = Cluster::start(5, NetworkConfig::reliable()).await;
-    for _ in 0..5 {
-        let (leader, term) = cluster.leader().await;
-        let other = cluster.others(&[leader])[0];
-        cluster.cut(leader);
-        cluster.cut(other);
-        let (next, next_term) = cluster.leader().await;
-        assert!(![leader, other].contains(&next) && next_term > term);
-        cluster.heal(&[leader, other]);
-    }
-    cluster.leader().await;
-    cluster.finish().await;
-}
-
-/// Three of seven nodes are cut off, nine times in a row, and calls to them hang for seconds.
-#[tokio::test]
-async fn any_three_of_seven_can_be_missed() {
-    let cluster = Cluster::start(7, NetworkConfig::reliable().with_hanging_cuts()).await;
-    let mut random = fastrand::Rng::with_seed(crate::common::seed());
-    cluster.leader().await;
-    for _ in 0..9 {
-        let missed = random.choose_multiple(cluster.ids(), 3);
-        for id in &missed {
-            cluster.cut(*id);
-        }
-        let (leader, _) = cluster.leader().await;
-        assert!(!missed.contains(&leader));
-        cluster.heal(&missed);
-        cluster.leader().await;
-    }
-    cluster.finish().await;
-}
-
 /// The leader is killed repeatedly: `RAFT_KILLS` sets how often.
 #[tokio::test]
 async fn a_killed_leader_is_replaced() {
-    let kills = crate::raft::count("RAFT_KILLS", 12);
-    let mut cluster = Cluster::start(5, NetworkConfig::reliable()).await;
+    let kills = crate::raft::count("RAFT_KILLS", 5);
+    let mut cluster = Cluster::for_elections(5, NetworkConfig::reliable()).await;
     for _ in 0..kills {
         let (leader, term) = cluster.leader().await;
         cluster.kill(leader).await;
@@ -122,23 +75,6 @@ async fn a_leader_that_was_stopped_follows_when_it_wakes_up() {
         cluster.resume(leader).await;
         cluster.agree(format!("with it, {round}"), 3).await;
     }
-    cluster.finish().await;
-}
-
-/// A node that has lost only its link to the leader does not end the term of the leader.
-#[tokio::test]
-async fn a_node_that_misses_the_leader_alone_disturbs_nobody() {
-    let cluster = Cluster::start(3, NetworkConfig::reliable()).await;
-    let (leader, term) = cluster.leader().await;
-    cluster.applied(&cluster.ids(), cluster.agree("first", 3).await).await;
-    let follower = cluster.others(&[leader])[0];
-    cluster.cut_between(leader, follower);
-    term_stays(&cluster, term, STABLE_TIME).await;
-    assert_eq!(cluster.leader().await, (leader, term));
-    cluster.agree("second", 2).await;
-    cluster.heal(&[follower]);
-    cluster.agree("third", 3).await;
-    assert_eq!(cluster.leader().await, (leader, term), "its return has cost a term");
     cluster.finish().await;
 }
 

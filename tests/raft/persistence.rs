@@ -14,7 +14,7 @@ use crate::raft::witness::View;
 /// All nodes crash, then a leader, then a follower. Each time all nodes end up with all records.
 #[tokio::test]
 async fn nodes_that_crash_know_what_they_knew() {
-    let mut cluster = Cluster::start(3, NetworkConfig::reliable()).await;
+    let mut cluster = Cluster::for_elections(3, NetworkConfig::reliable()).await;
     assert_eq!(cluster.agree("first", 3).await, 1);
     cluster.restart_all().await;
     cluster.agree("after all have crashed", 3).await;
@@ -41,7 +41,7 @@ async fn nodes_that_crash_know_what_they_knew() {
 /// Of five nodes, two and then three crash. Those that return have missed different records.
 #[tokio::test]
 async fn nodes_that_crash_one_after_the_other_catch_up() {
-    let mut cluster = Cluster::start(5, NetworkConfig::reliable()).await;
+    let mut cluster = Cluster::for_elections(5, NetworkConfig::reliable()).await;
     for round in 0..2 {
         cluster.agree(format!("{round}, all"), 5).await;
         let (leader, _) = cluster.leader().await;
@@ -67,7 +67,7 @@ async fn nodes_that_crash_one_after_the_other_catch_up() {
 /// A leader and a follower crash while the other follower is cut off; the leader alone comes back to it.
 #[tokio::test]
 async fn a_leader_that_crashes_brings_its_log_back() {
-    let mut cluster = Cluster::start(3, NetworkConfig::reliable()).await;
+    let mut cluster = Cluster::for_elections(3, NetworkConfig::reliable()).await;
     cluster.agree("all", 3).await;
     let (leader, _) = cluster.leader().await;
     let [b, c] = cluster.others(&[leader])[..] else { unreachable!() };
@@ -86,7 +86,7 @@ async fn a_leader_that_crashes_brings_its_log_back() {
 /// Leaders crash one after the other, each right after it has appended a record.
 #[tokio::test]
 async fn leaders_crash_with_records_that_may_be_lost() {
-    let mut cluster = Cluster::start(5, NetworkConfig::reliable()).await;
+    let mut cluster = Cluster::for_elections(5, NetworkConfig::reliable()).await;
     for round in 0..4 {
         let (leader, _) = cluster.leader().await;
         cluster.submit_to(leader, format!("{round}, perhaps")).await;
@@ -102,7 +102,7 @@ async fn leaders_crash_with_records_that_may_be_lost() {
 /// its entries are committed appends a blank entry.
 #[tokio::test]
 async fn records_are_there_after_a_crash_of_all_without_a_new_one() {
-    let mut cluster = Cluster::start(3, NetworkConfig::reliable()).await;
+    let mut cluster = Cluster::for_elections(3, NetworkConfig::reliable()).await;
     let mut last = 0;
     for number in 0..5 {
         last = cluster.agree(number, 3).await;
@@ -122,8 +122,8 @@ async fn what_is_acknowledged_survives_a_kill_at_any_moment() {
     const KILLS: u32 = 12;
     const LIFE_MAX_MS: u64 = 400;
     const SUBMITTERS: usize = 4;
-    let mut cluster = Cluster::start(3, NetworkConfig::reliable()).await;
-    let mut random = fastrand::Rng::with_seed(crate::common::seed());
+    let mut cluster = Cluster::for_elections(3, NetworkConfig::reliable()).await;
+    let mut random = crate::common::random();
     cluster.leader().await;
     let mut submitting = JoinSet::new();
     for submitter in 0..SUBMITTERS {
@@ -160,7 +160,7 @@ async fn keep_submitting(client: Client, submitter: usize) {
 async fn a_node_with_a_long_log_starts() {
     const ENTRIES: Index = 10_000;
     const RESTARTS: usize = 10;
-    let mut cluster = Cluster::start(3, NetworkConfig::reliable()).await;
+    let mut cluster = Cluster::for_elections(3, NetworkConfig::reliable()).await;
     fill(&cluster, ENTRIES).await;
     for restart in 0..RESTARTS {
         let id = (restart % cluster.size()) as NodeId + 1;

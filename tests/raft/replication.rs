@@ -189,3 +189,18 @@ async fn all_have_a_place(cluster: &Cluster, count: u64) {
     }
     panic!("{TRIES} elections on a network without faults");
 }
+
+/// Records are committed, five at a time, on a network that loses half of all messages.
+#[tokio::test]
+async fn agreement_is_reached_on_an_unreliable_network() {
+    let cluster = Cluster::for_elections(5, NetworkConfig::unreliable()).await;
+    for round in 0..6 {
+        let mut agreeing = JoinSet::new();
+        for number in 0..5 {
+            let client = cluster.client.clone();
+            agreeing.spawn(async move { client.agree(format!("{round}, {number}"), 1).await });
+        }
+        agreeing.join_all().await;
+    }
+    cluster.finish().await;
+}

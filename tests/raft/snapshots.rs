@@ -55,48 +55,17 @@ async fn logs_stay_short() {
     cluster.finish().await;
 }
 
-/// A node was cut off until the others had compacted the entries that it lacks. It receives a snapshot.
-#[tokio::test]
-async fn a_node_that_was_cut_off_gets_a_snapshot() {
-    miss_and_return(NetworkConfig::reliable(), Absence::Cut, 6).await;
-}
-
-/// The same on a network that loses and delays messages.
-#[tokio::test]
-async fn a_node_that_was_cut_off_gets_a_snapshot_over_a_bad_network() {
-    miss_and_return(NetworkConfig::lossy(), Absence::Cut, 3).await;
-}
-
-/// A node was down until the others had compacted the entries that it lacks. It receives a snapshot.
-#[tokio::test]
-async fn a_node_that_has_crashed_gets_a_snapshot() {
-    miss_and_return(NetworkConfig::reliable(), Absence::Crash, 6).await;
-}
-
-/// The same on a network that loses and delays messages.
+/// A follower and the leader in turn are down until the others have compacted the entries that they lack. Each receives
+/// a snapshot, over a network that loses and delays messages.
 #[tokio::test]
 async fn a_node_that_has_crashed_gets_a_snapshot_over_a_bad_network() {
-    miss_and_return(NetworkConfig::lossy(), Absence::Crash, 3).await;
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Absence {
-    Cut,
-    Crash,
-}
-
-/// A follower and the leader in turn are away until the others have compacted the entries that they lack.
-async fn miss_and_return(config: NetworkConfig, absence: Absence, rounds: u32) {
-    let mut cluster = start(3, config).await;
-    for round in 0..rounds {
+    let mut cluster = start(3, NetworkConfig::lossy()).await;
+    for round in 0..3 {
         cluster.agree(format!("{round}, all"), 3).await;
         let (leader, _) = cluster.leader().await;
         let missing = if round % 3 == 1 { leader } else { cluster.others(&[leader])[0] };
         let had = cluster.state(missing).await.last_index;
-        match absence {
-            Absence::Cut => cluster.cut(missing),
-            Absence::Crash => cluster.kill(missing).await,
-        }
+        cluster.kill(missing).await;
         let rest = cluster.others(&[missing]);
         agree_often(&cluster, &format!("{round}, two"), 2 * SNAPSHOT_EVERY + TRAILING_ENTRIES, 2).await;
         // Only a snapshot helps once both of the others have compacted the next entry that it needs.
@@ -105,10 +74,7 @@ async fn miss_and_return(config: NetworkConfig, absence: Absence, rounds: u32) {
             rest.iter().all(|id| base(id) > had + 1).then_some(())
         };
         cluster.client.0.wait(AGREEMENT_TIMEOUT, "what it missed is gone", gone).await;
-        match absence {
-            Absence::Cut => cluster.heal(&[missing]),
-            Absence::Crash => cluster.restart(missing).await,
-        }
+        cluster.restart(missing).await;
         cluster.agree(format!("{round}, all again"), 3).await;
         let base = cluster.state(missing).await.base_index;
         assert!(base > had, "it has its base at {base}, where it had {had}: it got no snapshot");

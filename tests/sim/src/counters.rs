@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
 use traitwire_raft::bugs::RsmBug;
+use traitwire_raft::replicated::Replicated;
 use traitwire_raft::rsm::ApplyContext;
 
 use crate::stack::{Simulation, simulate};
@@ -77,7 +78,7 @@ impl before::Counter for Counters {
 
 /// A cluster of counters that is upgraded while clients use it. `cleared` counts the calls of the new command that
 /// succeed.
-fn upgrade(cleared: &Rc<Cell<u64>>) -> Simulation<CounterCalls<Counters>> {
+pub fn upgrade(cleared: &Rc<Cell<u64>>) -> Simulation<impl Replicated + use<>> {
     let cleared = cleared.clone();
     let simulation = simulate::<CounterCalls<Counters>>(Counters::default, async move |client, mut random| {
         let counter = CounterStub::new(client);
@@ -92,81 +93,28 @@ fn upgrade(cleared: &Rc<Cell<u64>>) -> Simulation<CounterCalls<Counters>> {
     simulation.upgraded_from::<before::CounterCalls<Counters>>(Counters::default)
 }
 
+/// A cluster of counters whose commands panic now and then. `panicked` counts the callers who learn that.
+pub fn panics(panicked: &Rc<Cell<u64>>) -> Simulation<impl Replicated + use<>> {
+    let panicked = panicked.clone();
+    let simulation = simulate::<CounterCalls<Counters>>(Counters::default, async move |client, mut random| {
+        let counter = CounterStub::new(client);
+        let name = if random.bool() { "a" } else { "b" };
+        match random.u8(..8) {
+            0..5 => drop(counter.add(name, 1).await),
+            5 => {
+                let is_void = counter.halve(name).await.is_err_and(|error| error.message().contains("has no effect"));
+                panicked.set(u64::from(is_void) + panicked.get());
+            }
+            _ => drop(counter.value(name).await),
+        }
+    });
+    simulation.allowing_panics()
+}
+
 /// Runs a seed with a bug.
 pub(crate) fn run_with_bug(seed: u64, bug: Option<RsmBug>) -> Option<Violation> {
     traitwire_raft::bugs::seed(bug);
     let result = upgrade(&Rc::default()).try_seeds([seed]);
     traitwire_raft::bugs::seed(None);
     result.err().map(|failure| failure.violation)
-}
-
-#[cfg(test)]
-mod tests {
-    use traitwire_raft::bugs::versions::{self, VersionBug};
-
-    use super::*;
-    use crate::violation::Rule;
-
-    /// A cluster of counters whose commands panic now and then. `panicked` counts the callers who learn that.
-    fn panics(panicked: &Rc<Cell<u64>>) -> Simulation<CounterCalls<Counters>> {
-        let panicked = panicked.clone();
-        let simulation = simulate::<CounterCalls<Counters>>(Counters::default, async move |client, mut random| {
-            let counter = CounterStub::new(client);
-            let name = if random.bool() { "a" } else { "b" };
-            match random.u8(..8) {
-                0..5 => drop(counter.add(name, 1).await),
-                5 => {
-                    let is_void =
-                        counter.halve(name).await.is_err_and(|error| error.message().contains("has no effect"));
-                    panicked.set(u64::from(is_void) + panicked.get());
-                }
-                _ => drop(counter.value(name).await),
-            }
-        });
-        simulation.allowing_panics()
-    }
-
-    /// `TRAITWIRE_TEST_SEEDS` sets how many seeds run.
-    fn seeds() -> std::ops::Range<u64> {
-        0..std::env::var("TRAITWIRE_TEST_SEEDS").map_or(40, |seeds| seeds.parse().unwrap())
-    }
-
-    #[test]
-    fn an_upgrade_under_load_loses_and_repeats_nothing() {
-        let cleared = Rc::default();
-        let total = upgrade(&cleared).seeds(seeds());
-        println!("{total:?}, {cleared:?} with the new command");
-        assert!(total.answered > 1_000 && cleared.get() > 100);
-    }
-
-    /// In this run, the network repeats a command that its client has meanwhile sent through another node.
-    #[test]
-    fn a_late_copy_of_a_forwarded_command_has_no_effect() {
-        assert!(upgrade(&Rc::default()).seeds([372]).answered > 0);
-    }
-
-    #[test]
-    fn a_command_that_panics_has_no_effect_and_costs_no_other() {
-        let panicked = Rc::default();
-        let total = panics(&panicked).seeds(seeds());
-        println!("{total:?}, {panicked:?} void");
-        assert!(total.answered > 1_000 && panicked.get() > 40);
-    }
-
-    /// Each of these bugs shows in most runs, so the first seeds find it.
-    #[test]
-    fn every_bug_of_versions_and_panics_is_found() {
-        for bug in VersionBug::OF_UPGRADES.iter().chain(VersionBug::OF_PANICS) {
-            let simulation = if VersionBug::OF_PANICS.contains(bug) { panics } else { upgrade };
-            versions::seed(Some(*bug));
-            let result = simulation(&Rc::default()).try_seeds(0..20);
-            versions::seed(None);
-            let failure = result.err().unwrap_or_else(|| panic!("{bug:?} is not found"));
-            println!("{bug:?}: seed {}: {}", failure.seed, failure.violation.rule.name());
-            assert!(
-                matches!(failure.violation.rule, Rule::EqualReplicas | Rule::StaysUp | Rule::AppliedOnce),
-                "{bug:?}: {failure}"
-            );
-        }
-    }
 }

@@ -16,7 +16,7 @@ mod change_plan;
 mod client;
 mod clock;
 pub mod cluster;
-mod counters;
+pub mod counters;
 pub mod host_bug;
 mod invariants;
 mod machine;

@@ -53,13 +53,16 @@ pub fn many_elections(nodes: u64, cut: u64, rounds: u64, seed: u64) -> Result {
     cluster.set_profile(Profile::H7);
     for round in 0..rounds {
         let leader = led(&mut cluster, 5 * SECOND_US)?;
-        let away: Vec<_> = (0..cut).map(|place| (leader + place * (1 + round % 2)) % nodes + 1).collect();
+        let first_term = cluster.term();
+        let away: Vec<_> = (0..cut).map(|place| (leader - 1 + place * (1 + round % 2)) % nodes + 1).collect();
         for id in &away {
             cluster.cut_off(*id, true);
         }
         let begun = cluster.now_us();
-        led(&mut cluster, 5 * SECOND_US)?;
+        let is_replaced = |it: &Cluster| it.leader_of_majority().is_some_and(|next| !away.contains(&next));
+        cluster.run_until(5 * SECOND_US, "leader that is not cut off", is_replaced)?;
         let term = cluster.term();
+        bar(term > first_term, || format!("term {term} has a second leader"))?;
         let rest_us = (2 * SECOND_US).saturating_sub(cluster.now_us() - begun);
         cluster.run_for(rest_us)?;
         bar(cluster.term() <= term + 1, || "a minority without links has ended leaderships".to_owned())?;
@@ -149,7 +152,10 @@ pub fn partial_cut(seed: u64, bug: Option<SeededBug>) -> Result {
             )
         })?;
     }
-    Ok(())
+    agree(&mut cluster, SECOND_US, 4)?;
+    cluster.heal();
+    agree(&mut cluster, 5 * SECOND_US, 5)?;
+    bar(cluster.term() == term, || format!("the return of node {deaf} has ended term {term}"))
 }
 
 /// A node that was cut off returns, and the leadership continues.
@@ -198,12 +204,15 @@ pub fn outdated_candidates(seed: u64, bug: Option<SeededBug>) -> Result {
 /// A leader that is cut off steps down, and no longer accepts commands that it cannot commit.
 ///
 /// # Errors
-/// If it still leads after a second.
+/// If it still leads after a second, or has begun another term.
 pub fn stands_alone(seed: u64, bug: Option<SeededBug>) -> Result {
     let mut cluster = calm(3, seed, bug)?;
     let leader = led(&mut cluster, 5 * SECOND_US)?;
+    let term = cluster.term();
     cluster.cut_off(leader, true);
     cluster.run_for(SECOND_US)?;
     let taken = cluster.propose(leader, 1)?;
-    bar(taken.is_none(), || format!("node {leader}, cut off for a second, takes a command"))
+    bar(taken.is_none(), || format!("node {leader}, cut off for a second, takes a command"))?;
+    let keeps_term = cluster.core(leader).is_some_and(|core| core.term() == term);
+    bar(keeps_term, || format!("node {leader} has left term {term}, although it reaches nobody"))
 }

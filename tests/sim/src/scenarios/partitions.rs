@@ -69,21 +69,24 @@ pub fn removed_and_committed(seed: u64, bug: Option<SeededBug>) -> Result {
 /// Again and again, the nodes are partitioned differently. Each time one value is lost and another one is kept.
 ///
 /// # Errors
-/// If the nodes do not agree at the end.
+/// If the nodes do not agree at the end, or a value of a minority is committed.
 pub fn repeated_partitions(seed: u64) -> Result {
     let mut cluster = calm(5, seed, None)?;
+    let mut of_minorities = Vec::new();
     for _ in 0..4 {
         let leader = led(&mut cluster, 5 * SECOND_US)?;
         takes(&mut cluster, leader, 5)?;
         cluster.part_from(&[leader, leader % 5 + 1]);
-        takes(&mut cluster, leader, 5)?;
+        of_minorities.push(takes(&mut cluster, leader, 5)?);
         cluster.run_for(2 * SECOND_US)?;
         let other = led(&mut cluster, 5 * SECOND_US)?;
         takes(&mut cluster, other, 5)?;
         cluster.run_for(SECOND_US)?;
         cluster.heal();
     }
-    agree(&mut cluster, 5 * SECOND_US, 5).map(drop)
+    agree(&mut cluster, 5 * SECOND_US, 5)?;
+    of_minorities.retain(|(index, term)| cluster.is_committed(*index, *term));
+    bar(of_minorities.is_empty(), || format!("entries of minorities are committed: {of_minorities:?}"))
 }
 
 /// All nodes crash several times, with or without snapshots. The commit index never falls.

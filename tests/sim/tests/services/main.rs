@@ -1,0 +1,19 @@
+//! Simulations of services other than the store. Each service is compiled with optimization, which takes long, so
+//! these tests run only if they are named: `cargo test --test services`.
+#![allow(clippy::unwrap_used)]
+
+mod effects;
+mod simulate;
+mod upgrades;
+mod versions;
+
+/// The releases of the example.
+#[path = "../../../../examples/seats"]
+mod seats {
+    pub(crate) mod first;
+    pub(crate) mod fourth;
+    pub(crate) mod mistakes;
+    pub(crate) mod reworded;
+    pub(crate) mod second;
+    pub(crate) mod third;
+}
