@@ -1,0 +1,77 @@
+# shellcheck shell=bash disable=SC2034,SC2154
+# The steps that only `.ci/run all` has. Those without a function here are scripts in this directory.
+
+FULL=(simulator seeds slow errors upgrade soak attack user ruff documentation crates semver targets foreign package bench)
+
+# How long one run of every scenario of the soak may take, in seconds.
+SOAK_MAX=600
+
+# Runs tests with a new seed, or with the one that TRAITWIRE_TEST_SEED names.
+with_random_seed() {
+    local seed=${TRAITWIRE_TEST_SEED:-$SRANDOM}
+    echo "gate: TRAITWIRE_TEST_SEED=$seed"
+    TRAITWIRE_TEST_SEED=$seed PROPTEST_RNG_SEED=$seed timeout "$TESTS_MAX" "$@"
+}
+
+step_simulator() {
+    local crates
+    crates=$(cargo tree -p traitwire-sim --edges normal --prefix none)
+    if grep -E '^(aws-lc|opentelemetry)' <<<"$crates"; then fail "users of the simulator would build the command line"; fi
+    TRAITWIRE_TEST_LONG=1 timeout "$TESTS_MAX" cargo test --no-fail-fast --test simulation --test services
+}
+
+# The tests of `cargo test` that draw from a seed.
+step_seeds() {
+    with_random_seed cargo test --no-fail-fast --lib --test runtime --test kvsrv_test --test raft_test --test kvraft_test
+    with_random_seed cargo test --test system input::
+}
+
+# The ignored tests: they are slow, or need another program. Each fails without its program.
+step_slow() {
+    need chromium chromedriver=chromium-driver pip3=python3-pip strace
+    TRAITWIRE_ETCD=$(.ci/etcd)
+    export TRAITWIRE_ETCD
+    # These compute, and do not wait as the other tests do.
+    with_random_seed cargo test --no-fail-fast --tests -- --ignored --test-threads 3 --skip rolling::
+}
+
+step_errors() { timeout "$TESTS_MAX" cargo test --test fail; }
+
+step_upgrade() {
+    TRAITWIRE_RELEASE=$(.ci/release "$LAST_RELEASE")
+    export TRAITWIRE_RELEASE
+    timeout "$TESTS_MAX" cargo test --test releases -- --ignored rolling::
+}
+
+# Every scenario, with a fixed seed and with a random one, which each line shows.
+step_soak() {
+    cargo test --test soak --no-run
+    timeout "$SOAK_MAX" cargo test --test soak -- --each 1 --seed 1 --small-disks
+    timeout "$SOAK_MAX" cargo test --test soak -- --each 1
+}
+
+step_user() {
+    cargo clippy -p traitwire-user --all-targets -- -D warnings
+    timeout "$TESTS_MAX" cargo test --no-fail-fast --profile plain -p traitwire-user
+}
+
+# Debian has no package of it, so the quick gate makes do with flake8.
+step_ruff() {
+    need_venv
+    [ -x "$cache/linters/bin/python" ] || python3 -m venv "$cache/linters"
+    "$cache/linters/bin/pip" install --quiet ruff==0.17.8
+    "$cache/linters/bin/ruff" check --no-cache "${PYTHON_SCRIPTS[@]}" "${PYTHON_TESTS[@]}"
+}
+
+step_documentation() {
+    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps \
+        --exclude traitwire-sim --exclude traitwire-testkit --exclude traitwire-checker
+}
+
+step_foreign() {
+    need curl npm pkill=procps
+    need_venv
+    .ci/foreign
+}
+
+need_venv() { python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv; }

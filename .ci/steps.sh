@@ -1,0 +1,48 @@
+# shellcheck shell=bash disable=SC2034
+# How .ci/run chooses and runs its steps, and the lists that they share.
+. .ci/tools.sh
+. .ci/all.sh
+
+# The message of a test that fails is what counts, and is easily lost among the frames below it.
+export RUST_BACKTRACE=0
+# Each crate is built once here.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+
+# How long one command of tests may take, in seconds: a test that hangs must fail.
+TESTS_MAX=2400
+
+# The test targets that cargo builds only if they are named.
+NAMED_TESTS=(soak attack fail services)
+
+SHELL_SCRIPTS=(.ci/{run,steps.sh,all.sh,tools.sh,crates,fuzz,grpc.sh,release,semver,targets} benches/figures)
+PYTHON_SCRIPTS=(.ci/dependencies.py benches/tables.py tests/releases/freeze.py)
+# These are linted, but their types are not checked.
+PYTHON_TESTS=(tests/foreign/grpc)
+
+fail() {
+    echo "gate: $*" >&2
+    return 1
+}
+
+# Runs the steps that the arguments of .ci/run select, in sequence. A step is a function `step_NAME` or a script in .ci.
+gate() {
+    local steps=("$@") all=("${QUICK[@]}" "${FULL[@]}") name
+    [ $# -gt 0 ] || steps=("${QUICK[@]}")
+    for name in "${steps[@]}"; do
+        [[ " all ${all[*]} " = *" $name "* ]] || fail "there is no step $name; the steps are: ${all[*]}"
+    done
+    if [ "${1:-}" = all ]; then
+        steps=("${all[@]}")
+        while [ "${steps[0]}" != "${2:-${all[0]}}" ]; do steps=("${steps[@]:1}"); done
+    fi
+    for name in "${steps[@]}"; do
+        # shellcheck disable=SC2064
+        trap "echo 'gate: $name has failed; \`.ci/run all $name\` continues there' >&2" EXIT
+        local TIMEFORMAT="gate: $name: %0R s, with %0U + %0S s of CPU time"
+        if declare -F "step_$name" >/dev/null; then time "step_$name"; else time ".ci/$name"; fi
+    done
+    trap - EXIT
+    echo "gate: ok in $SECONDS s"
+}
