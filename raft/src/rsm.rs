@@ -11,7 +11,8 @@
 //!   leaves. [`ReplyErr`] says whether the command may still take effect.
 //! - Reads do not pass through the log. The leader asks the others whether it still leads, and waits until it has
 //!   applied everything that was committed by then.
-//! - With a [`Ticket`] a command takes effect once, however often it is sent. The `sessions` are a part of the state.
+//! - With a [`Ticket`](crate::services::rsm::Ticket) a command takes effect once, however often it is sent. The
+//!   `sessions` are a part of the state.
 //! - A snapshot replaces the log once that has grown. Commands continue meanwhile.
 //! - About once a second the nodes compare their replies, and less often their states; see [`Digest`]. A node whose
 //!   replies differ from those of a majority stops, since it would answer wrongly.
@@ -30,6 +31,7 @@ pub(crate) mod digest;
 pub(crate) mod effects;
 mod entry;
 mod error;
+mod handle;
 mod join;
 mod known_commands;
 mod large;
@@ -44,13 +46,11 @@ pub(crate) mod version;
 mod waiters;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use serde_json::value::to_raw_value;
 use tokio::sync::{mpsc, oneshot, watch};
 use traitwire::CallContext;
 use traitwire::sync::Mutex;
@@ -70,13 +70,14 @@ use self::waiters::Waiters;
 use crate::core::ClientRefusal;
 use crate::rules;
 use crate::services::raft::Index;
-use crate::services::rsm::{ReplyErr, SpaceReply, StateCheck, Ticket, VersionsReply};
+use crate::services::rsm::{ReplyErr, SpaceReply, StateCheck, VersionsReply};
 use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
 
 #[cfg(feature = "bugs")]
 #[doc(hidden)]
 pub use self::upkeep::start_over::start_over;
-pub(crate) use apply::replay::{check_state, replay, skip_head};
+pub(crate) use apply::dyn_machine::{DynMachine, MachineType};
+pub(crate) use apply::replay::{replay, skip_head};
 pub use calls::freeze::Frozen;
 pub use calls::limits::{WAIT_MAX, time_for};
 pub(crate) use calls::limits::{deadline, deadline_within};
@@ -89,6 +90,7 @@ pub use effects::{EVENT_BYTES_MAX, TIMERS_MAX};
 #[doc(hidden)]
 pub use effects::{EventLog, events_gone};
 pub use error::OpenError;
+pub use handle::RsmHandle;
 pub use program::program_versions;
 pub use state_machine::{InvalidInput, RawStateMachine, Snapshot, StateMachine};
 pub use version::MACHINERY;
@@ -96,20 +98,12 @@ pub use version::MACHINERY;
 /// How long a node that stops waits for its last snapshot.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(7);
 
-/// A state machine on the log of a [`RaftHandle`] node.
-///
-/// ```
-/// use traitwire_raft::rsm::{RsmHandle, StateMachine};
-/// use traitwire_raft::services::rsm::ReplyErr;
-///
-/// async fn run<M: StateMachine>(node: &RsmHandle<M>, command: &M::Command) -> Result<M::Reply, ReplyErr> {
-///     // Without a ticket, repeat a failed command only if `ReplyErr::may_be_submitted` is false.
-///     node.submit(command, None).await
-/// }
-/// ```
-pub struct RsmHandle<M> {
+/// An [`RsmHandle`] without the type of its state machine. The rest of the node works with this, and is compiled once.
+/// Methods that both have are documented there.
+pub(crate) struct DynRsm {
+    machine_type: &'static MachineType,
     raft: Arc<RaftHandle>,
-    replica: Arc<Mutex<Replica<M>>>,
+    replica: Arc<Mutex<Replica>>,
     waiters: Waiters,
     sessions: SessionNames,
     session_key: (u64, u64),
@@ -122,26 +116,25 @@ pub struct RsmHandle<M> {
     ended: watch::Receiver<Option<Result<(), FatalError>>>,
 }
 
-impl<M> fmt::Debug for RsmHandle<M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RsmHandle").field("raft", &self.raft.status()).finish_non_exhaustive()
-    }
-}
-
-impl<M: RawStateMachine> RsmHandle<M> {
-    /// Runs `machine`, which is in its initial state, on the entries of `apply_stream`.
-    pub fn start(raft: Arc<RaftHandle>, apply_stream: ApplyStream, machine: M, config: RsmConfig) -> Arc<Self> {
+impl DynRsm {
+    pub(crate) fn start(
+        raft: Arc<RaftHandle>,
+        apply_stream: ApplyStream,
+        machine: Box<dyn DynMachine>,
+        config: RsmConfig,
+    ) -> Arc<Self> {
         let start = Start::new(Replica::new(machine, BTreeSet::new()), raft.newest_snapshot().is_some());
         Self::start_with(raft, apply_stream, start, config)
     }
 
-    fn start_with(raft: Arc<RaftHandle>, apply_stream: ApplyStream, start: Start<M>, config: RsmConfig) -> Arc<Self> {
+    fn start_with(raft: Arc<RaftHandle>, apply_stream: ApplyStream, start: Start, config: RsmConfig) -> Arc<Self> {
         let sessions = start.replica.session_names();
         let (clock, commands) = (start.replica.clock.clone(), start.replica.commands.clone());
         let waiters = Waiters::default();
         let (ended_in, ended) = watch::channel(None);
         let (stops, stop_requests) = mpsc::channel(1);
-        raft.check_snapshots(Replica::<M>::check);
+        let machine_type = start.replica.machine.machine_type();
+        raft.check_snapshots(machine_type.check_state);
         let applier = Applier::new(raft.clone(), start, waiters.clone(), config);
         let (replica, progress) = (applier.replica.clone(), applier.progress.clone());
         let reporting = progress.clone();
@@ -170,6 +163,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let session_key = (fastrand::u64(..), fastrand::u64(..));
         let large = LargeAnswers::default();
         Arc::new(Self {
+            machine_type,
             raft,
             replica,
             waiters,
@@ -185,11 +179,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         })
     }
 
-    /// Begins a session for tickets. Its name is random, so that nobody can use the session of another client.
-    ///
-    /// # Errors
-    /// As [`RsmHandle::submit`].
-    pub async fn open_session(&self) -> Result<u64, ReplyErr> {
+    pub(crate) async fn open_session(&self) -> Result<u64, ReplyErr> {
         let context = CallContext::current();
         let client = context.as_ref().and_then(|context| context.headers.get(&traitwire::CLIENT_ID));
         // A known caller cannot pose as many, to end the sessions of others.
@@ -205,8 +195,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         })
     }
 
-    /// The time of the log for a command that is submitted now. `None` if this node does not lead.
-    pub fn log_time(&self) -> Option<Duration> {
+    pub(crate) fn log_time(&self) -> Option<Duration> {
         let (term, leads) = self.raft.get_state();
         leads.then(|| Duration::from_millis(self.clock.stamp(term)))
     }
@@ -218,45 +207,39 @@ impl<M: RawStateMachine> RsmHandle<M> {
         due_ms.map(|due_ms| Duration::from_millis(due_ms).saturating_sub(now))
     }
 
-    /// The Raft node.
-    pub fn raft(&self) -> &Arc<RaftHandle> {
+    pub(crate) fn machine_type(&self) -> &'static MachineType {
+        self.machine_type
+    }
+
+    pub(crate) fn raft(&self) -> &Arc<RaftHandle> {
         &self.raft
     }
 
-    /// The index up to which this node has applied the log.
-    pub fn applied_index(&self) -> Index {
+    pub(crate) fn applied_index(&self) -> Index {
         self.progress.applied.index()
     }
 
-    /// The last comparison of this node's state with those of the others. `None` until there was one.
-    pub fn state_check(&self) -> Option<StateCheck> {
+    pub(crate) fn state_check(&self) -> Option<StateCheck> {
         self.progress.view.lock().check
     }
 
-    /// The versions that this node works by, and those that its program can run.
-    pub fn versions(&self) -> VersionsReply {
+    pub(crate) fn versions(&self) -> VersionsReply {
         self.progress.versions()
     }
 
-    /// The size of the state and what limits it, as measured in the last second. Only a node that
-    /// [`RsmHandle::open`] has started measures that.
-    pub fn space(&self) -> SpaceReply {
+    pub(crate) fn space(&self) -> SpaceReply {
         self.progress.budget.measured().space.clone()
     }
 
-    /// Keeps the cluster from raising its versions, or allows that again. See [`NodeConfig::hold_version`].
-    pub fn hold_version(&self, holds: bool) {
+    pub(crate) fn hold_version(&self, holds: bool) {
         self.progress.holds_version.store(holds, Ordering::Relaxed);
     }
 
-    /// Whether the cluster runs timers, and a service has at least this version.
-    #[doc(hidden)]
-    pub fn runs_timers_of(&self, service: &str, version: u32) -> bool {
+    pub(crate) fn runs_timers_of(&self, service: &str, version: u32) -> bool {
         self.progress.has_effects() && self.progress.view().versions.get(service) >= version
     }
 
-    /// The number of commands that wait here for their replies.
-    pub fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.waiters.len()
     }
 
@@ -270,9 +253,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.lead.hand_over().await;
     }
 
-    /// Ends all waits, and stops the node. It saves a snapshot first if its next start would otherwise spend more time
-    /// on the log than on loading one.
-    pub async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         self.waiters.close(&stopping());
         let (request, prepared) = oneshot::channel();
         // The request is dropped once it is done, and also if the task has ended.
@@ -283,39 +264,13 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.raft.stop().await;
     }
 
-    /// Waits until the node has ended.
-    ///
-    /// # Errors
-    /// If its disk has failed or its state has diverged.
-    pub async fn join(&self) -> Result<(), FatalError> {
+    pub(crate) async fn join(&self) -> Result<(), FatalError> {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await {
             Ok(result) => result.clone().unwrap_or(Ok(())),
             // The task has ended without a result: it has panicked, or the runtime has stopped.
             Err(_) => Err(FatalError::MachinePanicked),
         }
-    }
-}
-
-impl<M: StateMachine> RsmHandle<M> {
-    /// Runs a command on every node, and returns its reply once the command cannot be lost. With a ticket it takes
-    /// effect once, however often it is submitted.
-    ///
-    /// # Errors
-    /// See [`ReplyErr`], which says whether the command may still take effect.
-    pub async fn submit(&self, command: &M::Command, ticket: Option<Ticket>) -> Result<M::Reply, ReplyErr> {
-        let command = to_raw_value(command).map_err(|error| ReplyErr::Invalid(error.to_string()))?;
-        // Some values change on their way through JSON: a NaN becomes null. Such a command must not reach the log.
-        let reply = self.submit_raw(&command, ticket).await?;
-        serde_json::from_str(reply.get()).map_err(|error| undecodable(&error, true))
-    }
-
-    /// Answers a query from a state that contains every command acknowledged before this call.
-    ///
-    /// # Errors
-    /// See [`RsmHandle::read`].
-    pub async fn query(&self, query: M::Query) -> Result<M::Answer, ReplyErr> {
-        self.read(|machine| machine.query(query)).await
     }
 }
 
@@ -345,7 +300,7 @@ fn hash_of(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-fn locked<M>(replica: &Mutex<Replica<M>>) -> MutexGuard<'_, Replica<M>> {
+fn locked(replica: &Mutex<Replica>) -> MutexGuard<'_, Replica> {
     replica.lock()
 }
 

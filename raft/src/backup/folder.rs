@@ -14,7 +14,7 @@ use super::reader::Reader;
 use crate::SnapshotReader;
 use crate::core::Op;
 use crate::platform;
-use crate::rsm::{RawStateMachine, check_state};
+use crate::rsm::{MachineType, RawStateMachine};
 use crate::services::raft::{ClusterId, Goal, Member, Membership, NodeId, SnapshotMeta};
 use crate::storage::wal::{Wal, WalConfig};
 use crate::storage::{Disk, Identity, IdentityFile, NodeIdentity, RealDisk, Storage, StorageError, Unfinished, lock};
@@ -50,6 +50,16 @@ pub fn restore<M: RawStateMachine>(
     backup: &mut Reader<impl Read>,
     node: &NewNode,
 ) -> Result<RestoredNode, BackupError> {
+    restore_dyn(folder, backup, node, MachineType::for_machine::<M>())
+}
+
+/// [`restore`] without the type of the state machine.
+pub(crate) fn restore_dyn(
+    folder: &Path,
+    backup: &mut Reader<impl Read>,
+    node: &NewNode,
+    machine_type: &MachineType,
+) -> Result<RestoredNode, BackupError> {
     let failed = |error| StorageError::Io { path: folder.to_owned(), error };
     let is_new = match fs::read_dir(folder) {
         Ok(entries) => {
@@ -60,7 +70,7 @@ pub fn restore<M: RawStateMachine>(
         Err(error) => return Err(failed(error).into()),
     };
     let disk = platform::disk(folder).map_err(failed)?;
-    let restored = restore_into::<M>(&disk, backup, node);
+    let restored = restore_into(&disk, backup, node, machine_type);
     if restored.is_err() && !matches!(restored, Err(BackupError::Storage(StorageError::InUse { .. }))) {
         let _left_marked_as_unfinished = clear(&*disk);
         if is_new {
@@ -87,10 +97,11 @@ fn check_empty(folder: &Path, entries: fs::ReadDir) -> io::Result<Result<(), Bac
     Ok(Err(BackupError::NotEmpty { path: folder.to_owned(), entry }))
 }
 
-fn restore_into<M: RawStateMachine>(
+fn restore_into(
     disk: &Arc<dyn Disk>,
     backup: &mut Reader<impl Read>,
     node: &NewNode,
+    machine_type: &MachineType,
 ) -> Result<RestoredNode, BackupError> {
     {
         let _lock = lock(&**disk)?;
@@ -109,7 +120,7 @@ fn restore_into<M: RawStateMachine>(
         return Err(backup.failure().unwrap_or(BackupError::Storage(error)));
     }
     let mut state = SnapshotReader::new(snapshots, snapshot.clone());
-    check_state::<M>(&mut state).map_err(BackupError::State)?;
+    (machine_type.check_state)(&mut state).map_err(BackupError::State)?;
     let term = Op::Vote { term: last_term, voted_for: None };
     begin(opened.storage, &[term, Op::Install { snapshot: snapshot.clone(), keep_suffix: false }], || {
         IdentityFile::create(disk.clone(), identity.clone())?;

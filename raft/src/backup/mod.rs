@@ -12,6 +12,8 @@ mod recover;
 pub use contents::{Contents, Kind};
 pub use error::BackupError;
 pub use file::{Summary, Writer};
+#[cfg(feature = "cli")]
+pub(crate) use folder::restore_dyn;
 pub use folder::{NewNode, RestoredNode, restore};
 pub use jump::REVISION_JUMP_MIN;
 pub(crate) use read_back::ReadBack;

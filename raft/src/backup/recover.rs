@@ -11,7 +11,7 @@ use super::folder::{begin, cluster_id, founder, membership};
 use super::jump::first_index;
 use crate::core::Op;
 use crate::platform;
-use crate::rsm::{RawStateMachine, check_state, replay, runs_command};
+use crate::rsm::{DynMachine, RawStateMachine, replay, runs_command};
 use crate::services::raft::{ClusterId, Index, NodeId, Payload, SnapshotMeta, Term};
 use crate::storage::wal::{Wal, WalConfig, owner};
 use crate::storage::{Disk, Identity, IdentityFile, StorageError, Unfinished};
@@ -69,6 +69,11 @@ pub fn skip_entry(folder: &Path, index: Index) -> Result<String, BackupError> {
 /// # Errors
 /// If the folder is in use or damaged, has no log, or has a state that `machine` cannot rebuild.
 pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovered, BackupError> {
+    recover_dyn(folder, Box::new(machine))
+}
+
+fn recover_dyn(folder: &Path, machine: Box<dyn DynMachine>) -> Result<Recovered, BackupError> {
+    let check_state = machine.machine_type().check_state;
     let (disk, owner) = open_folder(folder)?;
     if Unfinished::read(&*disk)? == Some(Unfinished::Restore) {
         return Err(BackupError::UnfinishedRestore { path: folder.to_owned() });
@@ -104,7 +109,7 @@ pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovere
     };
     let continues = Unfinished::read(&*disk)?.is_some();
     Unfinished::Recovery.mark(&*disk)?;
-    if let Err(error) = snapshots.save_checked(&snapshot, &mut state, &check_state::<M>) {
+    if let Err(error) = snapshots.save_checked(&snapshot, &mut state, &check_state) {
         if !continues && snapshots.newest().as_ref() == before {
             // The folder is as it was, and its cluster may still come back.
             let _left_marked_as_unfinished = Unfinished::done(&*disk);

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use traitwire::{Bytes, Call, HttpServer, RpcResult, ServiceDescriptor};
 
 use crate::backup::{BackupError, Contents};
-use crate::node::Node;
+use crate::node::{DynNode, Node};
 use crate::rsm::{NodeConfig, OpenError, RawStateMachine};
 use crate::url::InvalidUrl;
 use crate::{FatalError, RaftHandle};
@@ -81,6 +81,10 @@ pub(super) struct RunningNode {
 
 impl Started {
     pub fn node<M: RawStateMachine>(node: &Node<M>, server: HttpServer) -> Self {
+        Self::dyn_node(node.as_dyn(), server)
+    }
+
+    pub(super) fn dyn_node(node: &Arc<DynNode>, server: HttpServer) -> Self {
         let (raft, [stopped, failing]) = (node.rsm().raft().clone(), [node.clone(), node.clone()]);
         let (stop, failed) = (async move { stopped.stop().await }, async move { failing.failed().await });
         Self { server, node: Some(RunningNode { raft, stop: Box::pin(stop), failed: Box::pin(failed) }) }

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use traitwire::http::HeaderValue;
 use traitwire::{HttpServer, Layer, RpcResult, Server, Services};
 
@@ -14,14 +13,12 @@ use super::application::{Application, Service};
 use super::extras::{Extras, Started};
 use super::{Failure, ReadOwnCommand};
 use crate::backup::{self, BackupError, NewNode, Reader, Recovered, RestoredNode};
-use crate::replicated::{Leading, LocalServer, Machine, Replica, Replicated};
-use crate::rsm::{NodeConfig, OpenError, Snapshot, program_versions};
+use crate::replicated::{DynLocalServer, DynReplica, Leading, LocalServer, Machine, Replica, Replicated, Task};
+use crate::rsm::{MachineType, NodeConfig, OpenError, Snapshot, program_versions};
 use crate::services::rsm::VersionInfo;
 
 /// A page of the application may run its own scripts and styles, and call its node.
 const PAGE_POLICY: &str = "default-src 'self' 'unsafe-inline' data:; base-uri 'none'; frame-ancestors 'none'";
-
-type Task = Box<dyn Fn(Leading) -> BoxFuture<'static, RpcResult<()>> + Send + Sync>;
 
 /// A program that runs the nodes of a replicated service, and has all commands for their operators: `serve`, `cluster`,
 /// `status`, `member`, `call`, `schema`, `backup`, `restore`, `cert`, `token`, `debug`, `generate` and `version`.
@@ -57,6 +54,12 @@ pub struct Program<R: Replicated> {
 /// What a node is made of.
 struct Parts<R: Replicated> {
     first: Box<dyn Fn() -> R::State>,
+    additions: Additions,
+}
+
+/// What a program adds to its replicated services.
+#[derive(Default)]
+struct Additions {
     configure: Vec<Box<dyn FnOnce(NodeConfig) -> NodeConfig>>,
     beside: Vec<Arc<dyn Server>>,
     add_to_server: Vec<Box<dyn FnOnce(HttpServer) -> HttpServer>>,
@@ -81,8 +84,7 @@ impl<R: Replicated> Replica<R> {
         let services = R::services();
         let about = services.first().and_then(|service| service.docs.split("\n\n").next()).unwrap_or_default();
         let application = Application { about: about.replace('\n', " "), services, ..Application::default() };
-        let (configure, beside, add_to_server, tasks) = Default::default();
-        let parts = Parts { first: Box::new(first), configure, beside, add_to_server, tasks };
+        let parts = Parts { first: Box::new(first), additions: Additions::default() };
         Program { name: None, application, read_own: None, parts }
     }
 }
@@ -114,27 +116,27 @@ impl<R: Replicated> Program<R> {
 
     /// Changes the configuration of a node, after the options have made it.
     pub fn configure(mut self, configure: impl FnOnce(NodeConfig) -> NodeConfig + 'static) -> Self {
-        self.parts.configure.push(Box::new(configure));
+        self.parts.additions.configure.push(Box::new(configure));
         self
     }
 
     /// Adds a layer. It runs after certificates and tokens were checked.
     pub fn layer(mut self, layer: impl Layer + 'static) -> Self {
-        self.parts.add_to_server.push(Box::new(|server| server.layer(layer)));
+        self.parts.additions.add_to_server.push(Box::new(|server| server.layer(layer)));
         self
     }
 
     /// Adds an ordinary service.
     pub fn beside(mut self, server: impl Server + 'static) -> Self {
         self.application.services.extend(server.services());
-        self.parts.beside.push(Arc::new(server));
+        self.parts.additions.beside.push(Arc::new(server));
         self
     }
 
     /// Answers `GET /{path}` with a web page, which may call the node. The console is at the empty path.
     pub fn page(mut self, path: &'static str, html: &'static str) -> Self {
         let policy = HeaderValue::from_static(PAGE_POLICY);
-        self.parts.add_to_server.push(Box::new(move |server| server.page(path, html, policy)));
+        self.parts.additions.add_to_server.push(Box::new(move |server| server.page(path, html, policy)));
         self
     }
 
@@ -143,7 +145,7 @@ impl<R: Replicated> Program<R> {
     where
         F: Future<Output = RpcResult<()>> + Send + 'static,
     {
-        self.parts.tasks.push(Box::new(move |leading| Box::pin(task(leading))));
+        self.parts.additions.tasks.push(Box::new(move |leading| Box::pin(task(leading))));
         self
     }
 
@@ -196,19 +198,53 @@ impl<R: Replicated> Service for Parts<R> {
     }
 
     fn start(self: Box<Self>, config: Option<NodeConfig>) -> Result<Started, OpenError> {
-        let Self { first, configure, beside, add_to_server, tasks } = *self;
+        let Self { first, additions } = *self;
+        let open = |config: &NodeConfig| Ok(Replica::<R>::open(config, first())?.as_dyn().clone());
+        additions.start(config, &open, &|| LocalServer::<R>::local(first()).as_dyn().clone())
+    }
+
+    fn restore(
+        &self,
+        data: &Path,
+        from: &mut Reader<&mut dyn Read>,
+        to: &NewNode,
+    ) -> Result<RestoredNode, BackupError> {
+        restore(data, from, to, MachineType::for_machine::<Machine<R>>())
+    }
+
+    fn recover(&self, data: &Path) -> Result<Recovered, BackupError> {
+        backup::recover(data, Machine::<R>::new((self.first)()))
+    }
+
+    fn check_state(&self, state: &mut dyn Read) -> io::Result<()> {
+        R::State::check_snapshot(state)
+    }
+}
+
+impl Additions {
+    /// Starts the node that `open` returns, or without a configuration the server that `local` returns.
+    fn start(
+        self,
+        config: Option<NodeConfig>,
+        open: &dyn Fn(&NodeConfig) -> Result<DynReplica, OpenError>,
+        local: &dyn Fn() -> DynLocalServer,
+    ) -> Result<Started, OpenError> {
+        let Self { configure, beside, add_to_server, tasks } = self;
         let config = config.map(|config| configure.into_iter().fold(config, |config, configure| configure(config)));
         let mut started = match (super::application().extras.start, config) {
             (Some(start), config) => start(config.as_ref())?,
             (None, Some(config)) => {
-                let replica = beside.into_iter().fold(Replica::<R>::open(&config, first())?, Replica::beside);
+                let mut replica = open(&config)?;
+                for server in beside {
+                    replica.add_beside(server);
+                }
                 for task in tasks {
                     replica.while_leading(task);
                 }
-                Started::node(replica.node(), replica.server())
+                Started::dyn_node(replica.node(), replica.server())
             }
             (None, None) => {
-                let local = LocalServer::<R>::local(first());
+                let local = local();
                 for task in tasks {
                     local.while_leading(task);
                 }
@@ -219,21 +255,14 @@ impl<R: Replicated> Service for Parts<R> {
         started.server = add_to_server.into_iter().fold(started.server, |server, add| add(server));
         Ok(started)
     }
+}
 
-    fn restore(
-        &self,
-        data: &Path,
-        from: &mut Reader<&mut dyn Read>,
-        to: &NewNode,
-    ) -> Result<RestoredNode, BackupError> {
-        backup::restore::<Machine<R>>(data, from, to)
-    }
-
-    fn recover(&self, data: &Path) -> Result<Recovered, BackupError> {
-        backup::recover(data, Machine::<R>::new((self.first)()))
-    }
-
-    fn check_state(&self, state: &mut dyn Read) -> io::Result<()> {
-        R::State::check_snapshot(state)
-    }
+/// Not generic, so that the code for this reader is compiled here and not in each program.
+fn restore(
+    data: &Path,
+    from: &mut Reader<&mut dyn Read>,
+    to: &NewNode,
+    machine_type: &MachineType,
+) -> Result<RestoredNode, BackupError> {
+    backup::restore_dyn(data, from, to, machine_type)
 }

@@ -6,25 +6,22 @@ use tokio::time::Instant;
 use traitwire::RpcResult;
 
 use super::backups::log;
-use super::leader::Leader;
 use super::service::NodeService;
 use crate::backup::ReadBack;
 use crate::platform;
-use crate::rsm::{Frozen, RawStateMachine, check_state};
+use crate::rsm::Frozen;
 use crate::services::backup::{Backup, BackupHeader, BackupPiece, BackupReply, EndBackupArgs, ReadBackupArgs};
-use crate::services::raft::Index;
-use crate::services::rsm::{ReplyErr, Rsm as _};
 
 /// How long a node may take to catch up with everything that was acknowledged before a backup began.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 
 #[traitwire::async_trait]
-impl<M: RawStateMachine> Backup for NodeService<M> {
+impl Backup for NodeService {
     async fn begin(&self) -> RpcResult<BackupReply> {
         let place = self.backups.reserve()?;
         // The leader knows what is acknowledged. This node waits until it has that, and can then serve the backup
         // alone.
-        let index = self.leader.call(0, read_index).await?;
+        let index = self.leader.read_index().await?;
         let Frozen { meta, state, bytes_estimate } = self.rsm.freeze(index, Instant::now() + CATCH_UP_MAX).await?;
         let since_epoch = platform::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let header = BackupHeader {
@@ -35,7 +32,7 @@ impl<M: RawStateMachine> Backup for NodeService<M> {
             node: self.rsm.raft().id(),
             time_ms: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
         };
-        let backup = self.backups.insert(place, Box::new(ReadBack::new(state, check_state::<M>)));
+        let backup = self.backups.insert(place, Box::new(ReadBack::new(state, self.rsm.machine_type().check_state)));
         let revision = header.revision;
         log(|| tracing::info!(backup, revision, "began a backup"));
         let state_check = self.rsm.state_check();
@@ -52,13 +49,5 @@ impl<M: RawStateMachine> Backup for NodeService<M> {
             log(|| tracing::info!(backup, "ended a backup"));
         }
         Ok(())
-    }
-}
-
-/// The index up to which a linearizable read must see the log.
-async fn read_index<M: RawStateMachine>(leader: Leader<M>) -> Result<Index, ReplyErr> {
-    match leader {
-        Leader::Local(rsm) => rsm.read_index().await,
-        Leader::Remote(stub) => Ok(stub.read_index().await?.index),
     }
 }

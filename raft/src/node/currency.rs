@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::observations::Lag;
-use crate::rsm::{RawStateMachine, RsmHandle};
+use crate::rsm::DynRsm;
 use crate::rules;
 
 /// A node that lacks what the leader had committed this long ago is too far behind.
@@ -33,7 +33,7 @@ impl Currency {
     }
 
     /// Notes for how long the node has known no leader.
-    pub(super) fn observe<M: RawStateMachine>(&self, rsm: &RsmHandle<M>, leaderless: Duration) {
+    pub(super) fn observe(&self, rsm: &DynRsm, leaderless: Duration) {
         let patience = LEADERLESS_TIMEOUTS_MAX * rsm.raft().election_timeout();
         self.is_leaderless.store(leaderless >= patience, Ordering::Relaxed);
         if self.check(rsm).is_err() {
@@ -47,7 +47,7 @@ impl Currency {
     }
 
     /// Waits until the node cannot vouch for its state, and returns the reason.
-    pub(super) async fn outdated<M: RawStateMachine>(&self, rsm: &RsmHandle<M>) -> String {
+    pub(super) async fn outdated(&self, rsm: &DynRsm) -> String {
         loop {
             let alarm = self.alarm.notified();
             if let Err(reason) = self.check(rsm) {
@@ -57,7 +57,7 @@ impl Currency {
         }
     }
 
-    fn check<M: RawStateMachine>(&self, rsm: &RsmHandle<M>) -> Result<(), String> {
+    fn check(&self, rsm: &DynRsm) -> Result<(), String> {
         self.check_running()?;
         if !rules::ends_outdated_streams() {
             return Ok(());
@@ -74,7 +74,7 @@ impl Currency {
     }
 
     /// Checks that the node has applied everything that was committed a while ago.
-    pub(super) fn check_lag<M: RawStateMachine>(&self, rsm: &RsmHandle<M>) -> Result<(), String> {
+    pub(super) fn check_lag(&self, rsm: &DynRsm) -> Result<(), String> {
         let applied = rsm.applied_index();
         let behind = self.lag.behind(Instant::now(), applied);
         if behind < BEHIND_MAX {

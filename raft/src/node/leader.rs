@@ -13,7 +13,7 @@ use traitwire::{Call, CallOptions, RpcError};
 use super::currency::Currency;
 use super::others::Others;
 use crate::access::caller_name;
-use crate::rsm::{RawStateMachine, RsmHandle, StateMachine, deadline, undecodable};
+use crate::rsm::{DynRsm, RawStateMachine, RsmHandle, StateMachine, deadline, undecodable};
 use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub, SubmitArgs};
@@ -24,8 +24,7 @@ const LEADER_PAUSE: Duration = Duration::from_millis(20);
 /// Calls the leader of a node's cluster, wherever it is. [`Node::leader`](super::Node::leader) creates it.
 pub struct LeaderClient<M> {
     rsm: Arc<RsmHandle<M>>,
-    others: Arc<Others>,
-    currency: Arc<Currency>,
+    inner: DynLeaderClient,
 }
 
 /// How to reach the leader.
@@ -38,7 +37,7 @@ pub enum Leader<M> {
 
 impl<M> Clone for LeaderClient<M> {
     fn clone(&self) -> Self {
-        Self { rsm: self.rsm.clone(), others: self.others.clone(), currency: self.currency.clone() }
+        Self { rsm: self.rsm.clone(), inner: self.inner.clone() }
     }
 }
 
@@ -58,8 +57,8 @@ impl<M> fmt::Debug for Leader<M> {
 }
 
 impl<M: RawStateMachine> LeaderClient<M> {
-    pub(super) fn new(rsm: Arc<RsmHandle<M>>, others: Arc<Others>, currency: Arc<Currency>) -> Self {
-        Self { rsm, others, currency }
+    pub(super) fn new(rsm: Arc<RsmHandle<M>>, inner: DynLeaderClient) -> Self {
+        Self { rsm, inner }
     }
 
     /// Calls the leader. Repeats the call while it has certainly had no effect: this node cannot know whether the
@@ -73,21 +72,11 @@ impl<M: RawStateMachine> LeaderClient<M> {
         command_bytes: usize,
         call: impl Fn(Leader<M>) -> F,
     ) -> Result<T, ReplyErr> {
-        let end = deadline(command_bytes);
-        let mut last = ReplyErr::WrongLeader { leader: None, submitted: false };
-        loop {
-            if let Some(leader) = self.leader() {
-                let late = |_| ReplyErr::NoAnswer { message: "no answer in time".into(), submitted: true, cause: None };
-                last = match tokio::time::timeout_at(end, call(leader)).await.map_err(late).flatten() {
-                    Err(error) if is_worth_another(&error) => error.for_cluster(),
-                    outcome => return outcome.map_err(ReplyErr::for_cluster),
-                };
-            }
-            if Instant::now() + LEADER_PAUSE >= end {
-                return Err(self.explained(last));
-            }
-            tokio::time::sleep(LEADER_PAUSE).await;
-        }
+        let call = move |route| match route {
+            Route::Local => call(Leader::Local(self.rsm.clone())),
+            Route::Remote(stub) => call(Leader::Remote(stub)),
+        };
+        self.inner.call(command_bytes, call).await
     }
 
     /// Runs a command, and returns its reply once the command cannot be lost. Both are JSON.
@@ -95,7 +84,7 @@ impl<M: RawStateMachine> LeaderClient<M> {
     /// # Errors
     /// See [`ReplyErr`], which says whether the command may still take effect.
     pub async fn submit_raw(&self, command: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
-        self.call(command.get().len(), |leader| submit(leader, command.to_owned())).await
+        self.inner.submit_raw(command).await
     }
 
     /// Answers a query from a state that contains every command acknowledged before this call. Both are JSON.
@@ -103,7 +92,7 @@ impl<M: RawStateMachine> LeaderClient<M> {
     /// # Errors
     /// If no leader answers in time, or if the query is invalid.
     pub async fn query_raw(&self, query: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
-        self.call(0, |leader| ask(leader, query.to_owned())).await
+        self.inner.query_raw(query).await
     }
 
     /// Waits until the state of this node contains every command acknowledged before this call.
@@ -111,49 +100,14 @@ impl<M: RawStateMachine> LeaderClient<M> {
     /// # Errors
     /// If no leader answers in time, or if this node is far behind.
     pub async fn catch_up(&self) -> Result<(), ReplyErr> {
-        let index = self.call(0, read_index::<M>).await?;
-        if self.rsm.catches_up(index).await {
-            return Ok(());
-        }
-        Err(ReplyErr::NoAnswer { message: "this node is behind the leader".into(), submitted: false, cause: None })
+        self.inner.catch_up().await
     }
 
     /// Completes once this node cannot vouch for its state: it is stopping, has left its cluster, has known no leader
     /// for five election timeouts, or is 5 s behind. End streams of the state with the returned `unavailable`, so that
     /// their callers continue at another node.
     pub async fn outdated(&self) -> RpcError {
-        RpcError::unavailable(self.currency.outdated(&self.rsm).await).not_executed()
-    }
-
-    /// The leader, as far as this node knows.
-    fn leader(&self) -> Option<Leader<M>> {
-        let raft = self.rsm.raft();
-        match raft.status().leader {
-            Some(leader) if leader == raft.id() => Some(Leader::Local(self.rsm.clone())),
-            leader if raft.problems().misplaced(leader).is_some() => None,
-            Some(leader) => {
-                let stub = self.others.rsm(leader)?;
-                let has_certificates = raft.profile().http.is_some();
-                let options =
-                    if has_certificates { caller_name::pass_on(raft.cluster()) } else { headers_for_layers() };
-                Some(Leader::Remote(match options {
-                    Some(options) => stub.with(options),
-                    None => stub,
-                }))
-            }
-            None => None,
-        }
-    }
-
-    /// Adds to "no leader" the reason, if this node has one.
-    fn explained(&self, error: ReplyErr) -> ReplyErr {
-        let (leader, problems) = (self.rsm.raft().status().leader, self.rsm.raft().problems());
-        match (&error, problems.own().or_else(|| problems.misplaced(leader))) {
-            (ReplyErr::WrongLeader { leader: None, submitted }, Some(message)) => {
-                ReplyErr::NoAnswer { message, submitted: *submitted, cause: None }
-            }
-            _ => error,
-        }
+        self.inner.outdated().await
     }
 }
 
@@ -179,6 +133,126 @@ impl<M: StateMachine> LeaderClient<M> {
     }
 }
 
+/// A [`LeaderClient`] without the type of the state machine. Methods that both have are documented there.
+#[derive(Clone)]
+pub(crate) struct DynLeaderClient {
+    rsm: Arc<DynRsm>,
+    others: Arc<Others>,
+    currency: Arc<Currency>,
+}
+
+/// Where a call to the leader goes.
+pub(crate) enum Route<Stub> {
+    /// This node leads.
+    Local,
+    /// Another node leads.
+    Remote(Stub),
+}
+
+impl DynLeaderClient {
+    pub(super) fn new(rsm: Arc<DynRsm>, others: Arc<Others>, currency: Arc<Currency>) -> Self {
+        Self { rsm, others, currency }
+    }
+
+    pub(crate) async fn call<T, F: Future<Output = Result<T, ReplyErr>>>(
+        &self,
+        command_bytes: usize,
+        call: impl Fn(Route<RsmStub>) -> F,
+    ) -> Result<T, ReplyErr> {
+        let end = deadline(command_bytes);
+        let mut last = ReplyErr::WrongLeader { leader: None, submitted: false };
+        loop {
+            if let Some(leader) = self.leader() {
+                let late = |_| ReplyErr::NoAnswer { message: "no answer in time".into(), submitted: true, cause: None };
+                last = match tokio::time::timeout_at(end, call(leader)).await.map_err(late).flatten() {
+                    Err(error) if is_worth_another(&error) => error.for_cluster(),
+                    outcome => return outcome.map_err(ReplyErr::for_cluster),
+                };
+            }
+            if Instant::now() + LEADER_PAUSE >= end {
+                return Err(self.explained(last));
+            }
+            tokio::time::sleep(LEADER_PAUSE).await;
+        }
+    }
+
+    pub(crate) async fn submit_raw(&self, command: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
+        let submit = |route: Route<RsmStub>| async move {
+            match route {
+                Route::Local => self.rsm.submit_raw(command, None).await,
+                Route::Remote(stub) => {
+                    Ok(stub.submit(SubmitArgs { ticket: None, command: command.to_owned() }).await?.reply)
+                }
+            }
+        };
+        self.call(command.get().len(), submit).await
+    }
+
+    pub(crate) async fn query_raw(&self, query: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
+        let ask = |route: Route<RsmStub>| async move {
+            match route {
+                Route::Local => self.rsm.query_raw(query).await,
+                Route::Remote(stub) => Ok(stub.query(QueryArgs { question: query.to_owned() }).await?.answer),
+            }
+        };
+        self.call(0, ask).await
+    }
+
+    /// The index up to which a linearizable read must see the log.
+    pub(super) async fn read_index(&self) -> Result<Index, ReplyErr> {
+        let ask = |route: Route<RsmStub>| async move {
+            match route {
+                Route::Local => self.rsm.read_index().await,
+                Route::Remote(stub) => Ok(stub.read_index().await?.index),
+            }
+        };
+        self.call(0, ask).await
+    }
+
+    pub(crate) async fn catch_up(&self) -> Result<(), ReplyErr> {
+        let index = self.read_index().await?;
+        if self.rsm.catches_up(index).await {
+            return Ok(());
+        }
+        Err(ReplyErr::NoAnswer { message: "this node is behind the leader".into(), submitted: false, cause: None })
+    }
+
+    pub(crate) async fn outdated(&self) -> RpcError {
+        RpcError::unavailable(self.currency.outdated(&self.rsm).await).not_executed()
+    }
+
+    /// The leader, as far as this node knows.
+    fn leader(&self) -> Option<Route<RsmStub>> {
+        let raft = self.rsm.raft();
+        match raft.status().leader {
+            Some(leader) if leader == raft.id() => Some(Route::Local),
+            leader if raft.problems().misplaced(leader).is_some() => None,
+            Some(leader) => {
+                let stub = self.others.rsm(leader)?;
+                let has_certificates = raft.profile().http.is_some();
+                let options =
+                    if has_certificates { caller_name::pass_on(raft.cluster()) } else { headers_for_layers() };
+                Some(Route::Remote(match options {
+                    Some(options) => stub.with(options),
+                    None => stub,
+                }))
+            }
+            None => None,
+        }
+    }
+
+    /// Adds to "no leader" the reason, if this node has one.
+    fn explained(&self, error: ReplyErr) -> ReplyErr {
+        let (leader, problems) = (self.rsm.raft().status().leader, self.rsm.raft().problems());
+        match (&error, problems.own().or_else(|| problems.misplaced(leader))) {
+            (ReplyErr::WrongLeader { leader: None, submitted }, Some(message)) => {
+                ReplyErr::NoAnswer { message, submitted: *submitted, cause: None }
+            }
+            _ => error,
+        }
+    }
+}
+
 /// The headers of the current call, if layers will judge it again at the leader. Without certificates, the leader
 /// cannot tell a node from a client.
 fn headers_for_layers() -> Option<CallOptions> {
@@ -191,27 +265,6 @@ fn headers_for_layers() -> Option<CallOptions> {
     let mut call = Call::new("", "");
     call.headers = Arc::new(theirs.map(|(name, value)| (name.clone(), value.clone())).collect());
     CallOptions::from_call(&call)
-}
-
-async fn submit<M: RawStateMachine>(leader: Leader<M>, command: Box<RawValue>) -> Result<Box<RawValue>, ReplyErr> {
-    match leader {
-        Leader::Local(rsm) => rsm.submit_raw(&command, None).await,
-        Leader::Remote(stub) => Ok(stub.submit(SubmitArgs { ticket: None, command }).await?.reply),
-    }
-}
-
-async fn ask<M: RawStateMachine>(leader: Leader<M>, question: Box<RawValue>) -> Result<Box<RawValue>, ReplyErr> {
-    match leader {
-        Leader::Local(rsm) => rsm.query_raw(&question).await,
-        Leader::Remote(stub) => Ok(stub.query(QueryArgs { question }).await?.answer),
-    }
-}
-
-async fn read_index<M: RawStateMachine>(leader: Leader<M>) -> Result<Index, ReplyErr> {
-    match leader {
-        Leader::Local(rsm) => rsm.read_index().await,
-        Leader::Remote(stub) => Ok(stub.read_index().await?.index),
-    }
 }
 
 /// Whether the same call may succeed elsewhere or later, and cannot take effect twice.

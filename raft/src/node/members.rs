@@ -12,9 +12,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use traitwire::RpcStream;
 
 use self::list::list;
+use super::leader::Route;
 use super::others::Others;
 use crate::access::caller::WatchPermit;
-use crate::rsm::{RawStateMachine, RsmHandle, deadline_within};
+use crate::rsm::{DynRsm, deadline_within};
 use crate::services::member::{
     AddMemberArgs, MemberErr, MemberIdArgs, MemberList, MemberReply, Members, MembersStub, ReplaceMemberArgs,
     TransferArgs, TransferReply,
@@ -35,20 +36,12 @@ const WATCH_PAUSE: Duration = Duration::from_millis(500);
 const LIST_TIME: Duration = Duration::from_secs(2);
 
 /// Serves the `member` methods. A node that does not lead forwards them to the leader.
-pub(super) struct MemberService<M> {
-    pub(super) rsm: Arc<RsmHandle<M>>,
+pub(super) struct MemberService {
+    pub(super) rsm: Arc<DynRsm>,
     pub(super) others: Arc<Others>,
 }
 
-/// How to reach the leader.
-enum Leader {
-    /// This node leads.
-    Local,
-    /// Another node leads.
-    Remote(MembersStub),
-}
-
-impl<M: RawStateMachine> MemberService<M> {
+impl MemberService {
     /// Calls the leader. Repeats the call for a while if it had no effect and may soon succeed.
     async fn at_leader<T, F, G>(
         &self,
@@ -64,8 +57,8 @@ impl<M: RawStateMachine> MemberService<M> {
         loop {
             let call = async {
                 match self.leader() {
-                    Some(Leader::Local) => local().await,
-                    Some(Leader::Remote(stub)) => remote(stub).await,
+                    Some(Route::Local) => local().await,
+                    Some(Route::Remote(stub)) => remote(stub).await,
                     None => Err(MemberErr::NotLeader { leader: None }),
                 }
             };
@@ -91,12 +84,12 @@ impl<M: RawStateMachine> MemberService<M> {
     }
 
     /// The leader, as far as this node knows.
-    fn leader(&self) -> Option<Leader> {
+    fn leader(&self) -> Option<Route<MembersStub>> {
         let leader = self.rsm.raft().status().leader?;
         if leader == self.rsm.raft().id() {
-            return Some(Leader::Local);
+            return Some(Route::Local);
         }
-        self.others.members(leader).map(Leader::Remote)
+        self.others.members(leader).map(Route::Remote)
     }
 
     /// The members as this node sees them.
@@ -132,7 +125,7 @@ fn is_worth_another(error: &MemberErr) -> bool {
 }
 
 #[traitwire::async_trait]
-impl<M: RawStateMachine> Members for MemberService<M> {
+impl Members for MemberService {
     async fn list(&self) -> Result<MemberList, MemberErr> {
         // Without a leader, an operator needs the list most. The view of this node is better than none.
         if self.rsm.raft().status().leader.is_none() {

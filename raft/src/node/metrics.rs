@@ -11,78 +11,77 @@ use traitwire::prometheus_client::metrics::MetricType;
 use traitwire::prometheus_client::metrics::gauge::ConstGauge;
 use traitwire::prometheus_client::registry::Registry;
 
-use super::Parts;
+use super::DynNode;
 use crate::Status;
 use crate::core::{DiskSpace, RaftRole};
-use crate::rsm::RawStateMachine;
 use crate::services::rsm::VersionInfo;
 use crate::shared::problems::Trouble;
 
 /// Adds the metrics of a node to those that its server reports.
-pub(super) fn register<M: RawStateMachine>(parts: &Arc<Parts<M>>, registry: &mut Registry) {
-    parts.rsm.raft().metrics().register(registry);
+pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
+    node.rsm.raft().metrics().register(registry);
     let registry = registry.sub_registry_with_prefix("traitwire_server");
-    let mut gauge = |name: &str, help: &str, read: fn(&Parts<M>) -> f64| {
-        let parts = parts.clone();
-        registry.register(name, help, Reading::gauge(move || read(&parts)));
+    let mut gauge = |name: &str, help: &str, read: fn(&DynNode) -> f64| {
+        let node = node.clone();
+        registry.register(name, help, Reading::gauge(move || read(&node)));
     };
-    gauge("has_leader", "Whether the node knows a leader", |parts| truth(parts.status().leader.is_some()));
-    gauge("is_leader", "Whether the node leads", |parts| truth(parts.status().role == RaftRole::Leader));
-    gauge("is_voter", "Whether the node votes; a learner does not", |parts| truth(parts.status().is_voter));
-    gauge("voters", "The number of voters in the cluster", |parts| {
-        count(parts.rsm.raft().membership().borrow().membership.voters.len() as u64)
+    gauge("has_leader", "Whether the node knows a leader", |node| truth(node.status().leader.is_some()));
+    gauge("is_leader", "Whether the node leads", |node| truth(node.status().role == RaftRole::Leader));
+    gauge("is_voter", "Whether the node votes; a learner does not", |node| truth(node.status().is_voter));
+    gauge("voters", "The number of voters in the cluster", |node| {
+        count(node.rsm.raft().membership().borrow().membership.voters.len() as u64)
     });
-    gauge("term", "The term of the node", |parts| count(parts.status().term));
-    gauge("log_entries", "Entries in the log after the last snapshot", |parts| {
-        let status = parts.status();
+    gauge("term", "The term of the node", |node| count(node.status().term));
+    gauge("log_entries", "Entries in the log after the last snapshot", |node| {
+        let status = node.status();
         count(status.last_index.saturating_sub(status.snapshot_index))
     });
-    gauge("proposals_pending", "Commands that wait for their replies", |parts| count(parts.rsm.waiting() as u64));
-    gauge("timers_pending", "Timers that have not run yet", |parts| count(parts.rsm.effects().timer_count() as u64));
-    gauge("behind_seconds", "For how long the node has lacked entries that its leader had committed", |parts| {
-        parts.currency.lag.behind(Instant::now(), parts.rsm.applied_index()).as_secs_f64()
+    gauge("proposals_pending", "Commands that wait for their replies", |node| count(node.rsm.waiting() as u64));
+    gauge("timers_pending", "Timers that have not run yet", |node| count(node.rsm.effects().timer_count() as u64));
+    gauge("behind_seconds", "For how long the node has lacked entries that its leader had committed", |node| {
+        node.currency.lag.behind(Instant::now(), node.rsm.applied_index()).as_secs_f64()
     });
-    gauge("disk_full", "Whether writes are refused because the disk is full", |parts| {
-        truth(parts.status().disk == DiskSpace::Full)
+    gauge("disk_full", "Whether writes are refused because the disk is full", |node| {
+        truth(node.status().disk == DiskSpace::Full)
     });
-    gauge("cannot_take_part", "Whether the node cannot take part in its cluster; `status` says why", |parts| {
-        truth(parts.rsm.raft().problems().own().is_some())
+    gauge("cannot_take_part", "Whether the node cannot take part in its cluster; `status` says why", |node| {
+        truth(node.rsm.raft().problems().own().is_some())
     });
-    gauge("snapshot_fails", "Whether the last snapshot could not be saved, so that the log keeps growing", |parts| {
-        truth(parts.rsm.raft().problems().has(Trouble::Snapshot))
+    gauge("snapshot_fails", "Whether the last snapshot could not be saved, so that the log keeps growing", |node| {
+        truth(node.rsm.raft().problems().has(Trouble::Snapshot))
     });
-    gauge("has_problem", "Whether anything limits the node; `status` says what", |parts| {
-        truth(parts.rsm.raft().problems().all().is_some())
+    gauge("has_problem", "Whether anything limits the node; `status` says what", |node| {
+        truth(node.rsm.raft().problems().all().is_some())
     });
-    gauge("state_bytes", "The size of the state, as the quota counts it", |parts| count(parts.rsm.space().state_bytes));
-    gauge("quota_bytes", "How large the state may get", |parts| {
-        parts.rsm.space().quota_bytes.map_or(f64::INFINITY, count)
+    gauge("state_bytes", "The size of the state, as the quota counts it", |node| count(node.rsm.space().state_bytes));
+    gauge("quota_bytes", "How large the state may get", |node| {
+        node.rsm.space().quota_bytes.map_or(f64::INFINITY, count)
     });
-    gauge("disk_free_bytes", "The free space on the disk of the data folder", |parts| {
-        parts.rsm.space().disk_free_bytes.map_or(f64::INFINITY, count)
+    gauge("disk_free_bytes", "The free space on the disk of the data folder", |node| {
+        node.rsm.space().disk_free_bytes.map_or(f64::INFINITY, count)
     });
-    gauge("refuses_growth", "Whether the quota or the disk allows only commands that free space", |parts| {
-        truth(parts.rsm.space().refuses_growth)
+    gauge("refuses_growth", "Whether the quota or the disk allows only commands that free space", |node| {
+        truth(node.rsm.space().refuses_growth)
     });
-    gauge("states_differ", "Whether the last comparison has found different replies or states", |parts| {
-        truth(parts.rsm.raft().problems().has(Trouble::Comparison))
+    gauge("states_differ", "Whether the last comparison has found different replies or states", |node| {
+        truth(node.rsm.raft().problems().has(Trouble::Comparison))
     });
-    gauge("holds_version", "Whether the node keeps the cluster from raising its versions", |parts| {
-        truth(parts.rsm.versions().holds_version)
+    gauge("holds_version", "Whether the node keeps the cluster from raising its versions", |node| {
+        truth(node.rsm.versions().holds_version)
     });
-    let node = parts.clone();
-    registry.register_collector(Box::new(Versions(Box::new(move || node.rsm.versions().versions))));
-    let mut counter = |name: &str, help: &str, read: fn(&Parts<M>) -> u64| {
-        let parts = parts.clone();
-        registry.register(name, help, Reading::counter(move || count(read(&parts))));
+    let rsm = node.rsm.clone();
+    registry.register_collector(Box::new(Versions(Box::new(move || rsm.versions().versions))));
+    let mut counter = |name: &str, help: &str, read: fn(&DynNode) -> u64| {
+        let node = node.clone();
+        registry.register(name, help, Reading::counter(move || count(read(&node))));
     };
-    counter("proposals_committed", "Entries of the log that are known to be committed", |parts| {
-        parts.status().commit_index
+    counter("proposals_committed", "Entries of the log that are known to be committed", |node| {
+        node.status().commit_index
     });
-    counter("damage_found", "How often the node has found its snapshot or its log damaged", |parts| {
-        parts.rsm.raft().problems().damage_count()
+    counter("damage_found", "How often the node has found its snapshot or its log damaged", |node| {
+        node.rsm.raft().problems().damage_count()
     });
-    counter("proposals_applied", "Entries of the log that are a part of the state", |parts| parts.rsm.applied_index());
+    counter("proposals_applied", "Entries of the log that are a part of the state", |node| node.rsm.applied_index());
 }
 
 /// The versions of each service.
@@ -109,7 +108,7 @@ impl Collector for Versions {
     }
 }
 
-impl<M: RawStateMachine> Parts<M> {
+impl DynNode {
     fn status(&self) -> Status {
         self.rsm.raft().status()
     }

@@ -17,11 +17,13 @@ mod server;
 mod service;
 
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::task::AbortHandle;
-use traitwire::{RpcClient, Services};
+use traitwire::{HttpServer, Listener, RpcClient, Services};
 
 use self::currency::Currency;
 use self::members::MemberService;
@@ -29,12 +31,13 @@ use self::monitor::Monitor;
 use self::others::Others;
 use self::service::NodeService;
 use crate::FatalError;
-use crate::rsm::{NodeConfig, OpenError, RawStateMachine, RsmHandle};
+use crate::rsm::{DynRsm, NodeConfig, OpenError, RawStateMachine, RsmHandle};
 use crate::services::backup::BackupServer;
 use crate::services::member::MembersServer;
 use crate::services::raft::NodeId;
 use crate::services::rsm::{Rsm, RsmServer, StatusReply};
 
+pub(crate) use self::leader::{DynLeaderClient, Route};
 pub use self::leader::{Leader, LeaderClient};
 
 /// A leader that stops notes the time in the log if this much has passed since the last entry. Its successor continues
@@ -88,30 +91,20 @@ const NOTE_WAIT_MAX: Duration = Duration::from_millis(200);
 /// # Ok(())
 /// # }
 /// ```
-pub struct Node<M>(Arc<Parts<M>>);
-
-struct Parts<M> {
+pub struct Node<M> {
+    inner: Arc<DynNode>,
     rsm: Arc<RsmHandle<M>>,
-    others: Arc<Others>,
-    currency: Arc<Currency>,
-    monitor: AbortHandle,
 }
 
 impl<M> Clone for Node<M> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self { inner: self.inner.clone(), rsm: self.rsm.clone() }
     }
 }
 
 impl<M> fmt::Debug for Node<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node").field("rsm", &self.0.rsm).finish_non_exhaustive()
-    }
-}
-
-impl<M> Drop for Parts<M> {
-    fn drop(&mut self) {
-        self.monitor.abort();
+        f.debug_struct("Node").field("rsm", &self.rsm).finish_non_exhaustive()
     }
 }
 
@@ -123,22 +116,18 @@ impl<M: RawStateMachine> Node<M> {
     /// See [`OpenError`].
     pub fn open(config: &NodeConfig, machine: M) -> Result<Self, OpenError> {
         let rsm = RsmHandle::open(config, machine)?;
-        Ok(Self::new(rsm, Others::with_config(config)))
+        Ok(Self { inner: DynNode::new(rsm.as_dyn().clone(), Others::with_config(config)), rsm })
     }
 
     /// Returns a node over a state machine that already runs. It reaches the other nodes through these clients. Must be
     /// called within a tokio runtime.
     pub fn with_clients(rsm: Arc<RsmHandle<M>>, others: impl IntoIterator<Item = (NodeId, RpcClient)>) -> Self {
         let others = Others::with_clients(rsm.raft().id(), others);
-        Self::new(rsm, others)
+        Self { inner: DynNode::new(rsm.as_dyn().clone(), others), rsm }
     }
 
-    fn new(rsm: Arc<RsmHandle<M>>, others: Others) -> Self {
-        let others = Arc::new(others.in_cluster(rsm.raft().profile().identity.clone()));
-        let currency = Arc::new(Currency::new());
-        let monitor = Monitor::new(rsm.clone(), others.clone(), currency.clone());
-        let monitor = tokio::spawn(monitor.run()).abort_handle();
-        Self(Arc::new(Parts { rsm, others, currency, monitor }))
+    pub(crate) fn as_dyn(&self) -> &Arc<DynNode> {
+        &self.inner
     }
 
     /// The services of the node: those for its peers, for clients of the cluster and for operators.
@@ -149,16 +138,96 @@ impl<M: RawStateMachine> Node<M> {
     /// Adds the services of the node to others, which come first in documents.
     #[must_use]
     pub fn mount_on(&self, services: Services) -> Services {
+        self.inner.mount_on(services)
+    }
+
+    /// An HTTP server for `services`, which are [`Node::services`] and any others.
+    ///
+    /// `GET /status` answers with [`Node::status`] and the versions, and `GET /metrics` with the role and the progress
+    /// of the node, and the times that its disk and its peers take. `GET /livez` fails if the disk hangs. `GET /readyz`
+    /// fails if the node knows no leader, finds another cluster at the leader's URL, is far behind, belongs to no
+    /// cluster or is stopping. Clients cannot crowd out the other nodes, and the host names in the URLs of the nodes
+    /// are allowed. A client that has used another cluster is refused.
+    pub fn server(&self, services: Services) -> HttpServer {
+        self.inner.server(services)
+    }
+
+    /// Serves on `listener` until `shutdown` completes or the node fails. Then the node stops: it hands over the
+    /// leadership, and answers pending calls before it closes their connections.
+    ///
+    /// # Errors
+    /// The [`FatalError`] with which the node has failed. Print it with `{}`: returned from `main`,
+    /// an [`io::Error`] is printed inside `Custom { .. }`.
+    pub fn serve<L: Listener, S: Future<Output = ()> + Send>(
+        &self,
+        server: HttpServer,
+        listener: L,
+        shutdown: S,
+    ) -> impl Future<Output = io::Result<()>> + use<M, L, S> {
+        self.inner.clone().serve(server, listener, shutdown)
+    }
+
+    /// Calls the leader of the cluster, wherever it is.
+    pub fn leader(&self) -> LeaderClient<M> {
+        LeaderClient::new(self.rsm.clone(), self.inner.leader())
+    }
+
+    /// The state machine of this node.
+    pub fn rsm(&self) -> &Arc<RsmHandle<M>> {
+        &self.rsm
+    }
+
+    /// The role of the node and its progress.
+    pub fn status(&self) -> StatusReply {
+        service::status(&self.inner.rsm)
+    }
+
+    /// Stops the node. A leader hands the leadership over first.
+    pub async fn stop(&self) {
+        self.inner.stop().await;
+    }
+
+    /// Waits until the node has failed, because its disk has failed or its state has diverged. A requested stop is not
+    /// a failure.
+    pub async fn failed(&self) -> FatalError {
+        self.inner.failed().await
+    }
+}
+
+/// A [`Node`] without the type of its state machine. Methods that both have are documented there.
+pub(crate) struct DynNode {
+    rsm: Arc<DynRsm>,
+    others: Arc<Others>,
+    currency: Arc<Currency>,
+    monitor: AbortHandle,
+}
+
+impl Drop for DynNode {
+    fn drop(&mut self) {
+        self.monitor.abort();
+    }
+}
+
+impl DynNode {
+    fn new(rsm: Arc<DynRsm>, others: Others) -> Arc<Self> {
+        let others = Arc::new(others.in_cluster(rsm.raft().profile().identity.clone()));
+        let currency = Arc::new(Currency::new());
+        let monitor = Monitor::new(rsm.clone(), others.clone(), currency.clone());
+        let monitor = tokio::spawn(monitor.run()).abort_handle();
+        Arc::new(Self { rsm, others, currency, monitor })
+    }
+
+    fn mount_on(&self, services: Services) -> Services {
         self.mount_with(services, |rsm| rsm)
     }
 
-    /// The same, with something around the `rsm` methods.
+    /// Like `mount_on`, with something around the `rsm` methods.
     pub(crate) fn mount_with<S: Rsm + 'static>(
         &self,
         services: Services,
-        around: impl FnOnce(Arc<NodeService<M>>) -> Arc<S>,
+        around: impl FnOnce(Arc<NodeService>) -> Arc<S>,
     ) -> Services {
-        let Parts { rsm, others, .. } = &*self.0;
+        let Self { rsm, others, .. } = self;
         let service = Arc::new(NodeService { rsm: rsm.clone(), leader: self.leader(), backups: Arc::default() });
         let members = MemberService { rsm: rsm.clone(), others: others.clone() };
         services
@@ -168,38 +237,31 @@ impl<M: RawStateMachine> Node<M> {
             .mount(BackupServer::from_arc(service))
     }
 
-    /// Calls the leader of the cluster, wherever it is.
-    pub fn leader(&self) -> LeaderClient<M> {
-        LeaderClient::new(self.0.rsm.clone(), self.0.others.clone(), self.0.currency.clone())
+    pub(crate) fn leader(&self) -> DynLeaderClient {
+        DynLeaderClient::new(self.rsm.clone(), self.others.clone(), self.currency.clone())
     }
 
-    /// The state machine of this node.
-    pub fn rsm(&self) -> &Arc<RsmHandle<M>> {
-        &self.0.rsm
+    pub(crate) fn rsm(&self) -> &Arc<DynRsm> {
+        &self.rsm
     }
 
-    /// The role of the node and its progress.
-    pub fn status(&self) -> StatusReply {
-        service::status(&self.0.rsm)
+    /// The future is boxed, because the body of an `async fn` is compiled in the crate that awaits it.
+    pub(crate) fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.currency.begin_to_stop();
+            self.monitor.abort();
+            if self.rsm.time_since_last_entry().is_some_and(|time| time >= NOTED_TIME_MIN) {
+                let _lost_with_the_majority = tokio::time::timeout(NOTE_WAIT_MAX, self.rsm.note_time()).await;
+            }
+            if !self.others.is_empty() {
+                self.rsm.hand_over().await;
+            }
+            self.rsm.stop().await;
+        })
     }
 
-    /// Stops the node. A leader hands the leadership over first.
-    pub async fn stop(&self) {
-        self.0.currency.begin_to_stop();
-        self.0.monitor.abort();
-        if self.0.rsm.time_since_last_entry().is_some_and(|time| time >= NOTED_TIME_MIN) {
-            let _lost_with_the_majority = tokio::time::timeout(NOTE_WAIT_MAX, self.0.rsm.note_time()).await;
-        }
-        if !self.0.others.is_empty() {
-            self.0.rsm.hand_over().await;
-        }
-        self.0.rsm.stop().await;
-    }
-
-    /// Waits until the node has failed, because its disk has failed or its state has diverged. A requested stop is not
-    /// a failure.
-    pub async fn failed(&self) -> FatalError {
-        match self.0.rsm.join().await {
+    pub(crate) async fn failed(&self) -> FatalError {
+        match self.rsm.join().await {
             Err(error) => error,
             Ok(()) => std::future::pending().await,
         }

@@ -15,7 +15,7 @@ use super::currency::Currency;
 use super::observations::{ContactChange, PeerContact, Quorum, QuorumChange};
 use super::others::Others;
 use crate::core::DiskSpace;
-use crate::rsm::{RawStateMachine, RsmHandle};
+use crate::rsm::DynRsm;
 use crate::services::raft::{Index, Membership, NodeId};
 use crate::shared::contacts::reason;
 use crate::shared::problems::Trouble;
@@ -34,9 +34,9 @@ const ASK_FOR_COMMANDS_EVERY: Duration = Duration::from_secs(1);
 const NOTE_TIME_EVERY: Duration = Duration::from_secs(10);
 
 /// The task that watches a node.
-pub(super) struct Monitor<M> {
+pub(super) struct Monitor {
     id: NodeId,
-    rsm: Arc<RsmHandle<M>>,
+    rsm: Arc<DynRsm>,
     others: Arc<Others>,
     /// The other members, by their ids.
     peers: BTreeMap<NodeId, Peer>,
@@ -52,8 +52,8 @@ pub(super) struct Monitor<M> {
     notes_at: Instant,
 }
 
-impl<M: RawStateMachine> Monitor<M> {
-    pub(super) fn new(rsm: Arc<RsmHandle<M>>, others: Arc<Others>, currency: Arc<Currency>) -> Self {
+impl Monitor {
+    pub(super) fn new(rsm: Arc<DynRsm>, others: Arc<Others>, currency: Arc<Currency>) -> Self {
         let now = Instant::now();
         let quorum = Quorum::new(now);
         Self {
@@ -102,7 +102,7 @@ impl<M: RawStateMachine> Monitor<M> {
             }
             if status.leader == Some(self.id) && now >= self.asks_at {
                 self.asks_at = now + ASK_FOR_COMMANDS_EVERY;
-                let names = M::command_names();
+                let names = (self.rsm.machine_type().command_names)();
                 if !names.is_empty() && !self.rsm.has_known_commands(&names) {
                     tokio::spawn(commands::add_known(self.rsm.clone(), self.others.clone()));
                 }

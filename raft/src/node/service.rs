@@ -6,18 +6,18 @@ use std::sync::Arc;
 use traitwire::RpcResult;
 
 use super::backups::Backups;
-use super::leader::LeaderClient;
+use super::leader::DynLeaderClient;
 use crate::core::RaftRole;
-use crate::rsm::{RawStateMachine, RsmHandle};
+use crate::rsm::DynRsm;
 use crate::services::rsm::{
     BatchReply, NodeRole, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, SessionReply,
     SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, VersionsReply,
 };
 
 /// Serves the state machine and its backups.
-pub(crate) struct NodeService<M> {
-    pub(super) rsm: Arc<RsmHandle<M>>,
-    pub(super) leader: LeaderClient<M>,
+pub(crate) struct NodeService {
+    pub(super) rsm: Arc<DynRsm>,
+    pub(super) leader: DynLeaderClient,
     pub(super) backups: Arc<Backups>,
 }
 
@@ -34,13 +34,13 @@ pub(super) struct StatusPage {
     next_timer_ms: Option<u128>,
 }
 
-pub(super) fn status_page<M: RawStateMachine>(rsm: &RsmHandle<M>) -> StatusPage {
+pub(super) fn status_page(rsm: &DynRsm) -> StatusPage {
     let (pending_timers, next_timer_ms) = (rsm.effects().timer_count(), rsm.next_timer_in().map(|it| it.as_millis()));
     StatusPage { status: status(rsm), versions: rsm.versions(), space: rsm.space(), pending_timers, next_timer_ms }
 }
 
 /// The status of a node.
-pub(super) fn status<M: RawStateMachine>(rsm: &RsmHandle<M>) -> StatusReply {
+pub(super) fn status(rsm: &DynRsm) -> StatusReply {
     let raft = rsm.raft();
     let status = raft.status();
     let role = match status.role {
@@ -63,13 +63,13 @@ pub(super) fn status<M: RawStateMachine>(rsm: &RsmHandle<M>) -> StatusReply {
         state_check: rsm.state_check(),
         cluster_id,
         incarnation,
-        commands: M::command_names().into_iter().map(str::to_owned).collect(),
+        commands: (rsm.machine_type().command_names)().into_iter().map(str::to_owned).collect(),
         problem: raft.problems().all(),
     }
 }
 
 #[traitwire::async_trait]
-impl<M: RawStateMachine> Rsm for NodeService<M> {
+impl Rsm for NodeService {
     async fn open_session(&self) -> Result<SessionReply, ReplyErr> {
         Ok(SessionReply { session: self.rsm.open_session().await? })
     }

@@ -15,6 +15,7 @@ use traitwire::sync::Mutex;
 use traitwire::{Bytes, Code, MethodDescriptor, RpcError, RpcResult};
 
 use super::Replicated;
+use super::methods::Methods;
 use crate::rsm::effects::Effects;
 use crate::{WatchPermit, rules};
 
@@ -71,13 +72,14 @@ pub(super) struct Answer {
 }
 
 /// Answers the call of a method with a stream, whose arguments were checked.
-pub(super) async fn follow<R: Replicated>(
-    state: Arc<impl Followed>,
+pub(super) async fn follow(
+    state: Arc<dyn Followed>,
+    methods: &Methods,
     method: &'static MethodDescriptor,
     arguments: &[u8],
 ) -> RpcResult<Bytes> {
     let position = last_position(method)?;
-    let items = match method.name.strip_suffix(".live").and_then(R::method) {
+    let items = match method.name.strip_suffix(".live").and_then(methods.method) {
         Some(query) => {
             let follower = state.live().join(query.name, text(arguments)?)?;
             // Another node may have shown this caller a later state.
@@ -101,7 +103,7 @@ pub(super) async fn follow<R: Replicated>(
     answer_with_items(method, items)
 }
 
-async fn unless_outdated<T>(state: &impl Followed, work: impl Future<Output = RpcResult<T>>) -> RpcResult<T> {
+async fn unless_outdated<T>(state: &dyn Followed, work: impl Future<Output = RpcResult<T>>) -> RpcResult<T> {
     tokio::select! {
         biased;
         error = state.outdated() => Err(error),
@@ -121,7 +123,7 @@ fn position_in(arguments: &[u8], sent: Option<String>) -> RpcResult<Option<u64>>
     Ok(after.as_u64().or_else(|| after.as_f64().map(|number| number as u64)))
 }
 
-async fn first_position(state: &impl Followed, after: Option<u64>) -> RpcResult<u64> {
+async fn first_position(state: &dyn Followed, after: Option<u64>) -> RpcResult<u64> {
     if after.is_none_or(|after| after > state.revision()) {
         state.catch_up().await?;
     }
@@ -150,7 +152,7 @@ async fn send_events(effects: &Effects, stream: &str, mut after: u64, items: Ite
     }
 }
 
-async fn send_answers(state: &impl Followed, follower: &Follower, items: ItemSender<Item>) -> RpcResult<()> {
+async fn send_answers(state: &dyn Followed, follower: &Follower, items: ItemSender<Item>) -> RpcResult<()> {
     let (mut changes, mut sent) = (state.effects().changes(), None);
     loop {
         let count = *changes.borrow_and_update();
@@ -198,7 +200,7 @@ impl LiveQueries {
 
 impl Follower {
     /// The answer of a state that has changed at least `changes` times.
-    fn answer(&self, state: &impl Followed, changes: u64) -> Option<RpcResult<Bytes>> {
+    fn answer(&self, state: &dyn Followed, changes: u64) -> Option<RpcResult<Bytes>> {
         let mut last = self.last.lock();
         if let Some((_, answer)) = last.as_ref().filter(|(count, _)| *count >= changes) {
             return Some(answer.clone());

@@ -9,19 +9,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
-use traitwire::codegen::{text, to_wire, unknown_method};
+use traitwire::codegen::{text, to_wire};
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcResult, Server, ServiceDescriptor};
 
 use super::call::{LoggedCall, read_outcome};
+use super::machine::MachineAccess;
 use super::{Machine, Replicated};
 use crate::access::caller_name;
 use crate::rsm::digest::{DIGEST_FORMAT, Sums, difference};
 use crate::rsm::effects::Effects;
 use crate::rsm::program::Program;
 use crate::rsm::version::Versions;
-use crate::rsm::{ApplyContext, Digest, MACHINERY, RawStateMachine, Snapshot};
+use crate::rsm::{ApplyContext, Digest, DynMachine, MACHINERY, MachineType};
 use crate::services::raft::SnapshotBytes;
 use crate::storage::format;
 
@@ -91,37 +93,48 @@ pub fn assert_history_holds<R: Replicated>(
     calls: impl AsyncFnOnce(RpcClient),
 ) {
     let records = std::env::var_os(RECORD).is_some_and(|value| value == "1");
-    if let Err(message) = check::<R>(folder.as_ref(), &first, calls, records) {
+    let first = || -> Box<dyn DynMachine> { Box::new(Machine::<R>::new(first())) };
+    let tested = Tested {
+        first: &first,
+        access: MachineAccess::for_services::<R>(),
+        program: MachineType::for_machine::<Machine<R>>().program(),
+    };
+    if let Err(message) = check(folder.as_ref(), &tested, Box::new(|client| Box::pin(calls(client))), records) {
         panic!("{message}");
     }
 }
 
-fn check<R: Replicated>(
-    folder: &Path,
-    first: &dyn Fn() -> R::State,
-    calls: impl AsyncFnOnce(RpcClient),
-    records: bool,
-) -> Result<(), String> {
-    let program = Program::new::<Machine<R>>();
+/// The services under test, without their type.
+struct Tested<'a> {
+    first: &'a dyn Fn() -> Box<dyn DynMachine>,
+    access: MachineAccess,
+    program: Program,
+}
+
+/// What a test does with a client of the services.
+type Calls<'a> = Box<dyn FnOnce(RpcClient) -> LocalBoxFuture<'a, ()> + 'a>;
+
+fn check(folder: &Path, tested: &Tested<'_>, calls: Calls<'_>, records: bool) -> Result<(), String> {
+    let program = &tested.program;
     let mut newest = BTreeMap::from(program.newest());
     newest.remove(MACHINERY);
     let newest = Versions::from(newest);
     let mut files = read_folder(folder)?;
-    files.retain(|file| program.can_run(&file.versions).is_ok() || !is_below(&program, &file.versions, &newest));
+    files.retain(|file| program.can_run(&file.versions).is_ok() || !is_below(program, &file.versions, &newest));
     let mut upgraded = BTreeMap::new();
     for file in &files {
         let failed = |message| format!("{}: {message}", folder.join(&file.name).display());
         program.can_run(&file.versions).map_err(failed)?;
-        let saved = replay::<R>(file, first).map_err(failed)?;
-        let state = upgrade(saved, &program, file, &files).map_err(failed)?;
+        let saved = replay(file, tested.first).map_err(failed)?;
+        let state = upgrade(saved, program, file, &files).map_err(failed)?;
         upgraded.extend(state.map(|state| (file.name.clone(), state)));
     }
     let mut lines = vec![Line::Header { digests: DIGEST_FORMAT, versions: newest.clone(), upgraded }];
-    lines.extend(record::<R>(first(), newest.clone(), calls)?);
+    lines.extend(record(tested, newest.clone(), calls)?);
     if files.iter().any(|file| file.versions == newest && commands(&file.lines).eq(commands(&lines))) {
         return Ok(());
     }
-    let path = free_path(folder, &program, &newest);
+    let path = free_path(folder, program, &newest);
     if !records {
         return Err(format!(
             "these commands have no history yet: run the test with {RECORD}=1, and commit {}",
@@ -184,16 +197,16 @@ fn read_file(folder: &Path, name: &str) -> Result<File, String> {
 }
 
 /// A state that runs commands as a node would.
-struct Running<R: Replicated> {
-    machine: Machine<R>,
+struct Running {
+    machine: Box<dyn DynMachine>,
     versions: Versions,
     index: u64,
     effects: Effects,
 }
 
-impl<R: Replicated> Running<R> {
-    fn new(state: R::State, versions: Versions) -> Self {
-        Self { machine: Machine::new(state), versions, index: 0, effects: Effects::default() }
+impl Running {
+    fn new(machine: Box<dyn DynMachine>, versions: Versions) -> Self {
+        Self { machine, versions, index: 0, effects: Effects::default() }
     }
 
     fn context(&self) -> ApplyContext {
@@ -224,15 +237,15 @@ impl<R: Replicated> Running<R> {
 
     fn snapshot(&self) -> Result<Vec<u8>, String> {
         let mut bytes = Vec::new();
-        let saved =
-            self.machine.snapshot().read_to_end(&mut bytes).and_then(|_| R::State::check_snapshot(&mut &bytes[..]));
+        let check = self.machine.machine_type().check_snapshot;
+        let saved = self.machine.snapshot().read_to_end(&mut bytes).and_then(|_| check(&mut &bytes[..]));
         saved.map(|()| bytes).map_err(|error| format!("the state cannot be saved: {error}"))
     }
 }
 
 /// Runs the commands of a file. Returns the state of its snapshot.
-fn replay<R: Replicated>(file: &File, first: &dyn Fn() -> R::State) -> Result<Running<R>, String> {
-    let mut running = Running::<R>::new(first(), file.versions.clone());
+fn replay(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<Running, String> {
+    let mut running = Running::new(first(), file.versions.clone());
     let differs = |own: &Sums, recorded| difference(own, recorded).filter(|_| file.is_judged).map(str::to_owned);
     for line in &file.lines {
         match line {
@@ -251,7 +264,7 @@ fn replay<R: Replicated>(file: &File, first: &dyn Fn() -> R::State) -> Result<Ru
                 }
             }
             Line::Snapshot { bytes, digest } => {
-                running.machine = Machine::new(first());
+                running.machine = first();
                 running.machine.restore(&mut &bytes.0[..]).map_err(|error| {
                     format!(
                         "its snapshot can no longer be read ({error}): keep old fields, and give new ones a default"
@@ -268,12 +281,7 @@ fn replay<R: Replicated>(file: &File, first: &dyn Fn() -> R::State) -> Result<Ru
 
 /// Upgrades the state of a file step by step, and compares it with what later files have recorded of that. Returns its
 /// digest in the end, unless it needs no upgrade.
-fn upgrade<R: Replicated>(
-    mut running: Running<R>,
-    program: &Program,
-    file: &File,
-    files: &[File],
-) -> Result<Option<Sums>, String> {
+fn upgrade(mut running: Running, program: &Program, file: &File, files: &[File]) -> Result<Option<Sums>, String> {
     let mut upgraded = None;
     while let Some((service, to)) = program.next(&running.versions, |service, _| service != MACHINERY) {
         running.versions.set(service, to);
@@ -291,14 +299,11 @@ fn upgrade<R: Replicated>(
     Ok(upgraded)
 }
 
-fn record<R: Replicated>(
-    state: R::State,
-    versions: Versions,
-    calls: impl AsyncFnOnce(RpcClient),
-) -> Result<Vec<Line>, String> {
-    let recorded = Arc::new(Mutex::new((Running::<R>::new(state, versions), Vec::new())));
+fn record(tested: &Tested<'_>, versions: Versions, calls: Calls<'_>) -> Result<Vec<Line>, String> {
+    let recorded = Arc::new(Mutex::new((Running::new((tested.first)(), versions), Vec::new())));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    let client = async { calls(RpcClient::in_process(Recorder(recorded.clone()))).await };
+    let client =
+        async { calls(RpcClient::in_process(Recorder { recorded: recorded.clone(), access: tested.access })).await };
     runtime.map_err(|error| error.to_string())?.block_on(client);
     let (running, lines) = &mut *recorded.lock();
     if lines.is_empty() {
@@ -309,21 +314,24 @@ fn record<R: Replicated>(
 }
 
 /// Serves a state, and notes its commands.
-struct Recorder<R: Replicated>(Arc<Mutex<(Running<R>, Vec<Line>)>>);
+struct Recorder {
+    recorded: Arc<Mutex<(Running, Vec<Line>)>>,
+    access: MachineAccess,
+}
 
 #[traitwire::async_trait]
-impl<R: Replicated> Server for Recorder<R> {
+impl Server for Recorder {
     async fn dispatch(&self, name: &str, args: String) -> String {
         let result = self.try_dispatch(name, args.into()).await;
         to_wire(result.map(|reply| String::from_utf8_lossy(&reply).into_owned()))
     }
 
     async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
-        let method = R::method(name).ok_or_else(|| unknown_method(&R::services(), name))?;
-        let args = super::checked::<R>(method, args)?;
-        let (running, lines) = &mut *self.0.lock();
+        let method = self.access.methods.find(name)?;
+        let args = self.access.methods.checked(method, args)?;
+        let (running, lines) = &mut *self.recorded.lock();
         if method.is_read_only() {
-            let mut write = running.machine.answer(&running.context(), method.name, text(&args)?)??;
+            let mut write = (self.access.answer)(&*running.machine, &running.context(), method.name, text(&args)?)??;
             return write(String::new()).map(Bytes::from);
         }
         let call = LoggedCall::write(method.name, &args)?.get().to_owned();
@@ -338,10 +346,10 @@ impl<R: Replicated> Server for Recorder<R> {
     }
 
     fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {
-        R::method(name)
+        (self.access.methods.method)(name)
     }
 
     fn services(&self) -> Vec<&'static ServiceDescriptor> {
-        R::services()
+        (self.access.methods.services)()
     }
 }

@@ -3,19 +3,17 @@
 //!
 //! With such layers, the calls of a batch run side by side, each as if it had come alone.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use serde_json::value::RawValue;
-use traitwire::codegen::{WrappedLayers, unknown_method};
+use traitwire::codegen::WrappedLayers;
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, Call, RpcError, RpcResult};
 
 use super::call::{LoggedCall, bytes_of, read_outcome, write_outcome};
-use super::{Machine, Replicated};
+use super::methods::Methods;
 use crate::Caller;
-use crate::rsm::RawStateMachine;
 use crate::services::rsm::{
     BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryArgs, QueryBatchArgs, QueryReply,
     ReadIndexReply, ReplyErr, Rsm, SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
@@ -25,15 +23,15 @@ use crate::services::rsm::{
 /// How many queries of a batch are answered at the same time.
 const QUERIES_AT_ONCE: usize = 16;
 
-pub(super) struct Layered<R, S> {
+pub(super) struct Layered<S> {
     inner: Arc<S>,
     cluster: String,
-    services: PhantomData<fn() -> R>,
+    methods: &'static Methods,
 }
 
-impl<R: Replicated, S: Rsm> Layered<R, S> {
-    pub(super) fn new(inner: Arc<S>, cluster: &str) -> Self {
-        Self { inner, cluster: cluster.to_owned(), services: PhantomData }
+impl<S: Rsm> Layered<S> {
+    pub(super) fn new(inner: Arc<S>, cluster: &str, methods: &'static Methods) -> Self {
+        Self { inner, cluster: cluster.to_owned(), methods }
     }
 
     /// A node with a certificate forwards only what its own layers have accepted, from callers that these cannot see.
@@ -42,30 +40,31 @@ impl<R: Replicated, S: Rsm> Layered<R, S> {
     }
 
     async fn submit_through(&self, layers: &WrappedLayers, args: SubmitArgs) -> Result<Box<RawValue>, ReplyErr> {
-        let (call, ticket) = (call_in::<R>(&args.command)?, args.ticket);
+        let (call, ticket) = (call_in(self.methods, &args.command)?, args.ticket);
         let name = call.method.clone();
         let submit =
             |command| async move { Ok(read_outcome(self.inner.submit(SubmitArgs { ticket, command }).await?.reply)) };
-        let result = through::<R, _>(layers, call, submit).await?;
+        let result = through(self.methods, layers, call, submit).await?;
         json(write_outcome(&name, result.map(text)))
     }
 
     async fn query_through(&self, layers: &WrappedLayers, question: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
         let ask = |question| async move { Ok(Ok(bytes_of(self.inner.query(QueryArgs { question }).await?.answer))) };
-        let answer = through::<R, _>(layers, call_in::<R>(question)?, ask).await?;
+        let answer = through(self.methods, layers, call_in(self.methods, question)?, ask).await?;
         json(text(answer.map_err(ReplyErr::Failed)?))
     }
 }
 
 /// The call in a command or a query.
-fn call_in<R: Replicated>(logged: &RawValue) -> Result<Call, ReplyErr> {
+fn call_in(methods: &Methods, logged: &RawValue) -> Result<Call, ReplyErr> {
     let (name, arguments) = LoggedCall::parts(logged.get())?;
-    let unknown = || ReplyErr::Invalid(unknown_method(&R::services(), name).message().to_owned());
-    Ok(Call::new(R::method(name).ok_or_else(unknown)?.name, arguments.to_owned()))
+    let method = methods.find(name).map_err(|error| ReplyErr::Invalid(error.message().to_owned()))?;
+    Ok(Call::new(method.name, arguments.to_owned()))
 }
 
 /// Runs the layers around `run`. The outer error says that the method has not given a result.
-async fn through<R: Replicated, F: Future<Output = Result<RpcResult<Bytes>, ReplyErr>> + Send>(
+async fn through<F: Future<Output = Result<RpcResult<Bytes>, ReplyErr>> + Send>(
+    methods: &Methods,
     layers: &WrappedLayers,
     call: Call,
     run: impl Fn(Box<RawValue>) -> F + Send + Sync,
@@ -74,12 +73,12 @@ async fn through<R: Replicated, F: Future<Output = Result<RpcResult<Bytes>, Repl
     let ending = Mutex::new(None);
     let (run, noted) = (&run, &ending);
     let finish = move |call: Call| async move {
-        let method = call.descriptor.ok_or_else(|| unknown_method(&R::services(), &call.method))?;
+        let method = call.descriptor.ok_or_else(|| methods.unknown(&call.method))?;
         let result = run(LoggedCall::write(method.name, &call.arguments)?).await;
         *noted.lock() = Some(result.as_ref().map(drop).map_err(Clone::clone));
         result?
     };
-    let result = layers.run(call, R::method, finish).await;
+    let result = layers.run(call, methods.method, finish).await;
     let ending = ending.lock().take();
     match (result, ending) {
         (Err(error), None | Some(Err(ReplyErr::Failed(_)))) => Err(ReplyErr::Failed(error)),
@@ -109,7 +108,7 @@ fn bounded(results: Vec<Result<Box<RawValue>, ReplyErr>>) -> BatchReply {
 }
 
 #[traitwire::async_trait]
-impl<R: Replicated, S: Rsm> Rsm for Layered<R, S> {
+impl<S: Rsm> Rsm for Layered<S> {
     async fn submit(&self, args: SubmitArgs) -> Result<SubmitReply, ReplyErr> {
         let Some(layers) = self.layers() else { return self.inner.submit(args).await };
         Ok(SubmitReply { reply: Box::pin(self.submit_through(&layers, args)).await? })
@@ -124,7 +123,7 @@ impl<R: Replicated, S: Rsm> Rsm for Layered<R, S> {
         let Some(layers) = self.layers() else { return self.inner.submit_batch(args).await };
         let SubmitBatchArgs { session, answered_below, commands } = args;
         for NumberedCommand { command, .. } in &commands {
-            Machine::<R>::check_command(command.get())?;
+            self.methods.check_command(command.get())?;
         }
         let submitted = commands.into_iter().map(|NumberedCommand { number, command }| {
             let ticket = Some(Ticket { session, number, answered_below });

@@ -1,22 +1,27 @@
 //! Work that only the leader does.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 use traitwire::log::Excerpt;
 use traitwire::{RpcClient, RpcResult};
 
-use super::{LocalServer, Machine, Replica, Replicated};
+use super::local::DynLocalServer;
+use super::replica::DynReplica;
+use super::{LocalServer, Replica, Replicated};
 use crate::core::RaftRole;
-use crate::rsm::RsmHandle;
+use crate::rsm::DynRsm;
 use crate::services::raft::Term;
 
 /// The pause before a task that has failed starts again.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
+/// The task of a leader, without its type.
+pub(crate) type Task = Box<dyn Fn(Leading) -> BoxFuture<'static, RpcResult<()>> + Send + Sync>;
 
 /// What the task of a leader gets. See [`Replica::while_leading`].
 #[derive(Clone, Debug)]
@@ -61,6 +66,22 @@ impl<R: Replicated> Replica<R> {
     where
         F: Future<Output = RpcResult<()>> + Send + 'static,
     {
+        self.as_dyn().while_leading(Box::new(move |leading| Box::pin(task(leading))))
+    }
+}
+
+impl<R: Replicated> LocalServer<R> {
+    /// Runs a task as [`Replica::while_leading`] does. This server always leads, so only the returned handle ends that.
+    pub fn while_leading<F>(&self, task: impl Fn(Leading) -> F + Send + Sync + 'static) -> AbortHandle
+    where
+        F: Future<Output = RpcResult<()>> + Send + 'static,
+    {
+        self.as_dyn().while_leading(Box::new(move |leading| Box::pin(task(leading))))
+    }
+}
+
+impl DynReplica {
+    pub(crate) fn while_leading(&self, task: Task) -> AbortHandle {
         let (rsm, client) = (self.node().rsm().clone(), RpcClient::in_process(self.services()));
         let run = async move {
             tokio::select! {
@@ -73,22 +94,14 @@ impl<R: Replicated> Replica<R> {
     }
 }
 
-impl<R: Replicated> LocalServer<R> {
-    /// Runs a task as [`Replica::while_leading`] does. This server always leads, so only the returned handle ends that.
-    pub fn while_leading<F>(&self, task: impl Fn(Leading) -> F + Send + Sync + 'static) -> AbortHandle
-    where
-        F: Future<Output = RpcResult<()>> + Send + 'static,
-    {
-        let leading = Leading { term: 1, token: self.peek_at(|revision, _| revision), client: self.client() };
+impl DynLocalServer {
+    pub(crate) fn while_leading(&self, task: Task) -> AbortHandle {
+        let leading = Leading { term: 1, token: self.revision(), client: self.client() };
         tokio::spawn(async move { repeat(&task, leading).await }).abort_handle()
     }
 }
 
-async fn in_each_term<R: Replicated, F: Future<Output = RpcResult<()>>>(
-    rsm: &Arc<RsmHandle<Machine<R>>>,
-    client: &RpcClient,
-    task: &impl Fn(Leading) -> F,
-) {
+async fn in_each_term(rsm: &DynRsm, client: &RpcClient, task: &Task) {
     let mut status = rsm.raft().watch();
     loop {
         let Ok(term) = status.wait_for(|it| it.role == RaftRole::Leader).await.map(|it| it.term) else { return };
@@ -107,7 +120,7 @@ async fn in_each_term<R: Replicated, F: Future<Output = RpcResult<()>>>(
 
 /// A committed index of this term. Those of a later term follow all of them in the log. The term may have no entry yet,
 /// so this writes one without effect.
-async fn token_of<R: Replicated>(rsm: &RsmHandle<Machine<R>>, term: Term) -> u64 {
+async fn token_of(rsm: &DynRsm, term: Term) -> u64 {
     loop {
         if rsm.note_time().await.is_ok()
             && let Ok(index) = rsm.read_index().await
@@ -119,7 +132,7 @@ async fn token_of<R: Replicated>(rsm: &RsmHandle<Machine<R>>, term: Term) -> u64
     }
 }
 
-async fn repeat<F: Future<Output = RpcResult<()>>>(task: &impl Fn(Leading) -> F, leading: Leading) {
+async fn repeat(task: &Task, leading: Leading) {
     loop {
         let error = match AssertUnwindSafe(async { task(leading.clone()).await }).catch_unwind().await {
             Ok(Ok(())) => return,

@@ -1,19 +1,23 @@
 //! Replicated services in a single process.
 
+use std::any::Any;
 use std::fmt;
+use std::marker::PhantomData;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, SystemTime};
 
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use traitwire::codegen::{text, to_wire, unknown_method};
+use traitwire::codegen::{Unwritten, text, to_wire};
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcError, RpcResult, Server, ServiceDescriptor};
 
+use super::Replicated;
 use super::call::LoggedCall;
 use super::follow::{Answer, Emits, Emitted, Followed, LiveQueries, follow};
-use super::{Replicated, event_streams};
+use super::methods::Methods;
 use crate::rsm::effects::Effects;
 use crate::rsm::{ApplyContext, TIMERS_MAX};
 
@@ -48,43 +52,28 @@ const SLEEP_MAX: Duration = Duration::from_secs(60);
 ///
 /// Its timers run when a call, a stream or [`LocalServer::peek`] looks at the state, each with the time at which it was
 /// due. A test lets time pass with [`LocalServer::advance`].
-pub struct LocalServer<R: Replicated>(Arc<Shared<R>>);
-
-struct Shared<R: Replicated> {
-    inner: Mutex<Inner<R::State>>,
-    began: (Instant, SystemTime),
-    effects: AssertUnwindSafe<Effects>,
-    live: LiveQueries,
-    /// Callers are recognized by layers alone, since the server belongs to no cluster.
-    cluster: Arc<str>,
-}
-
-struct Inner<S> {
-    state: S,
-    /// Grows with each command.
-    revision: u64,
-    time_ms: u64,
-    advanced: Duration,
-    /// The revision of the last event that a test has taken.
-    taken: u64,
+pub struct LocalServer<R: Replicated> {
+    inner: DynLocalServer,
+    services: PhantomData<fn() -> R>,
 }
 
 impl<R: Replicated> LocalServer<R> {
     /// Serves `state` from memory. Revisions begin with the time in microseconds, so that they also grow when the
     /// program starts again.
     pub fn local(state: R::State) -> Self {
-        let began = (Instant::now(), SystemTime::now());
-        let time = began.1.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let revision = u64::try_from(time.as_micros()).unwrap_or_default();
-        let inner = Mutex::new(Inner { state, revision, time_ms: 0, advanced: Duration::ZERO, taken: revision });
-        let effects = AssertUnwindSafe(Effects::default());
-        effects.begin_at(revision);
-        Self(Arc::new(Shared { inner, began, effects, live: LiveQueries::default(), cluster: "".into() }))
+        Self {
+            inner: DynLocalServer::new(Box::new(Typed::<R>(state)), Methods::for_services::<R>()),
+            services: PhantomData,
+        }
+    }
+
+    pub(crate) fn as_dyn(&self) -> &DynLocalServer {
+        &self.inner
     }
 
     /// A client of this server, for the stub of its service.
     pub fn client(&self) -> RpcClient {
-        RpcClient::in_process(Self(self.0.clone()))
+        self.inner.client()
     }
 
     /// Looks at the state.
@@ -94,30 +83,26 @@ impl<R: Replicated> LocalServer<R> {
 
     /// The same, with the revision of the last command.
     pub fn peek_at<T>(&self, look: impl FnOnce(u64, &R::State) -> T) -> T {
-        let inner = self.0.now();
-        look(inner.revision, &inner.state)
+        let inner = self.inner.0.now();
+        let state: &dyn Any = &*inner.state;
+        let Typed::<R>(state) = state.downcast_ref().expect("a server has the type of its state");
+        look(inner.revision, state)
     }
 
     /// Moves the clock forward, and runs the timers that become due.
     pub fn advance(&self, time: Duration) {
-        self.0.inner.lock().advanced += time;
-        drop(self.0.now());
+        self.inner.advance(time);
     }
 
     /// Runs each timer when it is due, even if nobody looks at the state. Spawn it: it ends with the server.
     pub fn run_timers(&self) -> impl Future<Output = ()> + use<R> {
-        let (shared, mut next_due) = (Arc::downgrade(&self.0), self.0.effects.next_due_ms());
-        async move {
-            while let Some(wait) = shared.upgrade().map(|shared| shared.time_until(&mut next_due)) {
-                let _has_changed = timeout(wait, next_due.changed()).await;
-            }
-        }
+        self.inner.run_timers()
     }
 
     /// The number of timers that have not run yet.
     pub fn pending_timers(&self) -> usize {
-        let _current = self.0.now();
-        self.0.effects.timer_count()
+        let _current = self.inner.0.now();
+        self.inner.0.effects.timer_count()
     }
 }
 
@@ -127,21 +112,154 @@ impl<R: Emits> LocalServer<R> {
     /// # Panics
     /// If they have more than [`EVENT_BYTES_MAX`](crate::rsm::EVENT_BYTES_MAX), or cannot be read from their JSON.
     pub fn take_events(&self) -> Vec<R::Event> {
-        let (mut inner, mut all) = (self.0.now(), Vec::new());
-        let stream = event_streams::<R>().next().unwrap_or_default();
+        let mut all = Vec::new();
+        self.inner.take_events(&mut |item| {
+            all.extend(serde_json::from_slice::<Emitted<_>>(item).unwrap_or_else(|error| panic!("{error}")).events);
+        });
+        all
+    }
+}
+
+impl<R: Replicated<State: Default>> LocalServer<R> {
+    /// Serves an empty state from memory.
+    pub fn new() -> Self {
+        Self::local(R::State::default())
+    }
+}
+
+impl<R: Replicated<State: Default>> Default for LocalServer<R> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<R: Replicated> fmt::Debug for LocalServer<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let services = Methods::for_services::<R>().service_names();
+        f.debug_struct("LocalServer").field("services", &services).finish_non_exhaustive()
+    }
+}
+
+// Written without `async_trait`, which would put the boxed future of the inner server into a second box.
+impl<R: Replicated> Server for LocalServer<R> {
+    fn dispatch<'server: 'call, 'name: 'call, 'call>(
+        &'server self,
+        name: &'name str,
+        args: String,
+    ) -> BoxFuture<'call, String> {
+        self.inner.dispatch(name, args)
+    }
+
+    fn try_dispatch<'server: 'call, 'name: 'call, 'call>(
+        &'server self,
+        name: &'name str,
+        args: Bytes,
+    ) -> BoxFuture<'call, RpcResult<Bytes>> {
+        self.inner.try_dispatch(name, args)
+    }
+
+    fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {
+        R::method(name)
+    }
+
+    fn services(&self) -> Vec<&'static ServiceDescriptor> {
+        R::services()
+    }
+}
+
+/// The state of any services. Unlike a [`Machine`](super::Machine), it needs no code for snapshots.
+trait DynState: Any + Send {
+    fn run(&mut self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<String>>;
+
+    fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>>;
+}
+
+struct Typed<R: Replicated>(R::State);
+
+impl<R: Replicated> DynState for Typed<R> {
+    fn run(&mut self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<String>> {
+        R::run(&mut self.0, cx, method, arguments)
+    }
+
+    fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>> {
+        R::answer(&self.0, cx, method, arguments)
+    }
+}
+
+/// A [`LocalServer`] without the type of its services. Methods that both have are documented there.
+#[derive(Clone)]
+pub(crate) struct DynLocalServer(Arc<Shared>);
+
+struct Shared {
+    inner: Mutex<Inner>,
+    methods: &'static Methods,
+    began: (Instant, SystemTime),
+    effects: AssertUnwindSafe<Effects>,
+    live: LiveQueries,
+    /// Callers are recognized by layers alone, since the server belongs to no cluster.
+    cluster: Arc<str>,
+}
+
+struct Inner {
+    state: Box<dyn DynState>,
+    /// Grows with each command.
+    revision: u64,
+    time_ms: u64,
+    advanced: Duration,
+    /// The revision of the last event that a test has taken.
+    taken: u64,
+}
+
+impl DynLocalServer {
+    fn new(state: Box<dyn DynState>, methods: &'static Methods) -> Self {
+        let began = (Instant::now(), SystemTime::now());
+        let time = began.1.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let revision = u64::try_from(time.as_micros()).unwrap_or_default();
+        let inner = Mutex::new(Inner { state, revision, time_ms: 0, advanced: Duration::ZERO, taken: revision });
+        let effects = AssertUnwindSafe(Effects::default());
+        effects.begin_at(revision);
+        Self(Arc::new(Shared { inner, methods, began, effects, live: LiveQueries::default(), cluster: "".into() }))
+    }
+
+    pub(super) fn client(&self) -> RpcClient {
+        RpcClient::in_process(self.clone())
+    }
+
+    /// The revision of the last command.
+    pub(super) fn revision(&self) -> u64 {
+        self.0.revision()
+    }
+
+    fn advance(&self, time: Duration) {
+        self.0.inner.lock().advanced += time;
+        drop(self.0.now());
+    }
+
+    fn run_timers(&self) -> impl Future<Output = ()> + use<> {
+        let (shared, mut next_due) = (Arc::downgrade(&self.0), self.0.effects.next_due_ms());
+        async move {
+            while let Some(wait) = shared.upgrade().map(|shared| shared.time_until(&mut next_due)) {
+                let _has_changed = timeout(wait, next_due.changed()).await;
+            }
+        }
+    }
+
+    /// Passes the JSON of each new [`Emitted`] to `take`.
+    fn take_events(&self, take: &mut dyn FnMut(&[u8])) {
+        let mut inner = self.0.now();
+        let stream = self.0.methods.event_stream().unwrap_or_default();
         loop {
             let page = self.0.effects.events_after(stream, inner.taken).unwrap_or_else(|error| panic!("{error}"));
-            let Some((last, _)) = page.last() else { return all };
+            let Some((last, _)) = page.last() else { return };
             inner.taken = *last;
-            let read = |item| serde_json::from_slice::<Emitted<_>>(item).unwrap_or_else(|error| panic!("{error}"));
-            all.extend(page.iter().flat_map(|(_, item)| read(item).events));
+            page.iter().for_each(|(_, item)| take(item));
         }
     }
 }
 
-impl<R: Replicated> Shared<R> {
+impl Shared {
     /// The state at the current time, after all timers up to that.
-    fn now(&self) -> MutexGuard<'_, Inner<R::State>> {
+    fn now(&self) -> MutexGuard<'_, Inner> {
         let mut inner = self.inner.lock();
         let now_ms = u64::try_from((self.began.0.elapsed() + inner.advanced).as_millis()).unwrap_or(u64::MAX);
         let mut left = None;
@@ -166,22 +284,16 @@ impl<R: Replicated> Shared<R> {
         Duration::from_millis(due_ms.saturating_sub(now_ms).max(1)).min(SLEEP_MAX)
     }
 
-    fn context(&self, inner: &Inner<R::State>, cluster: Option<&Arc<str>>) -> ApplyContext {
+    fn context(&self, inner: &Inner, cluster: Option<&Arc<str>>) -> ApplyContext {
         let time = Duration::from_millis(inner.time_ms);
         let cx = ApplyContext::new(inner.revision, time, fastrand::u64(..));
         cx.with_wall_time(self.began.1 + time).for_current_call(cluster.cloned())
     }
 
-    fn run(
-        &self,
-        inner: &mut Inner<R::State>,
-        cluster: Option<&Arc<str>>,
-        method: &str,
-        arguments: &str,
-    ) -> RpcResult<String> {
+    fn run(&self, inner: &mut Inner, cluster: Option<&Arc<str>>, method: &str, arguments: &str) -> RpcResult<String> {
         inner.revision += 1;
         let cx = self.context(inner, cluster);
-        let reply = R::run(&mut inner.state, &cx, method, arguments);
+        let reply = inner.state.run(&cx, method, arguments);
         self.effects.take_from(&cx);
         self.effects.note_changes(inner.revision);
         reply?
@@ -190,7 +302,7 @@ impl<R: Replicated> Shared<R> {
     fn answer(&self, method: &str, arguments: &str) -> Answer {
         let inner = self.now();
         let cx = self.context(&inner, Some(&self.cluster));
-        let answer = R::answer(&inner.state, &cx, method, arguments);
+        let answer = inner.state.answer(&cx, method, arguments);
         drop(inner);
         let json = answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from);
         Answer { json, is_personal: cx.is_personal() }
@@ -198,7 +310,7 @@ impl<R: Replicated> Shared<R> {
 }
 
 #[traitwire::async_trait]
-impl<R: Replicated> Followed for Shared<R> {
+impl Followed for Shared {
     fn effects(&self) -> &Effects {
         &self.effects
     }
@@ -229,44 +341,25 @@ impl<R: Replicated> Followed for Shared<R> {
     }
 }
 
-impl<R: Replicated<State: Default>> LocalServer<R> {
-    /// Serves an empty state from memory.
-    pub fn new() -> Self {
-        Self::local(R::State::default())
-    }
-}
-
-impl<R: Replicated<State: Default>> Default for LocalServer<R> {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl<R: Replicated> fmt::Debug for LocalServer<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let services: Vec<_> = R::services().iter().map(|service| service.name).collect();
-        f.debug_struct("LocalServer").field("services", &services).finish_non_exhaustive()
-    }
-}
-
 #[traitwire::async_trait]
-impl<R: Replicated> Server for LocalServer<R> {
+impl Server for DynLocalServer {
     async fn dispatch(&self, name: &str, args: String) -> String {
         let result = self.try_dispatch(name, args.into()).await;
         to_wire(result.map(|reply| String::from_utf8_lossy(&reply).into_owned()))
     }
 
     async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
-        let method = R::method(name).ok_or_else(|| unknown_method(&R::services(), name))?;
-        let args = super::checked::<R>(method, args)?;
+        let methods = self.0.methods;
+        let method = methods.find(name)?;
+        let args = methods.checked(method, args)?;
         if method.is_stream() {
-            return Box::pin(follow::<R>(self.0.clone(), method, &args)).await;
+            return Box::pin(follow(self.0.clone(), methods, method, &args)).await;
         }
         if method.is_read_only() {
             return self.0.answer(name, text(&args)?).json;
         }
         let mut inner = self.0.now();
-        if self.0.effects.is_full() && !R::frees_space(method.name) {
+        if self.0.effects.is_full() && !(methods.frees_space)(method.name) {
             let message = format!("{TIMERS_MAX} timers are pending, which is the limit");
             return Err(RpcError::resource_exhausted(message).not_executed());
         }
@@ -274,10 +367,10 @@ impl<R: Replicated> Server for LocalServer<R> {
     }
 
     fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {
-        R::method(name)
+        (self.0.methods.method)(name)
     }
 
     fn services(&self) -> Vec<&'static ServiceDescriptor> {
-        R::services()
+        (self.0.methods.services)()
     }
 }

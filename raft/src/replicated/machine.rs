@@ -7,12 +7,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use traitwire::codegen::Unwritten;
-use traitwire::{MethodDescriptor, RpcError, RpcResult};
+use traitwire::{RpcError, RpcResult};
 
+use super::Replicated;
 use super::call::{LoggedCall, first_member, write_outcome};
 use super::counts::CallCounts;
-use super::{Replicated, ServiceDescriptor};
-use crate::rsm::{ApplyContext, Digest, InvalidInput, RawStateMachine, Snapshot};
+use super::methods::{Methods, invalid};
+use crate::rsm::{ApplyContext, Digest, DynMachine, InvalidInput, RawStateMachine, Snapshot};
 use crate::rules;
 
 /// The state of replicated services as Raft keeps it.
@@ -20,7 +21,7 @@ pub struct Machine<R: Replicated> {
     state: R::State,
     prefetch: fn(&R::State, &mut dyn Iterator<Item = &str>),
     frees_space: fn(&R::State, &str, &str) -> bool,
-    pub(super) counts: Arc<CallCounts>,
+    counts: Arc<CallCounts>,
 }
 
 impl<R: Replicated> Machine<R> {
@@ -84,11 +85,32 @@ impl<R: Replicated> Machine<R> {
     }
 
     /// Answers a query. A panic is returned as the answer, because retrying would not help.
-    pub(super) fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>> {
+    fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>> {
         self.counts.add(method);
         // A query changes nothing, so that nothing is left half done.
         let answered = catch_unwind(AssertUnwindSafe(|| R::answer(&self.state, cx, method, arguments)));
         answered.unwrap_or_else(|_| Ok(Err(RpcError::internal(format!("`{method}` has panicked")))))
+    }
+}
+
+/// Answers a query, given the name of its method and its arguments.
+type AnswerQuery = fn(&dyn DynMachine, &ApplyContext, &str, &str) -> RpcResult<RpcResult<Unwritten>>;
+
+/// What replicated services need of a [`Machine`] behind a [`DynMachine`].
+#[derive(Clone, Copy)]
+pub(super) struct MachineAccess {
+    pub(super) methods: &'static Methods,
+    pub(super) answer: AnswerQuery,
+    pub(super) counts: fn(&dyn DynMachine) -> Arc<CallCounts>,
+}
+
+impl MachineAccess {
+    pub(super) fn for_services<R: Replicated>() -> Self {
+        Self {
+            methods: Methods::for_services::<R>(),
+            answer: |machine, cx, method, arguments| machine.downcast::<Machine<R>>().answer(cx, method, arguments),
+            counts: |machine| machine.downcast::<Machine<R>>().counts.clone(),
+        }
     }
 }
 
@@ -100,7 +122,7 @@ impl<R: Replicated<State: Default>> Default for Machine<R> {
 
 impl<R: Replicated> fmt::Debug for Machine<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let services: Vec<_> = R::services().iter().map(|service| service.name).collect();
+        let services = Methods::for_services::<R>().service_names();
         f.debug_struct("Machine").field("services", &services).finish_non_exhaustive()
     }
 }
@@ -108,20 +130,15 @@ impl<R: Replicated> fmt::Debug for Machine<R> {
 // Commands are read in place from the entry of the log.
 impl<R: Replicated> RawStateMachine for Machine<R> {
     fn command_names() -> Vec<&'static str> {
-        let methods = R::services().into_iter().flat_map(|service: &ServiceDescriptor| service.methods);
-        methods.filter(|method| !method.is_read_only()).map(|method| method.name).collect()
+        Methods::for_services::<R>().command_names()
     }
 
     fn service_versions() -> Vec<(&'static str, RangeInclusive<u32>)> {
-        let versions = |service: &ServiceDescriptor| {
-            let extensions = service.extensions();
-            (service.version_name(), extensions.oldest()..=extensions.version())
-        };
-        R::services().into_iter().map(versions).collect()
+        Methods::for_services::<R>().service_versions()
     }
 
     fn emits_events() -> bool {
-        super::event_streams::<R>().next().is_some()
+        Methods::for_services::<R>().event_stream().is_some()
     }
 
     fn upgrade_service(&mut self, cx: &ApplyContext, service: &str, to: u32) {
@@ -129,14 +146,7 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
     }
 
     fn check_command(command: &str) -> Result<Option<&'static str>, InvalidInput> {
-        LoggedCall::read(command, |name, arguments| {
-            let method = R::method(name);
-            if method.is_some_and(MethodDescriptor::is_read_only) {
-                return Err(InvalidInput(format!("`{name}` is a query, and does not belong in the log")));
-            }
-            R::check(name, arguments).map_err(invalid)?;
-            Ok(method.map(|method| method.name))
-        })
+        Methods::for_services::<R>().check_command(command)
     }
 
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
@@ -171,10 +181,6 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
     fn serializes_answers() -> bool {
         true
     }
-}
-
-fn invalid(error: RpcError) -> InvalidInput {
-    InvalidInput(error.message().to_owned())
 }
 
 impl<R: Replicated> Snapshot for Machine<R> {

@@ -97,12 +97,13 @@ mod layered;
 mod leading;
 mod local;
 mod machine;
+mod methods;
 mod replica;
 pub(crate) mod ticket_header;
 mod timer;
 
-use traitwire::codegen::{Unwritten, text, usual_form};
-use traitwire::{Bytes, MethodDescriptor, RpcResult, ServiceDescriptor};
+use traitwire::codegen::Unwritten;
+use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 
 use crate::rsm::{ApplyContext, Snapshot};
 
@@ -112,8 +113,14 @@ pub use self::consistency::{CONSISTENCY, Consistency};
 pub use self::follow::{Emits, Emitted, LIVE_QUERIES_MAX};
 pub use self::history::assert_history_holds;
 pub use self::leading::Leading;
+#[cfg(feature = "cli")]
+pub(crate) use self::leading::Task;
+#[cfg(feature = "cli")]
+pub(crate) use self::local::DynLocalServer;
 pub use self::local::LocalServer;
 pub use self::machine::Machine;
+#[cfg(feature = "cli")]
+pub(crate) use self::replica::DynReplica;
 pub use self::replica::Replica;
 #[doc(hidden)]
 pub use self::timer::Due;
@@ -187,22 +194,9 @@ pub trait ConnectStub {
 }
 
 /// The names of the streams of events.
-fn event_streams<R: Replicated>() -> impl Iterator<Item = &'static str> {
-    event_streams_of(R::services())
-}
-
 pub(crate) fn event_streams_of(
     services: impl IntoIterator<Item = &'static ServiceDescriptor>,
 ) -> impl Iterator<Item = &'static str> {
     let methods = services.into_iter().filter(|service| service.is_replicated).flat_map(|service| service.methods);
     methods.filter(|method| method.is_stream() && !method.name.ends_with(".live")).map(|method| method.name)
-}
-
-/// Checks the arguments of a call, and returns them in the form that every release reads from a log.
-fn checked<R: Replicated>(method: &MethodDescriptor, arguments: Bytes) -> RpcResult<Bytes> {
-    let json = text(&arguments)?;
-    let Err(error) = R::check(method.name, json) else { return Ok(arguments) };
-    let usual = usual_form(method, R::parameter(method.name), json);
-    let usual = usual.filter(|usual| R::check(method.name, usual).is_ok());
-    usual.map(|usual| Bytes::copy_from_slice(usual.as_bytes())).ok_or(error)
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use traitwire::codegen::{text, to_wire, unknown_method};
+use traitwire::codegen::{text, to_wire};
 use traitwire::{
     Bytes, CallContext, HttpServer, Listener, MethodDescriptor, RpcClient, RpcError, RpcResult, Server,
     ServiceDescriptor, Services,
@@ -15,12 +15,13 @@ use super::call::{LoggedCall, bytes_of, read_outcome};
 use super::counts::Reported;
 use super::follow::{Answer, Followed, LiveQueries, follow};
 use super::layered::Layered;
+use super::machine::MachineAccess;
 use super::{Consistency, Machine, Replicated, ticket_header};
-use crate::node::{Leader, LeaderClient, Node};
+use crate::node::{DynLeaderClient, DynNode, Node, Route};
 use crate::rsm::effects::Effects;
-use crate::rsm::{ApplyContext, NodeConfig, OpenError, RsmHandle};
+use crate::rsm::{ApplyContext, DynMachine, DynRsm, NodeConfig, OpenError, RsmHandle};
 use crate::services::raft::NodeId;
-use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, SubmitArgs, Ticket};
+use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub, SubmitArgs, Ticket};
 
 /// One node of replicated services. The generated `CounterReplica` is this type for the service `Counter`. Clones are
 /// the same node.
@@ -28,13 +29,12 @@ use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, SubmitArgs, Ticket};
 /// The [module documentation](crate::replicated) has a complete example.
 pub struct Replica<R: Replicated> {
     node: Node<Machine<R>>,
-    beside: Vec<Arc<dyn Server>>,
-    live: LiveQueries,
+    inner: DynReplica,
 }
 
 impl<R: Replicated> Clone for Replica<R> {
     fn clone(&self) -> Self {
-        Self { node: self.node.clone(), beside: self.beside.clone(), live: self.live.clone() }
+        Self { node: self.node.clone(), inner: self.inner.clone() }
     }
 }
 
@@ -71,14 +71,18 @@ impl<R: Replicated> Replica<R> {
     }
 
     fn new(node: Node<Machine<R>>) -> Self {
-        Self { node, beside: Vec::new(), live: LiveQueries::default() }
+        Self { inner: DynReplica::new(node.as_dyn().clone(), MachineAccess::for_services::<R>()), node }
+    }
+
+    pub(crate) fn as_dyn(&self) -> &DynReplica {
+        &self.inner
     }
 
     /// Adds an ordinary service, which the node serves beside the replicated ones. It can read the state through
     /// `replica.node().rsm()`.
     #[must_use]
     pub fn beside(mut self, server: impl Server + 'static) -> Self {
-        self.beside.push(Arc::new(server));
+        self.inner.add_beside(Arc::new(server));
         self
     }
 
@@ -98,17 +102,12 @@ impl<R: Replicated> Replica<R> {
     /// The HTTP server of [`Replica::serve`], for other settings: `replica.node().serve(server, ..)` serves it. See
     /// [`Node::server`].
     pub fn server(&self) -> HttpServer {
-        let rsm = self.node.rsm().clone();
-        let counts = Reported(move || rsm.try_peek(|_, machine| machine.counts.clone()));
-        self.node.server(self.services()).metrics(|registry| registry.register_collector(Box::new(counts)))
+        self.inner.server()
     }
 
     /// The services themselves, which any node answers, and those through which the nodes reach each other.
     pub fn services(&self) -> Services {
-        let replica_service: ReplicaService<R> =
-            ReplicaService { rsm: self.node.rsm().clone(), leader: self.node.leader(), live: self.live.clone() };
-        let services = self.beside.iter().cloned().fold(Services::new().mount(replica_service), Services::mount);
-        self.node.mount_with(services, |rsm| Arc::new(Layered::<R, _>::new(rsm, self.node.rsm().raft().cluster())))
+        self.inner.services()
     }
 
     /// The node below the services: its status and its health.
@@ -122,16 +121,55 @@ impl<R: Replicated> Replica<R> {
     }
 }
 
+/// A [`Replica`] without the type of its services. Methods that both have are documented there.
+#[derive(Clone)]
+pub(crate) struct DynReplica {
+    node: Arc<DynNode>,
+    access: MachineAccess,
+    beside: Vec<Arc<dyn Server>>,
+    live: LiveQueries,
+}
+
+impl DynReplica {
+    fn new(node: Arc<DynNode>, access: MachineAccess) -> Self {
+        Self { node, access, beside: Vec::new(), live: LiveQueries::default() }
+    }
+
+    pub(crate) fn add_beside(&mut self, server: Arc<dyn Server>) {
+        self.beside.push(server);
+    }
+
+    pub(crate) fn server(&self) -> HttpServer {
+        let (rsm, counts) = (self.node.rsm().clone(), self.access.counts);
+        let counts = Reported(move || rsm.try_peek(|_, machine| counts(machine)));
+        self.node.server(self.services()).metrics(|registry| registry.register_collector(Box::new(counts)))
+    }
+
+    pub(super) fn services(&self) -> Services {
+        let Self { node, access, beside, live } = self;
+        let service =
+            ReplicaService { rsm: node.rsm().clone(), leader: node.leader(), access: *access, live: live.clone() };
+        let services = beside.iter().cloned().fold(Services::new().mount(service), Services::mount);
+        node.mount_with(services, |rsm| Arc::new(Layered::new(rsm, node.rsm().raft().cluster(), access.methods)))
+    }
+
+    pub(crate) fn node(&self) -> &Arc<DynNode> {
+        &self.node
+    }
+}
+
 /// Serves the calls of any client by passing them to the leader. Its commands have no tickets, unless a
 /// [header](ticket_header) brings one.
-struct ReplicaService<R: Replicated> {
-    rsm: Arc<RsmHandle<Machine<R>>>,
-    leader: LeaderClient<Machine<R>>,
+#[derive(Clone)]
+struct ReplicaService {
+    rsm: Arc<DynRsm>,
+    leader: DynLeaderClient,
+    access: MachineAccess,
     live: LiveQueries,
 }
 
 #[traitwire::async_trait]
-impl<R: Replicated> Followed for ReplicaService<R> {
+impl Followed for ReplicaService {
     fn effects(&self) -> &Effects {
         self.rsm.effects()
     }
@@ -150,8 +188,9 @@ impl<R: Replicated> Followed for ReplicaService<R> {
     }
 
     fn try_answer(&self, method: &str, arguments: &str) -> Option<Answer> {
-        let (answer, is_personal) =
-            self.rsm.try_peek(|cx, machine| (machine.answer(cx, method, arguments), cx.is_personal()))?;
+        let (answer, is_personal) = self
+            .rsm
+            .try_peek(|cx, machine| ((self.access.answer)(machine, cx, method, arguments), cx.is_personal()))?;
         Some(Answer { json: answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from), is_personal })
     }
 
@@ -160,17 +199,18 @@ impl<R: Replicated> Followed for ReplicaService<R> {
     }
 }
 
-impl<R: Replicated> ReplicaService<R> {
+impl ReplicaService {
     async fn query(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
-        let ask = |leader: Leader<Machine<R>>| async move {
+        let ask = |route: Route<RsmStub>| async move {
             let (rsm, query) = (&self.rsm, (name, args));
-            let look = |cx: &ApplyContext, machine: &Machine<R>| machine.answer(cx, name, text(args)?);
-            match leader {
-                Leader::Local(_) => rsm.confirm_read().await?,
+            let look =
+                |cx: &ApplyContext, machine: &dyn DynMachine| (self.access.answer)(machine, cx, name, text(args)?);
+            match route {
+                Route::Local => rsm.confirm_read().await?,
                 // This node has the same state once it has applied the same entries, and need not fetch the answer.
-                Leader::Remote(stub)
+                Route::Remote(stub)
                     if rsm.large().expects(&query) && rsm.catches_up(stub.read_index().await?.index).await => {}
-                Leader::Remote(stub) => {
+                Route::Remote(stub) => {
                     let question = LoggedCall::write(name, args)?;
                     let answer = bytes_of(stub.query(QueryArgs { question }).await?.answer);
                     rsm.large().note(&query, answer.len());
@@ -189,17 +229,17 @@ impl<R: Replicated> ReplicaService<R> {
         if let Some(reason) = problem.or_else(is_empty) {
             return Err(RpcError::unavailable(reason).not_executed());
         }
-        let look = |cx: &ApplyContext, machine: &Machine<R>| machine.answer(cx, name, text(args)?);
+        let look = |cx: &ApplyContext, machine: &dyn DynMachine| (self.access.answer)(machine, cx, name, text(args)?);
         self.rsm.answer(&(name, args), look).await?.flatten().map(Bytes::from)
     }
 
     /// Runs a command whose arguments were checked.
     async fn submit(&self, name: &'static str, command: &RawValue, mut ticket: Option<Ticket>) -> RpcResult<Bytes> {
         loop {
-            let submit = |leader: Leader<Machine<R>>| async move {
-                match leader {
-                    Leader::Local(rsm) => rsm.submit_checked(Some(name), command, ticket).await,
-                    Leader::Remote(stub) => {
+            let submit = |route: Route<RsmStub>| async move {
+                match route {
+                    Route::Local => self.rsm.submit_checked(Some(name), command, ticket).await,
+                    Route::Remote(stub) => {
                         Ok(stub.submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply)
                     }
                 }
@@ -214,19 +254,19 @@ impl<R: Replicated> ReplicaService<R> {
 }
 
 #[traitwire::async_trait]
-impl<R: Replicated> Server for ReplicaService<R> {
+impl Server for ReplicaService {
     async fn dispatch(&self, name: &str, args: String) -> String {
         let result = self.try_dispatch(name, args.into()).await;
         to_wire(result.map(|reply| String::from_utf8_lossy(&reply).into_owned()))
     }
 
     async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
-        let method = R::method(name).ok_or_else(|| unknown_method(&R::services(), name))?;
+        let methods = self.access.methods;
+        let method = methods.find(name)?;
         // An invalid call gets its answer even if there is no leader.
-        let args = super::checked::<R>(method, args)?;
+        let args = methods.checked(method, args)?;
         if method.is_stream() {
-            let state = Self { rsm: self.rsm.clone(), leader: self.leader.clone(), live: self.live.clone() };
-            return Box::pin(follow::<R>(Arc::new(state), method, &args)).await;
+            return Box::pin(follow(Arc::new(self.clone()), methods, method, &args)).await;
         }
         if !method.is_read_only() {
             let ticket = CallContext::current().map_or(Ok(None), |context| ticket_header::read(&context.headers))?;
@@ -240,10 +280,10 @@ impl<R: Replicated> Server for ReplicaService<R> {
     }
 
     fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {
-        R::method(name)
+        (self.access.methods.method)(name)
     }
 
     fn services(&self) -> Vec<&'static ServiceDescriptor> {
-        R::services()
+        (self.access.methods.services)()
     }
 }

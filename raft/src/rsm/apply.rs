@@ -4,6 +4,7 @@
 //! panicked, although it cannot apply the entries after it; `rebuild` goes on from there.
 
 pub(super) mod answers;
+pub(super) mod dyn_machine;
 mod halt;
 mod head;
 mod ledger;
@@ -34,7 +35,7 @@ use super::decision::Decision;
 use super::large::LARGE_BYTES;
 use super::progress::Progress;
 use super::waiters::Waiters;
-use super::{RawStateMachine, RsmConfig, deposed, locked, stopping};
+use super::{RsmConfig, deposed, locked, stopping};
 use crate::core::{Committed, RaftRole};
 use crate::services::raft::{self, Index, Payload, Term};
 use crate::services::rsm::{Agreement, StateCheck};
@@ -48,8 +49,8 @@ const TURN_ENTRIES: usize = 128;
 const LAST_VERDICT_WAIT: Duration = Duration::from_secs(2);
 
 /// What a node begins with.
-pub(super) struct Start<M> {
-    pub(super) replica: Replica<M>,
+pub(super) struct Start {
+    pub(super) replica: Replica,
     initial: Initial,
     pub(super) answers: Option<Answers>,
     /// What has gone wrong while the folder was opened.
@@ -57,9 +58,9 @@ pub(super) struct Start<M> {
     pub(super) holds_version: bool,
 }
 
-impl<M: RawStateMachine> Start<M> {
+impl Start {
     /// A start with a replica in its initial state.
-    pub(super) fn new(replica: Replica<M>, has_snapshot: bool) -> Self {
+    pub(super) fn new(replica: Replica, has_snapshot: bool) -> Self {
         let initial = if has_snapshot { Initial::Gone } else { Initial::new(&replica) };
         Self { replica, initial, answers: None, failure: None, holds_version: false }
     }
@@ -74,9 +75,9 @@ impl<M: RawStateMachine> Start<M> {
 pub(super) type StopRequest = oneshot::Sender<()>;
 
 /// The task.
-pub(super) struct Applier<M> {
+pub(super) struct Applier {
     raft: Arc<RaftHandle>,
-    pub(super) replica: Arc<Mutex<Replica<M>>>,
+    pub(super) replica: Arc<Mutex<Replica>>,
     waiters: Waiters,
     pub(super) progress: Arc<Progress>,
     saver: Saver,
@@ -97,8 +98,8 @@ pub(super) struct Applier<M> {
     stopping: Option<(Vec<StopRequest>, Instant)>,
 }
 
-impl<M: RawStateMachine> Applier<M> {
-    pub(super) fn new(raft: Arc<RaftHandle>, start: Start<M>, waiters: Waiters, config: RsmConfig) -> Self {
+impl Applier {
+    pub(super) fn new(raft: Arc<RaftHandle>, start: Start, waiters: Waiters, config: RsmConfig) -> Self {
         let Start { mut replica, initial, answers, failure, holds_version } = start;
         replica.known.history_end = raft.status().last_index;
         replica.cluster = Some(raft.cluster().into());
@@ -108,7 +109,7 @@ impl<M: RawStateMachine> Applier<M> {
         progress.set_rebuilding(failure.is_some());
         progress.applied.advance(replica.applied);
         progress.view.lock().settled = replica.restored_at;
-        let saver = Saver::new(raft.clone(), config, Replica::<M>::check);
+        let saver = Saver::new(raft.clone(), config, replica.machine.machine_type().check_state);
         let applier = Self {
             raft,
             replica: Arc::new(Mutex::new(replica)),
@@ -285,7 +286,7 @@ impl<M: RawStateMachine> Applier<M> {
     }
 
     /// Tells the rest of the node about the state, unless that is on its way back to where it was.
-    fn publish(&self, replica: &Replica<M>) {
+    fn publish(&self, replica: &Replica) {
         if replica.applied < self.progress.applied.index() {
             return;
         }
@@ -302,7 +303,7 @@ impl<M: RawStateMachine> Applier<M> {
         view.check = replica.ledger.check().map(|(check, _)| check);
     }
 
-    fn report_comparison(&self, replica: &Replica<M>) {
+    fn report_comparison(&self, replica: &Replica) {
         let trouble = replica.ledger.check().and_then(|(_, trouble)| trouble);
         self.raft.problems().set(self.raft.id(), Trouble::Comparison, trouble.map(str::to_owned));
     }
@@ -362,7 +363,7 @@ async fn at(time: Option<Instant>) {
     }
 }
 
-impl<M> Drop for Applier<M> {
+impl Drop for Applier {
     /// This also runs if the state machine panics.
     fn drop(&mut self) {
         self.progress.applied.end();

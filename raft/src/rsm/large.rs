@@ -13,8 +13,7 @@ use traitwire::codegen::Unwritten;
 use traitwire::sync::Mutex;
 use traitwire::{RpcError, RpcResult};
 
-use super::{ApplyContext, RawStateMachine, RsmHandle, hash_of, stopping};
-use crate::services::rsm::ReplyErr;
+use super::hash_of;
 
 /// From this size on, an answer or a batch of entries is large.
 pub(super) const LARGE_BYTES: usize = 256 << 10;
@@ -62,7 +61,7 @@ impl LargeAnswers {
     }
 
     /// An upper bound on the size of the last answer to this query, if it was large.
-    fn expected_bytes(&self, query: &impl Hash) -> Option<usize> {
+    pub(super) fn expected_bytes(&self, query: &impl Hash) -> Option<usize> {
         if !self.has_any.load(Ordering::Relaxed) {
             return None;
         }
@@ -73,7 +72,7 @@ impl LargeAnswers {
 
     /// Waits for a turn. Without one, the thread of the node does the work: the next turn may belong to a call that
     /// nobody polls at the moment.
-    async fn turn(&self) -> Option<OwnedSemaphorePermit> {
+    pub(super) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
         let mut turn = Box::pin(self.turns.clone().acquire_owned());
         let mut wait = TURN_WAIT_MAX;
         loop {
@@ -103,40 +102,9 @@ impl LargeAnswers {
 }
 
 /// Encodes an answer. A panic during encoding is returned as the answer, because retrying would not help.
-fn written(write: &mut Unwritten, buffer: String) -> RpcResult<String> {
+pub(super) fn written(write: &mut Unwritten, buffer: String) -> RpcResult<String> {
     let written = catch_unwind(AssertUnwindSafe(|| write(buffer)));
     written.unwrap_or_else(|_| Err(RpcError::internal("the answer cannot be written: its serializer panicked")))
-}
-
-impl<M: RawStateMachine> RsmHandle<M> {
-    /// Answers `query` by calling `look` on the state of this node.
-    pub(crate) async fn answer<E>(
-        &self,
-        query: &impl Hash,
-        look: impl FnOnce(&ApplyContext, &M) -> Result<RpcResult<Unwritten>, E>,
-    ) -> Result<Result<RpcResult<String>, E>, ReplyErr> {
-        let large = match self.large.expected_bytes(query) {
-            Some(bytes) => self.large.turn().await.map(|turn| (turn, bytes)),
-            None => None,
-        };
-        let mut write = match self.look(|replica| look(&replica.context(), &replica.machine)).await? {
-            Ok(Ok(write)) => write,
-            Ok(Err(error)) => return Ok(Ok(Err(error))),
-            Err(error) => return Ok(Err(error)),
-        };
-        let answer = if let Some((turn, bytes)) = large {
-            // The other thread gets the buffer and returns the value: an allocator reuses memory sooner if the thread
-            // that has allocated it frees it. The turn ends with the work, whether or not the caller still waits.
-            let buffer = String::with_capacity(bytes);
-            let writing = self.raft.with_disk(move || (written(&mut write, buffer), write, turn));
-            let (answer, _written, _turn) = writing.await.map_err(|_| stopping())?;
-            answer
-        } else {
-            written(&mut write, String::new())
-        };
-        self.large.note(query, answer.as_ref().map_or(0, String::len));
-        Ok(Ok(answer))
-    }
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use super::upkeep::memory::{default_quota, memory_limit};
 use super::upkeep::scrub::Scrub;
 use super::upkeep::space::SpaceKeeper;
 use super::upkeep::start_over::{block_on, start_over};
-use super::{RawStateMachine, RsmHandle};
+use super::{DynMachine, DynRsm};
 use crate::core::{RaftConfig, Restored};
 use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
 use crate::storage::folder::SnapshotScan;
@@ -47,16 +47,8 @@ impl NodeConfig {
     }
 }
 
-impl<M: RawStateMachine> RsmHandle<M> {
-    /// Opens a data folder and starts a node with `machine`, which is in its initial state. Must be called within a
-    /// tokio runtime. Other nodes can reach it once [`RaftHandle::server`] of [`RsmHandle::raft`] is served at its URL.
-    ///
-    /// If the program has changed since the last start, this replays the log first, and blocks meanwhile. If the folder
-    /// is damaged, it blocks for up to 10 s while it looks for a leader from which the node can fetch the data.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
-    pub fn open(config: &NodeConfig, machine: M) -> Result<Arc<Self>, OpenError> {
+impl DynRsm {
+    pub(crate) fn open(config: &NodeConfig, machine: Box<dyn DynMachine>) -> Result<Arc<Self>, OpenError> {
         config.check()?;
         let failed = |error| OpenError::Io { path: config.data.clone(), error };
         let disk = platform::disk(&config.data).map_err(failed)?;
@@ -139,12 +131,12 @@ fn open_folder(
 }
 
 /// Checks that this program can continue from a folder, before the node serves or votes.
-fn resume<M: RawStateMachine>(
+fn resume(
     config: &NodeConfig,
     (disk, incarnation): (Arc<dyn Disk>, Incarnation),
     opened: &Opened,
-    replica: Replica<M>,
-) -> Result<Start<M>, OpenError> {
+    replica: Replica,
+) -> Result<Start, OpenError> {
     let refused = |what| OpenError::Storage(StorageError::Foreign { path: config.data.clone(), what });
     replica.program.check().and_then(|()| check_versions(&replica, opened)).map_err(refused)?;
     let (log, is_lenient) = (&opened.restored, config.accepts_changed_replies);
@@ -153,7 +145,8 @@ fn resume<M: RawStateMachine>(
     if is_lenient {
         start.be_lenient_to(log.last_index());
     }
-    let (answered, program) = (Answered::read(&*disk, incarnation, log)?, program_id::<M>());
+    let answered = Answered::read(&*disk, incarnation, log)?;
+    let program = program_id((start.replica.machine.machine_type().name)());
     if let Some(answered) = answered.as_ref().filter(|it| it.program != program || is_small(&*disk, log)) {
         match rehearse(&mut start.replica, opened, answered, is_lenient) {
             Ok(()) => {}

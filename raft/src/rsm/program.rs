@@ -21,9 +21,9 @@ const MACHINERY_VERSIONS: RangeInclusive<u32> = 1..=3;
 pub(crate) struct Program(Vec<(&'static str, RangeInclusive<u32>)>);
 
 impl Program {
-    pub(crate) fn new<M: RawStateMachine>() -> Self {
+    pub(crate) fn new(services: Vec<(&'static str, RangeInclusive<u32>)>) -> Self {
         let mut all = vec![(MACHINERY, MACHINERY_VERSIONS)];
-        for service in M::service_versions() {
+        for service in services {
             // Services with one prefix share a version. A name without versions does not matter.
             if !all.contains(&service) && service != (MACHINERY, 1..=1) {
                 all.push(service);
@@ -101,7 +101,7 @@ impl Program {
 
 /// The versions that a program with the state machine `M` can run, each beside the version of a new cluster.
 pub fn program_versions<M: RawStateMachine>() -> Vec<VersionInfo> {
-    let program = Program::new::<M>();
+    let program = Program::new(M::service_versions());
     program.beside(&program.newest())
 }
 

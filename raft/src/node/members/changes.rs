@@ -11,7 +11,6 @@ use super::list::addresses;
 use crate::ChangeError;
 use crate::core::{ChangeRefusal, MEMBERS_MAX, MembershipChange, URL_BYTES_MAX};
 use crate::outbound::node_client;
-use crate::rsm::RawStateMachine;
 use crate::services::member::{
     ChangeStep, MemberAddress, MemberChange, MemberErr, MemberIdArgs, MemberList, MemberReply, TransferReply,
 };
@@ -26,7 +25,7 @@ const NOTICE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a leader waits to hear of its successor.
 const SUCCESSOR_TIME: Duration = Duration::from_secs(3);
 
-impl<M: RawStateMachine> MemberService<M> {
+impl MemberService {
     /// Adds the node at a URL as a learner. `goal` is what it becomes once it has caught up.
     pub(super) async fn add_as_leader(&self, url: &str, goal: Goal) -> Result<MemberReply, MemberErr> {
         let url: ServerUrl = url.parse().map_err(|error| MemberErr::InvalidUrl(format!("{error}")))?;

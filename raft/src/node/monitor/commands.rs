@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::super::others::Others;
-use crate::rsm::{RawStateMachine, RsmHandle};
+use crate::rsm::DynRsm;
 use crate::services::rsm::Rsm as _;
 
 /// How long a voter may take to say which commands it understands.
@@ -16,12 +16,13 @@ const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// Asks all voters for their commands, and adds those that all of them understand. Does nothing if one does not answer.
 /// In a new cluster there is nobody to ask: its nodes run the same version.
-pub(super) async fn add_known<M: RawStateMachine>(rsm: Arc<RsmHandle<M>>, others: Arc<Others>) {
+pub(super) async fn add_known(rsm: Arc<DynRsm>, others: Arc<Others>) {
     if let Err(error) = rsm.name_first_commands().await {
         tracing::debug!(%error, "the log does not name any commands yet");
         return;
     }
-    if rsm.has_known_commands(&M::command_names()) {
+    let mut names = (rsm.machine_type().command_names)();
+    if rsm.has_known_commands(&names) {
         return;
     }
     let voters = {
@@ -30,7 +31,6 @@ pub(super) async fn add_known<M: RawStateMachine>(rsm: Arc<RsmHandle<M>>, others
         let voters = known.membership.voters.iter().chain(&known.membership.outgoing);
         voters.copied().filter(|voter| *voter != rsm.raft().id()).collect::<BTreeSet<_>>()
     };
-    let mut names = M::command_names();
     for voter in voters {
         let Some(stub) = others.rsm(voter) else { return };
         let Ok(Ok(status)) = timeout(ANSWER_TIME, stub.status()).await else { return };

@@ -59,12 +59,12 @@ pub(in crate::rsm) struct Answered {
 }
 
 /// Tells the executable that runs now, with its state machine, from others.
-pub(in crate::rsm) fn program_id<M>() -> u64 {
+pub(in crate::rsm) fn program_id(machine_name: &str) -> u64 {
     if platform::is_simulated() {
         return 0;
     }
     let file = std::env::current_exe().and_then(std::fs::metadata).map(|file| (file.len(), file.modified().ok()));
-    Digest::hash(0, format!("{file:?} {}", std::any::type_name::<M>()).as_bytes())
+    Digest::hash(0, format!("{file:?} {machine_name}").as_bytes())
 }
 
 impl Answered {
@@ -146,7 +146,7 @@ impl Answers {
     }
 
     /// Notes the progress of a node, unless it is too early for that.
-    pub(super) fn note<M>(&mut self, replica: &Replica<M>, leads: bool) {
+    pub(super) fn note(&mut self, replica: &Replica, leads: bool) {
         let now = Instant::now();
         self.is_waiting = now < self.next_at;
         if !self.is_waiting && self.note_now(replica, leads) {
@@ -160,7 +160,7 @@ impl Answers {
     }
 
     /// Returns whether there was something to note.
-    pub(super) fn note_now<M>(&mut self, replica: &Replica<M>, leads: bool) -> bool {
+    pub(super) fn note_now(&mut self, replica: &Replica, leads: bool) -> bool {
         if replica.applied <= self.noted {
             return false;
         }

@@ -11,7 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::Applier;
 use super::state::Replica;
 use crate::rsm::decision::Decision;
-use crate::rsm::{RawStateMachine, locked};
+use crate::rsm::locked;
 use crate::services::raft::{self, Index, NodeId};
 use crate::shared::problems::Trouble;
 use crate::{FatalError, rules};
@@ -38,7 +38,7 @@ pub(super) enum Initial {
 }
 
 impl Initial {
-    pub(super) fn new<M: RawStateMachine>(replica: &Replica<M>) -> Self {
+    pub(super) fn new(replica: &Replica) -> Self {
         catch_unwind(AssertUnwindSafe(|| replica.snapshot())).map_or(Self::Gone, |state| Self::Unread(Box::new(state)))
     }
 
@@ -55,7 +55,7 @@ impl Initial {
     }
 }
 
-impl<M: RawStateMachine> Applier<M> {
+impl Applier {
     /// Reads the decisions in the next entries of the stream. Returns whether the state must be rebuilt.
     ///
     /// # Errors

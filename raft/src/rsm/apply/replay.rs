@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::io::{self, Read};
 
 use super::answers::Answered;
+use super::dyn_machine::DynMachine;
 use super::halt::Halt;
 use super::head::Head;
 use super::ledger::{Mismatch, changed_calls};
 use super::state::{Replica, Upcoming};
-use crate::rsm::RawStateMachine;
 use crate::rsm::decision::Decision;
 use crate::rsm::digest::DIGEST_FORMAT;
 use crate::services::raft::{Index, SnapshotMeta};
@@ -17,8 +17,8 @@ use crate::{FatalError, SnapshotReader};
 
 /// Restores a snapshot to `machine`, which is in its initial state, and applies all entries of the log, committed or
 /// not, except for those in `skipped`. Returns the state in the format of a snapshot.
-pub(crate) fn replay<M: RawStateMachine>(
-    machine: M,
+pub(crate) fn replay(
+    machine: Box<dyn DynMachine>,
     skipped: BTreeSet<Index>,
     opened: &Opened,
 ) -> Result<Box<dyn Read + Send>, FatalError> {
@@ -28,11 +28,7 @@ pub(crate) fn replay<M: RawStateMachine>(
 }
 
 /// Restores the snapshot, and applies the entries up to `last`. The outer error is one of reading.
-fn replay_to<M: RawStateMachine>(
-    replica: &mut Replica<M>,
-    opened: &Opened,
-    last: Index,
-) -> Result<Result<(), Halt>, FatalError> {
+fn replay_to(replica: &mut Replica, opened: &Opened, last: Index) -> Result<Result<(), Halt>, FatalError> {
     let unreadable = |error: StorageError| FatalError::Disk(error.into());
     if let Some(meta) = &opened.restored.snapshot {
         let index = meta.last_index;
@@ -69,7 +65,7 @@ pub(in crate::rsm) enum Unfit {
 }
 
 /// Checks that this program has the rules of all versions in a folder.
-pub(in crate::rsm) fn check_versions<M: RawStateMachine>(replica: &Replica<M>, opened: &Opened) -> Result<(), String> {
+pub(in crate::rsm) fn check_versions(replica: &Replica, opened: &Opened) -> Result<(), String> {
     let Replica { program, .. } = replica;
     // A head that cannot be read ends the node when it is restored.
     let head = opened.restored.snapshot.as_ref().and_then(|meta| Head::read(reader(opened, meta)).ok());
@@ -85,8 +81,8 @@ pub(in crate::rsm) fn check_versions<M: RawStateMachine>(replica: &Replica<M>, o
 
 /// Applies the entries that the node had applied when it last ran, and checks that this program gives them the same
 /// replies.
-pub(in crate::rsm) fn rehearse<M: RawStateMachine>(
-    replica: &mut Replica<M>,
+pub(in crate::rsm) fn rehearse(
+    replica: &mut Replica,
     opened: &Opened,
     answered: &Answered,
     is_lenient: bool,
@@ -113,11 +109,6 @@ pub(in crate::rsm) fn rehearse<M: RawStateMachine>(
     }
     let (sums, calls) = replica.ledger.unsettled();
     changed_calls(&sums, &calls, &answered.replies).map_or(Ok(()), |calls| Err(changed(calls)))
-}
-
-/// Checks that a snapshot can be restored.
-pub(crate) fn check_state<M: RawStateMachine>(state: &mut dyn Read) -> io::Result<()> {
-    Replica::<M>::check(state)
 }
 
 /// Skips the part of a snapshot before the state machine.

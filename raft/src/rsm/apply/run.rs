@@ -8,11 +8,11 @@ use super::halt::Halt;
 use super::outcome::{CommandOutcome, NOT_RUN};
 use super::sessions::Verdict;
 use super::state::Replica;
-use crate::rsm::{ApplyContext, RawStateMachine};
+use crate::rsm::ApplyContext;
 use crate::rules;
 use crate::services::rsm::{ReplyErr, Ticket};
 
-impl<M: RawStateMachine> Replica<M> {
+impl Replica {
     /// Runs a command, unless its ticket shows that it has run before.
     pub(super) fn run_once(
         &mut self,

@@ -14,8 +14,8 @@ use traitwire::log::{Excerpt, LogThrottle};
 
 use super::ledger::Standing;
 use super::state::Replica;
+use crate::rsm::RsmConfig;
 use crate::rsm::saved::WithoutCbor;
-use crate::rsm::{RawStateMachine, RsmConfig};
 use crate::services::raft::{Entry, Index};
 use crate::shared::problems::Trouble;
 use crate::storage::{Check, Saving};
@@ -104,7 +104,7 @@ impl Saver {
     }
 
     /// Notes what the decision at an index has done.
-    pub(super) fn note_decision<M>(&mut self, replica: &Replica<M>, index: Index) {
+    pub(super) fn note_decision(&mut self, replica: &Replica, index: Index) {
         if let Some(marked) = replica.ledger.marked.as_ref().filter(|marked| marked.mark == index) {
             self.unmarked_bytes = 0;
             if marked.state.is_some() {
@@ -163,7 +163,7 @@ impl Saver {
 
     /// Freezes or saves the state, as far as that is due and allowed. The log up to `unwanted` must go, even if
     /// snapshots are disabled.
-    pub(super) fn step<M: RawStateMachine>(&mut self, replica: &Replica<M>, unwanted: Index) -> Needs {
+    pub(super) fn step(&mut self, replica: &Replica, unwanted: Index) -> Needs {
         let ledger = &replica.ledger;
         if let Some((_, frozen)) = self.frozen.take_if(|(mark, _)| *mark == ledger.agreed) {
             self.save(frozen);
@@ -194,7 +194,7 @@ impl Saver {
     }
 
     /// The size of the last snapshot, or less if the state has shrunk since.
-    fn expected_snapshot_bytes<M: RawStateMachine>(&self, replica: &Replica<M>) -> usize {
+    fn expected_snapshot_bytes(&self, replica: &Replica) -> usize {
         let last = self.snapshot_bytes.load(Ordering::Relaxed);
         let is_large = last.saturating_mul(self.config.snapshot_ratio) > self.config.snapshot_log_bytes;
         let estimate = is_large.then(|| replica.machine.snapshot_bytes_estimate()).flatten();
@@ -202,7 +202,7 @@ impl Saver {
     }
 
     /// The state as it is now. It is read while commands continue.
-    fn freeze<M: RawStateMachine>(&self, replica: &Replica<M>, unwanted: Index) -> Frozen {
+    fn freeze(&self, replica: &Replica, unwanted: Index) -> Frozen {
         let state: Box<dyn Read + Send> = match replica.versions.is_empty() {
             true => Box::new(WithoutCbor(replica.snapshot())),
             false => Box::new(replica.snapshot()),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use traitwire::log::{Excerpt, LogThrottle};
 
+use super::dyn_machine::{DynMachine, invalid};
 use super::halt::Halt;
 use super::head::Head;
 use super::ledger::Ledger;
@@ -22,7 +23,7 @@ use crate::rsm::entry::{Action, Entry, RunEntry, Stamp};
 use crate::rsm::known_commands::KnownCommands;
 use crate::rsm::program::Program;
 use crate::rsm::version::{MACHINERY, Versions};
-use crate::rsm::{ApplyContext, Digest, RawStateMachine};
+use crate::rsm::{ApplyContext, Digest};
 use crate::rules;
 use crate::services::raft::{self, Command, Index, Payload, Term};
 use crate::services::rsm::Ticket;
@@ -33,8 +34,8 @@ const SKIPPED: &str = "\0skipped";
 static SKIPPED_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(10));
 
 /// The replicated state of one node.
-pub(in crate::rsm) struct Replica<M> {
-    pub(in crate::rsm) machine: M,
+pub(in crate::rsm) struct Replica {
+    pub(in crate::rsm) machine: Box<dyn DynMachine>,
     pub(in crate::rsm) program: Program,
     pub(super) sessions: Sessions,
     pub(super) panics: Panics,
@@ -91,17 +92,17 @@ impl<'a> Upcoming<'a> {
     }
 }
 
-impl<M: RawStateMachine> Replica<M> {
+impl Replica {
     /// Whether the command of a ticket has run, and its reply is kept.
     pub(in crate::rsm) fn has_reply(&self, ticket: &Ticket) -> bool {
         self.sessions.has_reply(ticket)
     }
 
     /// Creates the initial state. The entries in `skipped` are not applied.
-    pub(in crate::rsm) fn new(machine: M, skipped: BTreeSet<Index>) -> Self {
+    pub(in crate::rsm) fn new(machine: Box<dyn DynMachine>, skipped: BTreeSet<Index>) -> Self {
         Self {
+            program: machine.machine_type().program(),
             machine,
-            program: Program::new::<M>(),
             sessions: Sessions::default(),
             panics: Panics::default(),
             versions: Versions::default(),
@@ -332,8 +333,8 @@ impl<M: RawStateMachine> Replica<M> {
     }
 
     /// The current state, to be read later.
-    pub(in crate::rsm) fn snapshot(&self) -> impl Read + Send + use<M> {
-        let has_events = self.versions.has_effects() && M::emits_events();
+    pub(in crate::rsm) fn snapshot(&self) -> impl Read + Send + use<> {
+        let has_events = self.versions.has_effects() && (self.machine.machine_type().emits_events)();
         let (outline, records) = self.effects.save(has_events.then_some(self.applied));
         let mut head = Head::new(self.versions.clone(), self.first_digest, self.calendar.setting(), outline);
         if !rules::snapshots_include_versions() {
@@ -345,15 +346,6 @@ impl<M: RawStateMachine> Replica<M> {
         (head.time_ms, head.commands, head.panics) =
             (self.clock.applied_ms(), self.commands.get(), self.panics.clone());
         head.write().chain(records).chain(self.machine.snapshot())
-    }
-
-    /// Checks that a snapshot can be restored, without restoring it.
-    pub(in crate::rsm) fn check(snapshot: &mut dyn Read) -> io::Result<()> {
-        let mut snapshot = io::BufReader::new(snapshot);
-        let head = Head::read(&mut snapshot)?;
-        Program::new::<M>().can_run(&head.versions).map_err(invalid)?;
-        head.effects.skip(&mut snapshot)?;
-        M::check_snapshot(&mut snapshot)
     }
 
     /// Replaces the state by that after the entry at `index` with `term`. After an error it may be half replaced.
@@ -379,8 +371,4 @@ impl<M: RawStateMachine> Replica<M> {
         self.ledger.restart();
         Ok(())
     }
-}
-
-fn invalid(message: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, message)
 }

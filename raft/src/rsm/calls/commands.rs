@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use crate::rsm::entry::Action;
-use crate::rsm::{RawStateMachine, RsmHandle, entry_id};
+use crate::rsm::{DynRsm, entry_id};
 use crate::rules;
 use crate::services::rsm::ReplyErr;
 
-impl<M: RawStateMachine> RsmHandle<M> {
+impl DynRsm {
     /// Refuses a command that some voter may not know. Applying it would stop that voter.
     pub(super) async fn check_every_voter_knows(&self, name: &str) -> Result<(), ReplyErr> {
         if self.commands.has(name).is_none() {
@@ -28,7 +28,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// # Errors
     /// If this node does not lead, or cannot confirm that in time. The log may get the entry nevertheless.
     pub(crate) async fn name_first_commands(&self) -> Result<(), ReplyErr> {
-        let names = M::command_names();
+        let names = (self.machine_type.command_names)();
         if names.is_empty() {
             return Ok(());
         }

@@ -5,8 +5,8 @@ use std::io::Read;
 
 use tokio::time::{Instant, timeout_at};
 
+use crate::rsm::DynRsm;
 use crate::rsm::apply::state::Replica;
-use crate::rsm::{RawStateMachine, RsmHandle};
 use crate::services::raft::{Index, SnapshotMeta};
 use crate::services::rsm::ReplyErr;
 
@@ -29,12 +29,8 @@ impl fmt::Debug for Frozen {
     }
 }
 
-impl<M: RawStateMachine> RsmHandle<M> {
-    /// Freezes the state once this node has applied the log up to `index`, see [`RsmHandle::read_index`].
-    ///
-    /// # Errors
-    /// If the node does not catch up in time, or is stopping.
-    pub async fn freeze(&self, index: Index, until: Instant) -> Result<Frozen, ReplyErr> {
+impl DynRsm {
+    pub(crate) async fn freeze(&self, index: Index, until: Instant) -> Result<Frozen, ReplyErr> {
         let no_answer = |message: String| ReplyErr::NoAnswer { message, submitted: false, cause: None };
         let late = |_| no_answer(format!("node {} has not caught up to index {index} in time", self.raft.id()));
         let stopping = || no_answer("the node is stopping".into());
@@ -43,7 +39,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
                 return Err(stopping());
             }
             for _ in 0..TRIES {
-                let freeze = |it: &Replica<M>| (it.applied, it.snapshot(), it.machine.snapshot_bytes_estimate());
+                let freeze = |it: &Replica| (it.applied, it.snapshot(), it.machine.snapshot_bytes_estimate());
                 let (applied, state, bytes_estimate) = self.look(freeze).await?;
                 // Other nodes may have committed entries that are not on the disk of this one yet.
                 let mut status = self.raft.watch();

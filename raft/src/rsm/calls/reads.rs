@@ -1,15 +1,17 @@
 //! Reads of the state, which do not pass through the log.
 
+use std::hash::Hash;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
-use traitwire::codegen::Verbatim;
+use traitwire::RpcResult;
+use traitwire::codegen::{Unwritten, Verbatim};
 
 use crate::rsm::apply::state::Replica;
-use crate::rsm::large::LargeAnswers;
-use crate::rsm::{ApplyContext, RawStateMachine, RsmHandle, deadline, locked, refused, undecodable};
+use crate::rsm::large::{LargeAnswers, written};
+use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, locked, refused, stopping, undecodable};
 use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
@@ -23,13 +25,8 @@ const BATCH_TIME: Duration = Duration::from_millis(20);
 /// How often a read looks whether the state has been rebuilt.
 const REBUILD_PAUSE: Duration = Duration::from_millis(10);
 
-impl<M: RawStateMachine> RsmHandle<M> {
-    /// Like [`RsmHandle::query`], with a query and an answer in JSON.
-    ///
-    /// # Errors
-    /// See [`RsmHandle::query`]. A query that [`RawStateMachine::query_raw`] refuses is [`ReplyErr::Invalid`], and the
-    /// error of the query itself is [`ReplyErr::Failed`].
-    pub async fn query_raw(&self, query: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
+impl DynRsm {
+    pub(crate) async fn query_raw(&self, query: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
         self.confirm_read().await?;
         self.answer_raw(query.get()).await
     }
@@ -57,30 +54,53 @@ impl<M: RawStateMachine> RsmHandle<M> {
     async fn answer_raw(&self, query: &str) -> Result<Box<RawValue>, ReplyErr> {
         let answer = self.answer(&query, |cx, machine| machine.query_raw(cx, query)).await??;
         let answer = answer.map_err(ReplyErr::Failed)?;
-        let raw =
-            if M::serializes_answers() { to_raw_value(&Verbatim(&answer)) } else { RawValue::from_string(answer) };
+        let raw = if (self.machine_type.serializes_answers)() {
+            to_raw_value(&Verbatim(&answer))
+        } else {
+            RawValue::from_string(answer)
+        };
         raw.map_err(|error| undecodable(&error, false))
     }
 
-    /// Reads the state, which contains every command acknowledged before this call.
-    ///
-    /// # Errors
-    /// If this node does not lead, or cannot confirm that in time.
-    pub async fn read<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, ReplyErr> {
-        self.read_at(|_, machine| look(machine)).await
+    /// Answers `query` by calling `look` on the state of this node.
+    pub(crate) async fn answer<E>(
+        &self,
+        query: &impl Hash,
+        look: impl FnOnce(&ApplyContext, &dyn DynMachine) -> Result<RpcResult<Unwritten>, E>,
+    ) -> Result<Result<RpcResult<String>, E>, ReplyErr> {
+        let large = match self.large.expected_bytes(query) {
+            Some(bytes) => self.large.turn().await.map(|turn| (turn, bytes)),
+            None => None,
+        };
+        let mut write = match self.look(|replica| look(&replica.context(), &*replica.machine)).await? {
+            Ok(Ok(write)) => write,
+            Ok(Err(error)) => return Ok(Ok(Err(error))),
+            Err(error) => return Ok(Err(error)),
+        };
+        let answer = if let Some((turn, bytes)) = large {
+            // The other thread gets the buffer and returns the value: an allocator reuses memory sooner if the thread
+            // that has allocated it frees it. The turn ends with the work, whether or not the caller still waits.
+            let buffer = String::with_capacity(bytes);
+            let writing = self.raft.with_disk(move || (written(&mut write, buffer), write, turn));
+            let (answer, _written, _turn) = writing.await.map_err(|_| stopping())?;
+            answer
+        } else {
+            written(&mut write, String::new())
+        };
+        self.large.note(query, answer.as_ref().map_or(0, String::len));
+        Ok(Ok(answer))
     }
 
-    /// The same, with the revision and the time of the state.
-    ///
-    /// # Errors
-    /// As [`RsmHandle::read`].
-    pub async fn read_at<T>(&self, look: impl FnOnce(&ApplyContext, &M) -> T) -> Result<T, ReplyErr> {
+    pub(crate) async fn read_at<T>(
+        &self,
+        look: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T,
+    ) -> Result<T, ReplyErr> {
         self.confirm_read().await?;
-        self.look(|replica| look(&replica.context(), &replica.machine)).await
+        self.look(|replica| look(&replica.context(), &*replica.machine)).await
     }
 
     /// Reads the state of this node once it is whole: it is not while the node rebuilds it after a panic.
-    pub(in crate::rsm) async fn look<T>(&self, look: impl FnOnce(&Replica<M>) -> T) -> Result<T, ReplyErr> {
+    pub(in crate::rsm) async fn look<T>(&self, look: impl FnOnce(&Replica) -> T) -> Result<T, ReplyErr> {
         let mut end = None;
         loop {
             if let Some(replica) = self.whole() {
@@ -94,17 +114,13 @@ impl<M: RawStateMachine> RsmHandle<M> {
         }
     }
 
-    pub(super) fn whole(&self) -> Option<MutexGuard<'_, Replica<M>>> {
+    pub(super) fn whole(&self) -> Option<MutexGuard<'_, Replica>> {
         let is_whole = || !self.progress.is_rebuilding();
         // Another thread holds the lock for as long as it restores a snapshot.
         is_whole().then(|| locked(&self.replica)).filter(|_| is_whole())
     }
 
-    /// The index up to which a node must have applied the log to see every command acknowledged before this call.
-    ///
-    /// # Errors
-    /// As [`RsmHandle::read`].
-    pub async fn read_index(&self) -> Result<Index, ReplyErr> {
+    pub(crate) async fn read_index(&self) -> Result<Index, ReplyErr> {
         let late = |_| ReplyErr::NoAnswer {
             message: "no majority has answered in time".into(),
             submitted: false,
@@ -140,23 +156,13 @@ impl<M: RawStateMachine> RsmHandle<M> {
         caught_up && self.raft.problems().own().is_none()
     }
 
-    /// Reads the state of this node, which may be behind. Returns `None` at once while the node restores a snapshot, or
-    /// rebuilds its state after a panic.
-    pub fn try_peek<T>(&self, look: impl FnOnce(&ApplyContext, &M) -> T) -> Option<T> {
-        self.whole().map(|replica| look(&replica.context(), &replica.machine))
+    pub(crate) fn try_peek<T>(&self, look: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T) -> Option<T> {
+        self.whole().map(|replica| look(&replica.context(), &*replica.machine))
     }
 
-    /// Reads the state of this node, which may be behind. This blocks the thread while the node restores a snapshot.
-    /// After a command has panicked, the state may contain a part of that command until the node has rebuilt it.
-    /// [`RsmHandle::try_peek`] avoids both.
-    pub fn peek<T>(&self, look: impl FnOnce(&M) -> T) -> T {
-        self.peek_at(|_, machine| look(machine))
-    }
-
-    /// The same, with the revision and the time of the state.
-    pub fn peek_at<T>(&self, look: impl FnOnce(&ApplyContext, &M) -> T) -> T {
+    pub(crate) fn peek_at<T>(&self, look: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T) -> T {
         let replica = locked(&self.replica);
-        look(&replica.context(), &replica.machine)
+        look(&replica.context(), &*replica.machine)
     }
 
     /// What is known of answers that take long.

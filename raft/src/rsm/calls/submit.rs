@@ -11,24 +11,24 @@ use crate::core::ProposalResult;
 use crate::rsm::budget::{Admitted, COMMAND_OVERHEAD_BYTES};
 use crate::rsm::entry::{self, Action, RunEntry, Stamp};
 use crate::rsm::waiters::NoPlace;
-use crate::rsm::{RawStateMachine, RsmHandle, TIMERS_MAX, deadline, deadline_within, entry_id, refused, stopping};
+use crate::rsm::{DynMachine, DynRsm, TIMERS_MAX, deadline, deadline_within, entry_id, refused, stopping};
 use crate::services::raft::{Command, Index};
 use crate::services::rsm::{BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
 
 /// How long a command waits for space that is about to become free.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-impl<M: RawStateMachine> RsmHandle<M> {
-    /// Like [`RsmHandle::submit`], with a command and a reply in JSON.
-    ///
-    /// # Errors
-    /// See [`RsmHandle::submit`]. A command that [`RawStateMachine::check_command`] refuses is [`ReplyErr::Invalid`].
-    pub async fn submit_raw(&self, command: &RawValue, ticket: Option<Ticket>) -> Result<Box<RawValue>, ReplyErr> {
-        let name = M::check_command(command.get())?;
+impl DynRsm {
+    pub(crate) async fn submit_raw(
+        &self,
+        command: &RawValue,
+        ticket: Option<Ticket>,
+    ) -> Result<Box<RawValue>, ReplyErr> {
+        let name = (self.machine_type.check_command)(command.get())?;
         self.submit_checked(name, command, ticket).await
     }
 
-    /// The same for a command that was checked before. An invalid one can end every node of the cluster.
+    /// Like `submit_raw`, for a command that was checked before. An invalid one can end every node of the cluster.
     pub(crate) async fn submit_checked(
         &self,
         name: Option<&str>,
@@ -63,7 +63,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         }
         self.begun().await?;
         for NumberedCommand { command, .. } in &commands {
-            if let Some(name) = M::check_command(command.get())? {
+            if let Some(name) = (self.machine_type.check_command)(command.get())? {
                 self.check_every_voter_knows(name).await?;
             }
         }
@@ -86,7 +86,8 @@ impl<M: RawStateMachine> RsmHandle<M> {
         let bytes = commands.iter().map(|command| text(command).len() as u64 + COMMAND_OVERHEAD_BYTES).sum();
         let has_room_for_timers = !self.progress.effects.is_full();
         let admitted = self.progress.budget.try_take(bytes).filter(|_| has_room_for_timers);
-        let free_space = |_: &_, machine: &M| commands.iter().all(|command| machine.frees_space_raw(text(command)));
+        let free_space =
+            |_: &_, machine: &dyn DynMachine| commands.iter().all(|command| machine.frees_space_raw(text(command)));
         // The log of a node that does not lead refuses them, and names the leader.
         if admitted.is_some() || !self.raft.get_state().1 || self.try_peek(free_space) == Some(true) {
             return Ok(admitted);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use crate::core::{Core, EntrySpan};
-use crate::rsm::{RawStateMachine, RsmHandle};
+use crate::rsm::DynRsm;
 use crate::rules;
 use crate::services::raft::Index;
 use crate::shared::problems::Trouble;
@@ -31,14 +31,14 @@ const SEGMENT_PAUSE: Duration = Duration::from_secs(2);
 /// How often a repair looks at its progress.
 const REPAIR_PAUSE: Duration = Duration::from_millis(200);
 
-pub(in crate::rsm) struct Scrub<M> {
-    pub(in crate::rsm) rsm: Arc<RsmHandle<M>>,
+pub(in crate::rsm) struct Scrub {
+    pub(in crate::rsm) rsm: Arc<DynRsm>,
     pub(in crate::rsm) disk: Arc<dyn Disk>,
     pub(in crate::rsm) identity: Arc<IdentityFile>,
     pub(in crate::rsm) signals: Arc<Signals>,
 }
 
-impl<M: RawStateMachine> Scrub<M> {
+impl Scrub {
     /// Never returns.
     pub(in crate::rsm) async fn run(self) {
         let problems = self.rsm.raft.problems();

@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::core::DiskSpace;
+use crate::rsm::DynRsm;
 use crate::rsm::budget::{COMMAND_OVERHEAD_BYTES, Measured};
-use crate::rsm::{RawStateMachine, RsmHandle};
 use crate::services::raft::{Index, NodeId, NodeReport};
 use crate::services::rsm::SpaceReply;
 use crate::shared::problems::Trouble;
@@ -39,8 +39,8 @@ const REFUSAL_TIME: Duration = Duration::from_secs(30);
 /// A refusal is a problem of the node only if the state can grow by less than this part: a quarter.
 const LAST_PART: u64 = 4;
 
-pub(in crate::rsm) struct SpaceKeeper<M> {
-    rsm: Arc<RsmHandle<M>>,
+pub(in crate::rsm) struct SpaceKeeper {
+    rsm: Arc<DynRsm>,
     disk: Arc<dyn Disk>,
     signals: Arc<Signals>,
     quota: Option<u64>,
@@ -54,9 +54,9 @@ pub(in crate::rsm) struct SpaceKeeper<M> {
     asked: Option<(u64, Instant)>,
 }
 
-impl<M: RawStateMachine> SpaceKeeper<M> {
+impl SpaceKeeper {
     pub(in crate::rsm) fn new(
-        rsm: Arc<RsmHandle<M>>,
+        rsm: Arc<DynRsm>,
         disk: Arc<dyn Disk>,
         signals: Arc<Signals>,
         quota: Option<u64>,
