@@ -55,7 +55,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use traitwire::CallContext;
 use traitwire::sync::Mutex;
 
-pub(crate) use self::apply::sessions::REPLIES_MAX;
 use self::apply::sessions::SessionNames;
 use self::apply::state::Replica;
 use self::apply::{Applier, Start, StopRequest};
@@ -79,7 +78,7 @@ pub use self::upkeep::start_over::start_over;
 pub(crate) use apply::dyn_machine::{DynMachine, MachineType};
 pub(crate) use apply::replay::{replay, skip_head};
 pub use calls::freeze::Frozen;
-pub use calls::limits::{WAIT_MAX, time_for};
+pub use calls::limits::WAIT_MAX;
 pub(crate) use calls::limits::{deadline, deadline_within};
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use context::ApplyContext;
@@ -92,8 +91,10 @@ pub use effects::{EventLog, events_gone};
 pub use error::OpenError;
 pub use handle::RsmHandle;
 pub use program::program_versions;
-pub use state_machine::{InvalidInput, RawStateMachine, Snapshot, StateMachine};
+pub use state_machine::{RawStateMachine, Snapshot, StateMachine};
 pub use version::MACHINERY;
+
+pub use crate::services::rsm::input::{InvalidInput, time_for};
 
 /// How long a node that stops waits for its last snapshot.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(7);
@@ -271,12 +272,6 @@ impl DynRsm {
             // The task has ended without a result: it has panicked, or the runtime has stopped.
             Err(_) => Err(FatalError::MachinePanicked),
         }
-    }
-}
-
-impl From<InvalidInput> for ReplyErr {
-    fn from(InvalidInput(message): InvalidInput) -> Self {
-        Self::Invalid(message)
     }
 }
 

@@ -15,7 +15,7 @@ use traitwire::sync::Mutex;
 use traitwire::task::after_others;
 use traitwire::{Bytes, RpcError};
 
-use crate::replicated::{bytes_of, member};
+use crate::services::replicated::call::{bytes_of, member};
 use crate::services::rsm::{
     BATCH_ITEMS_MAX, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, QueryReply, ReplyErr, Rsm as _,
     RsmStub, SubmitArgs, SubmitBatchArgs, Ticket,

@@ -8,9 +8,9 @@ use std::sync::{Arc, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use traitwire::sync::Mutex;
 
-use crate::rsm::REPLIES_MAX;
 use crate::rules;
 use crate::services::rsm::Ticket;
+use crate::services::rsm::input::REPLIES_MAX;
 
 /// The session that puts currently use, if one is open.
 #[derive(Debug, Default)]

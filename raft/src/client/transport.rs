@@ -21,12 +21,13 @@ use super::routing::{Route, Router, Tries};
 use super::session::{OpenTicket, Session};
 use crate::COMMAND_BYTES_MAX;
 use crate::access::cluster_header::{self, CLUSTER_ID};
-use crate::replicated::ticket_header::{self, TICKET};
-use crate::replicated::{Consistency, LoggedCall, bytes_of, read_outcome};
-use crate::rsm::time_for;
 use crate::rules;
 use crate::services::raft::ClusterId;
+use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome};
+use crate::services::replicated::consistency::Consistency;
+use crate::services::replicated::ticket_header::{self, TICKET};
 use crate::services::rsm::ReplyErr;
+use crate::services::rsm::input::time_for;
 
 /// The most bytes of large commands that are under way: twice what a leader has in flight to a follower. More would
 /// only wait at the leader until their attempts time out, and then be sent again.

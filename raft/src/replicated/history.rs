@@ -15,7 +15,6 @@ use traitwire::codegen::{text, to_wire};
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcResult, Server, ServiceDescriptor};
 
-use super::call::{LoggedCall, read_outcome};
 use super::machine::MachineAccess;
 use super::{Machine, Replicated};
 use crate::access::caller_name;
@@ -25,6 +24,7 @@ use crate::rsm::program::Program;
 use crate::rsm::version::Versions;
 use crate::rsm::{ApplyContext, Digest, DynMachine, MACHINERY, MachineType};
 use crate::services::raft::SnapshotBytes;
+use crate::services::replicated::call::{LoggedCall, read_outcome};
 use crate::storage::format;
 
 const FORMAT: u32 = 1;

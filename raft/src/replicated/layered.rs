@@ -11,9 +11,9 @@ use traitwire::codegen::WrappedLayers;
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, Call, RpcError, RpcResult};
 
-use super::call::{LoggedCall, bytes_of, read_outcome, write_outcome};
 use super::methods::Methods;
 use crate::Caller;
+use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome, write_outcome};
 use crate::services::rsm::{
     BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryArgs, QueryBatchArgs, QueryReply,
     ReadIndexReply, ReplyErr, Rsm, SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,

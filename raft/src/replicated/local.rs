@@ -15,11 +15,11 @@ use traitwire::sync::Mutex;
 use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcError, RpcResult, Server, ServiceDescriptor};
 
 use super::Replicated;
-use super::call::LoggedCall;
 use super::follow::{Answer, Emits, Emitted, Followed, LiveQueries, follow};
 use super::methods::Methods;
 use crate::rsm::effects::Effects;
 use crate::rsm::{ApplyContext, TIMERS_MAX};
+use crate::services::replicated::call::LoggedCall;
 
 /// The longest sleep of a stream that waits for the next timer.
 const SLEEP_MAX: Duration = Duration::from_secs(60);

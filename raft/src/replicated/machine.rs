@@ -10,11 +10,11 @@ use traitwire::codegen::Unwritten;
 use traitwire::{RpcError, RpcResult};
 
 use super::Replicated;
-use super::call::{LoggedCall, first_member, write_outcome};
 use super::counts::CallCounts;
 use super::methods::{Methods, invalid};
 use crate::rsm::{ApplyContext, Digest, DynMachine, InvalidInput, RawStateMachine, Snapshot};
 use crate::rules;
+use crate::services::replicated::call::{LoggedCall, first_member, write_outcome};
 
 /// The state of replicated services as Raft keeps it.
 pub struct Machine<R: Replicated> {

@@ -88,8 +88,6 @@
 //! [`Both`].
 
 mod both;
-mod call;
-mod consistency;
 mod counts;
 mod follow;
 mod history;
@@ -99,7 +97,6 @@ mod local;
 mod machine;
 mod methods;
 mod replica;
-pub(crate) mod ticket_header;
 mod timer;
 
 use traitwire::codegen::Unwritten;
@@ -108,8 +105,6 @@ use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 use crate::rsm::{ApplyContext, Snapshot};
 
 pub use self::both::Both;
-pub(crate) use self::call::{LoggedCall, bytes_of, member, read_outcome};
-pub use self::consistency::{CONSISTENCY, Consistency};
 pub use self::follow::{Emits, Emitted, LIVE_QUERIES_MAX};
 pub use self::history::assert_history_holds;
 pub use self::leading::Leading;
@@ -125,6 +120,7 @@ pub use self::replica::Replica;
 #[doc(hidden)]
 pub use self::timer::Due;
 pub use self::timer::Timer;
+pub use crate::services::replicated::consistency::{CONSISTENCY, Consistency};
 
 /// The methods of replicated services over their state. `#[traitwire::service(replicated)]` generates the
 /// implementation for one service.

@@ -11,16 +11,17 @@ use traitwire::{
     ServiceDescriptor, Services,
 };
 
-use super::call::{LoggedCall, bytes_of, read_outcome};
 use super::counts::Reported;
 use super::follow::{Answer, Followed, LiveQueries, follow};
 use super::layered::Layered;
 use super::machine::MachineAccess;
-use super::{Consistency, Machine, Replicated, ticket_header};
+use super::{Consistency, Machine, Replicated};
 use crate::node::{DynLeaderClient, DynNode, Node, Route};
 use crate::rsm::effects::Effects;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm, NodeConfig, OpenError, RsmHandle};
 use crate::services::raft::NodeId;
+use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome};
+use crate::services::replicated::ticket_header;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub, SubmitArgs, Ticket};
 
 /// One node of replicated services. The generated `CounterReplica` is this type for the service `Counter`. Clones are

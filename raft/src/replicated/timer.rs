@@ -7,8 +7,8 @@ use std::time::Duration;
 use traitwire::codegen::{Method, encode_message};
 use traitwire::{MethodDescriptor, ServiceDescriptor};
 
-use super::call::member;
 use crate::rsm::ApplyContext;
+use crate::services::replicated::call::member;
 
 /// The timer with a key. `Methods` is generated, and has the methods with `#[rpc(timer)]`.
 ///

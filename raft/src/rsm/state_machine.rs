@@ -10,7 +10,7 @@ use traitwire::RpcResult;
 use traitwire::codegen::Unwritten;
 
 use super::context::UNNAMED;
-use super::{ApplyContext, Digest, saved};
+use super::{ApplyContext, Digest, InvalidInput, saved};
 
 /// A state that changes only by commands. An [`RsmHandle`](super::RsmHandle) keeps a copy of it on every node of a
 /// cluster.
@@ -289,11 +289,6 @@ impl<M: StateMachine> RawStateMachine for M {
         true
     }
 }
-
-/// Why a state machine cannot use a command or a query.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct InvalidInput(pub String);
 
 fn parse<T: DeserializeOwned>(what: &str, json: &str) -> Result<T, InvalidInput> {
     serde_json::from_str(json).map_err(|error| InvalidInput(format!("invalid {what}: {error}")))

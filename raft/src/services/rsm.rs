@@ -1,6 +1,7 @@
 //! The calls of clients to the nodes of a replicated state machine.
 
 mod batch;
+pub(crate) mod input;
 mod space;
 mod versions;
 

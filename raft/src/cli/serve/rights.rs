@@ -6,7 +6,7 @@ use traitwire::log::Excerpt;
 use traitwire::{Call, Code, RpcError, RpcResult, ServiceDescriptor};
 
 use crate::cli::token::MethodRights;
-use crate::replicated::LoggedCall;
+use crate::services::replicated::call::LoggedCall;
 use crate::services::rsm::{QueryArgs, QueryBatchArgs, SubmitArgs, SubmitBatchArgs};
 
 /// What a client needs to find the leader, and a console to show the cluster.

@@ -13,12 +13,10 @@ use serde::{Deserialize, Serialize};
 use self::replies::{Kept, Replies};
 use crate::services::raft::Index;
 use crate::services::rsm::Ticket;
+use crate::services::rsm::input::REPLIES_MAX;
 
 /// The greatest number of sessions. Opening more ends others; see [`Sessions::make_room`].
 const SESSIONS_MAX: usize = 10_000;
-
-/// The greatest number of replies that one session keeps.
-pub(crate) const REPLIES_MAX: usize = 4_096;
 
 /// The greatest size of all kept replies; see [`Kept::bytes`].
 const REPLY_BYTES_MAX: usize = 64 << 20;

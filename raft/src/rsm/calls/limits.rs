@@ -5,11 +5,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use traitwire::CallContext;
 
+use crate::services::rsm::input::time_for;
+
 /// How long a command or a read may wait if its caller has set no earlier deadline.
 pub const WAIT_MAX: Duration = Duration::from_secs(2);
-/// A command may wait one second longer for each part of this size. A large one takes long on a slow link, and sending
-/// it again would only delay it.
-const WAIT_BYTES_PER_S: usize = 128 << 10;
 /// This part of the remaining time of a caller is kept for the answer: a tenth.
 const ANSWER_PART: u32 = 10;
 
@@ -25,9 +24,4 @@ pub(crate) fn deadline_within(wait_max: Duration) -> Instant {
     let called = CallContext::current_deadline();
     let left = called.map(|deadline| deadline.saturating_duration_since(now));
     now + left.map_or(wait_max, |left| wait_max.min(left - left / ANSWER_PART))
-}
-
-/// The additional time for a command of this length. Clients and nodes both grant it.
-pub fn time_for(command_bytes: usize) -> Duration {
-    Duration::from_secs((command_bytes / WAIT_BYTES_PER_S) as u64)
 }

@@ -16,7 +16,7 @@ pub(crate) fn write(Ticket { session, number, answered_below }: Ticket) -> CallO
     CallOptions::new().header(TICKET.clone(), value)
 }
 
-pub(super) fn read(headers: &HeaderMap) -> RpcResult<Option<Ticket>> {
+pub(crate) fn read(headers: &HeaderMap) -> RpcResult<Option<Ticket>> {
     let Some(value) = headers.get(&TICKET) else { return Ok(None) };
     let mut numbers = value.to_str().unwrap_or_default().split('.').map(str::parse);
     match std::array::from_fn(|_| numbers.next()) {

@@ -6,7 +6,7 @@ use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, Visitor
 use serde_json::value::RawValue;
 use traitwire::{Bytes, RpcError, RpcResult};
 
-use crate::rsm::InvalidInput;
+use crate::services::rsm::input::InvalidInput;
 
 /// A call as the log holds it: `{"counter.add":{"name":"visits","by":2}}`. The reply has the same form:
 /// `{"counter.add":2}`.
@@ -35,7 +35,7 @@ impl<'a> LoggedCall<'a> {
     /// Passes the method and the arguments of a call to `decode`, which must refuse arguments that are not JSON.
     ///
     /// Usually only `decode` reads the arguments. The whole call is parsed if it has an unusual form, or is refused.
-    pub(super) fn read<T>(
+    pub(crate) fn read<T>(
         text: &'a str,
         decode: impl FnOnce(&'a str, &'a str) -> Result<T, InvalidInput>,
     ) -> Result<T, InvalidInput> {
@@ -47,7 +47,7 @@ impl<'a> LoggedCall<'a> {
 }
 
 /// The name of the first member of an object, and everything from its value to the end of the object.
-pub(super) fn first_member(object: &str) -> Option<(&str, &str)> {
+pub(crate) fn first_member(object: &str) -> Option<(&str, &str)> {
     let members = object.strip_prefix("{\"")?.strip_suffix('}')?;
     let (name, rest) = members.split_at(members.bytes().position(|byte| matches!(byte, b'"' | b'\\'))?);
     Some((name, rest.strip_prefix("\":")?.trim_ascii()))
@@ -91,7 +91,7 @@ struct Failed<'a> {
 }
 
 /// Writes what a command has returned, as the nodes keep it and pass it on.
-pub(super) fn write_outcome(method: &str, result: RpcResult<String>) -> String {
+pub(crate) fn write_outcome(method: &str, result: RpcResult<String>) -> String {
     match result {
         Ok(reply) => member(method, &reply),
         // An error has string keys, and what it carries was written as JSON before.
