@@ -54,27 +54,37 @@ pub fn usual_form<'a>(method: &MethodDescriptor, parameter: Option<&str>, json: 
         return (json.trim_ascii() == "null").then_some("{}");
     }
     let parameter = parameter?;
-    let mut deserializer = serde_json::Deserializer::from_str(json);
-    let value = deserializer.deserialize_map(OnlyField(parameter)).ok()?;
-    deserializer.end().ok()?;
-    Some(value).filter(|value| !value.starts_with('{'))
+    let (name, value) = only_field(json, "an object with one field").ok()?;
+    (name == parameter && !value.starts_with('{')).then_some(value)
 }
 
-/// Reads the text of an object's only field, which must have this name.
-struct OnlyField<'a>(&'a str);
+/// The name and the text of an object's only field.
+///
+/// # Errors
+/// If `json` is anything else. The message names what is `expected`.
+pub fn only_field<'a>(json: &'a str, expected: &str) -> serde_json::Result<(&'a str, &'a str)> {
+    let mut deserializer = serde_json::Deserializer::from_str(json);
+    let field = deserializer.deserialize_map(OnlyField { expected })?;
+    deserializer.end()?;
+    Ok(field)
+}
+
+struct OnlyField<'a> {
+    expected: &'a str,
+}
 
 impl<'de> Visitor<'de> for OnlyField<'_> {
-    type Value = &'de str;
+    type Value = (&'de str, &'de str);
 
     fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "an object with the field `{}`", self.0)
+        formatter.write_str(self.expected)
     }
 
-    // The deserializer refuses fields that are left unread.
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<&'de str, A::Error> {
-        match fields.next_entry::<&str, &RawValue>()? {
-            Some((name, value)) if name == self.0 => Ok(value.get()),
-            _ => Err(A::Error::invalid_length(0, &self)),
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
+        let (name, value): (_, &RawValue) = fields.next_entry()?.ok_or_else(|| A::Error::invalid_length(0, &self))?;
+        match fields.next_key::<IgnoredAny>()? {
+            None => Ok((name, value.get())),
+            Some(_) => Err(A::Error::invalid_length(2, &self)),
         }
     }
 }

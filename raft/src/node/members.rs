@@ -69,7 +69,7 @@ impl MemberService {
                 |_| Err(MemberErr::NoAnswer { message: "no answer in time".to_owned(), submitted: true, cause: None });
             // A new leader is ready once it has committed an entry of its own term, which takes a round trip.
             match timeout_at(end, call).await.unwrap_or_else(late) {
-                Err(error) if is_worth_another(&error) && Instant::now() + RETRY_PAUSE < end.min(last_try) => {}
+                Err(error) if error.is_transient() && Instant::now() + RETRY_PAUSE < end.min(last_try) => {}
                 outcome => return outcome,
             }
             sleep(RETRY_PAUSE).await;
@@ -105,22 +105,24 @@ fn stopping() -> MemberErr {
     MemberErr::NoAnswer { message: "the node is stopping".to_owned(), submitted: false, cause: None }
 }
 
-/// Whether the call had no effect, and may soon succeed.
-fn is_worth_another(error: &MemberErr) -> bool {
-    match error {
-        MemberErr::NotLeader { .. } | MemberErr::NotReady => true,
-        MemberErr::NoAnswer { submitted, .. } => !submitted,
-        MemberErr::InProgress(_)
-        | MemberErr::NoMember { .. }
-        | MemberErr::Exists { .. }
-        | MemberErr::LastVoter { .. }
-        | MemberErr::NoMajority { .. }
-        | MemberErr::DiskFull
-        | MemberErr::InvalidUrl(_)
-        | MemberErr::Unreachable { .. }
-        | MemberErr::Unsuitable { .. }
-        | MemberErr::Unimplemented(_)
-        | MemberErr::Denied(_) => false,
+impl MemberErr {
+    /// Whether the call had no effect, and may soon succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::NotLeader { .. } | Self::NotReady => true,
+            Self::NoAnswer { submitted, .. } => !submitted,
+            Self::InProgress(_)
+            | Self::NoMember { .. }
+            | Self::Exists { .. }
+            | Self::LastVoter { .. }
+            | Self::NoMajority { .. }
+            | Self::DiskFull
+            | Self::InvalidUrl(_)
+            | Self::Unreachable { .. }
+            | Self::Unsuitable { .. }
+            | Self::Unimplemented(_)
+            | Self::Denied(_) => false,
+        }
     }
 }
 

@@ -146,20 +146,7 @@ impl Calls {
 
 /// Whether another node may succeed. Repeating a change is harmless.
 fn is_worth_another(error: &MemberErr) -> bool {
-    match error {
-        MemberErr::NotLeader { .. } | MemberErr::NotReady | MemberErr::NoAnswer { .. } => true,
-        MemberErr::InProgress(_)
-        | MemberErr::NoMember { .. }
-        | MemberErr::Exists { .. }
-        | MemberErr::LastVoter { .. }
-        | MemberErr::NoMajority { .. }
-        | MemberErr::DiskFull
-        | MemberErr::InvalidUrl(_)
-        | MemberErr::Unreachable { .. }
-        | MemberErr::Unsuitable { .. }
-        | MemberErr::Unimplemented(_)
-        | MemberErr::Denied(_) => false,
-    }
+    error.is_transient() || matches!(error, MemberErr::NoAnswer { .. })
 }
 
 /// Turns the error of a call into a failure of the command.

@@ -2,20 +2,17 @@
 
 use std::fmt;
 
-use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
+use traitwire::codegen::only_field;
 use traitwire::{Bytes, RpcError, RpcResult};
 
 use crate::services::rsm::input::InvalidInput;
 
 /// A call as the log holds it: `{"counter.add":{"name":"visits","by":2}}`. The reply has the same form:
 /// `{"counter.add":2}`.
-pub(crate) struct LoggedCall<'a> {
-    method: &'a str,
-    arguments: &'a RawValue,
-}
+pub(crate) struct LoggedCall;
 
-impl<'a> LoggedCall<'a> {
+impl LoggedCall {
     /// Writes the call of a declared method. Only [`LoggedCall::read`] checks that `arguments` is a single value.
     pub(crate) fn write(method: &str, arguments: &[u8]) -> RpcResult<Box<RawValue>> {
         let malformed = |error: &dyn fmt::Display| {
@@ -26,16 +23,15 @@ impl<'a> LoggedCall<'a> {
     }
 
     /// The method and the arguments of a call.
-    pub(crate) fn parts(text: &'a str) -> Result<(&'a str, &'a str), InvalidInput> {
-        let call = serde_json::from_str::<Self>(text);
-        let call = call.map_err(|error| InvalidInput(format!("this is not a call: {error}")))?;
-        Ok((call.method, call.arguments.get()))
+    pub(crate) fn parts(text: &str) -> Result<(&str, &str), InvalidInput> {
+        let call = only_field(text, "an object with the name of a method and its arguments");
+        call.map_err(|error| InvalidInput(format!("this is not a call: {error}")))
     }
 
     /// Passes the method and the arguments of a call to `decode`, which must refuse arguments that are not JSON.
     ///
     /// Usually only `decode` reads the arguments. The whole call is parsed if it has an unusual form, or is refused.
-    pub(crate) fn read<T>(
+    pub(crate) fn read<'a, T>(
         text: &'a str,
         decode: impl FnOnce(&'a str, &'a str) -> Result<T, InvalidInput>,
     ) -> Result<T, InvalidInput> {
@@ -56,31 +52,6 @@ pub(crate) fn first_member(object: &str) -> Option<(&str, &str)> {
 /// An object with one member. The names of declared methods need no escapes in JSON.
 pub(crate) fn member(method: &str, value: &str) -> String {
     ["{\"", method, "\":", value, "}"].concat()
-}
-
-impl<'de: 'a, 'a> Deserialize<'de> for LoggedCall<'a> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct OneEntry;
-
-        impl<'de> Visitor<'de> for OneEntry {
-            type Value = LoggedCall<'de>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object with the name of a method and its arguments")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let entry = map.next_entry()?;
-                let (method, arguments) = entry.ok_or_else(|| A::Error::invalid_length(0, &self))?;
-                match map.next_key::<IgnoredAny>()? {
-                    None => Ok(LoggedCall { method, arguments }),
-                    Some(_) => Err(A::Error::invalid_length(2, &self)),
-                }
-            }
-        }
-
-        deserializer.deserialize_map(OneEntry)
-    }
 }
 
 /// What a command has returned if that is an error. With two fields, it cannot be taken for a reply.
@@ -108,8 +79,8 @@ pub(crate) fn read_outcome(outcome: Box<RawValue>) -> RpcResult<Bytes> {
     if let Some(begin) = begin {
         return Ok(text.slice(begin..text.len() - 1));
     }
-    if let Ok(LoggedCall { arguments: reply, .. }) = serde_json::from_slice(&text) {
-        return Ok(text.slice_ref(reply.get().as_bytes()));
+    if let Ok(Ok((_, reply))) = std::str::from_utf8(&text).map(LoggedCall::parts) {
+        return Ok(text.slice_ref(reply.as_bytes()));
     }
     match serde_json::from_slice(&text) {
         Ok(Failed { error, .. }) => Err(error),
@@ -125,6 +96,8 @@ pub(crate) fn bytes_of(value: Box<RawValue>) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use serde::de::IgnoredAny;
+
     use super::*;
 
     #[test]
