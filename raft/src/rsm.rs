@@ -20,30 +20,19 @@
 //! - A command that panics on a majority is void: the nodes rebuild their state without it.
 
 mod apply;
-mod budget;
-mod calendar;
 mod calls;
-mod clock;
 mod config;
-mod context;
-mod decision;
-pub(crate) mod digest;
 pub(crate) mod effects;
-mod entry;
 mod error;
 mod handle;
 mod join;
-mod known_commands;
 mod large;
 mod lead;
+mod log;
+pub(crate) mod machine;
 mod open;
-pub(crate) mod program;
 mod progress;
-mod saved;
-mod state_machine;
 mod upkeep;
-pub(crate) mod version;
-mod waiters;
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -58,14 +47,14 @@ use traitwire::sync::Mutex;
 use self::apply::sessions::SessionNames;
 use self::apply::state::Replica;
 use self::apply::{Applier, Start, StopRequest};
-use self::clock::LogClock;
-use self::entry::Action;
-pub(crate) use self::entry::runs_command;
-use self::known_commands::KnownCommands;
 use self::large::LargeAnswers;
 use self::lead::Lead;
+use self::log::clock::LogClock;
+use self::log::entry::Action;
+pub(crate) use self::log::entry::runs_command;
+use self::log::known_commands::KnownCommands;
 use self::progress::Progress;
-use self::waiters::Waiters;
+use self::progress::waiters::Waiters;
 use crate::core::ClientRefusal;
 use crate::rules;
 use crate::services::raft::Index;
@@ -81,18 +70,18 @@ pub use calls::freeze::Frozen;
 pub use calls::limits::WAIT_MAX;
 pub(crate) use calls::limits::{deadline, deadline_within};
 pub use config::{ConfigError, NodeConfig, RsmConfig};
-pub use context::ApplyContext;
-#[doc(hidden)]
-pub use context::Effect;
-pub use digest::Digest;
 pub use effects::{EVENT_BYTES_MAX, TIMERS_MAX};
 #[doc(hidden)]
 pub use effects::{EventLog, events_gone};
 pub use error::OpenError;
 pub use handle::RsmHandle;
-pub use program::program_versions;
-pub use state_machine::{RawStateMachine, Snapshot, StateMachine};
-pub use version::MACHINERY;
+pub use machine::context::ApplyContext;
+#[doc(hidden)]
+pub use machine::context::Effect;
+pub use machine::digest::Digest;
+pub use machine::program::program_versions;
+pub use machine::state_machine::{RawStateMachine, Snapshot, StateMachine};
+pub use machine::version::MACHINERY;
 
 pub use crate::services::rsm::input::{InvalidInput, time_for};
 

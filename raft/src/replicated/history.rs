@@ -18,10 +18,10 @@ use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcResult, Server, ServiceDe
 use super::machine::MachineAccess;
 use super::{Machine, Replicated};
 use crate::access::caller_name;
-use crate::rsm::digest::{DIGEST_FORMAT, Sums, difference};
 use crate::rsm::effects::Effects;
-use crate::rsm::program::Program;
-use crate::rsm::version::Versions;
+use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
+use crate::rsm::machine::program::Program;
+use crate::rsm::machine::version::Versions;
 use crate::rsm::{ApplyContext, Digest, DynMachine, MACHINERY, MachineType};
 use crate::services::raft::SnapshotBytes;
 use crate::services::replicated::call::{LoggedCall, read_outcome};

@@ -19,7 +19,7 @@ use super::state::Replica;
 use crate::core::Restored;
 use crate::platform;
 use crate::rsm::Digest;
-use crate::rsm::digest::{DIGEST_FORMAT, Sums};
+use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums};
 use crate::services::raft::{Incarnation, Index, Term};
 use crate::storage::disk::ANSWERS_NAME;
 use crate::storage::{Disk, StorageError, format};

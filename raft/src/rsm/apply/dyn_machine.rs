@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::ops::RangeInclusive;
 
 use super::head::Head;
-use crate::rsm::program::Program;
+use crate::rsm::machine::program::Program;
 use crate::rsm::{InvalidInput, RawStateMachine};
 use crate::storage::Check;
 

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::panics::Panics;
 use super::sessions::Sessions;
-use crate::rsm::calendar::Setting;
 use crate::rsm::effects::Outline;
-use crate::rsm::version::Versions;
+use crate::rsm::log::calendar::Setting;
+use crate::rsm::machine::version::Versions;
 use crate::storage::format;
 
 const FORMAT: u32 = 3;

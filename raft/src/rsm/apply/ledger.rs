@@ -8,9 +8,9 @@ use std::sync::Arc;
 use traitwire::log::Excerpt;
 
 use crate::rsm::Digest;
-use crate::rsm::decision::{Finding, Verdict};
-use crate::rsm::digest::{Calls, DIGEST_FORMAT, Sums, difference, differences};
-use crate::rsm::version::MACHINERY;
+use crate::rsm::log::decision::{Finding, Verdict};
+use crate::rsm::machine::digest::{Calls, DIGEST_FORMAT, Sums, difference, differences};
+use crate::rsm::machine::version::MACHINERY;
 use crate::services::raft::{Index, MarkDigests, NodeId};
 use crate::services::rsm::{Agreement, StateCheck};
 

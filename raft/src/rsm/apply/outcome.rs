@@ -3,7 +3,7 @@
 use serde_json::value::RawValue;
 use traitwire::RpcError;
 
-use crate::rsm::waiters::Outcome;
+use crate::rsm::progress::waiters::Outcome;
 use crate::services::rsm::ReplyErr;
 
 /// Begins the reply to a command that has not run because of a panic. A message follows. Sessions keep it like any

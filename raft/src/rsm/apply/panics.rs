@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use traitwire::log::Excerpt;
 
-use crate::rsm::context::UNNAMED;
+use crate::rsm::machine::context::UNNAMED;
 
 /// How long a method is refused after its second panic. Each further one doubles the time.
 const REFUSED_FIRST_MS: u64 = 1_000;

@@ -10,8 +10,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Applier;
 use super::state::Replica;
-use crate::rsm::decision::Decision;
 use crate::rsm::locked;
+use crate::rsm::log::decision::Decision;
 use crate::services::raft::{self, Index, NodeId};
 use crate::shared::problems::Trouble;
 use crate::{FatalError, rules};

@@ -15,7 +15,7 @@ use traitwire::log::{Excerpt, LogThrottle};
 use super::ledger::Standing;
 use super::state::Replica;
 use crate::rsm::RsmConfig;
-use crate::rsm::saved::WithoutCbor;
+use crate::rsm::machine::saved::WithoutCbor;
 use crate::services::raft::{Entry, Index};
 use crate::shared::problems::Trouble;
 use crate::storage::{Check, Saving};

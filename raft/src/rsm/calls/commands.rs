@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::rsm::entry::Action;
+use crate::rsm::log::entry::Action;
 use crate::rsm::{DynRsm, entry_id};
 use crate::rules;
 use crate::services::rsm::ReplyErr;

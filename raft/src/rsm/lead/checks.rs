@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::poll::{ANSWER_TIME, Poll};
 use super::{Lead, RETRY_PAUSE, tally};
-use crate::rsm::decision::Decision;
+use crate::rsm::log::decision::Decision;
 use crate::rsm::progress::View;
 use crate::services::raft::{Index, Term};
 use crate::services::rsm::Agreement;

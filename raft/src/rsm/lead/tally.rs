@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::rsm::decision::{Decision, Finding, Verdict};
-use crate::rsm::digest::{DIGEST_FORMAT, Sums, difference};
+use crate::rsm::log::decision::{Decision, Finding, Verdict};
+use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
 use crate::services::raft::{Index, MarkDigests, Membership, NodeId, NodeReport};
 
 type Reports = BTreeMap<NodeId, NodeReport>;

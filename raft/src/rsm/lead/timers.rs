@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::{Lead, RETRY_PAUSE};
-use crate::rsm::entry::{self, Stamp};
 use crate::rsm::entry_id;
+use crate::rsm::log::entry::{self, Stamp};
 use crate::rules;
 use crate::services::raft::Term;
 

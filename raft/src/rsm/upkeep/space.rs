@@ -1,5 +1,5 @@
 //! Measures the state and the disk of a node, takes snapshots before the space ends, and grants a leader its
-//! [budget](crate::rsm::budget).
+//! [budget](crate::rsm::progress::budget).
 //!
 //! Invariant: growth is refused while the disk still has room for one more snapshot and one more segment. So commands
 //! that free space, and the snapshot after them, find room.
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
-use crate::rsm::budget::{COMMAND_OVERHEAD_BYTES, Measured};
+use crate::rsm::progress::budget::{COMMAND_OVERHEAD_BYTES, Measured};
 use crate::services::raft::{Index, NodeId, NodeReport};
 use crate::services::rsm::SpaceReply;
 use crate::shared::problems::Trouble;

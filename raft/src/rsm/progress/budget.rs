@@ -13,40 +13,40 @@ use traitwire::sync::Mutex;
 use crate::services::rsm::{ReplyErr, SpaceReply};
 
 /// What a command is taken to add beside its text.
-pub(super) const COMMAND_OVERHEAD_BYTES: u64 = 128;
+pub(in crate::rsm) const COMMAND_OVERHEAD_BYTES: u64 = 128;
 
 /// The result of a measurement.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Measured {
-    pub(super) space: SpaceReply,
+pub(in crate::rsm) struct Measured {
+    pub(in crate::rsm) space: SpaceReply,
     /// This node's own quota, and how much its disk can take.
-    pub(super) own_quota: Option<u64>,
-    pub(super) own_room: Option<u64>,
+    pub(in crate::rsm) own_quota: Option<u64>,
+    pub(in crate::rsm) own_room: Option<u64>,
     /// The budget, as if no command were under way.
-    pub(super) budget: u64,
+    pub(in crate::rsm) budget: u64,
     /// What limits it.
-    pub(super) limit: String,
+    pub(in crate::rsm) limit: String,
     /// Whether a snapshot is about to raise it.
-    pub(super) is_relieved: bool,
+    pub(in crate::rsm) is_relieved: bool,
 }
 
 /// The counters only grow.
-pub(super) struct Budget {
+pub(in crate::rsm) struct Budget {
     admitted: AtomicU64,
     /// The part of `admitted` that is applied, or has failed.
     ended: AtomicU64,
     /// How far `admitted` may grow.
     granted: AtomicU64,
     /// The size of the last commands that have found no room. The next measurement takes it.
-    pub(super) asked: AtomicU64,
-    pub(super) request: Notify,
+    pub(in crate::rsm) asked: AtomicU64,
+    pub(in crate::rsm) request: Notify,
     measured: Mutex<Measured>,
     /// Wakes commands in the order in which they came.
     published: Notify,
 }
 
 /// Commands that count as under way until this is dropped.
-pub(super) struct Admitted<'a>(&'a Budget, u64);
+pub(in crate::rsm) struct Admitted<'a>(&'a Budget, u64);
 
 impl Drop for Admitted<'_> {
     fn drop(&mut self) {
@@ -56,18 +56,18 @@ impl Drop for Admitted<'_> {
 
 impl Budget {
     /// A budget without a limit, until it is closed.
-    pub(super) fn new() -> Self {
+    pub(in crate::rsm) fn new() -> Self {
         let (admitted, ended, asked, request, measured, published) = Default::default();
         Self { admitted, ended, granted: AtomicU64::new(u64::MAX), asked, request, measured, published }
     }
 
     /// Lets commands wait for the first measurement.
-    pub(super) fn close(&self) {
+    pub(in crate::rsm) fn close(&self) {
         self.granted.store(0, Ordering::Relaxed);
     }
 
     /// Begins a measurement. The commands that end from now on may be missing in it.
-    pub(super) fn begin_measuring(&self) -> impl FnOnce(Measured) {
+    pub(in crate::rsm) fn begin_measuring(&self) -> impl FnOnce(Measured) {
         let ended = self.ended.load(Ordering::Relaxed);
         move |measured| {
             self.granted.store(ended.saturating_add(measured.budget), Ordering::Relaxed);
@@ -76,18 +76,18 @@ impl Budget {
         }
     }
 
-    pub(super) fn measured(&self) -> MutexGuard<'_, Measured> {
+    pub(in crate::rsm) fn measured(&self) -> MutexGuard<'_, Measured> {
         self.measured.lock()
     }
 
-    pub(super) fn try_take(&self, bytes: u64) -> Option<Admitted<'_>> {
+    pub(in crate::rsm) fn try_take(&self, bytes: u64) -> Option<Admitted<'_>> {
         let granted = self.granted.load(Ordering::Relaxed);
         let add = |admitted: u64| admitted.checked_add(bytes).filter(|admitted| *admitted <= granted);
         self.admitted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok().map(|_| Admitted(self, bytes))
     }
 
     /// Takes bytes, and waits until `end` if a measurement or a snapshot may make room for them.
-    pub(super) async fn take(&self, bytes: u64, end: Instant) -> Result<Admitted<'_>, ReplyErr> {
+    pub(in crate::rsm) async fn take(&self, bytes: u64, end: Instant) -> Result<Admitted<'_>, ReplyErr> {
         // The first measurement may have begun before the call.
         for round in 0.. {
             let published = self.published.notified();

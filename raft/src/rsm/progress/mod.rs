@@ -1,6 +1,8 @@
 //! What the task that applies entries shares with the rest of a node, which must not wait for the lock of the state.
 
 mod applied;
+pub(super) mod budget;
+pub(super) mod waiters;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,11 +11,11 @@ use tokio::sync::Notify;
 use traitwire::sync::Mutex;
 
 use self::applied::Applied;
-use super::budget::{Budget, Measured};
-use super::calendar::Calendar;
+use self::budget::{Budget, Measured};
 use super::effects::Effects;
-use super::program::Program;
-use super::version::Versions;
+use super::log::calendar::Calendar;
+use super::machine::program::Program;
+use super::machine::version::Versions;
 use crate::services::raft::{Index, MarkDigests, NodeReport};
 use crate::services::rsm::{StateCheck, VersionsReply};
 

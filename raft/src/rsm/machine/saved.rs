@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::write::Written;
-use super::Digest;
+use crate::rsm::Digest;
 
 /// The deepest nesting in a state: four times what a caller can send. Reading it fits the stack of any thread.
 const DEPTH_MAX: usize = 512;
@@ -30,26 +30,26 @@ const SOME: u64 = 0x536f_6d65;
 
 /// The major types of CBOR, in the upper bits of the first byte of an item.
 mod major {
-    pub(super) const UNSIGNED: u8 = 0x00;
-    pub(super) const NEGATIVE: u8 = 0x20;
-    pub(super) const BYTES: u8 = 0x40;
-    pub(super) const TEXT: u8 = 0x60;
-    pub(super) const TAG: u8 = 0xc0;
+    pub(in crate::rsm) const UNSIGNED: u8 = 0x00;
+    pub(in crate::rsm) const NEGATIVE: u8 = 0x20;
+    pub(in crate::rsm) const BYTES: u8 = 0x40;
+    pub(in crate::rsm) const TEXT: u8 = 0x60;
+    pub(in crate::rsm) const TAG: u8 = 0xc0;
 }
 
 /// First bytes that say all about the kind of their item.
 mod byte {
-    pub(super) const ARRAY: u8 = 0x9f;
-    pub(super) const MAP: u8 = 0xbf;
-    pub(super) const BIG_UNSIGNED: u8 = 0xc2;
-    pub(super) const BIG_NEGATIVE: u8 = 0xc3;
-    pub(super) const FALSE: u8 = 0xf4;
-    pub(super) const TRUE: u8 = 0xf5;
-    pub(super) const NULL: u8 = 0xf6;
-    pub(super) const UNDEFINED: u8 = 0xf7;
-    pub(super) const F32: u8 = 0xfa;
-    pub(super) const F64: u8 = 0xfb;
-    pub(super) const END: u8 = 0xff;
+    pub(in crate::rsm) const ARRAY: u8 = 0x9f;
+    pub(in crate::rsm) const MAP: u8 = 0xbf;
+    pub(in crate::rsm) const BIG_UNSIGNED: u8 = 0xc2;
+    pub(in crate::rsm) const BIG_NEGATIVE: u8 = 0xc3;
+    pub(in crate::rsm) const FALSE: u8 = 0xf4;
+    pub(in crate::rsm) const TRUE: u8 = 0xf5;
+    pub(in crate::rsm) const NULL: u8 = 0xf6;
+    pub(in crate::rsm) const UNDEFINED: u8 = 0xf7;
+    pub(in crate::rsm) const F32: u8 = 0xfa;
+    pub(in crate::rsm) const F64: u8 = 0xfb;
+    pub(in crate::rsm) const END: u8 = 0xff;
 }
 
 /// Why a state cannot be written or read.
@@ -83,12 +83,12 @@ impl From<Error> for io::Error {
 
 /// The snapshot of a state. Only writing the CBOR happens now. The rest is left to the first read, so that commands
 /// need not wait for it. A read fails if the state would not come back.
-pub(super) fn save<T: Serialize + DeserializeOwned + 'static>(state: &T) -> impl Read + Send + 'static {
+pub(in crate::rsm) fn save<T: Serialize + DeserializeOwned + 'static>(state: &T) -> impl Read + Send + 'static {
     Saved::<T> { written: Some(write::write(state)), bytes: None, state: PhantomData }
 }
 
 /// A snapshot for programs that know only JSON. Reading it fails if some part of it is CBOR.
-pub(super) struct WithoutCbor<R>(pub(super) R);
+pub(in crate::rsm) struct WithoutCbor<R>(pub(in crate::rsm) R);
 
 impl<R: Read> Read for WithoutCbor<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -101,7 +101,7 @@ impl<R: Read> Read for WithoutCbor<R> {
 }
 
 /// Reads a snapshot in either form.
-pub(super) fn load<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io::Result<T> {
+pub(in crate::rsm) fn load<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io::Result<T> {
     let mut bytes = Vec::new();
     snapshot.read_to_end(&mut bytes)?;
     match bytes.split_first_chunk::<{ MAGIC.len() }>() {

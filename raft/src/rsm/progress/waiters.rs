@@ -20,14 +20,14 @@ const WAITERS_MAX: usize = 65_536;
 const BATCHED_MAX: usize = 8_192;
 
 /// The outcome of a command, for its caller.
-pub(super) type Outcome = Result<Box<RawValue>, ReplyErr>;
+pub(in crate::rsm) type Outcome = Result<Box<RawValue>, ReplyErr>;
 
 /// The outcome of each entry of a caller, or why the wait has ended early.
 type Outcomes = Result<Vec<BatchOutcome>, ReplyErr>;
 
 /// The waiting callers. Each waits for one entry or for consecutive ones, and is known by the id of the first.
 #[derive(Clone, Default)]
-pub(super) struct Waiters(Arc<Mutex<State>>);
+pub(in crate::rsm) struct Waiters(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -65,7 +65,7 @@ struct Waiter {
 }
 
 /// The place of a waiting caller. Dropping it ends the wait.
-pub(super) struct Place {
+pub(in crate::rsm) struct Place {
     waiters: Waiters,
     id: u64,
     batched: usize,
@@ -74,7 +74,7 @@ pub(super) struct Place {
 
 /// Why there is no place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NoPlace {
+pub(in crate::rsm) enum NoPlace {
     /// The node is stopping.
     Closed,
     /// Too many wait.
@@ -88,7 +88,7 @@ impl Waiters {
     }
 
     /// Begins to wait for at least one entry. This must happen before the entries can be applied.
-    pub(super) fn enter(&self, ids: Vec<u64>) -> Result<Place, NoPlace> {
+    pub(in crate::rsm) fn enter(&self, ids: Vec<u64>) -> Result<Place, NoPlace> {
         let mut state = self.lock();
         if state.closed {
             return Err(NoPlace::Closed);
@@ -104,14 +104,14 @@ impl Waiters {
     }
 
     /// Notes the term of an entry.
-    pub(super) fn entry_has_term(&self, id: u64, term: Term) {
+    pub(in crate::rsm) fn entry_has_term(&self, id: u64, term: Term) {
         if let Some(waiter) = self.lock().by_id.get_mut(&id) {
             waiter.term = Some(term);
         }
     }
 
     /// Passes on the outcomes of entries, in the order of the log. Only those for which a caller waits are computed.
-    pub(super) fn resolve(&self, applied: impl IntoIterator<Item = (u64, impl FnOnce() -> Outcome)>) {
+    pub(in crate::rsm) fn resolve(&self, applied: impl IntoIterator<Item = (u64, impl FnOnce() -> Outcome)>) {
         let mut state = self.lock();
         for (id, outcome) in applied {
             // Another leader may have replaced the rest of a caller's entries.
@@ -133,7 +133,7 @@ impl Waiters {
     }
 
     /// Ends the wait for entries that did not get into the log.
-    pub(super) fn refuse(&self, id: u64, why: ReplyErr) {
+    pub(in crate::rsm) fn refuse(&self, id: u64, why: ReplyErr) {
         if let Some(waiter) = self.lock().by_id.remove(&id) {
             let _left = waiter.sender.send(Err(why));
         }
@@ -141,7 +141,7 @@ impl Waiters {
 
     /// Ends all waits for entries up to a term, in which this node no longer leads. It cannot know what becomes of
     /// them.
-    pub(super) fn end_up_to(&self, term: Term, why: &ReplyErr) {
+    pub(in crate::rsm) fn end_up_to(&self, term: Term, why: &ReplyErr) {
         let ended: Vec<_> = {
             let mut state = self.lock();
             let is_over = |_: &u64, waiter: &mut Waiter| waiter.term.is_some_and(|it| it <= term);
@@ -153,7 +153,7 @@ impl Waiters {
     }
 
     /// Ends all waits, and allows no new ones.
-    pub(super) fn close(&self, why: &ReplyErr) {
+    pub(in crate::rsm) fn close(&self, why: &ReplyErr) {
         let ended = {
             let mut state = self.lock();
             state.closed = true;
@@ -165,7 +165,7 @@ impl Waiters {
     }
 
     /// The number of entries for which callers wait.
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::rsm) fn len(&self) -> usize {
         let state = self.lock();
         state.by_id.len() + state.batched
     }
@@ -173,7 +173,7 @@ impl Waiters {
 
 impl Place {
     /// Waits for the outcomes of the entries. `None` if the node has ended.
-    pub(super) async fn outcomes(&mut self) -> Option<Outcomes> {
+    pub(in crate::rsm) async fn outcomes(&mut self) -> Option<Outcomes> {
         (&mut self.outcomes).await.ok()
     }
 }

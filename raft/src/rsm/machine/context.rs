@@ -261,7 +261,7 @@ impl ApplyContext {
         }
     }
 
-    pub(super) fn take_effects(&self) -> Vec<Effect> {
+    pub(in crate::rsm) fn take_effects(&self) -> Vec<Effect> {
         self.replies.effects.take()
     }
 
@@ -310,4 +310,4 @@ fn millis(time: Duration) -> u64 {
 const CANCELLED: &str = "cancel";
 
 /// The name in digests of the commands of a state machine without methods.
-pub(super) const UNNAMED: &str = "command";
+pub(in crate::rsm) const UNNAMED: &str = "command";

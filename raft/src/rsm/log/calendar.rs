@@ -16,11 +16,11 @@ const TOLERANCE_MS: u64 = 10;
 
 /// The calendar of a state. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Calendar(Arc<[AtomicU64; 2]>);
+pub(in crate::rsm) struct Calendar(Arc<[AtomicU64; 2]>);
 
 /// What a snapshot holds of a calendar, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Setting {
+pub(in crate::rsm) struct Setting {
     /// The date at which the time of the log was 0.
     offset_ms: u64,
     /// The latest date by an earlier offset. If a leader's clock is behind that, the calendar waits for it.
@@ -28,37 +28,37 @@ pub(super) struct Setting {
 }
 
 impl Calendar {
-    pub(super) fn setting(&self) -> Setting {
+    pub(in crate::rsm) fn setting(&self) -> Setting {
         let [offset_ms, floor_ms] = self.0.each_ref().map(|number| number.load(Ordering::Relaxed));
         Setting { offset_ms, floor_ms }
     }
 
-    pub(super) fn restore(&self, Setting { offset_ms, floor_ms }: Setting) {
+    pub(in crate::rsm) fn restore(&self, Setting { offset_ms, floor_ms }: Setting) {
         self.0[0].store(offset_ms, Ordering::Relaxed);
         self.0[1].store(floor_ms, Ordering::Relaxed);
     }
 
     /// The date at a time of the log.
-    pub(super) fn date_ms(&self, time_ms: u64) -> u64 {
+    pub(in crate::rsm) fn date_ms(&self, time_ms: u64) -> u64 {
         let Setting { offset_ms, floor_ms } = self.setting();
         time_ms.saturating_add(offset_ms).max(floor_ms)
     }
 
     /// The system time, if an entry with this time of the log needs it.
-    pub(super) fn correction(&self, at_ms: u64) -> Option<u64> {
+    pub(in crate::rsm) fn correction(&self, at_ms: u64) -> Option<u64> {
         let now = platform::date().duration_since(SystemTime::UNIX_EPOCH).ok()?;
         let now_ms = u64::try_from(now.as_millis()).ok()?;
         (now_ms.saturating_sub(at_ms).abs_diff(self.setting().offset_ms) > TOLERANCE_MS).then_some(now_ms)
     }
 
     /// Applies the correction in an entry with the time `at_ms`. The log had the time `before_ms` until then.
-    pub(super) fn correct(&self, before_ms: u64, at_ms: u64, date_ms: u64) {
+    pub(in crate::rsm) fn correct(&self, before_ms: u64, at_ms: u64, date_ms: u64) {
         self.restore(Setting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: self.date_ms(before_ms) });
     }
 }
 
 impl Setting {
-    pub(super) fn is_unset(&self) -> bool {
+    pub(in crate::rsm) fn is_unset(&self) -> bool {
         *self == Self::default()
     }
 }

@@ -18,7 +18,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The clock of the log, in milliseconds. A leader stamps its entries with it, and continues from the latest stamp that
 /// it has applied.
 #[derive(Clone, Debug, Default)]
-pub(super) struct LogClock {
+pub(in crate::rsm) struct LogClock {
     applied_ms: Arc<AtomicU64>,
     reign: Arc<Mutex<Option<Reign>>>,
 }
@@ -35,22 +35,22 @@ struct Reign {
 
 impl LogClock {
     /// Notes the stamp of an applied entry, and returns the time after it.
-    pub(super) fn advance(&self, stamp_ms: u64) -> u64 {
+    pub(in crate::rsm) fn advance(&self, stamp_ms: u64) -> u64 {
         self.applied_ms.fetch_max(stamp_ms, Ordering::AcqRel).max(stamp_ms)
     }
 
     /// The time after the last applied entry.
-    pub(super) fn applied_ms(&self) -> u64 {
+    pub(in crate::rsm) fn applied_ms(&self) -> u64 {
         self.applied_ms.load(Ordering::Acquire)
     }
 
     /// Takes over the time of a snapshot.
-    pub(super) fn restore(&self, applied_ms: u64) {
+    pub(in crate::rsm) fn restore(&self, applied_ms: u64) {
         self.applied_ms.store(applied_ms, Ordering::Release);
     }
 
     /// The stamp for a new entry of this node, which leads in `term`.
-    pub(super) fn stamp(&self, term: Term) -> u64 {
+    pub(in crate::rsm) fn stamp(&self, term: Term) -> u64 {
         let now = Instant::now();
         let mut reign = self.reign.lock();
         let current = match &mut *reign {
@@ -74,7 +74,7 @@ impl LogClock {
     }
 
     /// Keeps reading the clock of the leader of a term, so that it notices if the process is paused. Never returns.
-    pub(super) async fn tick(&self, term: Term) {
+    pub(in crate::rsm) async fn tick(&self, term: Term) {
         loop {
             self.stamp(term);
             if let Some(reign) = &mut *self.reign.lock() {

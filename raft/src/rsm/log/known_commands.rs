@@ -10,37 +10,37 @@ use traitwire::sync::RwLock;
 ///
 /// An entry with the name of a command comes before the first such command. Without any, no such command has run.
 #[derive(Clone, Debug, Default)]
-pub(super) struct KnownCommands(Arc<RwLock<Option<BTreeSet<String>>>>);
+pub(in crate::rsm) struct KnownCommands(Arc<RwLock<Option<BTreeSet<String>>>>);
 
 impl KnownCommands {
     /// Whether every voter knows a command. `None` if no entry that this node has applied names any.
-    pub(super) fn has(&self, name: &str) -> Option<bool> {
+    pub(in crate::rsm) fn has(&self, name: &str) -> Option<bool> {
         self.0.read().as_ref().map(|names| names.contains(name))
     }
 
     /// Whether the log has named any commands.
-    pub(super) fn are_named(&self) -> bool {
+    pub(in crate::rsm) fn are_named(&self) -> bool {
         self.0.read().is_some()
     }
 
     /// Whether the log says that every voter knows all these commands.
-    pub(super) fn has_all(&self, names: &[&str]) -> bool {
+    pub(in crate::rsm) fn has_all(&self, names: &[&str]) -> bool {
         self.0.read().as_ref().is_some_and(|known| names.iter().all(|name| known.contains(*name)))
     }
 
     /// Adds commands that every voter knows. An entry without any says nothing about commands.
-    pub(super) fn add(&self, names: Vec<String>) {
+    pub(in crate::rsm) fn add(&self, names: Vec<String>) {
         if !names.is_empty() {
             self.0.write().get_or_insert_default().extend(names);
         }
     }
 
-    pub(super) fn get(&self) -> Option<BTreeSet<String>> {
+    pub(in crate::rsm) fn get(&self) -> Option<BTreeSet<String>> {
         self.0.read().clone()
     }
 
     /// Takes over those of a snapshot.
-    pub(super) fn restore(&self, names: Option<BTreeSet<String>>) {
+    pub(in crate::rsm) fn restore(&self, names: Option<BTreeSet<String>>) {
         *self.0.write() = names;
     }
 }

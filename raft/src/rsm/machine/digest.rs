@@ -29,7 +29,7 @@ pub(crate) type Sums = BTreeMap<String, u32>;
 /// The indices of the first and the last call of each method.
 pub(crate) type Calls = BTreeMap<String, (Index, Index)>;
 
-/// What nodes compare of a state; see [`Snapshot::add_to_digest`](super::Snapshot::add_to_digest).
+/// What nodes compare of a state; see [`Snapshot::add_to_digest`](crate::rsm::Snapshot::add_to_digest).
 ///
 /// ```
 /// use std::collections::HashMap;
@@ -168,7 +168,7 @@ impl Digest {
 
 /// The output function of SplitMix64.
 #[inline]
-pub(super) fn mix(state: u64) -> u64 {
+pub(in crate::rsm) fn mix(state: u64) -> u64 {
     let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     mixed ^ (mixed >> 31)

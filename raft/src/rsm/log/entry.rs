@@ -19,29 +19,29 @@ const ENTRY_FORMAT: u32 = 3;
 
 /// One entry.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Entry<'a> {
+pub(in crate::rsm) struct Entry<'a> {
     /// A random id, by which the waiting caller is found.
-    pub(super) id: u64,
+    pub(in crate::rsm) id: u64,
     /// The client that opens a session, as a hash of its name. With it, `id` is the name of the session.
     #[serde(default)]
-    pub(super) owner: Option<u64>,
+    pub(in crate::rsm) owner: Option<u64>,
     /// The time of the log when the leader received the entry, in milliseconds.
     #[serde(default)]
-    pub(super) at: u64,
+    pub(in crate::rsm) at: u64,
     /// See [`Stamp`].
     #[serde(default)]
-    pub(super) wall: Option<u64>,
+    pub(in crate::rsm) wall: Option<u64>,
     #[serde(default)]
-    pub(super) by: Option<String>,
+    pub(in crate::rsm) by: Option<String>,
     /// The action.
     #[serde(borrow)]
-    pub(super) action: Action<'a>,
+    pub(in crate::rsm) action: Action<'a>,
 }
 
 /// An action.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Action<'a> {
+pub(in crate::rsm) enum Action<'a> {
     /// Runs a command.
     Run {
         /// With a ticket, the command runs only once.
@@ -71,7 +71,7 @@ impl<'a> Entry<'a> {
     ///
     /// Until the machinery has version 2, `is_strict` is false. Then an entry that cannot be read counts as none, and
     /// unknown fields are ignored, as by the programs that may share the log.
-    pub(super) fn read(command: &'a Command, is_strict: bool) -> Result<Option<Self>, FormatError> {
+    pub(in crate::rsm) fn read(command: &'a Command, is_strict: bool) -> Result<Option<Self>, FormatError> {
         #[derive(Deserialize)]
         struct Outline {
             #[serde(rename = "id")]
@@ -91,13 +91,13 @@ impl<'a> Entry<'a> {
 
 /// What a leader adds to a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Stamp<'a> {
+pub(in crate::rsm) struct Stamp<'a> {
     /// The time of the log, in milliseconds.
-    pub(super) at: u64,
+    pub(in crate::rsm) at: u64,
     /// The system time in milliseconds since 1970, if the calendar needs a correction.
-    pub(super) wall: Option<u64>,
+    pub(in crate::rsm) wall: Option<u64>,
     /// The name of the caller.
-    pub(super) by: Option<&'a str>,
+    pub(in crate::rsm) by: Option<&'a str>,
 }
 
 impl Stamp<'_> {
@@ -117,7 +117,7 @@ impl Stamp<'_> {
 }
 
 /// An entry that runs the first timer, if that is due.
-pub(super) fn timer(id: u64, stamp: Stamp<'_>) -> Command {
+pub(in crate::rsm) fn timer(id: u64, stamp: Stamp<'_>) -> Command {
     let mut text = String::new();
     stamp.write(id, true, &mut text).expect("writing to a string cannot fail");
     Command::from_json(text + r#""timer"}"#).expect("it is JSON")
@@ -125,16 +125,16 @@ pub(super) fn timer(id: u64, stamp: Stamp<'_>) -> Command {
 
 /// An entry that runs a command, which nearly all entries do.
 #[derive(Debug, PartialEq)]
-pub(super) struct RunEntry<'a> {
-    pub(super) id: u64,
-    pub(super) stamp: Stamp<'a>,
-    pub(super) ticket: Option<Ticket>,
-    pub(super) command: &'a str,
+pub(in crate::rsm) struct RunEntry<'a> {
+    pub(in crate::rsm) id: u64,
+    pub(in crate::rsm) stamp: Stamp<'a>,
+    pub(in crate::rsm) ticket: Option<Ticket>,
+    pub(in crate::rsm) command: &'a str,
 }
 
 impl<'a> RunEntry<'a> {
     /// Encodes entries as [`encode`] would, in one buffer. Their commands must be valid JSON.
-    pub(super) fn encode(entries: &[Self]) -> Vec<Command> {
+    pub(in crate::rsm) fn encode(entries: &[Self]) -> Vec<Command> {
         /// The usual length of what precedes a command.
         const HEAD_BYTES: usize = 160;
         let mut heads = String::with_capacity(HEAD_BYTES * entries.len());
@@ -161,7 +161,7 @@ impl<'a> RunEntry<'a> {
     /// the command between them. `None` if the entry needs a parser.
     ///
     /// If other members follow the command, they end up in `command`, which is then not valid JSON.
-    pub(super) fn recognize(entry: &'a Command) -> Option<Self> {
+    pub(in crate::rsm) fn recognize(entry: &'a Command) -> Option<Self> {
         let mut rest = entry.json().strip_prefix('{')?;
         rest = rest.strip_prefix(r#""format":3,"#).unwrap_or(rest);
         let id = number_after(r#""id":"#, &mut rest)?;
@@ -205,7 +205,7 @@ pub(crate) fn runs_command(entry: &Command) -> bool {
 }
 
 /// Encodes an entry as a command for the log.
-pub(super) fn encode(id: u64, owner: Option<u64>, at: u64, action: &Action<'_>) -> Command {
+pub(in crate::rsm) fn encode(id: u64, owner: Option<u64>, at: u64, action: &Action<'_>) -> Command {
     #[derive(Serialize)]
     struct Borrowed<'a, 'b> {
         id: u64,

@@ -16,10 +16,10 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use self::poll::Poll;
-use super::clock::LogClock;
-use super::decision::Decision;
+use super::log::clock::LogClock;
+use super::log::decision::Decision;
+use super::machine::version::MACHINERY;
 use super::progress::Progress;
-use super::version::MACHINERY;
 use super::{refused, stopping};
 use crate::core::RaftRole;
 use crate::services::raft::{Index, NodeId, NodeReport, Term};

@@ -21,7 +21,7 @@ pub(super) use self::saved::Outline;
 pub use self::timers::TIMERS_MAX;
 pub(crate) use self::timers::Timer;
 use self::timers::Timers;
-use super::context::{ApplyContext, Effect};
+use super::machine::context::{ApplyContext, Effect};
 use crate::services::raft::Index;
 
 /// The pending timers and the latest events of a state. Clones share them, so that nobody needs the lock of the state

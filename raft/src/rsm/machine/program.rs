@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::RawStateMachine;
 use super::version::{MACHINERY, Versions};
+use crate::rsm::RawStateMachine;
 use crate::services::rsm::VersionInfo;
 
 /// The versions of the machinery that this program runs.

@@ -10,9 +10,10 @@ use traitwire::RpcResult;
 use traitwire::codegen::Unwritten;
 
 use super::context::UNNAMED;
-use super::{ApplyContext, Digest, InvalidInput, saved};
+use super::saved;
+use crate::rsm::{ApplyContext, Digest, InvalidInput};
 
-/// A state that changes only by commands. An [`RsmHandle`](super::RsmHandle) keeps a copy of it on every node of a
+/// A state that changes only by commands. An [`RsmHandle`](crate::rsm::RsmHandle) keeps a copy of it on every node of a
 /// cluster.
 ///
 /// Every node applies the same commands in the same order, and must reach the same state and the same replies. `apply`
@@ -93,8 +94,8 @@ pub trait StateMachine: Snapshot {
         let _unread = to;
     }
 
-    /// Whether a command stays allowed once the state has reached its [quota](super::NodeConfig::quota_bytes), or the
-    /// disk is nearly full. It must not make the state larger. By default no command is.
+    /// Whether a command stays allowed once the state has reached its [quota](crate::rsm::NodeConfig::quota_bytes), or
+    /// the disk is nearly full. It must not make the state larger. By default no command is.
     fn frees_space(&self, command: &Self::Command) -> bool {
         let _unread = command;
         false

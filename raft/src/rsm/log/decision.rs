@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::digest::Sums;
+use crate::rsm::machine::digest::Sums;
 use crate::services::raft::{Command, Entry, Index, NodeId, Payload, Term};
 
 /// The format of entries that are decisions.
@@ -33,7 +33,7 @@ struct Envelope {
 /// What a leader has decided.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(super) enum Decision {
+pub(in crate::rsm) enum Decision {
     /// A new cluster begins with these versions.
     Begin(BTreeMap<String, u32>),
     /// All members know the next version of a service.
@@ -51,19 +51,19 @@ pub(super) enum Decision {
 /// The result of a comparison.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Verdict {
-    pub(super) mark: Index,
+pub(in crate::rsm) struct Verdict {
+    pub(in crate::rsm) mark: Index,
     /// The format of the digests.
-    pub(super) digests: u32,
-    pub(super) replies: Finding,
+    pub(in crate::rsm) digests: u32,
+    pub(in crate::rsm) replies: Finding,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) state: Option<Finding>,
+    pub(in crate::rsm) state: Option<Finding>,
 }
 
 /// What the digests of the nodes say about replies, or about states.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(super) enum Finding {
+pub(in crate::rsm) enum Finding {
     /// These nodes, a majority, have these sums.
     Agreed { nodes: Vec<NodeId>, sums: Sums },
     /// No majority agrees about this field.
@@ -72,7 +72,7 @@ pub(super) enum Finding {
 
 impl Decision {
     /// The entry of a leader in `term`, whose clock shows `at`.
-    pub(super) fn encode(self, term: Term, at: u64) -> Command {
+    pub(in crate::rsm) fn encode(self, term: Term, at: u64) -> Command {
         let raises = matches!(self, Self::Begin(_) | Self::Raise { .. });
         let envelope = Envelope { format: FORMAT, term, at, decision: self };
         let mut json = serde_json::to_string(&envelope).expect("it has string keys and no other way to fail");
@@ -84,12 +84,12 @@ impl Decision {
     }
 
     /// Whether an entry is written as a decision is.
-    pub(super) fn is_in(command: &Command) -> bool {
+    pub(in crate::rsm) fn is_in(command: &Command) -> bool {
         command.json().starts_with(BEGINNING)
     }
 
     /// Reads an entry of the log with this term. Returns the decision and its time, unless it does not count.
-    pub(super) fn read(command: &Command, term: Term) -> serde_json::Result<Option<(Self, u64)>> {
+    pub(in crate::rsm) fn read(command: &Command, term: Term) -> serde_json::Result<Option<(Self, u64)>> {
         let envelope: Envelope = match command.json().strip_suffix(STOPS_FORMAT_1) {
             Some(begun) => serde_json::from_str(&format!("{begun}}}"))?,
             None => serde_json::from_str(command.json())?,
@@ -98,7 +98,7 @@ impl Decision {
     }
 
     /// The decision in an entry that is not applied yet. One that cannot be read stops the node when it is applied.
-    pub(super) fn ahead(entry: &Entry) -> Option<Self> {
+    pub(in crate::rsm) fn ahead(entry: &Entry) -> Option<Self> {
         match &entry.payload {
             Payload::Command(command) if Self::is_in(command) => Some(Self::read(command, entry.term).ok()??.0),
             Payload::Command(_) | Payload::Blank | Payload::Membership(_) => None,
@@ -106,7 +106,7 @@ impl Decision {
     }
 
     /// The index up to which a majority has finished all commands, if this decision shows that.
-    pub(super) fn settles(&self) -> Option<Index> {
+    pub(in crate::rsm) fn settles(&self) -> Option<Index> {
         match self {
             Self::Verdict(Verdict { mark: index, replies: Finding::Agreed { .. }, .. })
             | Self::Void { index, .. }

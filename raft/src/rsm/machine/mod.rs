@@ -1,0 +1,9 @@
+//! What a state machine implements and works with: its traits, the context of a command, its digests, its snapshots and
+//! its versions.
+
+pub(super) mod context;
+pub(crate) mod digest;
+pub(crate) mod program;
+pub(super) mod saved;
+pub(super) mod state_machine;
+pub(crate) mod version;
