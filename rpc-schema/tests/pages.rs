@@ -2,9 +2,10 @@
 
 use crate::common::hard::hard;
 use crate::common::many::{METHODS, SERVICES, many};
-use crate::common::sha256::sha256_base64;
 use crate::common::small::kv;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use expect_test::{ExpectFile, expect_file};
+use sha2::{Digest, Sha256};
 use traitwire_schema::{Catalogue, html_policy};
 
 #[track_caller]
@@ -135,17 +136,9 @@ fn the_policy_lists_the_hashes_of_script_and_style() {
     for (directive, tag) in [("script-src", "script"), ("style-src", "style")] {
         let (_, rest) = page.split_once(&format!("<{tag}>")).unwrap();
         let (text, _) = rest.split_once(&format!("</{tag}>")).unwrap();
-        let expected = format!("{directive} 'sha256-{}'", sha256_base64(text));
+        let expected = format!("{directive} 'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
         assert!(html_policy().contains(&expected), "the policy should contain {expected}");
     }
-}
-
-#[test]
-fn the_hash_is_the_published_one() {
-    assert_eq!(sha256_base64(""), "47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=");
-    assert_eq!(sha256_base64("abc"), "ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0=");
-    let two_blocks = "abcdbcdecdefdefgefghfghighijhijkijkljklmklmnlmnomnopnopq";
-    assert_eq!(sha256_base64(two_blocks), "JI1qYdIGOLjlwCaTDD5gOaM85Flk/yFn9uzt1BnbBsE=");
 }
 
 /// Links in Markdown lead to anchors of the file.

@@ -5,7 +5,6 @@ pub(crate) mod awkward;
 pub(crate) mod feed;
 pub(crate) mod hard;
 pub(crate) mod many;
-pub(crate) mod sha256;
 pub(crate) mod small;
 pub(crate) mod versions;
 
