@@ -1,14 +1,13 @@
 //! No break is missed, wherever in a message it is: known mistakes, put deep inside random schemas that otherwise say
 //! the same in other words.
 
+use std::ops::Range;
+
 use serde_json::{Value, json};
 use traitwire_schema::diff::Severity;
 
 use super::random::{Random, rewrite, schema, types};
 use super::{contract, findings};
-
-/// How often each mistake is hidden.
-const SEEDS: u64 = 15;
 
 fn object(fields: Value, required: &[&str]) -> Value {
     json!({ "type": "object", "properties": fields, "required": required })
@@ -126,10 +125,21 @@ fn hide(random: &mut Random, depth: usize, old: Value, new: Value) -> (Value, Va
 
 #[test]
 fn every_mistake_is_found_wherever_it_is() {
+    check_mistakes(0..3);
+}
+
+#[test]
+#[ignore = "slow: `.ci/run all` runs it"]
+fn every_mistake_is_found_with_more_seeds() {
+    check_mistakes(3..15);
+}
+
+/// Hides each mistake once for each seed.
+fn check_mistakes(seeds: Range<u64>) {
     let mistakes = mistakes();
     assert!(mistakes.len() >= 28);
     for (number, (was, became, rule)) in mistakes.iter().enumerate() {
-        for seed in 0..SEEDS {
+        for seed in seeds.clone() {
             let mut random = Random(seed * 1_000 + number as u64);
             let old_types = types(&mut random);
             let depth = random.below(4);
@@ -149,13 +159,19 @@ fn every_mistake_is_found_wherever_it_is() {
     }
 }
 
-/// Documents from outside may be of any size and any depth: there is an end, and it is said.
+/// Documents from outside may be of any depth: there is an end, and it is said.
 #[test]
-fn what_is_too_deep_is_not_decided_and_does_not_hang() {
+fn what_is_too_deep_is_not_decided() {
     let deep = |end: &str| (0..300).fold(json!({ "type": end }), |inner, _| json!({ "type": "array", "items": inner }));
     let found = findings(&contract(&deep("string"), &json!({})), &contract(&deep("integer"), &json!({})));
     assert!(found.iter().all(|finding| finding.rule.to_string() == "R00"), "{found:#?}");
     assert_eq!(found.len(), 2);
+}
+
+/// They may also be of any size.
+#[test]
+#[ignore = "slow: `.ci/run all` runs it"]
+fn what_is_too_large_is_not_decided_and_does_not_hang() {
     // Each type doubles the one before.
     let double = |inner: &str| json!({ "allOf": [{ "$ref": inner, "title": "1" }, { "$ref": inner, "title": "2" }] });
     let types = (1..30).map(|number| (format!("T{number}"), double(&format!("#/$defs/T{}", number - 1))));

@@ -1,14 +1,35 @@
 //! No false alarms: what means the same is the same, however it is written.
 
+use std::ops::Range;
+
 use super::random::{Random, rewrite, schema, types};
 use super::{contract, findings};
 
-/// How many random contracts are tried.
-const SEEDS: u64 = 400;
+/// The seeds of the random contracts in every run.
+const SEEDS: Range<u64> = 0..50;
+
+/// Those that `.ci/run all` adds.
+const MORE_SEEDS: Range<u64> = SEEDS.end..400;
 
 #[test]
 fn a_contract_is_like_itself() {
-    for seed in 0..SEEDS {
+    check_unchanged(SEEDS);
+}
+
+#[test]
+fn a_contract_in_other_words_is_the_same() {
+    check_rewritten(SEEDS);
+}
+
+#[test]
+#[ignore = "slow: `.ci/run all` runs it"]
+fn contracts_are_the_same_with_more_seeds() {
+    check_unchanged(MORE_SEEDS);
+    check_rewritten(MORE_SEEDS);
+}
+
+fn check_unchanged(seeds: Range<u64>) {
+    for seed in seeds {
         let mut random = Random(seed);
         let types = types(&mut random);
         let contract = contract(&schema(&mut random, 4), &types);
@@ -16,10 +37,9 @@ fn a_contract_is_like_itself() {
     }
 }
 
-#[test]
-fn a_contract_in_other_words_is_the_same() {
+fn check_rewritten(seeds: Range<u64>) {
     let mut rewritten = 0;
-    for seed in 0..SEEDS {
+    for seed in seeds.clone() {
         let mut random = Random(seed);
         let old_types = types(&mut random);
         let old_schema = schema(&mut random, 4);
@@ -30,5 +50,5 @@ fn a_contract_in_other_words_is_the_same() {
         assert_eq!(findings(&old, &new), [], "{}", context());
         assert_eq!(findings(&new, &old), [], "backwards, {}", context());
     }
-    assert!(rewritten as u64 > SEEDS / 2, "only {rewritten} were written otherwise");
+    assert!(rewritten > seeds.count() / 2, "only {rewritten} were written otherwise");
 }
