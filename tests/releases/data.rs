@@ -1,39 +1,18 @@
 //! Today's program opens what the programs of the releases have written, and reads in it what they read.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use serde::Deserialize;
-use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::common::credentials::Credentials;
-use crate::common::http_client;
 use crate::common::machines::{Machines, PATIENCE, Program};
 use crate::common::process::traitwire;
-use crate::common::wait::{promised, until};
-use crate::{program, releases, succeed, unpack};
+use crate::common::wait::promised;
+use crate::recorded::{Contents, Kind, Recorded};
+use crate::{program, releases, releases_with, succeed, unpack};
 
-/// The frozen logs go beyond this index, at which the nodes of a cluster compare their states.
-const COMPARED_INDEX: u64 = 4_096;
-
-/// A call, and the answer of the release.
-#[derive(Deserialize)]
-struct Recorded {
-    caller: Option<String>,
-    token: Option<String>,
-    method: String,
-    /// A session recognizes a repeated command by its exact text.
-    arguments: Box<RawValue>,
-    status: u16,
-    reply: Value,
-}
-
-/// The calls that show what frozen files contain.
-struct Contents {
-    path: PathBuf,
-    calls: Vec<Recorded>,
-    http: reqwest::Client,
-}
+/// The frozen logs have more than this number of entries after their snapshots.
+const REPLAYED_ENTRIES_MIN: u64 = 40;
 
 #[tokio::test]
 async fn the_folder_of_one_node_opens_whole() {
@@ -81,7 +60,7 @@ async fn open_folders(release: &Path, name: &str, count: u64) {
     start(&mut machines, &["--snapshot-log-bytes=0"]).await;
     for status in machines.settled().await {
         let has_replayed =
-            (1..COMPARED_INDEX).contains(&status.snapshot_index) && status.applied_index > COMPARED_INDEX;
+            status.snapshot_index > 0 && status.applied_index > status.snapshot_index + REPLAYED_ENTRIES_MIN;
         assert!(has_replayed, "the node has not loaded a snapshot and replayed its log: {status:?}");
     }
     check_and_go_on(&mut machines, &Contents::read(release, name)).await;
@@ -128,14 +107,6 @@ async fn start(machines: &mut Machines, more: &[&str]) {
 }
 
 impl Contents {
-    fn read(release: &Path, name: &str) -> Self {
-        let path = release.join(format!("{name}.jsonl"));
-        let text = std::fs::read_to_string(&path).unwrap();
-        let calls: Vec<_> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-        assert!(calls.len() > 10, "calls are missing in {}", path.display());
-        Self { path, calls, http: http_client() }
-    }
-
     /// The keys with their versions, including those that do not exist.
     fn versions(&self) -> impl Iterator<Item = (String, u64)> {
         let gets = self.calls.iter().filter(|call| call.method == "get");
@@ -155,6 +126,7 @@ impl Contents {
         let mut keys: Vec<_> = self.versions().filter(|(_, version)| *version > 0).map(|(key, _)| key).collect();
         keys.sort_unstable();
         let no_other_keys = Recorded {
+            kind: Kind::Call,
             caller: None,
             token: None,
             method: "range".to_owned(),
@@ -170,50 +142,4 @@ impl Contents {
             }
         }
     }
-
-    /// Sends a call until a node is available. The node answers a read from its own state.
-    async fn send(&self, call: &Recorded, url: impl AsyncFn() -> String) -> (u16, Value) {
-        until(PATIENCE, format!("an answer to {} {}", call.method, call.arguments), async || {
-            let request = self.http.post(format!("{}/{}", url().await, call.method)).json(&call.arguments);
-            let mut request = request.header("x-traitwire-consistency", "stale");
-            if let Some(token) = &call.token {
-                request = request.bearer_auth(token);
-            }
-            let response = request.send().await.unwrap();
-            let status = response.status().as_u16();
-            (status != 503).then_some((status, response.json::<Value>().await.unwrap()))
-        })
-        .await
-    }
-
-    fn compare(&self, call: &Recorded, status: u16, reply: &Value) {
-        let Recorded { caller, method, arguments, .. } = call;
-        let caller = caller.as_ref().map_or_else(String::new, |caller| format!(" by `{caller}`"));
-        promised!(
-            status == call.status && includes(reply, &call.reply),
-            "{}: {method} {arguments}{caller}\nwas {} {}\nis  {status} {reply}",
-            self.path.display(),
-            call.status,
-            call.reply
-        );
-    }
-}
-
-/// Whether two values are equal, except for the fields that only the new one has.
-fn includes(new: &Value, old: &Value) -> bool {
-    match (new, old) {
-        (Value::Object(new), Value::Object(old)) => {
-            old.iter().all(|(name, old)| new.get(name).is_some_and(|new| includes(new, old)))
-        }
-        (Value::Array(new), Value::Array(old)) => {
-            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| includes(new, old))
-        }
-        _ => new == old,
-    }
-}
-
-fn releases_with(file: &str) -> Vec<PathBuf> {
-    let found: Vec<_> = releases().into_iter().filter(|release| release.join(file).exists()).collect();
-    assert!(!found.is_empty(), "no release has the file {file}");
-    found
 }

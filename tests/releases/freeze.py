@@ -4,6 +4,7 @@
 import argparse
 import json
 import os
+import shutil
 import ssl
 import subprocess
 import tarfile
@@ -13,6 +14,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -20,9 +22,14 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 # Data folders contain the URLs of their members. No test listens on these ports.
 FIRST_PORT = 17101
+# Releases before d3403db9 compare their nodes at the multiples of this index.
 COMPARE_EVERY = 4096
 DAY_MS = 24 * 60 * 60 * 1000
 PATIENCE_SECONDS = 60
+# The timer that is pending in the data of `jobs`. It must outlast a backup, and each run of the tests waits for it.
+PENDING_SECONDS = 3
+# Those of `write_jobs`, twice, and those of the job with that timer.
+JOB_EVENTS = 2 * 7 + 2
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("TRAITWIRE_")}
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=TLS))
@@ -30,23 +37,33 @@ HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.reque
 Call = tuple[str, Any]
 
 
+def request(url: str, call: Call, headers: dict[str, str]) -> urllib.request.Request:
+    headers = {"content-type": "application/json"} | headers
+    return urllib.request.Request(f"{url}/{call[0]}", json.dumps(call[1]).encode(), headers)
+
+
 def send(url: str, call: Call, token: str | None = None) -> tuple[int, Any]:
-    headers = {"content-type": "application/json"} | ({"authorization": f"Bearer {token}"} if token else {})
-    request = urllib.request.Request(f"{url}/{call[0]}", json.dumps(call[1]).encode(), headers)
+    headers = {"authorization": f"Bearer {token}"} if token else {}
     try:
-        with HTTP.open(request, timeout=PATIENCE_SECONDS) as response:
+        with HTTP.open(request(url, call, headers), timeout=PATIENCE_SECONDS) as response:
             return response.status, json.load(response)
     except urllib.error.HTTPError as error:
         return error.code, json.load(error)
 
 
-def ask(url: str, method: str, **arguments: Any) -> Any:
-    status, reply = send(url, (method, arguments))
+def ask(url: str, method: str, token: str | None = None, /, **arguments: Any) -> Any:
+    status, reply = send(url, (method, arguments), token)
     assert status == 200, f"{method} {arguments}: {reply}"
     return reply
 
 
-def until(what: str, is_done: Callable[[], bool]) -> None:
+def first_items(url: str, call: Call, count: int) -> list[Any]:
+    with HTTP.open(request(url, call, {"accept": "application/jsonl"}), timeout=PATIENCE_SECONDS) as response:
+        items = (line["item"] for line in map(json.loads, response) if line)
+        return [next(items) for _ in range(count)]
+
+
+def until(what: str, is_done: Callable[[], object]) -> None:
     end = time.monotonic() + PATIENCE_SECONDS
     while not is_done():
         assert time.monotonic() < end, f"waited {PATIENCE_SECONDS} s for {what}"
@@ -70,16 +87,43 @@ def record(path: Path, url: str, calls: list[Call], tokens: dict[str, str | None
                     del reply["revision"]
                 elif method == "lease.list":
                     reply = [{name: lease[name] for name in lease if name != "left_ms"} for lease in reply]
+                elif method == "member.list":
+                    members = [{"id": it["id"], "incarnation": it["incarnation"]} for it in reply["members"]]
+                    reply = {name: reply[name] for name in ["cluster", "cluster_id", "joint"]} | {"members": members}
                 print(json.dumps(line | {"reply": reply}, ensure_ascii=False), file=file)
 
 
+def record_reply(path: Path, call: Call, reply: Any, kind: str) -> None:
+    """Appends a call that the test treats in another way: see `Kind` in `recorded.rs`."""
+    line = {"kind": kind, "method": call[0], "arguments": call[1], "status": 200, "reply": reply}
+    with path.open("a", encoding="utf-8") as file:
+        print(json.dumps(line, ensure_ascii=False), file=file)
+
+
+def built(commit: str, *example: str) -> Path:
+    return Path(subprocess.check_output([ROOT / ".ci/release", commit, *example], text=True).strip())
+
+
 class Release:
-    """The program of a release, a folder for its work, and the folder of the results."""
+    """A program of a release, a directory for its work, and the directory of the results."""
 
     def __init__(self, program: Path, work: Path, out: Path) -> None:
         self.program, self.work, self.out = program, work, out
+
+    @cached_property
+    def methods(self) -> set[str]:
         services = json.loads(self.run("schema", "list", "--json"))["services"]
-        self.methods = {method["name"] for service in services for method in service["methods"]}
+        return {method["name"] for service in services for method in service["methods"]}
+
+    @property
+    def has_versions(self) -> bool:
+        """Whether this is d3403db9 or later, with timers, events, callers and permissions for methods."""
+        return "rsm.versions" in self.methods
+
+    def example(self, name: str) -> "Release":
+        # The name of the file is the name of the cluster.
+        program = shutil.copy(built(self.out.name, name), self.work / f"bin/{name}")
+        return Release(Path(program), self.work, self.out)
 
     def run(self, *arguments: str) -> str:
         return subprocess.check_output([self.program, *arguments], cwd=self.work, env=ENVIRONMENT, text=True)
@@ -88,20 +132,50 @@ class Release:
         return f"\n  {name} " in self.run("--help")
 
     @contextmanager
+    def started(self, *arguments: str) -> Iterator[None]:
+        """Runs a node, and kills it in the end, so that it leaves a log to replay."""
+        command = [str(self.program), *arguments]
+        environment = ENVIRONMENT | {"RUST_LOG": "error", "RUST_BACKTRACE": "0"}
+        with subprocess.Popen(command, cwd=self.work, env=environment, stdout=subprocess.PIPE) as process:
+            try:
+                assert process.stdout and process.stdout.readline(), f"{command} does not listen"
+                yield
+            finally:
+                process.kill()
+
+    @contextmanager
     def nodes(self, name: str, count: int, *more: str) -> Iterator[list[str]]:
-        """Runs nodes on the folders `name/ID`, and kills them in the end, so that they leave a log to replay."""
+        """Runs nodes on the directories `name/ID`."""
         urls = [f"http://127.0.0.1:{FIRST_PORT + index}" for index in range(count)]
         peers = ",".join(f"{node}={url}" for node, url in enumerate(urls, 1))
         with ExitStack() as stack:
             for node, url in enumerate(urls, 1):
-                command = [str(self.program), "serve", "--listen", url.removeprefix("http://"), *more]
+                command = ["serve", "--listen", url.removeprefix("http://"), *more]
                 command += ["--data", f"{name}/{node}"] + (["--id", str(node), "--peers", peers] if count > 1 else [])
-                environment = ENVIRONMENT | {"RUST_LOG": "error"}
-                process = subprocess.Popen(command, cwd=self.work, env=environment, stdout=subprocess.PIPE)
-                stack.enter_context(process)
-                stack.callback(process.kill)
-                assert process.stdout and process.stdout.readline(), f"{command} does not listen"
+                stack.enter_context(self.started(*command))
             yield urls
+
+    def secure(self, name: str) -> list[str]:
+        """Creates the certificates of one node. Returns its options, with the tokens in `name/tokens.json`."""
+        certs = f"{name}-certs"
+        self.run("cert", "ca", "--dir", certs, "--json")
+        self.run("cert", "node", "1", "--host", "127.0.0.1", "--dir", certs, "--json")
+        TLS.load_verify_locations(self.work / certs / "ca.pem")
+        files = [f"--ca={certs}/ca.pem", f"--cert={certs}/node-1.pem", f"--key={certs}/node-1.key"]
+        return [*files, f"--tokens={name}/tokens.json"]
+
+    def add_tokens(self, name: str, rights: dict[str, list[str]]) -> dict[str, str]:
+        (self.work / name).mkdir()
+        add = ["token", "add", "--json", "--file", f"{name}/tokens.json"]
+        return {caller: json.loads(self.run(*add, caller, *flags))["token"] for caller, flags in rights.items()}
+
+    def log(self, name: str, node: int) -> bytes:
+        return b"".join(path.read_bytes() for path in (self.work / name / str(node)).glob("wal-*"))
+
+    def pack_contract(self, name: str) -> None:
+        (self.work / name).mkdir()
+        self.run("schema", "bless", "--lock", f"{name}/rpc.lock.json")
+        self.pack(name)
 
     def pack(self, name: str) -> None:
         def anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -188,26 +262,48 @@ def fill(url: str, count: int) -> None:
         assert status == 200 and all("result" in reply for reply in replies), replies
 
 
+def change_members(release: Release, url: str, node: int) -> None:
+    """Lets a fourth node join, vote and leave."""
+    address = f"127.0.0.1:{FIRST_PORT + 3}"
+    with release.started("serve", "--listen", address, "--data", f"guest-{node}", "--id", str(node), "--join", url):
+        release.run("member", "add", f"http://{address}", "--endpoints", url, "--json")
+        release.run("member", "remove", str(node), "--endpoints", url, "--json")
+
+
+def wait_for_comparison(release: Release, name: str, urls: list[str]) -> None:
+    """Waits until each log has a comparison of all that was written so far."""
+    url = leader(urls)
+    if release.has_versions:
+        end = ask(url, "rsm.status")["last_log_index"]
+        fill(url, 1)
+        until("a comparison", lambda: all(ask(it, "rsm.status")["state_check"]["index"] > end for it in urls))
+        return
+    fill(url, COMPARE_EVERY - ask(url, "rsm.status")["last_log_index"])
+    comparison = b'"compare":{"index":%d,' % COMPARE_EVERY
+    # A node that is alone need not compare its state.
+    if len(urls) > 1:
+        until("a comparison", lambda: all(comparison in release.log(name, node + 1) for node in range(len(urls))))
+
+
 def freeze_folders(release: Release, name: str, count: int) -> list[Call]:
     """Writes folders with a snapshot, and a log that goes beyond a comparison. Returns the calls that read them."""
+    changes_members = release.has_versions and count > 1
     with release.nodes(name, count, "--snapshot-log-bytes", "2000") as urls:
         url = leader(urls)
+        if changes_members:
+            change_members(release, url, 4)
         calls = write_story(release, url, "snapshot/")
         story_end = ask(url, "rsm.status")["last_log_index"]
         fill(url, 100)
         until("snapshots", lambda: all(ask(it, "rsm.status")["snapshot_index"] >= story_end for it in urls))
 
-    def has_comparison(node: int) -> bool:
-        segments = (release.work / name / str(node)).glob("wal-*")
-        return any(b'"compare":{"index":%d,' % COMPARE_EVERY in path.read_bytes() for path in segments)
-
     with release.nodes(name, count, "--snapshot-log-bytes", "0") as urls:
         url = leader(urls)
+        log_start = ask(url, "rsm.status")["last_log_index"]
         calls += write_story(release, url, "compared/")
-        fill(url, COMPARE_EVERY - ask(url, "rsm.status")["last_log_index"])
-        # A node that is alone need not compare its state.
-        if count > 1:
-            until("a comparison in every log", lambda: all(has_comparison(node + 1) for node in range(count)))
+        if changes_members:
+            change_members(release, url, 5)
+        wait_for_comparison(release, name, urls)
         calls += write_story(release, url, "tail/") + [("get", {"key": "filler"})]
         # The keys that tests add begin with `~`.
         listings: list[Call] = [("range", {"end": "~", "limit": 1000}), ("lease.list", {})]
@@ -215,11 +311,13 @@ def freeze_folders(release: Release, name: str, count: int) -> list[Call]:
         if release.has_command("backup") and count > 1:
             release.run("backup", "--endpoints", url, "--out", str(release.out / "backup"))
         leader(urls)
-        assert all(0 < ask(it, "rsm.status")["snapshot_index"] < COMPARE_EVERY for it in urls)
+        assert all(0 < ask(it, "rsm.status")["snapshot_index"] <= log_start for it in urls)
+    assert not release.has_versions or (release.work / name / "1/answers.json").exists()
     release.pack(name)
 
     with release.nodes(name, count) as urls:
-        record(release.out / f"{name}.jsonl", leader(urls), calls)
+        members: list[Call] = [("member.list", {})] if release.has_versions else []
+        record(release.out / f"{name}.jsonl", leader(urls), calls + members)
     return calls
 
 
@@ -231,13 +329,12 @@ def freeze_backup(release: Release, calls: list[Call]) -> None:
 
 
 def freeze_tokens(release: Release) -> None:
-    (release.work / "tokens").mkdir()
-    file = ["--file", "tokens/tokens.json"]
     rights = {"reader": ["--read=a/"], "writer": ["--read=a/", "--write=b/"], "admin": ["--admin"]}
+    if release.has_versions:
+        rights |= {"querier": ["--query"], "commander": ["--command"], "putter": ["--method=put", "--read=a/"]}
     tokens: dict[str, str | None] = {"nobody": None}
-    for name, flags in (rights | {"removed": ["--admin"]}).items():
-        tokens[name] = json.loads(release.run("token", "add", name, "--json", *flags, *file))["token"]
-    release.run("token", "remove", "removed", *file)
+    tokens.update(release.add_tokens("tokens", rights | {"removed": ["--admin"]}))
+    release.run("token", "remove", "removed", "--file", "tokens/tokens.json")
     release.pack("tokens")
 
     calls: list[Call] = [("member.list", {}), ("backup.begin", {}), ("lease.grant", {"ttl_ms": DAY_MS})]
@@ -246,14 +343,104 @@ def freeze_tokens(release: Release) -> None:
         key = {"key": f"{prefix}key"}
         calls += [("get", key), ("range", {"prefix": prefix}), ("put", key | {"value": "", "version": 0})]
         calls += [("delete", key | {"version": 1}), ("txn", {"then": [{"delete": key}]})]
-    release.run("cert", "ca", "--dir", "certs", "--json")
-    release.run("cert", "node", "1", "--host", "127.0.0.1", "--dir", "certs", "--json")
-    TLS.load_verify_locations(release.work / "certs/ca.pem")
-    secured = ["--ca=certs/ca.pem", "--cert=certs/node-1.pem", "--key=certs/node-1.key", "--tokens=tokens/tokens.json"]
-    with release.nodes("guarded", 1, *secured) as urls:
+    with release.nodes("guarded", 1, *release.secure("tokens")) as urls:
         url = urls[0].replace("http:", "https:")
         until("a leader", lambda: send(url, ("get", {"key": "a"}), tokens["admin"])[0] == 200)
         record(release.out / "tokens.jsonl", url, calls, tokens)
+
+
+def write_jobs(url: str, tokens: dict[str, str], name: str) -> Call:
+    """Leaves a job that was late and then finished, and one that is taken for a day. Returns a call to repeat."""
+    ada, bob = tokens["ada"], tokens["bob"]
+    until("a leader", lambda: send(url, ("jobs.open", {}), ada)[0] == 200)
+    number = ask(url, "jobs.add", ada, task=f"{name}: größe 🦀")
+    ask(url, "jobs.take", bob, seconds=0)
+    until("a timer", lambda: ask(url, "jobs.take", ada, seconds=DAY_MS // 1000) is not None)
+    # These replies come out right only if the log, or the state, has the names of the callers.
+    finish = {"number": number, "attempt": 2, "result": name}
+    assert [send(url, ("jobs.finish", finish), token)[0] == 200 for token in [bob, ada]] == [False, True]
+
+    ticket = {"session": ask(url, "rsm.open_session", ada)["session"], "number": 1, "answered_below": 1}
+    submit = {"ticket": ticket, "command": {"jobs.add": {"task": f"{name}: once"}}}
+    assert ask(url, "rsm.submit", ada, **submit)["reply"] == {"jobs.add": number + 1}
+    ask(url, "jobs.take", bob, seconds=DAY_MS // 1000)
+    return ("rsm.submit", submit)
+
+
+def record_jobs(path: Path, url: str, calls: list[Call]) -> None:
+    """Records the calls, and that exactly one job comes back by its timer."""
+    record(path, url, calls)
+    take: Call = ("jobs.take", {"seconds": 3600})
+    taken: list[Any] = []
+
+    def is_back() -> bool:
+        taken[:] = [ask(url, take[0], **take[1])]
+        return taken[0] is not None
+
+    until("the pending timer", is_back)
+    record_reply(path, take, taken[0], "awaited")
+    record(path, url, [take])
+
+
+def freeze_jobs(jobs: Release) -> None:
+    """Writes the data of a user's service, with callers, sessions, events and pending timers."""
+    tokens = jobs.add_tokens("workers", {"ada": ["--admin"], "bob": ["--command"]})
+    secured, ada = jobs.secure("workers"), tokens["ada"]
+    with jobs.nodes("jobs", 1, "--snapshot-log-bytes", "1", *secured) as urls:
+        url = urls[0].replace("http:", "https:")
+        calls = [write_jobs(url, tokens, "snapshot")]
+        story_end = ask(url, "rsm.status", ada)["last_log_index"]
+
+        def has_snapshot() -> object:
+            ask(url, "jobs.delivered", ada, number=0)
+            return ask(url, "rsm.status", ada)["snapshot_index"] >= story_end
+
+        until("a snapshot", has_snapshot)
+
+    (jobs.work / "ada.token").write_text(ada)
+    with jobs.nodes("jobs", 1, "--snapshot-log-bytes", "0", *secured):
+        calls += [write_jobs(url, tokens, "log"), ("jobs.open", {}), ("jobs.outbox", {})]
+        ask(url, "jobs.add", ada, task="pending")
+        ask(url, "jobs.take", ada, seconds=PENDING_SECONDS)
+        jobs.run("backup", "--endpoints", url, secured[0], "--token-file=ada.token", f"--out={jobs.out}/jobs.backup")
+        assert ask(url, "jobs.take", ada, seconds=1) is None, "the timer has run too early: try again"
+    jobs.pack("jobs")
+
+    with jobs.nodes("jobs", 1) as urls:
+        url = leader(urls)
+        events: Call = ("jobs.events", {"after": 0})
+        items = first_items(url, events, JOB_EVENTS)
+        assert items[-1]["events"] == [{"taken": 5}], items
+        record_reply(jobs.out / "jobs.jsonl", events, items, "stream")
+        record_jobs(jobs.out / "jobs.jsonl", url, calls)
+    jobs.run("restore", str(jobs.out / "jobs.backup"), "--data", "restored-jobs/1")
+    with jobs.nodes("restored-jobs", 1) as urls:
+        url = leader(urls)
+        record_jobs(jobs.out / "jobs-backup.jsonl", url, [call for call in calls if send(url, call)[0] == 200])
+    jobs.pack_contract("jobs-contract")
+
+
+def freeze_seats(seats: Release) -> None:
+    """Writes the data of a service whose version has risen twice, with commands that have panicked."""
+    url = f"http://127.0.0.1:{FIRST_PORT}"
+    for version, name in enumerate(["first", "second", "third"], 1):
+        with seats.started("seats/1", "1", url, f"--release={name}"):
+            leader([url])
+            until("the version", lambda: ask(url, "rsm.versions")["versions"][1]["version"] == version)
+            if version > 1:
+                raised = ask(url, "rsm.status")["applied_index"]
+                until("a snapshot", lambda: ask(url, "rsm.status")["snapshot_index"] >= raised - 2)
+            ask(url, "seats.book", name=name, seats=version)
+            divide: Call = ("seats.divide", {"name": f"void in {name}", "parts": 0})
+            # After a panic, the method is refused for a while.
+            until("a panic", lambda: send(url, divide) and seats.log("seats", 1).count(b'"void":{') == version)
+            ask(url, "seats.book", name="ada", seats=4)
+    seats.pack("seats")
+
+    with seats.started("seats/1", "1", url, "--release=third"):
+        calls: list[Call] = [("seats.booked", {"name": name}) for name in ["first", "second", "third", "ada"]]
+        record(seats.out / "seats.jsonl", leader([url]), [*calls, ("seats.guests", {})])
+        record(seats.out / "seats.jsonl", url, [("seats.book", {"name": "ada", "seats": 1})])
 
 
 def freeze_data(release: Release) -> None:
@@ -263,26 +450,34 @@ def freeze_data(release: Release) -> None:
         freeze_backup(release, calls)
     if release.has_command("token"):
         freeze_tokens(release)
-    (release.work / "contract").mkdir()
-    release.run("schema", "bless", "--lock", "contract/rpc.lock.json")
-    release.pack("contract")
+    release.pack_contract("contract")
+    if release.has_versions:
+        (release.work / "bin").mkdir()
+        freeze_jobs(release.example("jobs"))
+        freeze_seats(release.example("seats"))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("commit")
+    parser.add_argument("commit", help="the beginning of its hash, which becomes the name of the directory")
     parser.add_argument("--program", type=Path, help="the program of the commit; by default .ci/release builds it")
-    parser.add_argument("--surface-only", action="store_true", help="keep the data, and take the surface again")
+    only = parser.add_mutually_exclusive_group()
+    only.add_argument("--surface-only", action="store_true", help="keep the data, and take the surface again")
+    only.add_argument("--data-only", action="store_true", help="write the data, and leave the surface for later")
     options = parser.parse_args()
-    name = subprocess.check_output(["git", "rev-parse", f"{options.commit}^{{commit}}"], cwd=ROOT, text=True)[:7]
+    name = options.commit
+    if not subprocess.check_output(["git", "rev-parse", f"{name}^{{commit}}"], cwd=ROOT, text=True).startswith(name):
+        parser.error(f"name the commit by its hash, not as {name}")
     out = HERE / "fixtures" / name
     if out.exists() and not options.surface_only:
         parser.error(f"{out} exists: remove it to freeze {name} again")
-    program = options.program or Path(subprocess.check_output([ROOT / ".ci/release", name], text=True).strip())
+    program = options.program or built(name)
     if not options.surface_only:
         out.mkdir(parents=True)
         with tempfile.TemporaryDirectory() as work:
             freeze_data(Release(program.resolve(), Path(work), out))
+    if options.data_only:
+        return
     variables = {"TRAITWIRE_BIN": str(program.resolve()), "TRAITWIRE_FREEZE": str(out / "surface.txt")}
     test = ["cargo", "test", "--test", "releases", "surface::nothing"]
     subprocess.run(test, cwd=ROOT, env=ENVIRONMENT | variables, check=True)

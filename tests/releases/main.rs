@@ -7,7 +7,12 @@
 mod common;
 
 mod data;
+// The crate of the other frozen programs lacks the features that these need.
+#[path = "../user/tests/d3403db9/features/mod.rs"]
+mod programs_of_d3403db9;
+mod recorded;
 mod rolling;
+mod services;
 mod surface;
 
 use std::path::{Path, PathBuf};
@@ -15,7 +20,7 @@ use std::process::Output;
 
 use tokio::process::Command;
 
-use crate::common::process::traitwire;
+use crate::common::process::{new_command, traitwire};
 use crate::common::wait::{PATIENCE, promised, within};
 
 /// The folders of all frozen releases.
@@ -23,13 +28,19 @@ fn releases() -> Vec<PathBuf> {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/fixtures");
     let mut releases: Vec<_> = std::fs::read_dir(fixtures).unwrap().map(|entry| entry.unwrap().path()).collect();
     releases.sort();
-    assert!(releases.len() >= 2, "releases are missing: {releases:?}");
+    assert!(releases.len() >= 3, "releases are missing: {releases:?}");
     releases
+}
+
+fn releases_with(file: &str) -> Vec<PathBuf> {
+    let found: Vec<_> = releases().into_iter().filter(|release| release.join(file).exists()).collect();
+    assert!(!found.is_empty(), "no release has the file {file}");
+    found
 }
 
 /// The program under test, without the options of the caller's environment.
 fn program() -> Command {
-    let mut command = Command::new(traitwire());
+    let mut command = new_command(traitwire());
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"TRAITWIRE_")) {
         command.env_remove(name);
     }
@@ -42,7 +53,7 @@ async fn output(command: &mut Command) -> Output {
 }
 
 async fn unpack(release: &Path, name: &str, folder: &Path) {
-    succeed(Command::new("tar").arg("-xzf").arg(release.join(format!("{name}.tar.gz"))).arg("-C").arg(folder)).await;
+    succeed(new_command("tar").arg("-xzf").arg(release.join(format!("{name}.tar.gz"))).arg("-C").arg(folder)).await;
 }
 
 async fn succeed(command: &mut Command) {

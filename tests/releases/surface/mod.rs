@@ -2,12 +2,14 @@
 
 mod commands;
 mod probes;
+mod proto;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
 use serde_json::Value;
+use tokio::process::Command;
 
 use crate::common::wait::promised;
 use crate::{output, program, releases, unpack};
@@ -30,7 +32,7 @@ async fn nothing_of_a_release_is_gone() {
     let mut report = String::new();
     for release in releases() {
         let mut gone = Surface::read(&release.join("surface.txt")).without(&today);
-        for change in breaking_changes(&release).await {
+        for change in breaking_changes(program(), &release, "contract").await {
             gone.add("contract", change);
         }
         let broken = release.join("broken.txt");
@@ -48,11 +50,11 @@ async fn nothing_of_a_release_is_gone() {
 }
 
 /// What `schema check` finds against the lock of a release. Routes cover rule R02, about new and removed methods.
-async fn breaking_changes(release: &Path) -> Vec<String> {
+pub(crate) async fn breaking_changes(mut program: Command, release: &Path, lock: &str) -> Vec<String> {
     let folder = tempfile::tempdir().unwrap();
-    unpack(release, "contract", folder.path()).await;
+    unpack(release, lock, folder.path()).await;
     let check = ["schema", "check", "--format=json", "--lock=rpc.lock.json"];
-    let output = output(program().args(check).current_dir(folder.path())).await;
+    let output = output(program.args(check).current_dir(folder.path())).await;
     let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     let findings = report["findings"].as_array().unwrap_or_else(|| panic!("the lock is not readable: {output:?}"));
     let errors = findings.iter().filter(|finding| finding["severity"] == "error" && finding["rule"] != "R02");

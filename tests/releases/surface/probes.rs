@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use regex::Regex;
 use reqwest::RequestBuilder;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
+use traitwire::RpcClient;
+use traitwire_kv::services::rsm::{Rsm, RsmStub};
 
-use super::Surface;
+use super::{Surface, proto};
 use crate::common::http_client;
-use crate::common::machines::{Machines, Program};
+use crate::common::machines::{Machines, PATIENCE, Program};
 use crate::common::process::{Process, free_ports, traitwire};
-use crate::common::wait::soon;
+use crate::common::wait::{soon, until};
 use crate::{output, program};
 
 /// Programs compare the values of these fields with constants.
@@ -36,6 +37,10 @@ pub(super) async fn take(wanted: &Surface) -> Surface {
     let mut machines = Machines::with_room(1, Program::Store(traitwire())).await;
     machines.start(1, &[]).await;
     machines.settled().await;
+    // The status has more fields once the node has measured its disk. Earlier releases lack the method.
+    let rsm = RsmStub::new(RpcClient::new(machines.url(1), 0));
+    let is_measured = async || rsm.space().await.map_or(Some(()), |space| space.disk_free_bytes.map(drop));
+    until(PATIENCE, "the free space of the disk", is_measured).await;
     let data = machines.data(1).to_str().unwrap().to_owned();
     let fields = [("$NODE", machines.url(1)), ("$DATA", data), ("$PORT", free_ports(1).to_string())];
     let fields = fields.map(|(name, value)| (name.to_owned(), value)).into();
@@ -47,6 +52,11 @@ pub(super) async fn take(wanted: &Surface) -> Surface {
     for step in steps.unwrap().lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if step == "routes" {
             prober.routes(wanted).await.into_iter().for_each(|route| surface.add(step, route));
+        } else if step == "comparison" {
+            // Before there were versions, a node that is alone did not compare its state.
+            if prober.fields.contains_key("$versions") {
+                machines.status_when(1, "compared", |status| status.state_check.is_some()).await;
+            }
         } else {
             prober.step(step).await.into_iter().for_each(|fact| surface.add(step, fact));
         }
@@ -63,6 +73,7 @@ impl Prober {
             _ if filled.contains('$') => Vec::new(),
             ["run", ref arguments @ ..] => self.run(arguments).await,
             ["start", ref arguments @ ..] => self.start(arguments).await,
+            ["declarations", directory] => self.declarations(directory).await,
             ["file", name, text] => {
                 std::fs::write(self.folder.path().join(name), text).unwrap();
                 Vec::new()
@@ -131,11 +142,7 @@ impl Prober {
     }
 
     async fn listed_routes(&self) -> Vec<String> {
-        let get = async |path: &str| {
-            let reply = send(self.request("GET", path, String::new())).await.unwrap();
-            if reply.status == 200 { reply.body } else { String::new() }
-        };
-        let index: Value = serde_json::from_str(&get("/_schema").await).unwrap();
+        let index: Value = serde_json::from_str(&self.page("/_schema").await).unwrap();
         let list = |value: &Value| value.as_array().unwrap().clone();
         let mut routes = Vec::new();
         for method in list(&index["services"]).iter().flat_map(|service| list(&service["methods"])) {
@@ -143,20 +150,27 @@ impl Prober {
             routes.extend(names.map(|name| format!("POST /{}", name.as_str().unwrap())));
         }
         routes.extend(list(&index["types"]).iter().map(|it| format!("GET /{}", it["href"].as_str().unwrap())));
-        let declaration = Regex::new(r"(?m)^ *(package|service|rpc) ([A-Za-z0-9_.]+)").unwrap();
-        for file in get("/_schema/proto").await.lines() {
-            routes.push(format!("GET /_schema/proto/{file}"));
-            let text = get(&format!("/_schema/proto/{file}")).await;
-            let (mut package, mut service) = ("", "");
-            for (_, [keyword, name]) in declaration.captures_iter(&text).map(|found| found.extract()) {
-                match keyword {
-                    "package" => package = name,
-                    "service" => service = name,
-                    _ => routes.push(format!("POST /{package}.{service}/{name}")),
-                }
-            }
+        for directory in ["/_schema/proto", "/_schema/grpc"] {
+            routes.extend(self.page(directory).await.lines().map(|file| format!("GET {directory}/{file}")));
+            let declarations = self.declarations(directory).await;
+            routes.extend(declarations.iter().filter_map(|it| proto::path(it)).map(|path| format!("POST {path}")));
         }
         routes
+    }
+
+    /// The declarations in the `.proto` files that a page lists.
+    async fn declarations(&self, directory: &str) -> Vec<String> {
+        let mut declarations = Vec::new();
+        for file in self.page(directory).await.lines().filter(|file| file.ends_with(".proto")) {
+            declarations.extend(proto::declarations(&self.page(&format!("{directory}/{file}")).await));
+        }
+        declarations
+    }
+
+    /// Empty if the node lacks the page.
+    async fn page(&self, path: &str) -> String {
+        let reply = send(self.request("GET", path, String::new())).await.unwrap();
+        if reply.status == 200 { reply.body } else { String::new() }
     }
 
     /// The paths and types in the JSON values at the beginning of a text.

@@ -1,0 +1,62 @@
+//! Today's examples open what those of the releases have written. They stand for the replicated services of users.
+
+use std::path::Path;
+
+use crate::common::machines::{Machines, Program};
+use crate::common::process::{example, new_command};
+use crate::common::wait::promised;
+use crate::recorded::Contents;
+use crate::surface::breaking_changes;
+use crate::{releases_with, succeed, unpack};
+
+#[tokio::test]
+async fn a_directory_keeps_its_callers_sessions_events_and_timers() {
+    for release in releases_with("jobs.tar.gz") {
+        let mut machines = Machines::with_room(1, Program::Example("jobs")).await;
+        unpack(&release, "jobs", machines.data(1).parent().unwrap()).await;
+        machines.start(1, &[]).await;
+        repeat_calls(&machines, &release, "jobs").await;
+    }
+}
+
+#[tokio::test]
+async fn a_backup_keeps_its_timers() {
+    for release in releases_with("jobs.backup") {
+        let mut machines = Machines::with_room(1, Program::Example("jobs")).await;
+        let mut restore = new_command(example("jobs"));
+        succeed(restore.arg("restore").arg(release.join("jobs.backup")).arg("--data").arg(machines.data(1))).await;
+        machines.start(1, &[]).await;
+        repeat_calls(&machines, &release, "jobs-backup").await;
+    }
+}
+
+#[tokio::test]
+async fn a_directory_keeps_its_versions_and_void_commands() {
+    for release in releases_with("seats.tar.gz") {
+        let mut machines = Machines::with_room(1, Program::Service("seats")).await;
+        unpack(&release, "seats", machines.data(1).parent().unwrap()).await;
+        machines.start_all(&["--release=third"]).await;
+        repeat_calls(&machines, &release, "seats").await;
+    }
+}
+
+#[tokio::test]
+async fn a_lock_with_timers_and_events_still_holds() {
+    for release in releases_with("jobs-contract.tar.gz") {
+        let changes = breaking_changes(new_command(example("jobs")), &release, "jobs-contract").await;
+        promised!(changes.is_empty(), "the lock of `jobs` in {} is broken: {changes:?}", release.display());
+    }
+}
+
+/// Makes the recorded calls in their order.
+async fn repeat_calls(machines: &Machines, release: &Path, name: &str) {
+    // The reads are stale ones, so the node must have replayed its log.
+    let last = machines.status_when(1, "the leader", |status| status.leader == Some(1)).await.last_log_index;
+    machines.status_when(1, "past its log", |status| status.applied_index >= last).await;
+    let contents = Contents::read(release, name);
+    for call in &contents.calls {
+        let (status, reply) = contents.send(call, async || machines.url(1)).await;
+        contents.compare(call, status, &reply);
+    }
+    machines.settled().await;
+}
