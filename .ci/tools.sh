@@ -1,13 +1,24 @@
 # shellcheck shell=bash
 # What the steps of the gate know about the programs of others.
 
-# The commit whose program and API the guards compare with today's.
-# shellcheck disable=SC2034
-LAST_RELEASE=e36efbb
+# The commit whose API `.ci/semver` compares with today's.
+LAST_RELEASE=d3403db9
+# The commits from which a cluster is upgraded under load.
+UPGRADED_RELEASES=(e36efbb "$LAST_RELEASE")
 
 # Where the gate keeps what it installs and what it builds of others, for all clones on this machine.
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/traitwire
 mkdir -p "$cache"
+
+# Prints the programs of those commits as a value for TRAITWIRE_RELEASE, and builds the missing ones.
+release_programs() {
+    local commit program programs=
+    for commit in "${UPGRADED_RELEASES[@]}"; do
+        program=$(.ci/release "$commit") || return
+        programs+=${programs:+:}$program
+    done
+    echo "$programs"
+}
 
 # Installs Debian packages, if this is Debian and the user may.
 install_packages() {

@@ -1,21 +1,21 @@
-//! A cluster under load goes from the program of the last release to today's, node by node.
+//! A cluster under load goes from the program of a release to today's, node by node.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use traitwire::{Code, KvClient};
+use traitwire::{CallOptions, Code, KvClient, RpcClient};
 use traitwire_checker::Outcome;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::Fence;
-use traitwire_kv::services::rsm::{Agreement, StatusReply};
+use traitwire_kv::services::rsm::{Agreement, Rsm, RsmStub, StatusReply, VersionInfo};
 
 use crate::common::history::{RecordedClient, Recorder};
-use crate::common::machines::{Machines, Program};
+use crate::common::machines::{Machines, PATIENCE, Program};
 use crate::common::process::traitwire;
-use crate::common::wait::{promised, within};
+use crate::common::wait::{promised, until, within};
 
 const WORKERS: u64 = 32;
 const KEYS: u64 = 16;
@@ -28,13 +28,21 @@ const STAGE_ENTRIES: u64 = 2_000;
 const STAGE_TIME_MAX: Duration = Duration::from_secs(300);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of the last release"]
+#[ignore = "needs the programs of the releases"]
 async fn a_cluster_under_load_is_upgraded_node_by_node() {
-    let old = std::env::var_os("TRAITWIRE_RELEASE").map(PathBuf::from);
-    let old = old.expect("set TRAITWIRE_RELEASE to the program of the last release, which `.ci/release COMMIT` prints");
-    let mut machines = Machines::with_room(3, Program::Store(old.clone())).await;
+    let programs = std::env::var_os("TRAITWIRE_RELEASE");
+    let programs = programs.expect("set TRAITWIRE_RELEASE to paths that `.ci/release COMMIT` prints, separated by `:`");
+    for old in std::env::split_paths(&programs) {
+        println!("upgrading from {}", old.display());
+        upgrade_cluster(&old).await;
+    }
+}
+
+async fn upgrade_cluster(old: &Path) {
+    let mut machines = Machines::with_room(3, Program::Store(old.to_owned())).await;
     machines.start_all(&OPTIONS).await;
     machines.settled().await;
+    let old_versions = versions(&machines, 1).await;
 
     let (recorder, stop) = (Recorder::new(), Arc::new(AtomicBool::new(false)));
     let client = machines.client(machines.ids());
@@ -49,16 +57,22 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() {
     stage(&mut machines, "an old leader and a new follower", &[2, 3]).await;
     upgrade(&mut machines, 2, &traitwire()).await;
     // The old program returns to a folder of the new one, and catches up with what only new nodes have written.
-    upgrade(&mut machines, 1, &old).await;
+    upgrade(&mut machines, 1, old).await;
     upgrade(&mut machines, 3, &traitwire()).await;
     stage(&mut machines, "a new leader and an old follower", &[2, 3]).await;
     upgrade(&mut machines, 1, &traitwire()).await;
     stage(&mut machines, "new nodes", &[1, 2, 3]).await;
-    for id in machines.ids() {
-        let applied = machines.status_when(id, "running", |_| true).await.applied_index;
-        let is_compared = |status: &StatusReply| status.state_check.is_some_and(|check| check.index > applied);
-        let check = machines.status_when(id, "compared by version 2", is_compared).await.state_check;
-        promised!(check.is_some_and(|check| check.agreement == Agreement::Agreed), "node {id} reports {check:?}");
+    let new_versions = until(PATIENCE, "the newest versions", async || {
+        versions(&machines, 1).await.filter(|all| all.iter().all(|it| it.version == it.newest))
+    })
+    .await;
+    agree(&machines).await;
+    // No version has risen, so the formats are the same, and the old program may still return.
+    let may_return = old_versions.as_ref().is_some_and(|old| newest(old) == newest(&new_versions));
+    if may_return {
+        upgrade(&mut machines, 1, old).await;
+        stage(&mut machines, "an old node that has returned", &[1, 2, 3]).await;
+        agree(&machines).await;
     }
 
     stop.store(true, Ordering::Relaxed);
@@ -67,6 +81,7 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() {
     assert!(failing.await.unwrap() > 0, "no command has failed with an error");
     machines.settled().await;
     machines.kill_all().await;
+    // These are old nodes on the directories of new ones if the old program has returned.
     machines.start_all(&OPTIONS).await;
     let reader = recorder.client(WORKERS, client);
     for key in 0..KEYS {
@@ -76,16 +91,55 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() {
     machines.settled().await;
     recorder.check();
 
-    // The version has risen, so the old program must not go on with a folder that it only half understands.
-    machines.kill(1).await;
-    machines.program = Program::Store(old);
-    machines.start_together(&[1], |_| Vec::new()).await;
-    let (code, log) = machines.ended(1).await;
-    promised!(code == Some(1) && log.contains("format 2"), "the old program has ended with {code:?}:\n{log}");
+    if !may_return {
+        is_refused(&mut machines, old, old_versions.as_deref()).await;
+    }
 
     let history = recorder.history();
     let outcomes = || history.operations().iter().filter_map(|it| it.completion.as_ref()).map(|(_, outcome)| outcome);
     assert!(outcomes().any(|it| matches!(it, Outcome::Ok)) && outcomes().any(|it| matches!(it, Outcome::Version)));
+}
+
+/// `None` for e36efbb, which has no versions.
+async fn versions(machines: &Machines, id: u64) -> Option<Vec<VersionInfo>> {
+    let stub = RsmStub::new(RpcClient::new(machines.url(id), 0).with(CallOptions::new().timeout(PATIENCE)));
+    match stub.versions().await {
+        Ok(reply) => Some(reply.versions),
+        Err(error) if error.code() == Code::Unimplemented => None,
+        Err(error) => panic!("node {id} does not report its versions: {error}"),
+    }
+}
+
+/// The newest version that a program has of each service.
+fn newest(versions: &[VersionInfo]) -> Vec<(&str, u32)> {
+    versions.iter().map(|it| (it.name.as_str(), it.newest)).collect()
+}
+
+/// Waits for the next comparison of each node, which must find no difference.
+async fn agree(machines: &Machines) {
+    for id in machines.ids() {
+        let applied = machines.status_when(id, "running", |_| true).await.applied_index;
+        let is_compared = |status: &StatusReply| status.state_check.is_some_and(|check| check.index > applied);
+        let check = machines.status_when(id, "compared", is_compared).await.state_check;
+        promised!(check.is_some_and(|check| check.agreement == Agreement::Agreed), "node {id} reports {check:?}");
+    }
+}
+
+/// A version has risen, so the old program must not go on with a directory that it only half understands.
+async fn is_refused(machines: &mut Machines, old: &Path, old_versions: Option<&[VersionInfo]>) {
+    machines.kill(1).await;
+    machines.program = Program::Store(old.to_owned());
+    // A program with versions checks them before it listens. One without fails when it reads the data.
+    let (code, log, reasons) = if old_versions.is_some() {
+        let (code, log) = machines.fails_to_start(1, &[]).await;
+        (Some(code), log, &["version", "format"][..])
+    } else {
+        machines.start_together(&[1], |_| Vec::new()).await;
+        let (code, log) = machines.ended(1).await;
+        (code, log, &["format 2"][..])
+    };
+    let names_reason = reasons.iter().any(|reason| log.contains(reason));
+    promised!(code == Some(1) && names_reason, "the old program has ended with {code:?}:\n{log}");
 }
 
 /// Stops a node, and starts a program on its folder once the others have taken a snapshot without it.
