@@ -38,7 +38,7 @@ step_slow() {
 step_errors() { timeout "$TESTS_MAX" cargo test --test fail; }
 
 step_upgrade() {
-    TRAITWIRE_RELEASE=$(.ci/release "$LAST_RELEASE")
+    TRAITWIRE_RELEASE=$(release_programs)
     export TRAITWIRE_RELEASE
     timeout "$TESTS_MAX" cargo test --test releases -- --ignored rolling::
 }

@@ -94,7 +94,7 @@ impl Cluster {
         credentials: Option<(&Credentials, &str)>,
     ) -> Self {
         let mut machines =
-            Machines::with_room(nodes, Program::LimitedStore(descriptors_max)).await.with_default_election_timeout();
+            Machines::with_program(nodes, Program::LimitedStore(descriptors_max)).await.with_default_election_timeout();
         if credentials.is_some() {
             machines = machines.with_certificates();
         }

@@ -84,11 +84,11 @@ pub(crate) fn copy_folder(from: &Path, to: &Path) {
 impl Machines {
     /// Machines for the store.
     pub(crate) async fn new(count: u64) -> Self {
-        Self::with_room(count, Program::Store(traitwire())).await
+        Self::with_program(count, Program::Store(traitwire())).await
     }
 
     /// Machines for this program, as soon as few enough nodes of other tests run.
-    pub(crate) async fn with_room(count: u64, program: Program) -> Self {
+    pub(crate) async fn with_program(count: u64, program: Program) -> Self {
         let _permit = Permit::for_nodes(count).await;
         let folder = tempfile::tempdir().unwrap();
         let first = free_ports(u16::try_from(count).unwrap());

@@ -38,12 +38,12 @@ impl Cluster {
 
     /// Starts nodes with more arguments.
     pub(crate) async fn start_with(nodes: usize, config: NetworkConfig, arguments: &[&str]) -> Self {
-        Self::start_on(Machines::with_room(nodes as u64, Program::RaftLog).await, config, arguments).await
+        Self::start_on(Machines::with_program(nodes as u64, Program::RaftLog).await, config, arguments).await
     }
 
     /// Starts nodes with the default election timeout, for a test with many elections.
     pub(crate) async fn for_elections(nodes: usize, config: NetworkConfig) -> Self {
-        let machines = Machines::with_room(nodes as u64, Program::RaftLog).await;
+        let machines = Machines::with_program(nodes as u64, Program::RaftLog).await;
         Self::start_on(machines.with_default_election_timeout(), config, &[]).await
     }
 

@@ -31,7 +31,7 @@ async fn the_folders_of_three_nodes_open_whole() {
 #[tokio::test]
 async fn a_backup_is_restored_whole() {
     for release in releases_with("backup") {
-        let mut machines = Machines::with_room(1, Program::Store(traitwire())).await;
+        let mut machines = Machines::with_program(1, Program::Store(traitwire())).await;
         succeed(program().arg("restore").arg(release.join("backup")).arg("--data").arg(machines.data(1))).await;
         start(&mut machines, &[]).await;
         check_and_go_on(&mut machines, &Contents::read(&release, "backup")).await;
@@ -43,7 +43,7 @@ async fn tokens_have_exactly_their_rights() {
     for release in releases_with("tokens.tar.gz") {
         let credentials = Credentials::create(1).await;
         unpack(&release, "tokens", credentials.file("tokens.json").parent().unwrap()).await;
-        let mut machines = Machines::with_room(1, Program::Store(traitwire())).await.with_certificates();
+        let mut machines = Machines::with_program(1, Program::Store(traitwire())).await.with_certificates();
         machines.start_together(&[1], |id| credentials.arguments(id)).await;
         let contents = Contents { http: credentials.tls(None).http_client(), ..Contents::read(&release, "tokens") };
         for call in &contents.calls {
@@ -55,7 +55,7 @@ async fn tokens_have_exactly_their_rights() {
 }
 
 async fn open_folders(release: &Path, name: &str, count: u64) {
-    let mut machines = Machines::with_room(count, Program::Store(traitwire())).await;
+    let mut machines = Machines::with_program(count, Program::Store(traitwire())).await;
     unpack(release, name, machines.data(1).parent().unwrap()).await;
     start(&mut machines, &["--snapshot-log-bytes=0"]).await;
     for status in machines.settled().await {

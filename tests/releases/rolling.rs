@@ -39,7 +39,7 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() {
 }
 
 async fn upgrade_cluster(old: &Path) {
-    let mut machines = Machines::with_room(3, Program::Store(old.to_owned())).await;
+    let mut machines = Machines::with_program(3, Program::Store(old.to_owned())).await;
     machines.start_all(&OPTIONS).await;
     machines.settled().await;
     let old_versions = versions(&machines, 1).await;

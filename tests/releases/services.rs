@@ -12,7 +12,7 @@ use crate::{releases_with, succeed, unpack};
 #[tokio::test]
 async fn a_directory_keeps_its_callers_sessions_events_and_timers() {
     for release in releases_with("jobs.tar.gz") {
-        let mut machines = Machines::with_room(1, Program::Example("jobs")).await;
+        let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
         unpack(&release, "jobs", machines.data(1).parent().unwrap()).await;
         machines.start(1, &[]).await;
         repeat_calls(&machines, &release, "jobs").await;
@@ -22,7 +22,7 @@ async fn a_directory_keeps_its_callers_sessions_events_and_timers() {
 #[tokio::test]
 async fn a_backup_keeps_its_timers() {
     for release in releases_with("jobs.backup") {
-        let mut machines = Machines::with_room(1, Program::Example("jobs")).await;
+        let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
         let mut restore = new_command(example("jobs"));
         succeed(restore.arg("restore").arg(release.join("jobs.backup")).arg("--data").arg(machines.data(1))).await;
         machines.start(1, &[]).await;
@@ -33,7 +33,7 @@ async fn a_backup_keeps_its_timers() {
 #[tokio::test]
 async fn a_directory_keeps_its_versions_and_void_commands() {
     for release in releases_with("seats.tar.gz") {
-        let mut machines = Machines::with_room(1, Program::Service("seats")).await;
+        let mut machines = Machines::with_program(1, Program::Service("seats")).await;
         unpack(&release, "seats", machines.data(1).parent().unwrap()).await;
         machines.start_all(&["--release=third"]).await;
         repeat_calls(&machines, &release, "seats").await;

@@ -28,9 +28,8 @@ use super::scenario::Scenario;
 use crate::common::contention::contend;
 use crate::common::history::{RecordedClient, Recorder};
 use crate::common::kv_cluster::{Cluster, drained};
-use crate::common::machines::{Machines, Program};
+use crate::common::machines::Machines;
 use crate::common::network::NetworkConfig;
-use crate::common::process::traitwire;
 use crate::common::wait::promised;
 
 const NODES: u64 = 5;

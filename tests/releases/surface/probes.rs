@@ -34,7 +34,7 @@ struct Reply {
 }
 
 pub(super) async fn take(wanted: &Surface) -> Surface {
-    let mut machines = Machines::with_room(1, Program::Store(traitwire())).await;
+    let mut machines = Machines::with_program(1, Program::Store(traitwire())).await;
     machines.start(1, &[]).await;
     machines.settled().await;
     // The status has more fields once the node has measured its disk. Earlier releases lack the method.

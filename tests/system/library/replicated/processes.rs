@@ -14,7 +14,7 @@ const LEADER_TIME: Duration = Duration::from_secs(60);
 
 /// Starts an example on three machines.
 async fn start(example: &'static str) -> Machines {
-    let mut machines = Machines::with_room(3, Program::Example(example)).await;
+    let mut machines = Machines::with_program(3, Program::Example(example)).await;
     machines.start_all(&[]).await;
     machines
 }

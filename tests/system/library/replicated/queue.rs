@@ -104,7 +104,7 @@ async fn timers_events_and_results_outlive_their_leaders() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let hook = format!("--webhook=http://{}", listener.local_addr().unwrap());
     let arguments = [&*hook, "--snapshot-log-bytes=30000", "--snapshot-ratio=1"];
-    let mut cluster = Machines::with_room(3, Program::Example("jobs")).await;
+    let mut cluster = Machines::with_program(3, Program::Example("jobs")).await;
     cluster.start_all(&arguments).await;
     let client = || JobsStub::cluster(cluster.urls()).with(CallOptions::new().timeout(PATIENCE));
     let (jobs, mut tasks) = (client(), JoinSet::new());

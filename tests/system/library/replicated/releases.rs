@@ -29,7 +29,7 @@ struct Hall {
 
 impl Hall {
     async fn open(release: &str) -> Self {
-        let mut machines = Machines::with_room(3, Program::Service("seats")).await;
+        let mut machines = Machines::with_program(3, Program::Service("seats")).await;
         let option = format!("--release={release}");
         machines.start_all(&[&option]).await;
         let releases = machines.ids().into_iter().map(|id| (id, option.clone())).collect();

@@ -33,7 +33,7 @@ async fn the_pages_of_another_service_follow_its_events() {
 }
 
 async fn queue(browser: Arc<Browser>) {
-    let mut machines = Machines::with_room(1, Program::Example("jobs")).await;
+    let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
     machines.start_all(&[]).await;
     let url = machines.url(machines.leader().await);
     browser.open(&format!("{url}/queue")).await;

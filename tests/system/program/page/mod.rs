@@ -4,7 +4,6 @@
 mod browser;
 mod console;
 
-use std::process::Command;
 use std::sync::Arc;
 
 use crate::common::process::{Process, ServerProcess, example, new_command};
@@ -175,7 +174,7 @@ async fn offline(browser: Arc<Browser>) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("page.html");
     let export = new_command(env!("CARGO_BIN_EXE_traitwire")).args(["schema", "export", "--html"]).arg(&file).status();
-    assert!(export.unwrap().success());
+    assert!(export.await.unwrap().success());
     browser.open(&format!("file://{}", file.display())).await;
     assert_eq!(search(&browser, "append").await[0], "method-raft.append_entries");
     browser.click("article[id='method-raft.append_entries'] a[href='#type-Sender']").await;
