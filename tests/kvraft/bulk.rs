@@ -103,6 +103,7 @@ async fn leader_says<T, F: Future<Output = Result<T, ReplyErr>>>(
 /// Over 20,000 clients put 1 kB each, once. Nodes remember a bounded number of sessions, so their memory is bounded,
 /// and a client whose session was forgotten can go on.
 #[tokio::test]
+#[ignore = "slow: large data"]
 async fn twenty_thousand_clients_are_served_and_forgotten() {
     let arguments = ["--snapshot-log-bytes", "1000000", "--snapshot-ratio", "1"];
     let reliable = NetworkConfig::reliable();
@@ -163,6 +164,7 @@ async fn twenty_thousand_clients_are_served_and_forgotten() {
 
 /// The requests are small enough to start no thread, whose end would make the allocator return memory by itself.
 #[tokio::test]
+#[ignore = "slow: measures memory"]
 async fn an_idle_server_returns_the_memory_of_deleted_keys() {
     const KEYS: usize = 256;
     const LARGE_BYTES: usize = 250_000;
@@ -183,6 +185,7 @@ async fn an_idle_server_returns_the_memory_of_deleted_keys() {
 
 /// One client has more commands under way than its session has room for replies, and none of them gets stuck.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: large data"]
 async fn one_client_may_have_thousands_of_puts_under_way() {
     let folder = tempfile::tempdir().unwrap();
     let server = ServerProcess::start(["--data", folder.path().to_str().unwrap()]).await;

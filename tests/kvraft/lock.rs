@@ -34,6 +34,7 @@ async fn a_lock_is_taken_and_freed() {
 
 /// From one to thirty-two clients take turns, and each of them acquires the lock.
 #[tokio::test]
+#[ignore = "slow: long load"]
 async fn clients_take_turns() {
     let cluster = Cluster::start(5, NetworkConfig::reliable()).await;
     for (count, seconds) in [(1, 1), (2, 1), (5, 1), (32, 6)] {

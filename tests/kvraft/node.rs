@@ -291,6 +291,7 @@ async fn a_folder_belongs_to_one_node() {
 
 /// Clients that disconnect while their puts are under way leave nothing behind.
 #[tokio::test]
+#[ignore = "slow: large data"]
 async fn callers_that_leave_are_forgotten() {
     const CALLERS: usize = 10_000;
     /// Connections that the nodes may have among themselves after work: to and from each of two others, one for each

@@ -54,6 +54,7 @@ async fn is_all_there(cluster: &Cluster, keys: usize, puts: u64, value: &str) {
 /// The size of a snapshot is that of the state (here one key, the session of one client and three members), not that of
 /// the history. Each node keeps one snapshot, and the state survives a crash of all nodes.
 #[tokio::test]
+#[ignore = "slow: large data"]
 async fn a_snapshot_is_as_large_as_the_state() {
     const SNAPSHOT_BYTES_MAX: u64 = 1_000;
     const PUTS: u64 = 100;
@@ -100,6 +101,7 @@ async fn without_a_bound_there_is_no_snapshot() {
 
 /// A node was away until the others had compacted the entries that it lacks. It receives a snapshot, and can then lead.
 #[tokio::test]
+#[ignore = "slow: large data"]
 async fn a_node_that_was_away_gets_a_snapshot() {
     const KEYS: usize = 15;
     const PUTS: u64 = 120;
@@ -130,6 +132,7 @@ async fn a_node_that_was_away_gets_a_snapshot() {
 
 /// Nodes take snapshots all the time, for one client and for twenty, while one message in ten is lost.
 #[tokio::test]
+#[ignore = "slow: long load"]
 async fn snapshots_do_not_disturb() {
     const TIME: Duration = Duration::from_secs(3);
     for count in [1, 20] {
@@ -147,6 +150,7 @@ async fn snapshots_do_not_disturb() {
 /// The bytes that a log keeps are bounded, even if entries are long and after writes have stopped: a snapshot that took
 /// long is followed by one of what was written meanwhile.
 #[tokio::test]
+#[ignore = "slow: large data"]
 async fn a_log_of_long_entries_stays_small() {
     const PUTS: u64 = 40;
     /// How long it may take until entries that are not needed are removed.

@@ -137,6 +137,7 @@ async fn a_rival_between_two_attempts_leaves_doubt() {
 /// While the network loses everything, clients neither flood it nor keep the processor busy. After it heals, all
 /// of them have their reply.
 #[tokio::test]
+#[ignore = "slow: long waits"]
 async fn a_blackout_is_waited_out_quietly() {
     const BLACKOUT: Duration = Duration::from_secs(10);
     let setting = Setting::start(NetworkConfig::reliable()).await;

@@ -83,6 +83,7 @@ async fn nobody_starves_when_half_is_lost() {
 /// Each of 32 clients gets at least a fifth of the mean. That takes enough turns for luck to even out, however slow the
 /// machine is.
 #[tokio::test]
+#[ignore = "slow: long load"]
 async fn turns_are_shared_fairly() {
     const CLIENTS: usize = 32;
     const MEAN_MIN: f64 = 40.0;

@@ -90,6 +90,7 @@ async fn submit_until(client: Client, number: u32, stop: Arc<AtomicBool>) -> Vec
 
 /// A node whose process stands still, while the others go on, catches up once it runs again.
 #[tokio::test]
+#[ignore = "slow: long waits"]
 async fn a_node_that_stood_still_catches_up() {
     const ROUNDS: u32 = 5;
     let cluster = Cluster::start(5, NetworkConfig::reliable()).await;

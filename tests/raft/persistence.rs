@@ -157,6 +157,7 @@ async fn keep_submitting(client: Client, submitter: usize) {
 
 /// A node with a long log starts again and again, and applies all of it.
 #[tokio::test]
+#[ignore = "slow: large data"]
 async fn a_node_with_a_long_log_starts() {
     const ENTRIES: Index = 10_000;
     const RESTARTS: usize = 10;

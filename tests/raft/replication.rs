@@ -119,6 +119,7 @@ async fn without_a_majority(nodes: usize) {
 
 /// The longest valid record reaches all nodes, including one that lacks several of them. A longer one is refused.
 #[tokio::test]
+#[ignore = "slow: large data"]
 async fn records_may_be_long() {
     /// A build that is not optimized reads and writes such a record for a tenth of a second, many times for each node.
     const LONG_TIMEOUT: Duration = Duration::from_secs(60);

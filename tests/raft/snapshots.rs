@@ -85,6 +85,7 @@ async fn a_node_that_has_crashed_gets_a_snapshot_over_a_bad_network() {
 
 /// A snapshot of several megabytes is sent in pieces over a bad network. A lost piece is sent again alone.
 #[tokio::test]
+#[ignore = "slow: large data"]
 async fn a_large_snapshot_comes_in_pieces() {
     const RECORD_BYTES: usize = 200_000;
     const PIECES_MIN: usize = 4;

@@ -5,9 +5,11 @@ use traitwire_sim::scenarios::{
     empty_follower, far_away, large_entry, late_piece, late_snapshot, overtaking, slow_period, snapshot_ahead_of_disk,
 };
 
+use crate::seeds_up_to;
+
 /// The median time until nodes with such links have their first leader.
 fn first_leaders(nodes: u64, profile: Profile, seeds: u64) -> u64 {
-    let mut took_us: Vec<u64> = (1..=seeds)
+    let mut took_us: Vec<u64> = seeds_up_to(seeds)
         .map(|seed| far_away(nodes, profile, seed).unwrap_or_else(|it| panic!("seed {seed}: {it}")))
         .collect();
     took_us.sort_unstable();
@@ -27,7 +29,7 @@ fn nodes_that_are_far_away_have_a_leader() {
 
 #[test]
 fn a_large_entry_deposes_nobody() {
-    for seed in 1..=5 {
+    for seed in seeds_up_to(5) {
         // 10 Mbit/s, 4 Mbit/s and 2 Mbit/s.
         for (bytes, bytes_per_s) in
             [(3_000_000, 1_250_000), (3_000_000, 500_000), (1_000_000, 250_000), (500_000, 200_000)]
@@ -39,7 +41,7 @@ fn a_large_entry_deposes_nobody() {
 
 #[test]
 fn an_empty_follower_receives_a_large_snapshot() {
-    for seed in 1..=2 {
+    for seed in seeds_up_to(2) {
         empty_follower(20 << 20, Profile::SLOW, seed).unwrap();
         let far = Profile { bytes_per_s: 12_500_000, ..Profile::FAR };
         empty_follower(20 << 20, far, seed).unwrap();
@@ -50,29 +52,29 @@ fn an_empty_follower_receives_a_large_snapshot() {
 
 #[test]
 fn messages_that_overtake_each_other_do_not_conflict() {
-    for seed in 1..=20 {
+    for seed in seeds_up_to(20) {
         overtaking(seed).unwrap_or_else(|it| panic!("seed {seed}: {it}"));
     }
 }
 
 #[test]
 fn a_slow_period_is_forgotten() {
-    for seed in 1..=20 {
+    for seed in seeds_up_to(20) {
         slow_period(seed).unwrap_or_else(|it| panic!("seed {seed}: {it}"));
     }
 }
 
 #[test]
 fn a_late_piece_restarts_nothing() {
-    (1..=50).for_each(|seed| late_piece(seed, None).unwrap());
+    seeds_up_to(50).for_each(|seed| late_piece(seed, None).unwrap());
 }
 
 #[test]
 fn a_late_snapshot_removes_no_later_entries() {
-    (1..=20).for_each(|seed| late_snapshot(seed, None).unwrap());
+    seeds_up_to(20).for_each(|seed| late_snapshot(seed, None).unwrap());
 }
 
 #[test]
 fn a_snapshot_is_never_ahead_of_its_own_disk() {
-    (1..=20).for_each(|seed| snapshot_ahead_of_disk(seed, None).unwrap());
+    seeds_up_to(20).for_each(|seed| snapshot_ahead_of_disk(seed, None).unwrap());
 }

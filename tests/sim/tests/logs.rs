@@ -6,10 +6,12 @@ use traitwire_sim::scenarios::{
     minority_value, removed_and_committed, repeated_partitions, ten_entries,
 };
 
+use crate::seeds_up_to;
+
 /// Ten entries take few requests.
 #[test]
 fn ten_entries_cost_few_requests() {
-    for seed in 1..=20 {
+    for seed in seeds_up_to(20) {
         ten_entries(seed).unwrap();
     }
 }
@@ -33,7 +35,7 @@ fn many_entries_do_not_become_slower() {
 /// Entries that a majority has committed stay, and entries that only a minority has disappear.
 #[test]
 fn a_minority_commits_nothing() {
-    for seed in 1..=10 {
+    for seed in seeds_up_to(10) {
         minority_value(3, seed, None).unwrap();
         minority_value(5, seed, None).unwrap();
     }
@@ -42,7 +44,7 @@ fn a_minority_commits_nothing() {
 /// An entry that was removed from one log is committed from another one.
 #[test]
 fn what_is_removed_may_still_be_committed() {
-    for seed in 1..=10 {
+    for seed in seeds_up_to(10) {
         removed_and_committed(seed, None).unwrap();
     }
 }
@@ -50,7 +52,7 @@ fn what_is_removed_may_still_be_committed() {
 /// The nodes agree after each of several partitions.
 #[test]
 fn partitions_come_again_and_again() {
-    for seed in 1..=5 {
+    for seed in seeds_up_to(5) {
         repeated_partitions(seed).unwrap();
     }
 }
@@ -58,7 +60,7 @@ fn partitions_come_again_and_again() {
 /// All nodes crash five times, with and without snapshots.
 #[test]
 fn all_nodes_crash() {
-    for seed in 1..=3 {
+    for seed in seeds_up_to(3) {
         crash_all(0, seed).unwrap();
         crash_all(8, seed).unwrap();
     }
@@ -67,7 +69,7 @@ fn all_nodes_crash() {
 /// The histories of clients are linearizable under crashes, partitions and losses.
 #[test]
 fn churn_loses_nothing() {
-    for seed in 1..=5 {
+    for seed in seeds_up_to(5) {
         churn(Profile::REL, seed, None).unwrap();
         churn(Profile::U10, seed, None).unwrap();
         churn(Profile::U50, seed, None).unwrap();
@@ -77,7 +79,7 @@ fn churn_loses_nothing() {
 /// Random runs like figure 8, first with a tenth of the messages lost and then with late replies.
 #[test]
 fn figure_8_by_chance() {
-    for seed in 1..=3 {
+    for seed in seeds_up_to(3) {
         figure_8_unreliable(1_000, seed, None).unwrap();
     }
 }
@@ -85,7 +87,7 @@ fn figure_8_by_chance() {
 /// Each of 49 commands is committed within ten seconds.
 #[test]
 fn commands_are_agreed_on_under_loss() {
-    for seed in 1..=3 {
+    for seed in seeds_up_to(3) {
         agreement_under_loss(Profile::U10, 49, seed).unwrap();
         agreement_under_loss(Profile::U50, 49, seed).unwrap();
     }
@@ -95,7 +97,7 @@ fn commands_are_agreed_on_under_loss() {
 #[test]
 fn who_was_away_gets_a_snapshot() {
     for profile in [Profile::REL, Profile::U10] {
-        for seed in 1..=3 {
+        for seed in seeds_up_to(3) {
             installs(false, profile, seed).unwrap();
             installs(true, profile, seed).unwrap();
         }
@@ -105,7 +107,7 @@ fn who_was_away_gets_a_snapshot() {
 /// Every message may arrive twice, and late.
 #[test]
 fn messages_come_twice_and_late() {
-    for seed in 1..=20 {
+    for seed in seeds_up_to(20) {
         dup_and_reo(seed, None).unwrap();
     }
 }

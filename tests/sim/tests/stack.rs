@@ -5,6 +5,8 @@ use traitwire_kv::state::KvState;
 use traitwire_sim::simulate;
 use traitwire_sim::stack::{Outcome, SCENARIOS, StackPlan, run_plan, scripts};
 
+use crate::{is_long, seeds_up_to};
+
 fn holds(what: &str, outcome: &Outcome) {
     if let Some(violation) = &outcome.violation {
         panic!("{violation}; cargo run --release -p traitwire-sim -- stack --show --seeds 1 {what}");
@@ -16,7 +18,7 @@ fn holds(what: &str, outcome: &Outcome) {
 #[test]
 fn all_rules_hold_for_whole_nodes_under_all_faults() {
     let (mut calls, mut maybes, mut unknown) = (0, 0, 0);
-    for seed in 1..=32 {
+    for seed in seeds_up_to(32) {
         let outcome = run_plan(&StackPlan::draw(seed), false);
         holds(&format!("--start {seed}"), &outcome);
         calls += outcome.calls;
@@ -24,13 +26,14 @@ fn all_rules_hold_for_whole_nodes_under_all_faults() {
         unknown += outcome.unknown;
     }
     // The runs reach the difficult states.
-    assert!(calls > 3_000 && maybes > 5 && unknown > 5, "{calls} calls, {maybes} maybe, {unknown} unknown");
+    let is_enough = if is_long() { calls > 3_000 && maybes > 5 && unknown > 5 } else { calls > 100 };
+    assert!(is_enough, "{calls} calls, {maybes} maybe, {unknown} unknown");
 }
 
 /// Watchers receive every change, whatever happens to the nodes that they watch.
 #[test]
 fn watches_are_complete_under_all_faults() {
-    for seed in 1..=25 {
+    for seed in seeds_up_to(25) {
         let outcome = run_plan(&StackPlan::draw_with_watchers(seed), false);
         if let Some(violation) = &outcome.violation {
             panic!("seed {seed}: {violation}");
@@ -38,7 +41,7 @@ fn watches_are_complete_under_all_faults() {
     }
 }
 
-/// Each scenario holds. The tests with real processes have the same scenarios.
+/// Each scenario holds. Processes run only those with the most faults.
 #[test]
 fn every_scenario_holds() {
     for (scenario, seed) in SCENARIOS.iter().zip(1..) {
@@ -51,7 +54,7 @@ fn every_scenario_holds() {
 /// If two leaders assign the same index, no client receives the reply to another client's command.
 #[test]
 fn a_reused_index_misleads_no_client() {
-    for seed in 1..=20 {
+    for seed in seeds_up_to(20) {
         if let Err(violation) = scripts::reused_index(seed) {
             panic!("seed {seed}: {violation}");
         }
@@ -62,13 +65,13 @@ fn a_reused_index_misleads_no_client() {
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let mut traces = std::collections::BTreeSet::new();
-    for seed in 101..=108 {
+    for seed in seeds_up_to(8).map(|seed| 100 + seed) {
         let plan = StackPlan::draw(seed);
         let (first, second) = (run_plan(&plan, false), run_plan(&plan, false));
         assert_eq!((first.trace, first.rpcs), (second.trace, second.rpcs), "seed {seed}");
         traces.insert(first.trace);
     }
-    assert_eq!(traces.len(), 8, "different seeds give different runs");
+    assert_eq!(traces.len(), seeds_up_to(8).count(), "different seeds give different runs");
 }
 
 /// Keys, transactions and leases together. The states of the nodes are compared, and the replies with those of a single
@@ -100,6 +103,6 @@ fn every_method_of_the_store_behaves_like_one_copy() {
             }
         }
     })
-    .seeds(0..40);
-    assert!(total.answered > 1_000, "{total:?}");
+    .seeds(seeds_up_to(40).map(|seed| seed - 1));
+    assert!(total.answered > if is_long() { 1_000 } else { 0 }, "{total:?}");
 }

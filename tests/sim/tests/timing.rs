@@ -5,9 +5,11 @@ use std::time::Duration;
 use traitwire_raft::bugs::health::{self, HealthBug};
 use traitwire_sim::stack::timing::{self, Measured};
 
+use crate::seeds_up_to;
+
 #[track_caller]
 fn at_most(bound_ms: u64, measure: impl Fn(u64) -> Measured) {
-    for seed in 1..=20 {
+    for seed in seeds_up_to(20) {
         let time = measure(seed).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
         assert!(time <= Duration::from_millis(bound_ms), "seed {seed}: it took {time:?}");
     }
@@ -53,7 +55,7 @@ fn a_lock_has_its_next_holder_soon_after_the_leader_is_lost() {
 
 #[test]
 fn a_crowd_takes_a_lock_at_least_a_quarter_as_often_as_one_client() {
-    for seed in 1..=3 {
+    for seed in seeds_up_to(3) {
         let [alone, crowd] = [1, 32].map(|clients| timing::lock_turn(seed, clients).unwrap());
         assert!(crowd <= 4 * alone, "seed {seed}: a turn takes {crowd:?}, and {alone:?} alone");
     }

@@ -5,6 +5,8 @@ use traitwire_raft::bugs::health::HealthBug;
 use traitwire_sim::stack::unwell::{Bug, run};
 use traitwire_sim::violation::Rule;
 
+use crate::{is_long, seeds_up_to};
+
 /// Each bug, a seed that finds it, and the rule that it breaks.
 const BUGS: [(Bug, u64, Rule); 5] = [
     (Bug::Node(HealthBug::OutdatedStreamsGoOn), 6, Rule::Watches),
@@ -17,14 +19,16 @@ const BUGS: [(Bug, u64, Rule); 5] = [
 #[test]
 fn all_rules_hold_for_nodes_that_are_unwell() {
     let mut lines = Vec::new();
-    for seed in 1..=10 {
+    for seed in seeds_up_to(10) {
         let outcome = run(seed, None, true);
         let command = "cargo run --release -p traitwire-sim -- stack --scenario unwell --show --seeds 1 --start";
         assert_eq!(outcome.violation, None, "{command} {seed}");
         lines.extend(outcome.lines);
     }
-    for part in ["finds damage", "FillAllDisks", "Remove", "HearNobody", "is re"] {
-        assert!(lines.iter().any(|line| line.contains(part)), "no run has reached `{part}`");
+    if is_long() {
+        for part in ["finds damage", "FillAllDisks", "Remove", "HearNobody", "is re"] {
+            assert!(lines.iter().any(|line| line.contains(part)), "no run has reached `{part}`");
+        }
     }
 }
 

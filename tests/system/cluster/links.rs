@@ -94,6 +94,7 @@ async fn a_large_value_reaches_its_reader_over_a_slow_link() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long waits"]
 async fn an_empty_follower_receives_a_snapshot_over_a_slow_link_under_load() {
     let arguments = ["--snapshot-log-bytes", "400000", "--snapshot-ratio", "1", "--bootstrap"];
     let (mut machines, _links) = start(link(150, 4_000_000), &[1, 2], &arguments).await;

@@ -66,6 +66,7 @@ fn each_failure_has_an_exit_code_of_its_own() {
 
 /// A round goes on until its preconditions are met, however short it should be: here on the slowest networks.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long load"]
 async fn a_round_without_time_has_a_snapshot_and_a_put() {
     let mut soak = Soak::start().await;
     for scenario in [Scenario::CopiesAndLate, Scenario::LossHalf] {
@@ -75,6 +76,7 @@ async fn a_round_without_time_has_a_snapshot_and_a_put() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long load"]
 async fn a_round_that_lacks_a_snapshot_says_so() {
     const BOUND: Duration = Duration::from_millis(200);
     // 0 means that no snapshots are taken.

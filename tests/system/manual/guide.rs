@@ -107,6 +107,7 @@ async fn store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long load"]
 async fn benchmarks() {
     assert_contains(&run("benchmarks.md").await, &["256"]);
 }

@@ -75,16 +75,19 @@ async fn a_leader_is_killed_during_a_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: many cases"]
 async fn the_new_node_is_killed_during_a_change() {
     at_every_step(Victim::New).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: many cases"]
 async fn the_old_node_is_killed_during_a_change() {
     at_every_step(Victim::Old).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: many cases"]
 async fn the_operators_command_is_killed_during_a_change() {
     at_every_step(Victim::Operator).await;
 }

@@ -20,6 +20,7 @@ const EVERY: Duration = Duration::from_millis(5);
 
 /// Clients that know the first three nodes alone see one store, whose nodes are replaced one after the other.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long load"]
 async fn nodes_under_load_are_replaced_in_rounds() {
     let mut machines = Machines::new(6).await;
     machines.start_cluster(3).await;

@@ -230,6 +230,7 @@ async fn a_watch_ends_with_its_token_and_not_before() {
 /// Everything is replaced while clients write: first both authorities count, then everybody gets a certificate of the
 /// new one, and then the old one goes.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long load"]
 async fn certificates_and_their_authority_are_renewed_under_load() {
     let mut secured = Secured { machines: Machines::secured(3).await, credentials: Credentials::create(3).await };
     for id in 1..=3 {

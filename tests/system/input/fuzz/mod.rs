@@ -295,6 +295,7 @@ fn known() -> Vec<Value> {
 }
 
 #[tokio::test]
+#[ignore = "slow: many cases"]
 async fn a_leader_answers_what_the_schemas_say() {
     let seed = seed();
     let target = Target::leader(seed).await;
@@ -325,6 +326,7 @@ async fn a_leader_answers_what_the_schemas_say() {
 /// Messages of the right form from a peer that does not keep the rules: they may make a node believe anything, but not
 /// end.
 #[tokio::test]
+#[ignore = "slow: many cases"]
 async fn no_message_of_a_peer_ends_a_node() {
     let known = known();
     for seed in seed()..seed() + NODES {

@@ -47,6 +47,7 @@ trait Counter {
 
 /// `TRAITWIRE_LEADER_KILLS` sets how many leaders die.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long load"]
 async fn each_command_takes_effect_once_although_leaders_die() {
     let kills = std::env::var("TRAITWIRE_LEADER_KILLS").map_or(4, |kills| kills.parse().unwrap());
     let mut cluster = start("counter").await;

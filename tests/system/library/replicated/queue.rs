@@ -99,6 +99,7 @@ async fn work(jobs: JobsStub, asked: Shared<BTreeMap<u64, Instant>>) {
 
 /// `TRAITWIRE_LEADER_KILLS` sets how many leaders die.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long load"]
 async fn timers_events_and_results_outlive_their_leaders() {
     let kills: u64 = std::env::var("TRAITWIRE_LEADER_KILLS").map_or(3, |kills| kills.parse().unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

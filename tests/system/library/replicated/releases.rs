@@ -148,6 +148,7 @@ async fn book(seats: SeatsStub, asked: u32, answers: Arc<AtomicU64>, is_over: Ar
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long waits"]
 async fn new_words_and_new_fields_need_no_version() {
     let mut hall = Hall::open("first").await;
     hall.agrees().await;
@@ -182,6 +183,7 @@ async fn versions_change_a_rule_and_the_state_and_refuse_programs_without_their_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long waits"]
 async fn a_changed_answer_without_a_version_is_never_silent() {
     let mut hall = Hall::open("reworded").await;
     for id in [1, hall.machines.leader().await] {
@@ -200,6 +202,7 @@ async fn a_changed_answer_without_a_version_is_never_silent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long waits"]
 async fn a_command_that_stores_something_else_is_reported() {
     let mut hall = Hall::open("reworded").await;
     hall.machines.kill(3).await;

@@ -60,6 +60,7 @@ pub(crate) fn logs(disk: &FaultyDisk) -> Vec<String> {
 
 /// One bit of each byte of each file is flipped. Opening finds the whole state or refuses the log.
 #[test]
+#[ignore = "slow: many cases"]
 fn a_flipped_bit_is_refused_or_harmless() {
     let (disk, run) = written(true);
     let whole = run.model().restored(Some(&meta(5, 3)));

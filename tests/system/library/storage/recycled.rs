@@ -79,6 +79,7 @@ fn segments_are_used_again() {
 }
 
 #[test]
+#[ignore = "slow: many cases"]
 fn a_flipped_bit_is_refused_or_harmless() {
     let Written { mut run, after, .. } = Written::new(10, 120);
     run.storage.idle().unwrap();

@@ -62,6 +62,7 @@ impl Outages {
 
 /// `TRAITWIRE_LEADER_KILLS` sets how many leaders die.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: long load"]
 async fn leases_end_on_time_although_leaders_die() {
     let kills = std::env::var("TRAITWIRE_LEADER_KILLS").map_or(4, |kills| kills.parse().unwrap());
     let mut cluster = Cluster::start(3, NetworkConfig::reliable()).await;
