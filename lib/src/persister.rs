@@ -61,7 +61,8 @@ impl Persister {
         temporary.write_all(data.as_bytes())?;
         temporary.as_file().sync_all()?;
         temporary.persist(&self.path).map_err(|error| error.error)?;
-        File::open(directory)?.sync_all()
+        // Windows cannot open a directory as a file.
+        if cfg!(windows) { Ok(()) } else { File::open(directory)?.sync_all() }
     }
 
     /// The last state that was saved; empty if there is none.
