@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use traitwire::{RpcClient, RpcResult};
+use traitwire::{CallOptions, RpcClient, RpcResult};
 use traitwire_kv::services::raft::{Index, NodeId, Term};
 
 /// How long a node may take to answer. A node that is stopped never does.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How much longer it may take for each megabyte of a record. A client that gave up sooner would append more copies of
+/// a long record than a busy node can store.
+const MEGABYTE_TIME: Duration = Duration::from_secs(10);
 
 /// Where a record is, once it is committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -48,7 +51,9 @@ impl LogNode {
 
     /// Adds a record if the node leads.
     pub(crate) async fn append(&self, record: &Value) -> RpcResult<Option<Place>> {
-        self.0.try_call("log.append", &json!({ "record": record })).await
+        let megabytes = u32::try_from(record.as_str().map_or(0, str::len) >> 20).unwrap();
+        let client = self.0.with(CallOptions::new().timeout(CALL_TIMEOUT + megabytes * MEGABYTE_TIME));
+        client.try_call("log.append", &json!({ "record": record })).await
     }
 
     pub(crate) async fn get(&self, index: Index) -> RpcResult<Option<Value>> {
