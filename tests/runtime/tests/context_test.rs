@@ -371,8 +371,6 @@ async fn urls_that_no_client_can_use_are_refused() {
         let error = LibraryStub::connect(url).order(0).await.unwrap_err();
         assert_eq!((error.code(), error.executed()), (Code::InvalidArgument, Executed::No), "{url}: {error}");
     }
-    #[cfg(not(feature = "tls"))]
-    assert!(LibraryStub::connect("https://localhost").order(0).await.unwrap_err().message().contains("feature `tls`"));
 }
 
 #[test]

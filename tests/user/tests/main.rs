@@ -7,3 +7,4 @@ mod e36efbb;
 mod e682fa9;
 mod floats;
 mod jsonrpsee;
+mod without_tls;
