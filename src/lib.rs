@@ -69,8 +69,6 @@ mod guide {
     mod grpc {}
     #[doc = include_str!("../docs/layers.md")]
     mod layers {}
-    #[doc = include_str!("../docs/callers.md")]
-    mod callers {}
     #[doc = include_str!("../docs/documents.md")]
     mod documents {}
     #[doc = include_str!("../docs/compatibility.md")]
