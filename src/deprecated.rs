@@ -1,5 +1,5 @@
 //! Names that the examples of the release e682fa9 use, and that have successors. Each is exported beside its successor.
-//! `docs/operating/upgrade.md` lists what has no alias.
+//! `docs/reference/rust-renames.md` lists what has no alias.
 
 use traitwire_raft::rsm::{RsmConfig, RsmHandle};
 use traitwire_raft::{ApplyStream, RaftHandle};

@@ -1,4 +1,4 @@
-//! Names of the release e682fa9 that have successors. `docs/operating/upgrade.md` lists what cannot have an alias.
+//! Names of the release e682fa9 that have successors. `docs/reference/rust-renames.md` lists what has no alias.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! Names that the examples of the release e682fa9 use, and that have successors. Each type is exported beside its
-//! successor. `docs/operating/upgrade.md` lists what has no alias.
+//! successor. `docs/reference/rust-renames.md` lists what has no alias.
 
 use crate::services::raft::{Membership, NodeId};
 

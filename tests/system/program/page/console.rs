@@ -1,4 +1,4 @@
-//! The page at `/` of a node, as an operator uses it, and as `docs/operating/console.md` describes it.
+//! The page at `/` of a node, as an operator uses it, and as `docs/operating/monitor.md` describes it.
 
 use std::sync::Arc;
 

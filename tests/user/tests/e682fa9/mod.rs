@@ -2,7 +2,7 @@
 //! against the release e682fa9.
 //!
 //! `fixtures/` holds the four examples of that release, each followed by a test. A comment that begins with `Edited`
-//! marks each place that differs from the release, and `docs/operating/upgrade.md` has a row for it.
+//! marks each place that differs from the release, and `docs/reference/rust-renames.md` has a row for it.
 #![allow(deprecated, dead_code, unreachable_pub, clippy::all)]
 
 mod aliases;
