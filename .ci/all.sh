@@ -32,7 +32,7 @@ step_slow() {
     TRAITWIRE_ETCD=$(.ci/etcd)
     export TRAITWIRE_ETCD
     # These compute, and do not wait as the other tests do.
-    with_random_seed cargo test --no-fail-fast --tests -- --ignored --test-threads 3 --skip rolling::
+    TRAITWIRE_TEST_LONG=1 with_random_seed cargo test --no-fail-fast --tests -- --ignored --test-threads 3 --skip rolling::
 }
 
 step_errors() { timeout "$TESTS_MAX" cargo test --test fail; }

@@ -37,6 +37,9 @@ gate() {
         steps=("${all[@]}")
         while [ "${steps[0]}" != "${2:-${all[0]}}" ]; do steps=("${steps[@]:1}"); done
     fi
+    need python3
+    python3 .ci/dependencies.py restore "$target" "$cache/dependencies"
+    mkdir -p "$target"
     for name in "${steps[@]}"; do
         # shellcheck disable=SC2064
         trap "echo 'gate: $name has failed; \`.ci/run all $name\` continues there' >&2" EXIT
@@ -44,5 +47,7 @@ gate() {
         if declare -F "step_$name" >/dev/null; then time "step_$name"; else time ".ci/$name"; fi
     done
     trap - EXIT
+    # Only a whole gate has built all that the next clone needs.
+    if [ $# = 0 ] || [ "$*" = all ]; then python3 .ci/dependencies.py save "$target" "$cache/dependencies"; fi
     echo "gate: ok in $SECONDS s"
 }

@@ -40,6 +40,7 @@ fn a_large_entry_deposes_nobody() {
 }
 
 #[test]
+#[ignore = "slow: large data"]
 fn an_empty_follower_receives_a_large_snapshot() {
     for seed in seeds_up_to(2) {
         empty_follower(20 << 20, Profile::SLOW, seed).unwrap();

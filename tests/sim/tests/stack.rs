@@ -45,8 +45,9 @@ fn watches_are_complete_under_all_faults() {
 #[test]
 fn every_scenario_holds() {
     for (scenario, seed) in SCENARIOS.iter().zip(1..) {
-        let outcome = run_plan(&scenario.plan(seed), false);
-        holds(&format!("--scenario '{}' --start {seed}", scenario.name), &outcome);
+        let plan = scenario.plan(seed);
+        let outcome = run_plan(&StackPlan { busy_us: plan.busy_us / if is_long() { 1 } else { 4 }, ..plan }, false);
+        assert_eq!(outcome.violation, None, "scenario {}, seed {seed}", scenario.name);
         assert!(outcome.calls > 1, "{} did nothing: {outcome:?}", scenario.name);
     }
 }

@@ -110,7 +110,6 @@ async fn a_command_above_the_quota_fails_alone_and_a_repeated_one_gets_its_reply
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[cfg_attr(not(target_os = "linux"), ignore = "only Linux shows the limits of a process")]
 #[ignore = "slow: measures memory"]
 async fn nodes_with_200_mb_of_memory_refuse_before_they_run_out() {
     let mut machines = Machines::with_program(3, Program::SmallStore(200_000_000)).await;
