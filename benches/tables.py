@@ -133,11 +133,11 @@ def failover(rows: list[Row]) -> Table:
 
 def keys(rows: list[Row]) -> Table:
     lines: dict[str, Figure] = {
-        "memory of the largest node, MiB": lambda row: row["resident_mib"],
+        "memory of the largest node, MiB": lambda row: float(row["resident_mib"]),
         "puts a second, 256 callers": lambda row: rate(row["puts"][0]),
-        "a restarted follower answers after, s": lambda row: row["restarted"]["answers_ms"] / 1e3,
-        "a restarted follower has caught up after, s": lambda row: row["restarted"]["applied_ms"] / 1e3,
-        "a follower without data has caught up after, s": lambda row: row["refilled"]["applied_ms"] / 1e3,
+        "a restarted follower answers after, s": lambda row: float(row["restarted"]["answers_ms"]) / 1e3,
+        "a restarted follower has caught up after, s": lambda row: float(row["restarted"]["applied_ms"]) / 1e3,
+        "a follower without data has caught up after, s": lambda row: float(row["refilled"]["applied_ms"]) / 1e3,
     }
     body = [[label, spread([figure(row) for row in rows])] for label, figure in lines.items()]
     return [["", f"{rows[0]['keys']:,} keys"], *body]
