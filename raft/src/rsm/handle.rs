@@ -48,7 +48,9 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// # Errors
     /// See [`OpenError`].
     pub fn open(config: &NodeConfig, machine: M) -> Result<Arc<Self>, OpenError> {
-        DynRsm::open(config, Box::new(machine)).map(Self::new)
+        let handle = Self::new(DynRsm::open(config, Box::new(machine))?);
+        keep_while_running(handle.inner.raft().clone(), handle.clone());
+        Ok(handle)
     }
 
     /// Runs `machine`, which is in its initial state, on the entries of `apply_stream`.
@@ -221,4 +223,12 @@ impl<M: StateMachine> RsmHandle<M> {
     pub async fn query(&self, query: M::Query) -> Result<M::Answer, ReplyErr> {
         self.read(|machine| machine.query(query)).await
     }
+}
+
+/// Keeps a handle alive until its node has stopped, so that a task with a `Weak` to it works for as long.
+fn keep_while_running(raft: Arc<RaftHandle>, handle: Arc<dyn Send + Sync>) {
+    tokio::spawn(async move {
+        let _stopped = raft.join().await;
+        drop(handle);
+    });
 }

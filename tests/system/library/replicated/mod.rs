@@ -40,7 +40,7 @@ use traitwire_raft::backup::skip_entry;
 use traitwire_raft::replicated::Machine;
 use traitwire_raft::rsm::{NodeConfig, RawStateMachine};
 use traitwire_raft::services::rsm::{Rsm as _, RsmStub};
-use traitwire_testkit::wait::soon;
+use traitwire_testkit::wait::{PATIENCE, soon, until};
 
 /// Accounts that never go below zero.
 #[traitwire::service(prefix = "bank", replicated)]
@@ -160,6 +160,16 @@ async fn a_service_without_a_log_behaves_like_a_replicated_one() {
     let client = BankStub::new(RpcClient::in_process(node.services()));
     assert_eq!(soon(client.balance("bob", 0)).await, Ok(4));
     node.stop().await;
+}
+
+#[tokio::test]
+async fn a_weak_handle_lives_as_long_as_its_node_runs() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = BankReplica::open(&NodeConfig::new("bank", 1, folder.path()), Accounts::default()).unwrap();
+    let weak = std::sync::Arc::downgrade(node.node().rsm());
+    drop(node);
+    weak.upgrade().expect("the node runs").stop().await;
+    until(PATIENCE, "the handle to be freed", async || (weak.strong_count() == 0).then_some(())).await;
 }
 
 #[tokio::test]
