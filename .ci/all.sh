@@ -23,7 +23,7 @@ step_simulator() {
 # The tests of `cargo test` that draw from a seed.
 step_seeds() {
     with_random_seed cargo test --no-fail-fast --lib --test runtime --test kvsrv_test --test raft_test --test kvraft_test
-    with_random_seed cargo test --test system input::
+    with_random_seed cargo test --test system -- input:: files_that_are_damaged
 }
 
 # The ignored tests: they are slow, or need another program. Each fails without its program.
@@ -69,7 +69,7 @@ step_documentation() {
 }
 
 step_foreign() {
-    need curl npm pkill=procps
+    need npm
     need_venv
     .ci/foreign
 }

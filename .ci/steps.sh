@@ -16,7 +16,7 @@ TESTS_MAX=2400
 # The test targets that cargo builds only if they are named.
 NAMED_TESTS=(soak attack fail services)
 
-SHELL_SCRIPTS=(.ci/{run,steps.sh,all.sh,tools.sh,crates,fuzz,grpc.sh,release,semver,targets} benches/figures)
+SHELL_SCRIPTS=(.ci/{run,steps.sh,all.sh,tools.sh,bench,crates,fuzz,grpc.sh,release,semver,targets} benches/figures)
 PYTHON_SCRIPTS=(.ci/dependencies.py benches/tables.py tests/releases/freeze.py)
 # These are linted, but their types are not checked.
 PYTHON_TESTS=(tests/foreign/grpc)
@@ -30,12 +30,16 @@ fail() {
 gate() {
     local steps=("$@") all=("${QUICK[@]}" "${FULL[@]}") name
     [ $# -gt 0 ] || steps=("${QUICK[@]}")
+    if [ "${1:-}" = all ]; then
+        [ $# -le 2 ] || fail "\`all\` takes one step, at which it continues"
+        steps=("${2:-${all[0]}}")
+    fi
     for name in "${steps[@]}"; do
-        [[ " all ${all[*]} " = *" $name "* ]] || fail "there is no step $name; the steps are: ${all[*]}"
+        [[ " ${all[*]} " = *" $name "* ]] || fail "there is no step $name; the steps are: ${all[*]}"
     done
     if [ "${1:-}" = all ]; then
         steps=("${all[@]}")
-        while [ "${steps[0]}" != "${2:-${all[0]}}" ]; do steps=("${steps[@]:1}"); done
+        while [ "${steps[0]}" != "$name" ]; do steps=("${steps[@]:1}"); done
     fi
     need python3
     python3 .ci/dependencies.py restore "$target" "$cache/dependencies"
@@ -48,6 +52,8 @@ gate() {
     done
     trap - EXIT
     # Only a whole gate has built all that the next clone needs.
+    # The full gate has built more than the quick one, so it replaces what that has kept.
+    if [ "$*" = all ]; then rm -rf "$cache/dependencies"; fi
     if [ $# = 0 ] || [ "$*" = all ]; then python3 .ci/dependencies.py save "$target" "$cache/dependencies"; fi
     echo "gate: ok in $SECONDS s"
 }
