@@ -58,7 +58,7 @@ def store(rows: list[Row]) -> Table:
         ("gets a second", GETS, [1, 64, 256], rate),
         ("median latency of a put, ms", PUTS, [1], milliseconds("p50_us")),
         ("p99 latency of a put, ms", PUTS, [256], milliseconds("p99_us")),
-        ("processor time of a put, µs", PUTS, [256], processor_us),
+        ("CPU time of a put, µs", PUTS, [256], processor_us),
     ]
     table = [["", "callers", "Traitwire", "etcd", "etcd, plain put"]]
     for label, names, counts, figure in lines:
