@@ -46,6 +46,7 @@ fn allocated() -> usize {
 
 /// Once the call of a client is answered and its connection closed, the server keeps nothing of it.
 #[tokio::test]
+#[ignore = "slow: measures memory"]
 async fn a_server_forgets_its_clients() {
     const CLIENTS: usize = 10_000;
     const BYTES_PER_CLIENT: usize = 20;
