@@ -161,7 +161,10 @@ async fn a_log_of_long_entries_stays_small() {
     for id in cluster.ids() {
         // Any entry of this length is more than may stay before the next snapshot.
         until(TIDY_TIMEOUT, format!("node {id} to keep no long entry"), async || {
-            entries_kept(&cluster.data(id)).iter().all(|bytes| *bytes < VALUE_BYTES as u64).then_some(())
+            // The networks run on this thread, and a node needs its peers to confirm a snapshot.
+            let data = cluster.data(id);
+            let kept = tokio::task::spawn_blocking(move || entries_kept(&data)).await.unwrap();
+            kept.iter().all(|bytes| *bytes < VALUE_BYTES as u64).then_some(())
         })
         .await;
     }
