@@ -171,13 +171,18 @@ impl Target {
             }
         };
         let outcome = tokio::time::timeout(PATIENCE, calling).await.expect("an answer in time");
-        let refusals = self.refusals(method, arguments);
+        let (refusals, unknown_fields): (Vec<_>, Vec<_>) =
+            self.violations(method, arguments).into_iter().partition(|it| it.kind == ViolationKind::Invalid);
         match &outcome {
             Ok(reply) => {
                 assert!(refusals.is_empty(), "it was taken, but {}", refusals[0]);
                 let items = reply.as_array().filter(|_| method.is_stream());
                 let replies = items.map_or(std::slice::from_ref(reply), Vec::as_slice);
                 replies.iter().for_each(|reply| self.fits(method, Part::Reply, reply));
+            }
+            // A schema cannot say that the store refuses unknown fields that are probably typos.
+            Err(error) if !unknown_fields.is_empty() && error.message().contains("is an unknown field") => {
+                assert_eq!((error.code(), error.executed()), (Code::InvalidArgument, Executed::No), "{error}");
             }
             Err(error) if refusals.is_empty() => self.is_good_refusal(method, error),
             Err(error) => is_refusal_of(error, &refusals, method),
@@ -186,15 +191,13 @@ impl Target {
 
     /// Why arguments do not fit their schema. The only argument of a method may come without its name, and
     /// null stands for no arguments.
-    fn refusals(&self, method: &'static MethodDescriptor, arguments: &Value) -> Vec<SchemaViolation> {
+    fn violations(&self, method: &'static MethodDescriptor, arguments: &Value) -> Vec<SchemaViolation> {
         let named = match method.parameters {
             Parameters::Fields(&[name]) if !arguments.is_object() => json!({ name: arguments }),
             Parameters::Fields([]) if arguments.is_null() => json!({}),
             _ => arguments.clone(),
         };
-        let mut violations = check(&self.document(method, Part::Arguments).unwrap(), &named).unwrap();
-        violations.retain(|violation| violation.kind == ViolationKind::Invalid);
-        violations
+        check(&self.document(method, Part::Arguments).unwrap(), &named).unwrap()
     }
 
     /// That an error says something else than that the arguments do not fit.
