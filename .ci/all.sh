@@ -31,8 +31,8 @@ step_slow() {
     need chromium chromedriver=chromium-driver pip3=python3-pip strace
     TRAITWIRE_ETCD=$(.ci/etcd)
     export TRAITWIRE_ETCD
-    # These compute, and do not wait as the other tests do.
-    TRAITWIRE_TEST_LONG=1 with_random_seed cargo test --no-fail-fast --tests -- --ignored --test-threads 3 --skip rolling::
+    # These compute, and do not wait as the other tests do, so each gets a core.
+    TRAITWIRE_TEST_LONG=1 with_random_seed cargo test --no-fail-fast --tests -- --ignored --test-threads "$(nproc)" --skip rolling::
 }
 
 step_errors() { timeout "$TESTS_MAX" cargo test --test fail; }

@@ -102,7 +102,7 @@ async fn leader_says<T, F: Future<Output = Result<T, ReplyErr>>>(
 
 /// Over 20,000 clients put 1 kB each, once. Nodes remember a bounded number of sessions, so their memory is bounded,
 /// and a client whose session was forgotten can go on.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: large data"]
 async fn twenty_thousand_clients_are_served_and_forgotten() {
     let arguments = ["--snapshot-log-bytes", "1000000", "--snapshot-ratio", "1"];

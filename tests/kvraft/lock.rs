@@ -33,7 +33,7 @@ async fn a_lock_is_taken_and_freed() {
 }
 
 /// From one to thirty-two clients take turns, and each of them acquires the lock.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: long load"]
 async fn clients_take_turns() {
     let cluster = Cluster::start(5, NetworkConfig::reliable()).await;
