@@ -53,7 +53,7 @@ impl Tracer {
     }
 }
 
-/// The time at which each of these values was durable on the disk of the traced node.
+/// The time at which each of these values was first durable on the disk of the traced node.
 fn synced_at(trace: &str, values: &[String]) -> BTreeMap<String, Seconds> {
     let mut written: Vec<&String> = Vec::new();
     let mut synced = BTreeMap::new();
@@ -66,7 +66,10 @@ fn synced_at(trace: &str, values: &[String]) -> BTreeMap<String, Seconds> {
             let time: Seconds = words.next().unwrap().parse().unwrap();
             let lasted: Seconds = line.rsplit('<').next().unwrap().trim_end_matches('>').parse().unwrap();
             let end = if line.contains("resumed") { time } else { time + lasted };
-            synced.extend(written.drain(..).map(|value| (value.clone(), end)));
+            // A client that repeats a put has it written again, perhaps after the first copy was acknowledged.
+            for value in written.drain(..) {
+                synced.entry(value.clone()).or_insert(end);
+            }
         }
     }
     synced
@@ -134,7 +137,7 @@ fn an_acknowledgement_before_the_sync_is_noticed() {
     let trace = r#"
 7 100.0 pwrite64(9, "...<put 1>...", 13, 0) = 13 <0.1>
 7 101.0 fdatasync(9)   = 0 <0.5>
-7 102.0 pwrite64(9, "...<put 2>...", 13, 13) = 13 <0.1>
+7 102.0 pwrite64(9, "<put 1><put 2>", 13, 13) = 13 <0.1>
 7 103.0 fdatasync(9 <unfinished ...>
 7 104.0 <... fdatasync resumed>) = 0 <1.0>
 7 105.0 pwrite64(9, "...<put 3>...", 13, 26) = 13 <0.1>
