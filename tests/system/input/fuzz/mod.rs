@@ -381,7 +381,8 @@ async fn invalid_messages_are_refused_by_every_method() {
     for method in target.methods() {
         for body in bodies {
             let start: String = body.chars().take(60).collect();
-            let fits = serde_json::from_str(body).is_ok_and(|body| target.refusals(method, &body).is_empty());
+            let fits = serde_json::from_str(body)
+                .is_ok_and(|body| target.violations(method, &body).iter().all(|it| it.kind != ViolationKind::Invalid));
             match target.by_http(method.name, body).await {
                 Err(error) if fits => target.is_good_refusal(method, &error),
                 Err(error) => {
