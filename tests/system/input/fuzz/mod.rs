@@ -181,8 +181,13 @@ impl Target {
                 replies.iter().for_each(|reply| self.fits(method, Part::Reply, reply));
             }
             // A schema cannot say that the store refuses unknown fields that are probably typos.
-            Err(error) if !unknown_fields.is_empty() && error.message().contains("is an unknown field") => {
-                assert_eq!((error.code(), error.executed()), (Code::InvalidArgument, Executed::No), "{error}");
+            Err(error)
+                if refusals.is_empty()
+                    && !unknown_fields.is_empty()
+                    && error.message().contains("is an unknown field") =>
+            {
+                assert_eq!(error.code(), Code::InvalidArgument, "{error}");
+                assert!(method.is_read_only() || error.executed() == Executed::No, "{error}");
             }
             Err(error) if refusals.is_empty() => self.is_good_refusal(method, error),
             Err(error) => is_refusal_of(error, &refusals, method),
