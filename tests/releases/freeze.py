@@ -426,14 +426,14 @@ def freeze_seats(seats: Release) -> None:
     for version, name in enumerate(["first", "second", "third"], 1):
         with seats.started("seats/1", "1", url, f"--release={name}"):
             leader([url])
-            until("the version", lambda: ask(url, "rsm.versions")["versions"][1]["version"] == version)
+            until("the version", lambda: ask(url, "rsm.versions")["versions"][1]["version"] == version)  # noqa: B023
             if version > 1:
                 raised = ask(url, "rsm.status")["applied_index"]
-                until("a snapshot", lambda: ask(url, "rsm.status")["snapshot_index"] >= raised - 2)
+                until("a snapshot", lambda: ask(url, "rsm.status")["snapshot_index"] >= raised - 2)  # noqa: B023
             ask(url, "seats.book", name=name, seats=version)
             divide: Call = ("seats.divide", {"name": f"void in {name}", "parts": 0})
             # After a panic, the method is refused for a while.
-            until("a panic", lambda: send(url, divide) and seats.log("seats", 1).count(b'"void":{') == version)
+            until("a panic", lambda: send(url, divide) and seats.log("seats", 1).count(b'"void":{') == version)  # noqa: B023
             ask(url, "seats.book", name="ada", seats=4)
     seats.pack("seats")
 
