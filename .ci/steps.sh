@@ -28,14 +28,17 @@ fail() {
 
 # Runs the steps that the arguments of .ci/run select, in sequence. A step is a function `step_NAME` or a script in .ci.
 gate() {
-    local steps=("$@") all=("${QUICK[@]}" "${FULL[@]}") name
+    local steps=("$@") all=("${QUICK[@]}" "${FULL[@]}") name again=.ci/run
+    local usage="usage: .ci/run [STEP...], or .ci/run all [STEP]; the steps are: ${all[*]}"
+    case ${1:-} in -h | --help) echo "$usage" && return ;; esac
     [ $# -gt 0 ] || steps=("${QUICK[@]}")
     if [ "${1:-}" = all ]; then
-        [ $# -le 2 ] || fail "\`all\` takes one step, at which it continues"
+        [ $# -le 2 ] || fail "\`all\` takes one step, at which it continues; $usage"
+        again+=" all"
         steps=("${2:-${all[0]}}")
     fi
     for name in "${steps[@]}"; do
-        [[ " ${all[*]} " = *" $name "* ]] || fail "there is no step $name; the steps are: ${all[*]}"
+        [[ " ${all[*]} " = *" $name "* ]] || fail "there is no step $name; $usage"
     done
     if [ "${1:-}" = all ]; then
         steps=("${all[@]}")
@@ -46,7 +49,7 @@ gate() {
     mkdir -p "$target"
     for name in "${steps[@]}"; do
         # shellcheck disable=SC2064
-        trap "echo 'gate: $name has failed; \`.ci/run all $name\` continues there' >&2" EXIT
+        trap "echo 'gate: $name has failed; run \`$again $name\` next' >&2" EXIT
         local TIMEFORMAT="gate: $name: %0R s, with %0U + %0S s of CPU time"
         if declare -F "step_$name" >/dev/null; then time "step_$name"; else time ".ci/$name"; fi
     done
