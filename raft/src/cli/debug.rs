@@ -11,7 +11,8 @@ use traitwire::log::Excerpt;
 use super::application::Service;
 use super::failure::Failure;
 use super::output::write_failure;
-use crate::storage::wal::{Inspection, Line, Verdict, inspect_to_last_entry};
+use crate::storage::folder::SnapshotScan;
+use crate::storage::wal::{Inspection, Line, Verdict, inspect_to_last_entry, remains};
 use crate::storage::{IdentityFile, NodeIdentity, RealDisk, StorageError};
 
 /// Examine and recover the files of a node.
@@ -23,8 +24,9 @@ use crate::storage::{IdentityFile, NodeIdentity, RealDisk, StorageError};
 pub(super) enum Debug {
     /// Print the log of a node, and what the node would do about damage when it starts.
     ///
-    /// Prints the identity of the node, one line per record, the last entry and a verdict. Changes nothing, and also
-    /// works while the node is running; the end of the log may look damaged then.
+    /// Prints the identity of the node, one line per record, the last entry and a verdict, which covers the
+    /// snapshot too. Changes nothing, and also works while the node is running; the end of the log may look damaged
+    /// then.
     ///
     /// Exit codes: 0 the node would start; 1 it would not, or its log cannot be read; 2 wrong usage.
     Wal {
@@ -62,7 +64,7 @@ impl Debug {
             }
         });
         let (mut inspection, last) = inspected.map_err(Failure::new)?;
-        if let Err(error) = identity {
+        if let Err(error) = check_other_files(&disk, identity) {
             inspection.verdict = Verdict::Refused(error);
         }
         if lines == 0 && matches!(inspection.verdict, Verdict::Sound) {
@@ -80,6 +82,19 @@ impl Debug {
         written.map_err(|error| write_failure(&error))?;
         Ok(u8::from(matches!(inspection.verdict, Verdict::Refused(_))))
     }
+}
+
+/// Checks what a start checks beside the log.
+fn check_other_files(
+    disk: &RealDisk,
+    identity: Result<Option<NodeIdentity>, StorageError>,
+) -> Result<(), StorageError> {
+    if identity?.is_none()
+        && let Some(cluster_id) = remains(disk).membership.and_then(|it| it.cluster_id)
+    {
+        return Err(IdentityFile::missing(disk, cluster_id));
+    }
+    SnapshotScan::all(disk)
 }
 
 fn print_identity(out: &mut dyn Write, identity: &NodeIdentity) -> io::Result<()> {

@@ -19,7 +19,9 @@ use crate::core::{RaftConfig, Restored};
 use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
 use crate::storage::folder::SnapshotScan;
 use crate::storage::wal::{Signals, Wal, WalConfig};
-use crate::storage::{Disk, Identity, NodeIdentity, Opened, RealDisk, Standing, StorageError, Unfinished};
+use crate::storage::{
+    Disk, Identity, IdentityFile, NodeIdentity, Opened, RealDisk, Standing, StorageError, Unfinished,
+};
 use crate::{Profile, RaftHandle, RpcTransport, platform};
 
 /// The greatest size of the entries that stay in the log after a snapshot, as a multiple of
@@ -52,7 +54,7 @@ impl DynRsm {
         config.check()?;
         let failed = |error| OpenError::Io { path: config.data.clone(), error };
         let disk = platform::disk(&config.data).map_err(failed)?;
-        let (mut config, signals) = (config.clone(), Arc::new(Signals { keeps_reserve: true, ..Signals::default() }));
+        let (mut config, signals) = (config.clone(), Arc::new(Signals::with_reserve()));
         let memory = memory_limit();
         let cache_max = memory.and_then(|memory| usize::try_from(memory / MEMORY_PER_LOG_CACHE).ok());
         config.log_cache_bytes = config.log_cache_bytes.min(cache_max.unwrap_or(usize::MAX));
@@ -127,6 +129,9 @@ fn open_folder(
     let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::for_disk(&**disk) };
     let opened = Wal::open_with(disk.clone(), whose, wal_config, signals.clone())?;
     SnapshotScan::all(&**disk)?;
+    if let (None, Some(cluster_id)) = (&found, identity::membership(&opened.restored).and_then(|it| it.cluster_id)) {
+        return Err(IdentityFile::missing(&**disk, cluster_id).into());
+    }
     Ok((found, opened))
 }
 

@@ -128,7 +128,9 @@ impl Problems {
             return false;
         }
         let damage = match error {
-            StorageError::Damaged { path, offset, .. } => format!("{} is damaged at byte {offset}", path.display()),
+            StorageError::Damaged { path, offset, what, .. } => {
+                format!("{} is damaged at byte {offset} ({what})", path.display())
+            }
             _ => error.to_string(),
         };
         self.damage_count.fetch_add(u64::from(!self.has(Trouble::Damage)), Ordering::Relaxed);

@@ -96,23 +96,31 @@ pub trait DiskFile: Send + Sync {
 
     /// Says that the synced bytes will not be read soon, so that they need not stay in the system's cache.
     fn evict(&self) {}
+
+    /// Whether the name under which the file was opened is gone. False if that is unknown, which is the default.
+    fn is_removed(&self) -> bool {
+        false
+    }
 }
 
 /// The file that a process locks while it uses the folder.
-pub(super) const LOCK_NAME: &str = "lock";
+pub(crate) const LOCK_NAME: &str = "lock";
 
 /// The file that marks an unfinished restore or recovery. It is the first file in the folder, and removed last.
 pub(super) const MARK_NAME: &str = "unfinished";
 /// The name of that mark before its content is complete.
 pub(super) const TEMPORARY_MARK_NAME: &str = "unfinished.tmp";
 /// The file that says which node a folder belongs to.
-pub(super) const IDENTITY_NAME: &str = "identity.json";
+pub(crate) const IDENTITY_NAME: &str = "identity.json";
 /// The next version of that file while it is written.
 pub(super) const TEMPORARY_IDENTITY_NAME: &str = "identity.tmp";
 
 /// The space that a node keeps for a full disk, and its name until it is allocated.
 pub(crate) const RESERVE_NAME: &str = "reserve";
 pub(super) const TEMPORARY_RESERVE_NAME: &str = "reserve.tmp";
+
+/// The copy of a removed segment while it is written.
+pub(super) const TEMPORARY_SEGMENT_NAME: &str = "segment.tmp";
 
 /// The file with the replies since the last comparison.
 pub(crate) const ANSWERS_NAME: &str = "answers.json";
@@ -173,13 +181,13 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let file = os::writable()?.truncate(true).open(self.regular(name)?)?;
-        Ok(Box::new(RealFile(file)))
+        let path = self.regular(name)?;
+        Ok(Box::new(RealFile(os::writable()?.truncate(true).open(&path)?, path)))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let file = File::options().read(true).write(self.writable).open(self.regular(name)?)?;
-        Ok(Box::new(RealFile(file)))
+        let path = self.regular(name)?;
+        Ok(Box::new(RealFile(File::options().read(true).write(self.writable).open(&path)?, path)))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -232,6 +240,7 @@ fn is_data(name: &str) -> bool {
         || name == ANSWERS_NAME
         || name == RESERVE_NAME
         || name == TEMPORARY_RESERVE_NAME
+        || name == TEMPORARY_SEGMENT_NAME
         || name == MARK_NAME
         || name == TEMPORARY_MARK_NAME
         || name == TEMPORARY_IDENTITY_NAME
@@ -256,7 +265,7 @@ fn regular(name: &str, kind: fs::FileType) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-struct RealFile(File);
+struct RealFile(File, PathBuf);
 
 impl DiskFile for RealFile {
     fn bytes(&self) -> io::Result<u64> {
@@ -282,6 +291,10 @@ impl DiskFile for RealFile {
 
     fn sync(&self) -> io::Result<()> {
         self.0.sync_data()
+    }
+
+    fn is_removed(&self) -> bool {
+        self.1.try_exists().is_ok_and(|exists| !exists)
     }
 
     #[cfg(target_os = "linux")]

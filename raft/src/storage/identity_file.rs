@@ -192,10 +192,14 @@ impl IdentityFile {
         Ok(())
     }
 
-    /// Writes the file again if it is damaged. It blocks.
+    /// Writes the file again if it is damaged or missing. It blocks.
     pub(crate) fn repair(&self) -> Result<(), StorageError> {
         let _replacing = self.replacing.lock();
-        let Err(damage) = Self::read(&*self.disk) else { return Ok(()) };
+        let damage = match Self::read(&*self.disk) {
+            Ok(Some(_)) => return Ok(()),
+            Ok(None) => "the file is missing".to_owned(),
+            Err(damage) => damage.to_string(),
+        };
         tracing::error!("the identity of the node is written again: {damage}");
         write(&*self.disk, &self.get())
     }

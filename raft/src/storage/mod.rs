@@ -337,12 +337,18 @@ impl StorageError {
         move |error| Self::Io { path, error }
     }
 
+    /// The error of a read. Only there does `EIO` mean that bytes are lost.
+    fn unread(path: PathBuf, offset: u64, error: io::Error) -> Self {
+        const EIO: i32 = 5;
+        match error.raw_os_error() {
+            Some(EIO) => Self::Damaged { path, offset, what: error.to_string(), advice: "Check the disk" },
+            _ => Self::Io { path, error },
+        }
+    }
+
     /// Whether the disk has lost bytes: they have changed, or cannot be read.
     pub(crate) fn is_damage(&self) -> bool {
-        /// The number of the error `EIO`.
-        const UNREADABLE: i32 = 5;
         matches!(self, Self::Damaged { .. })
-            || matches!(self, Self::Io { error, .. } if error.raw_os_error() == Some(UNREADABLE))
     }
 
     /// Whether the disk is full, and otherwise works.
@@ -378,11 +384,25 @@ fn read_all(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, StorageError> {
         buffer.truncate(read);
         Ok(buffer)
     };
-    read().map_err(StorageError::io(disk, name))
+    read().map_err(|error| StorageError::unread(disk.path(name), 0, error))
 }
 
 /// Removes a file durably, unless it is gone already.
 fn remove(disk: &dyn Disk, name: &str) -> Result<(), StorageError> {
     let removed = disk.remove(name).or_else(|it| if it.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(it) });
     removed.and_then(|()| disk.sync_names()).map_err(StorageError::io(disk, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node gives up damaged data, which a failed write must never cause.
+    #[test]
+    fn only_a_failed_read_is_damage() {
+        let eio = || io::Error::from_raw_os_error(5);
+        assert!(StorageError::unread("file".into(), 0, eio()).is_damage());
+        assert!(!StorageError::unread("file".into(), 0, io::ErrorKind::PermissionDenied.into()).is_damage());
+        assert!(!StorageError::io(&RealDisk::view("data".as_ref()), "file")(eio()).is_damage());
+    }
 }

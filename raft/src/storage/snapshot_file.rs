@@ -197,7 +197,7 @@ impl Reader {
         let read = |buffer: &mut [u8]| match file.read_at(buffer, 0) {
             Ok(bytes) if bytes == buffer.len() => Ok(()),
             Ok(_) => Err(no_header()),
-            Err(error) => Err(StorageError::Io { path: path.clone(), error }),
+            Err(error) => Err(StorageError::unread(path.clone(), 0, error)),
         };
         read(&mut fixed)?;
         let u32_at =
@@ -250,7 +250,7 @@ impl Reader {
         let offset = self.layout.offset(block);
         let mut buffer = vec![0; bytes + CRC_BYTES];
         let read = self.file.read_at(&mut buffer, offset);
-        let read = read.map_err(|error| StorageError::Io { path: self.path.clone(), error })?;
+        let read = read.map_err(|error| StorageError::unread(self.path.clone(), offset, error))?;
         let crc = buffer.split_off(bytes);
         if read < bytes + CRC_BYTES || crc != self.layout.crc(block, &buffer).to_le_bytes() {
             return Err(damaged(&self.path, offset, "the checksum of this block does not match"));

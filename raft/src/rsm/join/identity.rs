@@ -37,9 +37,6 @@ pub(in crate::rsm) fn settle(
         (true, _) => begin(&mut identity, config),
         (false, true) => identity.standing = Standing::Member,
         (false, false) => {
-            if let Some(cluster_id) = membership(restored).and_then(|it| it.cluster_id) {
-                return Err(IdentityFile::missing(&*disk, cluster_id).into());
-            }
             identity.static_members = members_of_earlier_version(config, restored)?;
             identity.standing = Standing::Member;
             let (incarnation, members) = (identity.incarnation, names(identity.static_members.keys()));

@@ -16,6 +16,7 @@ use crate::rsm::DynRsm;
 use crate::rules;
 use crate::services::raft::Index;
 use crate::shared::problems::Trouble;
+use crate::storage::disk::{IDENTITY_NAME, LOCK_NAME};
 use crate::storage::folder::{SnapshotScan, evict_cold_files};
 use crate::storage::wal::Signals;
 use crate::storage::{Disk, IdentityFile, StorageError};
@@ -24,9 +25,12 @@ use crate::storage::{Disk, IdentityFile, StorageError};
 const PAUSE_FIRST: Duration = Duration::from_secs(4);
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
-/// The pauses after a megabyte of a snapshot and after a segment of the log: a round reads about 4 MB a second.
-const PIECE_PAUSE: Duration = Duration::from_millis(250);
-const SEGMENT_PAUSE: Duration = Duration::from_secs(2);
+/// The pause after each megabyte of a regular round.
+const MEGABYTE_PAUSE: Duration = Duration::from_millis(250);
+const SEGMENT_MEGABYTES: u32 = 8;
+
+/// How often a node checks that its files exist.
+const LIST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a repair looks at its progress.
 const REPAIR_PAUSE: Duration = Duration::from_millis(200);
@@ -41,43 +45,81 @@ pub(in crate::rsm) struct Scrub {
 impl Scrub {
     /// Never returns.
     pub(in crate::rsm) async fn run(self) {
-        let problems = self.rsm.raft.problems();
+        tokio::join!(self.watch_contents(), self.watch_names());
+    }
+
+    async fn watch_contents(&self) {
         let mut pause = PAUSE_FIRST;
         loop {
             tokio::select! {
                 biased;
-                () = problems.damage() => self.repair().await,
-                checked = async { sleep(pause).await; self.check().await } => {
+                () = self.rsm.raft.problems().damage() => self.repair().await,
+                checked = async { sleep(pause).await; self.check(MEGABYTE_PAUSE).await } => {
                     pause = PAUSE_MAX.min(2 * pause);
-                    if let Some(error) = checked.err().filter(|_| rules::repairs_damage())
-                        && !problems.note_damage(self.rsm.raft.id(), &error)
-                    {
-                        tracing::debug!(%error, "the files could not be checked");
-                    }
+                    self.report(checked);
                 }
             }
         }
     }
 
-    async fn check(&self) -> Result<(), StorageError> {
-        let (disk, identity) = (self.disk.clone(), self.identity.clone());
-        let has_snapshot = self.rsm.raft.newest_snapshot().is_some();
-        let mut scan = self
-            .blocking(move || {
+    async fn watch_names(&self) {
+        let mut _new_lock = None;
+        loop {
+            sleep(LIST_INTERVAL).await;
+            let names = self.check_names().await;
+            if names.as_ref().is_ok_and(|names| !names.iter().any(|name| name == LOCK_NAME)) {
+                let disk = self.disk.clone();
+                _new_lock = self.blocking(move || Ok(disk.lock().ok())).await.ok();
+            }
+            self.report(names.map(drop));
+        }
+    }
+
+    fn report(&self, checked: Result<(), StorageError>) {
+        if let Some(error) = checked.err().filter(|_| rules::repairs_damage())
+            && !self.rsm.raft.problems().note_damage(self.rsm.raft.id(), &error)
+        {
+            tracing::debug!(%error, "the files could not be checked");
+        }
+    }
+
+    /// Checks that the directory has all files that a start needs, and returns their names.
+    async fn check_names(&self) -> Result<Vec<String>, StorageError> {
+        let snapshot = || self.rsm.raft.newest_snapshot().map_or(0, |meta| meta.last_index);
+        let (disk, identity, before) = (self.disk.clone(), self.identity.clone(), snapshot());
+        let mut needed = self.signals.needed_segments(before + 1);
+        let list = move || {
+            let names = disk.list().map_err(|error| StorageError::Io { path: disk.path(""), error })?;
+            if !names.iter().any(|name| name == IDENTITY_NAME) {
                 identity.repair()?;
-                evict_cold_files(&*disk);
-                match SnapshotScan::begin(&*disk)? {
-                    None if has_snapshot => Err(missing(disk.path("snapshot-*.snap"))),
-                    scan => Ok(scan),
-                }
-            })
-            .await?;
+            }
+            let lacks_snapshot = before > 0 && !names.iter().any(|name| name.ends_with(".snap"));
+            let lacked = needed.find(|name| !names.contains(name)).or(lacks_snapshot.then(|| "snapshot-*.snap".into()));
+            Ok((names, lacked))
+        };
+        match self.blocking(list).await? {
+            // A newer snapshot may have replaced the file meanwhile.
+            (_, Some(name)) if snapshot() == before => Err(missing(self.disk.path(&name))),
+            (names, _) => Ok(names),
+        }
+    }
+
+    /// Reads all files, with a pause after each megabyte.
+    async fn check(&self, pause: Duration) -> Result<(), StorageError> {
+        let (disk, identity) = (self.disk.clone(), self.identity.clone());
+        let begin = move || {
+            identity.repair()?;
+            evict_cold_files(&*disk);
+            SnapshotScan::begin(&*disk)
+        };
+        let mut scan = self.blocking(begin).await?;
         // The open file would keep the space of a snapshot that was replaced.
         while let Some(rest) = scan.filter(|scan| scan.index() >= self.rsm.raft.status().snapshot_index) {
             scan = self.blocking(move || rest.step()).await?;
-            sleep(PIECE_PAUSE).await;
+            sleep(pause).await;
         }
-        self.check_log().await
+        self.check_log(SEGMENT_MEGABYTES * pause).await?;
+        self.check_names().await.map(drop)
     }
 
     async fn blocking<T: Default + Send + 'static>(
@@ -88,7 +130,7 @@ impl Scrub {
     }
 
     /// Reads the committed entries. A busy log is compacted faster than that, and what is left of it is new.
-    async fn check_log(&self) -> Result<(), StorageError> {
+    async fn check_log(&self, segment_pause: Duration) -> Result<(), StorageError> {
         let raft = &self.rsm.raft;
         let status = raft.status();
         let (mut first, last) = (0, status.commit_index.min(status.durable_index));
@@ -105,13 +147,27 @@ impl Scrub {
                 Err(StorageError::Io { path, error }) if error.kind() == NotFound => return Err(missing(path)),
                 Err(error) => return Err(error),
             }
-            sleep(SEGMENT_PAUSE).await;
+            sleep(segment_pause).await;
         }
         Ok(())
     }
 
-    /// Moves the log to another segment, and takes a snapshot that contains all entries of the earlier ones.
+    /// Replaces the files until they pass a check.
     async fn repair(&self) {
+        let (raft, mut pause) = (&self.rsm.raft, REPAIR_PAUSE);
+        loop {
+            self.replace_files().await;
+            let Err(error) = self.check(Duration::ZERO).await else { break };
+            tracing::warn!(id = raft.id(), "the files are still damaged, and are replaced again in {pause:?}: {error}");
+            sleep(pause).await;
+            pause = PAUSE_MAX.min(2 * pause);
+        }
+        raft.problems().set(raft.id(), Trouble::Damage, None);
+        tracing::info!(id = raft.id(), "the damage is repaired: a new snapshot has replaced the old one and the log");
+    }
+
+    /// Moves the log to another segment, and takes a snapshot that contains all entries of the earlier ones.
+    async fn replace_files(&self) {
         let (rsm, raft) = (&self.rsm, &self.rsm.raft);
         // The next entry may depend on a node that needs a whole snapshot first.
         rsm.progress.want_snapshot(rsm.applied_index());
@@ -130,8 +186,6 @@ impl Scrub {
                 sleep(5 * REPAIR_PAUSE).await;
             }
         }
-        raft.problems().set(raft.id(), Trouble::Damage, None);
-        tracing::info!(id = raft.id(), "the damage is repaired: a new snapshot has replaced the old one and the log");
     }
 
     /// A follower gets one within ten seconds, when its leader notes the time.

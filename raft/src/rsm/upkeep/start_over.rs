@@ -1,8 +1,8 @@
 //! Repairs a folder that is too damaged to open, from the other nodes.
 //!
 //! The node gives up its data and its incarnation, and returns as one whose folder was wiped: it votes for nobody until
-//! it has caught up. It does so only after a leader has shown that it has a majority without this node. Such a leader
-//! has everything that was ever committed.
+//! it has caught up. It does so only after a leader has committed a new entry without this node. A quorum of the
+//! others then has everything that was ever committed. Heartbeats would not show that: a follower may be far behind.
 
 use std::collections::BTreeMap;
 use std::panic::resume_unwind;
@@ -56,7 +56,7 @@ pub async fn start_over(
     tracing::error!(id = config.id, "the data folder is damaged, so the node asks the others for theirs: {damage}");
     let Ok((cluster_id, urls)) = timeout(SEARCH_TIME, search(config, cluster_id, urls)).await else {
         if let StorageError::Damaged { what, .. } = &mut damage {
-            *what += ", and the other nodes have no leader from which this one could fetch the data";
+            *what += ", and the other nodes have no leader that can commit without this one";
         }
         return Err(damage);
     };
@@ -86,7 +86,7 @@ pub(in crate::rsm) fn block_on<T: Send>(work: impl Future<Output = T> + Send) ->
     })
 }
 
-/// Waits until a leader of the cluster has confirmed its majority. Returns its cluster and the URLs of the members.
+/// Waits until a leader of the cluster has committed an entry. Returns its cluster and the URLs of the members.
 async fn search(config: &NodeConfig, cluster_id: Option<ClusterId>, mut urls: Urls) -> (ClusterId, Urls) {
     loop {
         let others = urls.iter().filter(|(id, _)| **id != config.id);
@@ -104,7 +104,7 @@ async fn search(config: &NodeConfig, cluster_id: Option<ClusterId>, mut urls: Ur
     }
 }
 
-/// The members that a node of the cluster knows, and the id of the cluster if that node leads a majority right now.
+/// The members that a node of the cluster knows, and the id of the cluster if that node has just committed an entry.
 ///
 /// A folder that no longer names its cluster is like an empty one: a cluster of the right name must know this node.
 async fn ask(client: RpcClient, own: &NodeConfig, cluster_id: Option<ClusterId>) -> Option<(Urls, Option<ClusterId>)> {
@@ -112,5 +112,6 @@ async fn ask(client: RpcClient, own: &NodeConfig, cluster_id: Option<ClusterId>)
     let knows_this_node = list.cluster == own.cluster && list.members.iter().any(|member| member.id == own.id);
     let found = list.cluster_id.filter(|found| cluster_id.or(own.join).map_or(knows_this_node, |it| it == *found))?;
     let urls = list.members.into_iter().filter_map(|member| Some((member.id, member.url?))).collect();
-    Some((urls, RsmStub::new(client).read_index().await.is_ok().then_some(found)))
+    // Every release writes an entry for a session.
+    Some((urls, RsmStub::new(client).open_session().await.is_ok().then_some(found)))
 }

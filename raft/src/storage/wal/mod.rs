@@ -90,6 +90,7 @@
 //!    its header is lower than the one in its name, and its frames have lower numbers than the missing one. By rule 4
 //!    they contain no torn write. One case remains: a complete older file in place of the last segment looks like a
 //!    segment that was never begun.
+//! 9. A sync of a removed file succeeds. So a frame counts as durable only if its segment has a name after the sync.
 
 mod format;
 mod inspect;
@@ -138,6 +139,8 @@ pub struct Wal {
     head: LogHead,
     /// The base of the log before its last compaction. Segments that were obsolete then are not needed for recycling.
     previous_base: Index,
+    /// Segments before this one may be damaged, so they are deleted as soon as they are obsolete.
+    trusted_from: u64,
     position: FramePosition,
     /// Records that no frame contains yet.
     pending: Vec<u8>,
@@ -180,7 +183,7 @@ impl Storage for Wal {
         self.guarded(|wal| {
             wal.flush()?;
             durable();
-            if wal.space != Space::Free || wal.is_short() || wal.segments.spare(wal.previous_base, 0).is_some() {
+            if wal.space != Space::Free || wal.keeps_no_spares() || wal.segments.spare(wal.previous_base, 0).is_some() {
                 wal.delete_obsolete_segments(1)?;
             }
             wal.prepare_in_step()
@@ -196,7 +199,7 @@ impl Storage for Wal {
     }
 
     fn has_idle_work(&self) -> bool {
-        self.segments.spare(self.head.base_index, if self.is_short() { 0 } else { IDLE_SPARES }).is_some()
+        self.segments.spare(self.head.base_index, if self.keeps_no_spares() { 0 } else { IDLE_SPARES }).is_some()
     }
 
     /// Reports a full disk at least once, and then checks it again with each call.
@@ -308,12 +311,13 @@ impl Wal {
         self.frame.clear();
         self.frame.extend(self.active.header.take().unwrap_or_default());
         self.position = encode_frame(&mut self.frame, self.position, records);
-        let write = || {
+        let mut write = || {
             self.active.file.write_at(&self.frame, self.active.offset)?;
-            self.active.file.sync()
+            self.active.file.sync()?;
+            self.active.offset += self.frame.len() as u64;
+            self.active.restore_if_removed(&*self.disk)
         };
         write().map_err(StorageError::io(&*self.disk, &file_name(self.active.number)))?;
-        self.active.offset += self.frame.len() as u64;
         self.needs_sentinel = !records.is_empty();
         Ok(())
     }
@@ -330,6 +334,7 @@ impl Wal {
         self.prepare(self.allocator.segment_bytes)?;
         if self.space == Space::Free && self.active.header.is_none() {
             self.begin_segment()?;
+            self.trusted_from = self.active.number;
             self.signals.ends_segment.store(false, Ordering::Release);
         }
         Ok(())
@@ -337,6 +342,7 @@ impl Wal {
 
     /// Makes the next segment the active one.
     fn begin_segment(&mut self) -> Result<(), StorageError> {
+        self.active.restore_if_removed(&*self.disk).map_err(StorageError::io(&*self.disk, ""))?;
         self.prepare(self.allocator.segment_bytes)?;
         let no_next_segment = || io::Error::new(io::ErrorKind::StorageFull, "there is no next segment");
         let next_segment = self

@@ -77,6 +77,7 @@ impl Wal {
         let (position, needs_sentinel) =
             end.tail.as_ref().map_or((FramePosition::START, false), |tail| (tail.position, tail.needs_sentinel));
         let (active, next_segment) = files(&allocator, &identity, end)?;
+        *signals.segments.lock() = segments.clone();
         let mut wal = Self {
             disk,
             identity,
@@ -85,6 +86,7 @@ impl Wal {
             next_segment,
             segments,
             previous_base: head.base_index,
+            trusted_from: 0,
             head,
             position,
             pending: Vec::new(),
@@ -120,7 +122,7 @@ fn remove_unneeded(disk: &dyn Disk, owner: &Identity, damage: StorageError) -> R
     let Some(first) = first_sound_segment(disk, Some(owner), &damage) else { return Err(damage) };
     let file = disk.path(&file_name(first));
     tracing::warn!("removes damaged segments that nobody needs: the log begins with {}", file.display());
-    numbers(disk)?.into_iter().filter(|it| *it < first).try_for_each(|number| remove(disk, &file_name(number)))
+    numbers(disk, ..first)?.into_iter().try_for_each(|number| remove(disk, &file_name(number)))
 }
 
 /// Opens the files for writing: the active segment, and the next one if it exists.

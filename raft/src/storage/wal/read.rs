@@ -57,8 +57,10 @@ pub(super) fn walk_from(
     from: u64,
     visit: &mut dyn Visit,
 ) -> Result<End, StorageError> {
-    let mut unread = numbers(disk)?;
-    unread.retain(|number| *number >= from);
+    let mut unread = numbers(disk, from..)?;
+    if let Some(pair) = unread.windows(2).rfind(|pair| pair[0] + 1 != pair[1]) {
+        return Err(damaged(disk, pair[1] - 1, 0, "this segment is missing, and a later one is there".to_owned()));
+    }
     let first = unread.first().copied().unwrap_or(1);
     let mut tail: Option<Tail> = None;
     while let Some(&number) = unread.first() {

@@ -1,11 +1,12 @@
 //! The files of the log: their names, the active segment, and the allocation of the next one.
 
 use std::collections::VecDeque;
-use std::ops::Range;
+use std::ops::{Range, RangeBounds};
 use std::sync::Arc;
 
 use traitwire::sync::Mutex;
 
+use super::super::disk::TEMPORARY_SEGMENT_NAME;
 use super::super::{Disk, DiskFile, StorageError, read_all};
 use super::format::{FRAME_BYTES_MIN, SegmentHeader, written_end};
 use crate::services::raft::{Index, NodeId};
@@ -40,17 +41,12 @@ pub(crate) fn number(name: &str) -> Option<u64> {
     (file_name(number) == name).then_some(number)
 }
 
-/// The numbers of the existing segments, in order.
-pub(super) fn numbers(disk: &dyn Disk) -> Result<Vec<u64>, StorageError> {
+/// The numbers of the existing segments in a range, in order.
+pub(super) fn numbers(disk: &dyn Disk, range: impl RangeBounds<u64>) -> Result<Vec<u64>, StorageError> {
     let names = disk.list().map_err(StorageError::io(disk, ""))?;
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| number(name)).collect();
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| number(name)).filter(|it| range.contains(it)).collect();
     numbers.sort_unstable();
-    match numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
-        Some(pair) => {
-            Err(damaged(disk, pair[0] + 1, 0, "this segment is missing, and a later one is there".to_owned()))
-        }
-        None => Ok(numbers),
-    }
+    Ok(numbers)
 }
 
 pub(super) fn damaged(disk: &dyn Disk, number: u64, offset: usize, what: String) -> StorageError {
@@ -111,6 +107,23 @@ impl ActiveSegment {
     pub(super) fn new(next_segment: NextSegment, header: &SegmentHeader) -> Self {
         let NextSegment { number, file, prepared } = next_segment;
         Self { number, file, offset: 0, capacity: prepared, header: Some(header.encode()) }
+    }
+
+    /// Brings the file back if another process has removed it. The open handle still has all its bytes.
+    pub(super) fn restore_if_removed(&mut self, disk: &dyn Disk) -> std::io::Result<()> {
+        if !self.file.is_removed() {
+            return Ok(());
+        }
+        let name = file_name(self.number);
+        tracing::error!("{} was removed, and is written again", disk.path(&name).display());
+        let mut bytes = vec![0; self.capacity.max(self.offset) as usize];
+        self.file.read_at(&mut bytes, 0)?;
+        let copy = disk.create(TEMPORARY_SEGMENT_NAME)?;
+        copy.write_at(&bytes, 0)?;
+        copy.sync()?;
+        disk.rename(TEMPORARY_SEGMENT_NAME, &name)?;
+        self.file = disk.open(&name)?;
+        disk.sync_names()
     }
 
     /// The greatest length of the records in the next frame that leaves space for a sentinel after it.

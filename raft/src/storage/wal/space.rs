@@ -62,15 +62,16 @@ impl Wal {
         self.signals.keeps_reserve && self.disk.open(RESERVE_NAME).is_ok()
     }
 
-    pub(super) fn is_short(&self) -> bool {
-        self.signals.is_short.load(Ordering::Relaxed)
+    pub(super) fn keeps_no_spares(&self) -> bool {
+        let is_suspect = || self.segments.spare(self.head.base_index, 0).is_some_and(|it| it < self.trusted_from);
+        self.signals.is_short.load(Ordering::Relaxed) || (self.trusted_from > 0 && is_suspect())
     }
 
     /// Deletes up to `count` obsolete segments, and keeps some to recycle. On a full disk it deletes all but one,
     /// because others need the space.
     pub(super) fn delete_obsolete_segments(&mut self, count: usize) -> Result<(), StorageError> {
         let (count, kept) = match self.space {
-            Space::Free => (count, if self.is_short() { 0 } else { IDLE_SPARES }),
+            Space::Free => (count, if self.keeps_no_spares() { 0 } else { IDLE_SPARES }),
             Space::RanOut | Space::Full => (usize::MAX, 1),
         };
         for _ in 0..count {

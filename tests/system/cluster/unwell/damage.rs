@@ -4,10 +4,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use traitwire::KvClient;
-use traitwire_raft::storage::RealDisk;
 use traitwire_raft::storage::wal::{Line, inspect};
+use traitwire_raft::storage::{Disk, RealDisk};
 
-use crate::common::machines::{Machines, PATIENCE};
+use super::run;
+use crate::common::machines::{Machines, PATIENCE, SMALL_DISK_BYTES};
 use crate::common::wait::{soon, until};
 
 /// So little of the log is in memory that a node reads its segments for others.
@@ -128,16 +129,98 @@ async fn a_running_node_finds_damage_and_repairs_it_from_memory() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_node_replaces_files_that_were_removed() {
-    let repaired = async |prefix| {
-        // With the usual cache: a new entry that is neither in memory nor in a file is lost, and its node has to end.
-        let mut machines = cluster_with(1, &OPTIONS[..2]).await;
+    // With the usual cache: a new entry that is neither in memory nor in a file is lost, and its node has to end.
+    let mut machines = cluster_with(1, &OPTIONS[..2]).await;
+    for prefix in ["snapshot-0", "wal-", "identity.json", "lock", "reserve", "answers.json"] {
         machines.remove_files(1, prefix);
-        machines.process(1).logged(&["the damage is repaired"]).await;
-        machines.write(&[1], "after").await;
+        machines.write(&[1], prefix).await;
+        until(PATIENCE, prefix, async || names(&machines.data(1), prefix).pop()).await;
+        machines.status_when(1, "one without a problem", |status| status.problem.is_none()).await;
         machines.crash_and_restart(1).await;
         machines.check(&[1]).await;
-    };
-    tokio::join!(repaired("snapshot-0"), repaired("wal-0000000000000001"));
+    }
+}
+
+/// The names of the files that begin with a prefix, in order.
+fn names(folder: &Path, prefix: &str) -> Vec<String> {
+    let mut names = RealDisk::view(folder).list().unwrap();
+    names.retain(|name| name.starts_with(prefix));
+    names.sort();
+    names
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_to_a_removed_segment_survives_a_crash() {
+    let mut machines = Machines::founded(1).await;
+    machines.write(&[1], "before").await;
+    machines.remove_files(1, "wal-");
+    machines.write(&[1], "after").await;
+    machines.crash_and_restart(1).await;
+    machines.check(&[1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_in_the_log_is_repaired_and_ignored_once_a_snapshot_covers_it() {
+    let mut machines = Machines::founded(1).await;
+    let (kv, folder) = (machines.client([1]), machines.data(1));
+    for version in 0..10 {
+        soon(kv.put("large", &"v".repeat(2 << 20), version)).await.unwrap();
+    }
+    let segments = names(&folder, "wal-");
+    let first = std::fs::read(folder.join(&segments[0])).unwrap();
+    machines.remove_files(1, &segments[1]);
+    machines.process(1).logged(&["the damage is repaired"]).await;
+    machines.write(&[1], "after").await;
+    until(PATIENCE, "no old segment", async || (names(&folder, "wal-")[0] > segments[2]).then_some(())).await;
+    machines.kill(1).await;
+    // As after a crash before the old segments were deleted.
+    std::fs::write(folder.join(&segments[0]), first).unwrap();
+    machines.start(1, &[]).await;
+    machines.check(&[1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_its_identity_fetches_the_data() {
+    let mut machines = Machines::founded(3).await;
+    machines.write(&[1, 2, 3], "before").await;
+    machines.settled().await;
+    machines.kill(3).await;
+    machines.remove_files(3, "identity.json");
+    assert_eq!(run("", &["debug", "wal", machines.data(3).to_str().unwrap()]).await.0, 1);
+    machines.start(3, &[]).await;
+    machines.settled().await;
+    machines.check(&[3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn debug_wal_finds_damage_in_the_snapshot() {
+    let mut machines = cluster(1).await;
+    machines.kill(1).await;
+    flip(&machines.data(1), Place::Snapshot);
+    let (code, verdict) = run("", &["debug", "wal", machines.data(1).to_str().unwrap()]).await;
+    assert!(code == 1 && verdict["file"].as_str().unwrap().ends_with(".snap"), "{code}: {verdict}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces, to mount small file systems"]
+async fn a_damaged_node_keeps_the_second_of_two_copies() {
+    let mut machines = Machines::new(3).await;
+    machines.mount_small_disks().await;
+    machines.start_all(&[]).await;
+    let (leader, kv) = (machines.leader().await, machines.client(1..=3));
+    let (full, damaged) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    std::fs::write(machines.data(full).join("other"), vec![0; SMALL_DISK_BYTES]).unwrap_err();
+    for key in 0..9 {
+        soon(kv.put(&key.to_string(), &"v".repeat(1 << 20), 0)).await.unwrap();
+    }
+    machines.problem(full, &["the log takes no entries"]).await;
+    machines.write(&[leader], "on two nodes").await;
+    machines.kill(damaged).await;
+    flip(&machines.data(damaged), Place::Identity);
+    let before = names(&machines.data(damaged), "wal-");
+    let (code, said) = machines.fails_to_start(damaged, &[]).await;
+    assert!(code == 1 && said.contains("can commit without this one"), "{code}: {said}");
+    assert_eq!(names(&machines.data(damaged), "wal-"), before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
