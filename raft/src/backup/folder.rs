@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::error::BackupError;
-use super::jump::first_index;
+use super::jump::claim_first_index;
 use super::reader::Reader;
 use crate::SnapshotReader;
 use crate::core::Op;
@@ -113,7 +113,7 @@ fn restore_into(
     let identity = founder(node.id, node.cluster.clone());
     let header = backup.header();
     // The backup of a new cluster has no term.
-    let (last_index, last_term) = (first_index(header.revision, platform::now()), header.term.max(1));
+    let (last_index, last_term) = (claim_first_index(header.revision), header.term.max(1));
     let snapshot = SnapshotMeta { last_index, last_term, membership: membership(&identity).into() };
     let snapshots = opened.storage.snapshots();
     if let Err(error) = snapshots.save(&snapshot, backup) {

@@ -6,8 +6,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::rules;
 use crate::services::raft::Index;
+use crate::{platform, rules};
 
 /// The log of a restored or recovered cluster begins at least this far after the last revision of its data.
 pub const REVISION_JUMP_MIN: u64 = 1 << 24;
@@ -17,20 +17,36 @@ const EXACT_INTEGERS_END: u64 = 1 << 53;
 
 /// The clock counts from the beginning of 2026. It reaches [`CLOCK_MAX`] after 69 years.
 const CLOCK_START: Duration = Duration::from_secs(1_767_225_600);
-const INDICES_PER_US: u128 = 4;
+const INDICES_PER_US: u64 = 4;
 const CLOCK_MAX: u64 = EXACT_INTEGERS_END - (1 << 48);
 
 /// The least jump if the clock is behind the data, as a wrong one is.
 const BLIND_JUMP: u64 = 1 << 40;
 
-/// The index of the snapshot with which a new cluster begins, if its data ends at `last`.
-pub(super) fn first_index(last: Index, now: SystemTime) -> Index {
+/// The longest wait for the clock to reach the first index. A clock that is further behind is taken to be wrong.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The index of the snapshot with which a new cluster begins, if its data ends at `last`. If that data is only seconds
+/// old, this blocks until the clock has reached the index, so that any later restore begins above it.
+pub(super) fn claim_first_index(last: Index) -> Index {
+    let (first, wait) = first_index(last, platform::now());
+    if !platform::is_simulated() {
+        std::thread::sleep(wait);
+    }
+    first
+}
+
+fn first_index(last: Index, now: SystemTime) -> (Index, Duration) {
     if !rules::revisions_jump() {
-        return last + 1;
+        return (last + 1, Duration::ZERO);
     }
     let passed = now.duration_since(SystemTime::UNIX_EPOCH + CLOCK_START).unwrap_or_default();
-    let clock = u64::try_from(passed.as_micros() * INDICES_PER_US).map_or(CLOCK_MAX, |clock| clock.min(CLOCK_MAX));
-    if clock > last { clock + REVISION_JUMP_MIN } else { last.saturating_add(BLIND_JUMP + clock % BLIND_JUMP) }
+    let clock = u64::try_from(passed.as_micros()).unwrap_or(u64::MAX).saturating_mul(INDICES_PER_US).min(CLOCK_MAX);
+    let first = clock.max(last.saturating_add(REVISION_JUMP_MIN));
+    match Duration::from_micros((first - clock).div_ceil(INDICES_PER_US)) {
+        wait if clock > 0 && wait <= WAIT_MAX => (first, wait),
+        _ => (last.saturating_add(BLIND_JUMP + clock % BLIND_JUMP), Duration::ZERO),
+    }
 }
 
 #[cfg(test)]
@@ -47,12 +63,14 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(1);
         let (mut now, mut first, mut backups) = (30_000_000, 0, vec![0]);
         for _ in 0..1_000 {
-            let lived = random.u64(10..1_000_000);
+            let lived = if random.bool() { random.u64(1..4) } else { random.u64(1..1_000_000) };
             let reached = first + lived * ENTRIES_PER_S;
             backups.push(random.u64(first..=reached));
             now += lived;
-            let backup = backups[random.usize(..backups.len())];
-            first = first_index(backup, at(now));
+            let backup = backups[if random.bool() { backups.len() - 1 } else { random.usize(..backups.len()) }];
+            let wait;
+            (first, wait) = first_index(backup, at(now));
+            now += wait.as_secs_f64().ceil() as u64;
             assert!(first > reached && first >= backup + REVISION_JUMP_MIN && first < EXACT_INTEGERS_END);
         }
     }
@@ -60,7 +78,7 @@ mod tests {
     #[test]
     fn a_wrong_clock_still_jumps_and_stays_within_exact_integers() {
         for now in [SystemTime::UNIX_EPOCH, at(0), at(500 * 365 * 86_400)] {
-            assert!((7 + BLIND_JUMP..EXACT_INTEGERS_END).contains(&first_index(7, now)), "{now:?}");
+            assert!((7 + BLIND_JUMP..EXACT_INTEGERS_END).contains(&first_index(7, now).0), "{now:?}");
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::error::BackupError;
 use super::folder::{begin, cluster_id, founder, membership};
-use super::jump::first_index;
+use super::jump::claim_first_index;
 use crate::core::Op;
 use crate::platform;
 use crate::rsm::{DynMachine, RawStateMachine, replay, runs_command};
@@ -92,7 +92,7 @@ fn recover_dyn(folder: &Path, machine: Box<dyn DynMachine>) -> Result<Recovered,
     // The folder has no snapshot of this index yet. The term need not be new, because the new cluster has no other
     // nodes.
     let snapshot = SnapshotMeta {
-        last_index: first_index(last_index, platform::now()),
+        last_index: claim_first_index(last_index),
         last_term: restored.term.max(1),
         membership: membership(&identity).into(),
     };
