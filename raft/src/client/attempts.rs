@@ -4,7 +4,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use traitwire::{Backoff, Code, RpcError};
+use traitwire::{Backoff, Bytes, Code, RpcError, RpcResult};
+
+use crate::services::rsm::ReplyErr;
 
 /// The pauses between attempts. A client notices that a server is back within the longest one.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), PAUSE_MAX).jitter(0.5);
@@ -115,5 +117,15 @@ impl Pause {
         deadline.check(Instant::now() + pause.max(self.least), error).map_err(GivenUp::Missed)?;
         Box::pin(tokio::time::sleep(pause)).await;
         Ok(())
+    }
+}
+
+/// Separates a node's temporary failure (the outer error) from the result of the call.
+pub(super) fn judged(replied: RpcResult<Bytes>) -> Result<RpcResult<Bytes>, ReplyErr> {
+    match replied {
+        Err(error) if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted) => {
+            Err(error.into())
+        }
+        replied => Ok(replied),
     }
 }

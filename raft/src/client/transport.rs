@@ -10,10 +10,10 @@ use serde_json::value::RawValue;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 use traitwire::{
-    Bytes, Call, CallOptions, CoalesceLimits, Code, Retry, RpcClient, RpcClientBuilder, RpcError, RpcResult, Transport,
+    Bytes, Call, CallOptions, CoalesceLimits, Retry, RpcClient, RpcClientBuilder, RpcError, RpcResult, Transport,
 };
 
-use super::attempts::within;
+use super::attempts::{judged, within};
 use super::batch::{Attempt, BATCH_CALLS_MIN};
 use super::discovery::Discovery;
 use super::endpoint::Endpoint;
@@ -49,7 +49,7 @@ const RETRIES_MAX: usize = 128;
 /// method that is called by name has no ticket.
 ///
 /// It keeps to one cluster, because another one lacks what was acknowledged before. If the URLs lead to several, calls
-/// fail with [`Code::FailedPrecondition`], and those without a deadline wait. A node that has come to belong to another
+/// fail with `failed_precondition`, and those without a deadline wait. A node that has come to belong to another
 /// cluster counts as out of reach. After a cluster was restored from a backup, its clients have to be restarted.
 ///
 /// Many concurrent calls share one `rsm.submit_batch` or `rsm.query_batch`, unless they are large, are retries, or have
@@ -344,16 +344,9 @@ fn uncertain(why: &str) -> RpcError {
 async fn forward(client: &RpcClient, call: &Call) -> Result<RpcResult<Bytes>, ReplyErr> {
     let arguments: &RawValue = serde_json::from_slice(&call.arguments)
         .map_err(|error| ReplyErr::Invalid(format!("the arguments are not JSON: {error}")))?;
-    judged(client.try_call::<_, Box<RawValue>>(&call.method, arguments).await.map(bytes_of))
-}
-
-/// Separates a node's temporary failure (the outer error) from the result of the call.
-fn judged(replied: RpcResult<Bytes>) -> Result<RpcResult<Bytes>, ReplyErr> {
-    match replied {
-        Err(error) if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted) => {
-            Err(error.into())
-        }
-        replied => Ok(replied),
+    match judged(client.try_call::<_, Box<RawValue>>(&call.method, arguments).await.map(bytes_of)) {
+        Err(error) if ticket_header::is_refused(&error) => Err(ReplyErr::NoSession),
+        judged => judged,
     }
 }
 

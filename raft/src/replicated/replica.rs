@@ -235,22 +235,14 @@ impl ReplicaService {
     }
 
     /// Runs a command whose arguments were checked.
-    async fn submit(&self, name: &'static str, command: &RawValue, mut ticket: Option<Ticket>) -> RpcResult<Bytes> {
-        loop {
-            let submit = |route: Route<RsmStub>| async move {
-                match route {
-                    Route::Local => self.rsm.submit_checked(Some(name), command, ticket).await,
-                    Route::Remote(stub) => {
-                        Ok(stub.submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply)
-                    }
-                }
-            };
-            match self.leader.call(command.get().len(), submit).await {
-                // No other copy can run any more, and the client cannot reach the leader for a new session.
-                Err(ReplyErr::NoSession) if ticket.is_some() => ticket = None,
-                replied => return read_outcome(replied?),
+    async fn submit(&self, name: &'static str, command: &RawValue, ticket: Option<Ticket>) -> RpcResult<Bytes> {
+        let submit = |route: Route<RsmStub>| async move {
+            match route {
+                Route::Local => self.rsm.submit_checked(Some(name), command, ticket).await,
+                Route::Remote(stub) => Ok(stub.submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply),
             }
-        }
+        };
+        read_outcome(self.leader.call(command.get().len(), submit).await?)
     }
 }
 

@@ -6,7 +6,7 @@
 use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
 use traitwire::{CallOptions, RpcError, RpcResult};
 
-use crate::services::rsm::Ticket;
+use crate::services::rsm::{ReplyErr, Ticket};
 
 /// Holds `session.number.answered_below`.
 pub(crate) static TICKET: HeaderName = HeaderName::from_static("x-traitwire-ticket");
@@ -26,4 +26,10 @@ pub(crate) fn read(headers: &HeaderMap) -> RpcResult<Option<Ticket>> {
         _ => Err(RpcError::invalid_argument(format!("`{TICKET}` must be three numbers with dots between them"))
             .not_executed()),
     }
+}
+
+/// Whether a forwarded command has failed because its session has ended. Only the client knows whether an earlier copy
+/// may have run, so only it may send the command again without the ticket.
+pub(crate) fn is_refused(error: &ReplyErr) -> bool {
+    !error.may_be_submitted() && error.to_string() == ReplyErr::NoSession.to_string()
 }

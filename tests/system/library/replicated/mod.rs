@@ -181,13 +181,19 @@ async fn a_command_runs_once_although_one_copy_is_forwarded() {
         let options = CallOptions::new().header("x-traitwire-ticket".parse().unwrap(), ticket.parse().unwrap());
         soon(BankStub::new(client.with(options)).deposit("ada", 5)).await
     };
-    assert_eq!(forwarded("7.1.1").await, Ok(5), "without its session, the command runs without a ticket");
+    assert_eq!(soon(BankStub::new(client.clone()).deposit("ada", 5)).await, Ok(5));
 
     let rsm = RsmStub::new(client.clone());
     let session = soon(rsm.open_session()).await.unwrap().session;
     assert_eq!(forwarded(&format!("{session}.1.1")).await, Ok(10));
     assert_eq!(forwarded(&format!("{session}.1.1")).await, Ok(10));
     assert_eq!(forwarded(&format!("{session}.2.1")).await, Ok(15));
+    assert_eq!(forwarded(&format!("{session}.3.3")).await, Ok(20));
+    for late in [format!("{session}.1.1"), "7.1.1".to_owned()] {
+        let error = forwarded(&late).await.unwrap_err();
+        assert_eq!((error.message(), error.executed()), ("the session has ended: open a new one", Executed::No));
+    }
+    assert_eq!(soon(BankStub::new(client.clone()).balance("ada", 0)).await, Ok(20));
     for malformed in ["", "1.2", "1.2.3.4", "1.2.x"] {
         let error = forwarded(malformed).await.unwrap_err();
         assert_eq!((error.code(), error.executed()), (Code::InvalidArgument, Executed::No), "{malformed}");
