@@ -3,6 +3,7 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -42,6 +43,10 @@ struct Stall {
 impl<S> Socket<S> {
     pub(in crate::server) fn new(socket: S, connection: Arc<Connection>, write_timeout: Duration) -> Self {
         Self { socket, connection, write_timeout, stall: None, linger: None, read_ahead: Vec::new() }
+    }
+
+    fn note_unwritten(&self, bytes: usize) {
+        self.connection.unwritten_bytes.store(bytes as u64, Ordering::Relaxed);
     }
 
     /// Notes the result of a write, and fails if the caller has not read for too long.
@@ -114,6 +119,9 @@ impl<S: AsyncRead + Unpin> Socket<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.socket).poll_write(context, bytes);
+        if written.is_pending() {
+            self.note_unwritten(bytes.len());
+        }
         self.check_progress(context, written)
     }
 
@@ -123,6 +131,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.socket).poll_write_vectored(context, slices);
+        if written.is_pending() {
+            self.note_unwritten(slices.iter().map(|slice| slice.len()).sum());
+        }
         self.check_progress(context, written)
     }
 
@@ -138,6 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         }
         if self.stall.take().is_some() {
             self.connection.set_stalled(false);
+            self.note_unwritten(0);
         }
         flushed
     }

@@ -53,6 +53,8 @@ pub(in crate::server) struct Connection {
     active_us: AtomicU64,
     /// When the caller stopped reading, in microseconds after `since`; 0 while it reads.
     stalled_us: AtomicU64,
+    /// The size of the write that waits for the caller.
+    pub(super) unwritten_bytes: AtomicU64,
     /// Whether the caller has gone on reading after a stall.
     is_slow_reader: AtomicBool,
     /// The requests whose responses have not been sent completely.
@@ -145,10 +147,14 @@ impl Connections {
         evict(&mut open, count)
     }
 
-    /// Closes the connection whose caller has not read its reply for the longest time, if that time is long.
+    /// Closes the connection whose caller has not read its reply for the longest time, if that time is long. A slow
+    /// reader looks the same until its first progress shows, so it is spared while others hold far more.
     pub(in crate::server) fn close_most_stalled(&self) {
         let open = self.open();
-        let stalled = open.values().filter(|one| one.is_stuck());
+        let held = |one: &Arc<Connection>| one.unwritten_bytes.load(Ordering::Relaxed);
+        let most = open.values().filter(|one| !one.is_slow_reader.load(Ordering::Relaxed)).map(held).max().unwrap_or(0);
+        let is_spared = |one: &Arc<Connection>| held(one) < most / 2 && one.stalled_for() < SLOW_READER_STALL_MAX;
+        let stalled = open.values().filter(|one| one.is_stuck() && !is_spared(one));
         if let Some(one) = stalled.max_by_key(|one| (!one.is_slow_reader.load(Ordering::Relaxed), one.stalled_for())) {
             one.abort();
         }
@@ -219,6 +225,7 @@ impl Connection {
             since,
             active_us: AtomicU64::new(0),
             stalled_us: AtomicU64::new(0),
+            unwritten_bytes: AtomicU64::new(0),
             is_slow_reader: AtomicBool::new(false),
             requests: AtomicUsize::new(0),
             arriving_bodies: AtomicUsize::new(0),
@@ -455,6 +462,19 @@ mod tests {
         slow.connection.set_stalled(true);
         slow.connection.stalled_us.store(1, Ordering::Relaxed);
         never.connection.stalled_us.store(1_000_000, Ordering::Relaxed);
+        all.close_most_stalled();
+        assert!(is_aborted(&never) && !is_aborted(&slow));
+    }
+
+    #[test]
+    fn a_reader_whose_progress_has_not_shown_yet_outlasts_those_who_hold_more() {
+        let since = Instant::now().checked_sub(2 * STALL_MAX).unwrap();
+        let all = Arc::new(Connections { since, ..Arc::into_inner(Connections::new()).unwrap() });
+        let (slow, never) = (all.add(9).unwrap(), all.add(9).unwrap());
+        for (one, bytes, stalled_us) in [(&slow, 400_000, 1), (&never, 2_700_000, 500_000)] {
+            one.connection.unwritten_bytes.store(bytes, Ordering::Relaxed);
+            one.connection.stalled_us.store(stalled_us, Ordering::Relaxed);
+        }
         all.close_most_stalled();
         assert!(is_aborted(&never) && !is_aborted(&slow));
     }
