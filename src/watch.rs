@@ -42,6 +42,11 @@ pub trait ReadState: Send + Sync + 'static {
     /// Calls `look` with the state and its revision.
     fn read(&self, look: &mut dyn FnMut(u64, &KvState));
 
+    /// The same, but does nothing instead of blocking while the state is being restored.
+    fn try_read(&self, look: &mut dyn FnMut(u64, &KvState)) {
+        self.read(look);
+    }
+
     /// Tries to bring the state up to every command acknowledged before this call, and returns whether it has. A server
     /// without replication is never behind.
     async fn catch_up(&self) -> bool {
@@ -54,10 +59,10 @@ pub trait ReadState: Send + Sync + 'static {
         std::future::pending().await
     }
 
-    /// The revision of the state.
+    /// The revision of the state; 0 while it is being restored.
     fn revision(&self) -> u64 {
         let mut revision = 0;
-        self.read(&mut |current, _| revision = current);
+        self.try_read(&mut |current, _| revision = current);
         revision
     }
 }
@@ -206,8 +211,8 @@ async fn progress_is_due(progress: &mut watch::Receiver<()>, reported: Instant) 
 /// Reads the state of a node.
 pub(crate) fn look<T>(node: &dyn ReadState, look: impl FnOnce(u64, &KvState) -> T) -> RpcResult<T> {
     let (mut look, mut seen) = (Some(look), None);
-    node.read(&mut |revision, state| seen = look.take().map(|look| look(revision, state)));
-    seen.ok_or_else(|| RpcError::internal("the node has no state"))
+    node.try_read(&mut |revision, state| seen = look.take().map(|look| look(revision, state)));
+    seen.ok_or_else(|| RpcError::unavailable("this node is restoring its state").not_executed())
 }
 
 fn current_key((key, Found { value, version, revision }): (&str, Found<'_>)) -> Change {
@@ -240,5 +245,50 @@ impl<S: ReadState> KvWatch for Watching<S> {
 impl<S> fmt::Debug for Watching<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Watching").field("events", &self.events).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Restoring;
+
+    impl ReadState for Restoring {
+        fn read(&self, _: &mut dyn FnMut(u64, &KvState)) {
+            panic!("this would block the node's thread");
+        }
+
+        fn try_read(&self, _: &mut dyn FnMut(u64, &KvState)) {}
+    }
+
+    #[tokio::test]
+    async fn a_watch_does_not_wait_for_a_restore() {
+        use traitwire::stream::StreamExt;
+        let watching = Watching { node: Arc::new(Restoring), events: Arc::default() };
+        for initial in [false, true] {
+            let mut reports = watching.watch(Vec::new(), None, initial, false).await.unwrap();
+            assert_eq!(reports.next().await.unwrap().unwrap_err().code(), traitwire::Code::Unavailable);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watcher_of_quiet_keys_learns_the_revision_early_only_if_much_has_changed() {
+        use traitwire::stream::StreamExt;
+        let server = Arc::new(crate::kv_single::server::SingleKvServer::new());
+        let kv = crate::services::kv::KvStub::new(server.client());
+        let quiet = vec![KeyRange::with_prefix("quiet/")];
+        let mut reports = Watching::new(server).watch(quiet, None, false, false).await.unwrap();
+        reports.next().await.unwrap().unwrap();
+        for (key, bytes, is_early) in [("small", 1, false), ("large", 500_000, true)] {
+            let began = Instant::now();
+            let write = async {
+                for version in 0..6 {
+                    kv.put(key, &"v".repeat(bytes), version, None, None).await.unwrap();
+                }
+            };
+            assert!(tokio::join!(reports.next(), write).0.unwrap().unwrap().changes.is_empty());
+            assert_eq!(began.elapsed() < PROGRESS_TIME / 2, is_early, "{key}");
+        }
     }
 }

@@ -116,16 +116,15 @@ impl ReadState for NodeState {
         self.rsm.peek_at(|cx, machine| look(cx.revision(), machine.state()));
     }
 
+    fn try_read(&self, look: &mut dyn FnMut(u64, &KvState)) {
+        self.rsm.try_peek(|cx, machine| look(cx.revision(), machine.state()));
+    }
+
     async fn catch_up(&self) -> bool {
         matches!(tokio::time::timeout(CATCH_UP_TIME, self.leader.catch_up()).await, Ok(Ok(())))
     }
 
     async fn outdated(&self) -> RpcError {
         self.leader.outdated().await
-    }
-
-    /// 0 during a restore, for which nobody should wait on this thread.
-    fn revision(&self) -> u64 {
-        self.rsm.try_peek(|cx, _| cx.revision()).unwrap_or(0)
     }
 }

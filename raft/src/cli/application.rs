@@ -24,6 +24,8 @@ static SETTINGS: OnceLock<BTreeMap<&str, String>> = OnceLock::new();
 pub(super) struct Application {
     pub(super) version: &'static str,
     pub(super) about: String,
+    /// The crates of its services and its state, whose lines are logged like those of Traitwire.
+    pub(super) crates: Vec<&'static str>,
     /// The services of the application, without those that every node has.
     pub(super) services: Vec<&'static ServiceDescriptor>,
     /// The name and the help of each setting.
@@ -51,8 +53,8 @@ pub(super) trait Service {
 
 impl Default for Application {
     fn default() -> Self {
-        let (about, services, settings, extras) = Default::default();
-        Self { version: env!("CARGO_PKG_VERSION"), about, services, settings, add_commands: |it| it, extras }
+        let (about, crates, services, settings, extras) = Default::default();
+        Self { version: env!("CARGO_PKG_VERSION"), about, crates, services, settings, add_commands: |it| it, extras }
     }
 }
 

@@ -1,11 +1,16 @@
 //! Sets up the log: its destination and its filter.
 
+mod queue;
+
 use std::io::{self, Write};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use tracing_subscriber::EnvFilter;
 use traitwire::log::Excerpt;
 
-use super::application::variable_prefix;
+use self::queue::LineQueue;
+use super::application::{application, variable_prefix};
 use super::output::escaped;
 use crate::program_name::DEFAULT_NAME;
 
@@ -14,6 +19,15 @@ const TARGETS: [&str; 8] = ["traitwire", "hyper", "axum", "reqwest", "tokio", "t
 
 /// The levels of `RUST_LOG`. The numbers 0 to 5 are valid too.
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+
+/// How long a process that exits waits for its last lines.
+const FLUSH_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How long a panic waits to learn whether standard error is read.
+const PANIC_WAIT_MAX: Duration = Duration::from_millis(100);
+
+/// Only a node has one. Other commands wait for their readers.
+static QUEUE: OnceLock<Arc<LineQueue>> = OnceLock::new();
 
 /// How a node writes its log.
 #[derive(clap::Args, Clone, Copy, Default)]
@@ -59,15 +73,55 @@ fn name(value: impl std::fmt::Debug) -> String {
 
 /// Selects warnings, and lines of a level from the program and from all crates of Traitwire.
 fn own_filter(level: &str) -> EnvFilter {
-    match own_target() {
-        target if target == DEFAULT_NAME => EnvFilter::new(format!("warn,{target}={level}")),
-        target => EnvFilter::new(format!("warn,{DEFAULT_NAME}={level},{target}={level}")),
-    }
+    EnvFilter::new(own_targets().fold("warn".to_owned(), |filter, target| format!("{filter},{target}={level}")))
 }
 
-/// The name of the program's crate, if it is that of the program.
-fn own_target() -> String {
-    variable_prefix().to_lowercase()
+fn own_targets() -> impl Iterator<Item = String> {
+    let crates = application().crates.iter().copied().chain([DEFAULT_NAME]);
+    crates.map(str::to_owned).chain([variable_prefix().to_lowercase()])
+}
+
+/// The crates that the name of a type mentions.
+pub(super) fn crates_in(type_name: &str) -> impl Iterator<Item = &str> {
+    let paths = type_name.split(|it: char| !it.is_alphanumeric() && it != '_' && it != ':');
+    paths.filter_map(|path| Some(path.split_once("::")?.0)).filter(|name| !name.is_empty())
+}
+
+/// From now on, no line of the log waits for standard error.
+pub(super) fn stop_blocking() -> io::Result<()> {
+    let queue = LineQueue::start(io::stderr())?;
+    let (queue, report_panic) = (QUEUE.get_or_init(|| queue), std::panic::take_hook());
+    std::panic::set_hook(Box::new(move |panic| {
+        tracing::error!("{}", Excerpt(&panic.to_string()));
+        // That hook may be the application's. The usual one writes to standard error itself.
+        if queue.flush(PANIC_WAIT_MAX) {
+            report_panic(panic);
+        }
+    }));
+    Ok(())
+}
+
+/// Waits briefly for the last lines. Returns whether standard error takes more.
+pub(super) fn flush() -> bool {
+    QUEUE.get().is_none_or(|queue| queue.flush(FLUSH_WAIT_MAX))
+}
+
+pub(super) fn dropped_lines() -> u64 {
+    QUEUE.get().map_or(0, |queue| queue.dropped())
+}
+
+struct Destination;
+
+impl Write for Destination {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let Some(queue) = QUEUE.get() else { return io::stderr().write(line) };
+        queue.push(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Sends log lines to standard error, filtered by `RUST_LOG`.
@@ -78,7 +132,7 @@ pub(super) fn start(options: LogOptions) {
         None => filter(std::env::var_os("RUST_LOG").as_deref()),
     };
     let lines = tracing_subscriber::fmt()
-        .with_writer(|| Events(std::io::stderr()))
+        .with_writer(|| Events(Destination))
         // The library reports a failed write to standard error on standard error, and panics.
         .log_internal_errors(false)
         .with_env_filter(filter);
@@ -138,7 +192,7 @@ fn filter(variable: Option<&std::ffi::OsStr>) -> (EnvFilter, Option<String>) {
 /// Whether a directive is neither a level nor a known target. `EnvFilter` would take a misspelled level for a target,
 /// and log nothing.
 fn is_unknown(word: &str) -> bool {
-    let is_bare = !word.is_empty() && word != own_target() && !word.contains(['=', ':', '[']);
+    let is_bare = !word.is_empty() && own_targets().all(|own| word != own) && !word.contains(['=', ':', '[']);
     let is_level = LEVELS.iter().any(|level| word.eq_ignore_ascii_case(level)) || matches!(word.parse(), Ok(0..=5));
     is_bare && !is_level && !TARGETS.iter().any(|target| word.starts_with(target))
 }
@@ -178,5 +232,11 @@ mod tests {
             assert!(problem.starts_with(&format!("RUST_LOG=`{text}` is ignored: ")), "{problem}");
             assert_eq!(used.to_string(), filter(None).0.to_string());
         }
+    }
+
+    #[test]
+    fn the_crates_of_a_service_follow_from_its_type() {
+        let name = "(api::BidsCalls<my_house::lots::House>, <app::Cli as app::Run>::run::{{closure}}, u64)";
+        assert_eq!(crates_in(name).collect::<Vec<_>>(), ["api", "my_house", "app", "app"]);
     }
 }

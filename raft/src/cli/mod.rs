@@ -100,6 +100,9 @@ fn run(service: Box<dyn Service>, read_own: Option<ReadOwnCommand>) -> ExitCode 
         _ => logging::LogOptions::default(),
     });
     let is_node = matches!(built_in, Some(Command::Serve(_)));
+    if is_node && let Err(error) = logging::stop_blocking() {
+        tracing::warn!(%error, "the log has no thread of its own, so the node waits whenever it is not read");
+    }
     for unknown in variables::unknown().iter().filter(|unknown| is_node || unknown.meant.is_some()) {
         tracing::warn!("{unknown}");
     }
@@ -112,7 +115,8 @@ fn run(service: Box<dyn Service>, read_own: Option<ReadOwnCommand>) -> ExitCode 
         Chosen::BuiltIn(command) => runtime.block_on(command.run(service)),
         Chosen::Own(command) => runtime.block_on(command).map(ExitCode::from),
     };
-    result.unwrap_or_else(|failure| output::report(failure, json))
+    let is_read = logging::flush();
+    result.unwrap_or_else(|failure| if is_read { output::report(failure, json) } else { ExitCode::FAILURE })
 }
 
 impl Command {

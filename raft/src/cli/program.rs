@@ -83,7 +83,9 @@ impl<R: Replicated> Replica<R> {
     pub fn program(first: impl Fn() -> R::State + 'static) -> Program<R> {
         let services = R::services();
         let about = services.first().and_then(|service| service.docs.split("\n\n").next()).unwrap_or_default();
-        let application = Application { about: about.replace('\n', " "), services, ..Application::default() };
+        let types = [std::any::type_name::<R>(), std::any::type_name_of_val(&first)];
+        let crates = types.into_iter().flat_map(super::logging::crates_in).collect();
+        let application = Application { about: about.replace('\n', " "), crates, services, ..Application::default() };
         let parts = Parts { first: Box::new(first), additions: Additions::default() };
         Program { name: None, application, read_own: None, parts }
     }

@@ -33,6 +33,9 @@ const ASK_FOR_COMMANDS_EVERY: Duration = Duration::from_secs(1);
 /// How often the time is recorded in the log while no commands arrive. A new leader continues from that time.
 const NOTE_TIME_EVERY: Duration = Duration::from_secs(10);
 
+/// A write that takes this long is a problem of the node.
+const DISK_STALLS_AFTER: Duration = Duration::from_secs(5);
+
 /// The task that watches a node.
 pub(super) struct Monitor {
     id: NodeId,
@@ -50,6 +53,8 @@ pub(super) struct Monitor {
     asks_at: Instant,
     /// When this node may note the time again, if it leads.
     notes_at: Instant,
+    /// When this node may try again to hand over because of its disk.
+    hands_over_at: Instant,
 }
 
 impl Monitor {
@@ -67,6 +72,7 @@ impl Monitor {
             currency,
             asks_at: now,
             notes_at: now,
+            hands_over_at: now,
         }
     }
 
@@ -95,8 +101,7 @@ impl Monitor {
             // The start must end even if nobody asks whether the node is ready.
             self.currency.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
             self.observe_peers(now);
-            let full = || "the disk is full, and the log takes no entries: add space".to_owned();
-            self.rsm.raft().problems().set(self.id, Trouble::Disk, (status.disk == DiskSpace::Full).then(full));
+            self.observe_disk();
             if status.leader.is_some() {
                 self.rsm.raft().problems().resolve(ProblemKind::Refused);
             }
@@ -120,6 +125,21 @@ impl Monitor {
                 self.log_quorum(change, status.term, status.leader);
             }
             self.currency.observe(&self.rsm, self.quorum.missing_for(now));
+        }
+    }
+
+    /// Reports a disk that is full or stalled. A leader with a stalled disk hands over.
+    fn observe_disk(&mut self) {
+        let raft = self.rsm.raft();
+        let full = || "the disk is full, and the log takes no entries: add space".to_owned();
+        raft.problems().set(self.id, Trouble::Disk, (raft.status().disk == DiskSpace::Full).then(full));
+        let stalled = raft.disk_busy_for().filter(|busy| *busy >= DISK_STALLS_AFTER);
+        let text = |busy: Duration| format!("the disk has not finished a write in {} s: check it", busy.as_secs());
+        raft.problems().set(self.id, Trouble::Stalled, stalled.map(text));
+        if stalled.is_some() && raft.get_state().1 && Instant::now() >= self.hands_over_at {
+            self.hands_over_at = Instant::now() + DISK_STALLS_AFTER;
+            let rsm = self.rsm.clone();
+            tokio::spawn(async move { rsm.hand_over().await });
         }
     }
 

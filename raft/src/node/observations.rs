@@ -29,9 +29,6 @@ const NO_LEADER_AFTER: Duration = Duration::from_secs(3);
 /// How often the report is repeated.
 const NO_LEADER_REPEAT: Duration = Duration::from_secs(60);
 
-/// A node has finished its start once at most this many entries are left to apply. Under load, some always are.
-const STARTED_WITHIN_ENTRIES: u64 = 1_000;
-
 /// How long the node has been behind its leader.
 pub(super) struct Lag(Mutex<Mark>);
 
@@ -39,12 +36,13 @@ pub(super) struct Lag(Mutex<Mark>);
 struct Mark {
     index: Index,
     at: Instant,
-    has_started: bool,
+    /// The newest entry when the node first knew a leader. Its start is finished once it has applied that.
+    start_end: Option<Index>,
 }
 
 impl Lag {
     pub(super) fn new() -> Self {
-        Self(Mutex::new(Mark { index: 0, at: Instant::now(), has_started: false }))
+        Self(Mutex::new(Mark { index: 0, at: Instant::now(), start_end: None }))
     }
 
     /// Notes what the leader has committed and this node has applied. The mark stays until the node has reached it:
@@ -59,10 +57,11 @@ impl Lag {
     /// How many entries the node has yet to apply before its start is finished; 0 ever after. `newest` is the last
     /// entry that it has or knows of. Without a leader, it cannot know of all.
     pub(super) fn left_of_start(&self, newest: Index, applied: Index, knows_leader: bool) -> u64 {
-        let (mut mark, left) = (self.0.lock(), newest.saturating_sub(applied));
-        let is_near = left <= STARTED_WITHIN_ENTRIES;
-        mark.has_started |= is_near && knows_leader;
-        if mark.has_started || is_near { 0 } else { left }
+        let mut mark = self.0.lock();
+        // A leader may remove entries that the node had.
+        let end = mark.start_end.unwrap_or(newest).min(newest);
+        mark.start_end = (knows_leader || mark.start_end.is_some()).then_some(end);
+        end.saturating_sub(applied)
     }
 
     /// How long ago the marked position was committed, if the node has yet to apply it.
@@ -295,12 +294,13 @@ mod tests {
     }
 
     #[test]
-    fn a_start_is_finished_once_the_node_is_near_its_leader() {
+    fn a_start_is_finished_once_the_node_has_what_its_first_leader_had() {
         let lag = Lag::new();
         assert_eq!(lag.left_of_start(9_000, 0, false), 9_000);
         assert_eq!(lag.left_of_start(9_000, 9_000, false), 0);
         assert_eq!(lag.left_of_start(50_000, 9_000, true), 41_000);
-        assert_eq!(lag.left_of_start(50_000, 49_500, true), 0);
+        assert_eq!(lag.left_of_start(51_000, 49_500, true), 500);
+        assert_eq!(lag.left_of_start(51_000, 50_000, true), 0);
         // A later burst is a matter of time, not of entries.
         assert_eq!(lag.left_of_start(90_000, 50_000, true), 0);
     }

@@ -67,6 +67,8 @@ pub(crate) enum Trouble {
     Damage,
     /// The log has no space for entries.
     Disk,
+    /// A write to the log does not return.
+    Stalled,
     /// The quota or the disk leaves room only for commands that free space.
     Space,
 }

@@ -1,4 +1,4 @@
-//! The metrics of the program itself: its version, and when its certificates expire.
+//! The metrics of the program itself: its version, its dropped log lines, and when its certificates expire.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,6 +9,8 @@ use traitwire::{Reading, Tls};
 pub(super) fn register(registry: &mut Registry, tls: Option<Tls>) {
     let version = Info::new([("version", crate::cli::application().version)]);
     registry.register("traitwire_build", "The version of the program", version);
+    let dropped = Reading::counter(|| crate::cli::logging::dropped_lines() as f64);
+    registry.register("traitwire_log_lines_dropped", "Log lines that standard error did not take in time", dropped);
     let Some(tls) = tls else { return };
     let mut expiry = |name: &str, help: &str, read: fn(&Tls) -> Option<SystemTime>| {
         let tls = tls.clone();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use crate::cli::logging;
 use crate::cli::signals::Signals;
 
 /// How long a node may take to stop. It may hang, for example on disk I/O.
@@ -24,6 +25,7 @@ pub(super) async fn stop_requested(mut signals: Signals, closed: impl Future<Out
         let _gone = request.send(());
         let signal = signals.next().await;
         tracing::warn!(reason = signal.name, "ending at once");
+        logging::flush();
         std::process::exit(signal.exit_code().into());
     });
     // The task sends before it ends.
@@ -35,6 +37,7 @@ fn end_after(time: Duration) {
     let end = move || {
         std::thread::sleep(time);
         tracing::error!("the node has not stopped within {time:?}: its disk may hang");
+        logging::flush();
         std::process::exit(1);
     };
     if let Err(error) = std::thread::Builder::new().name("stop-timer".to_owned()).spawn(end) {

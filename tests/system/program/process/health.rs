@@ -132,6 +132,47 @@ async fn a_snapshot_that_is_sent_is_logged_on_both_sides() {
 }
 
 /// `strace` delays each sync for a minute, as a hanging disk would.
+async fn stall_disk(pid: &str) -> tokio::process::Child {
+    let inject = "inject=fdatasync,fsync:delay_enter=60000000";
+    let mut strace = new_command("strace");
+    strace.args(["-f", "-e", "trace=fdatasync,fsync", "-e", inject, "-p", pid]).kill_on_drop(true);
+    let mut strace = strace.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("strace is installed");
+    let mut lines = tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(strace.stderr.take().unwrap()));
+    let first = soon(lines.next_line()).await.unwrap().unwrap_or_default();
+    assert!(first.contains("attached"), "strace may not trace: {first}");
+    tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
+    strace
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs strace"]
+async fn a_leader_with_a_hung_disk_reports_it_and_hands_over() {
+    let mut machines = crate::common::machines::Machines::founded(3).await;
+    let stalled = machines.leader().await;
+    let mut strace = stall_disk(&machines.process(stalled).pid().to_string()).await;
+    machines.write(&[1, 2, 3], "during").await;
+    machines.problem(stalled, &["the disk has not finished a write"]).await;
+    machines.status_when(stalled % 3 + 1, "another leader", |it| it.leader.is_some_and(|id| id != stalled)).await;
+    strace.kill().await.unwrap();
+    machines.status_when(stalled, "one without a problem", |status| status.problem.is_none()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_log_is_not_read_serves_and_stops() {
+    let (folder, (_unread, mut log)) = (tempfile::tempdir().unwrap(), std::os::unix::net::UnixStream::pair().unwrap());
+    log.set_nonblocking(true).unwrap();
+    while std::io::Write::write(&mut log, &[0; 1_024]).is_ok() {}
+    log.set_nonblocking(false).unwrap();
+    let address = format!("127.0.0.1:{}", free_ports(1));
+    let mut command = new_command(crate::common::process::traitwire());
+    command.args(["serve", "--listen", &address, "--data"]).arg(folder.path()).kill_on_drop(true);
+    let mut node = command.stdout(Stdio::null()).stderr(std::os::fd::OwnedFd::from(log)).spawn().unwrap();
+    let client = SingleKvClient::new(traitwire::RpcClient::new(format!("http://{address}"), 1));
+    assert_eq!(soon(traitwire::KvClient::get(&client, "k")).await, Err(traitwire::KVError::NoKey));
+    new_command("kill").arg(node.id().unwrap().to_string()).status().await.unwrap();
+    assert!(soon(node.wait()).await.unwrap().success());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs strace"]
 async fn a_hung_disk_fails_the_liveness_check() {
@@ -139,15 +180,7 @@ async fn a_hung_disk_fails_the_liveness_check() {
     let mut node = traitwire(["serve", "--listen", "127.0.0.1:0", "--data", folder.path().to_str().unwrap()]);
     let url = node.url().await;
     node.logged(&["became leader"]).await;
-    let pid = node.pid().to_string();
-    let inject = "inject=fdatasync,fsync:delay_enter=60000000";
-    let mut strace = new_command("strace");
-    strace.args(["-f", "-e", "trace=fdatasync,fsync", "-e", inject, "-p", &pid]).kill_on_drop(true);
-    let mut strace = strace.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("strace is installed");
-    let mut lines = tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(strace.stderr.take().unwrap()));
-    let first = soon(lines.next_line()).await.unwrap().unwrap_or_default();
-    assert!(first.contains("attached"), "strace may not trace: {first}");
-    tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
+    let mut strace = stall_disk(&node.pid().to_string()).await;
     assert_eq!(get(&url, "/livez").await.0, 200);
     let put = tokio::spawn({
         let client = SingleKvClient::new(traitwire::RpcClient::new(url.clone(), 1));
