@@ -440,5 +440,5 @@ fn leading_key(arguments: &str) -> Option<&str> {
 }
 
 fn millis(cx: &ApplyContext) -> u64 {
-    u64::try_from(cx.time().as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(cx.entry_time().as_millis()).unwrap_or(u64::MAX)
 }

@@ -49,7 +49,9 @@ use self::apply::state::Replica;
 use self::apply::{Applier, Start, StopRequest};
 use self::large::LargeAnswers;
 use self::lead::Lead;
+use self::log::calendar::system_ms;
 use self::log::clock::LogClock;
+use self::log::decision::Decision;
 use self::log::entry::Action;
 pub(crate) use self::log::entry::runs_command;
 use self::log::known_commands::KnownCommands;
@@ -66,6 +68,7 @@ use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
 pub use self::upkeep::start_over::start_over;
 pub(crate) use apply::dyn_machine::{DynMachine, MachineType};
 pub(crate) use apply::replay::{replay, skip_head};
+pub(crate) use apply::run::silence_tracing;
 pub use calls::freeze::Frozen;
 pub use calls::limits::WAIT_MAX;
 pub(crate) use calls::limits::{deadline, deadline_within};
@@ -79,8 +82,11 @@ pub use machine::context::ApplyContext;
 #[doc(hidden)]
 pub use machine::context::Effect;
 pub use machine::digest::Digest;
+#[doc(hidden)]
+pub use machine::parts::{PartType, Tree};
 pub use machine::program::program_versions;
-pub use machine::state_machine::{RawStateMachine, Snapshot, StateMachine};
+pub use machine::snapshot::Snapshot;
+pub use machine::state_machine::{RawStateMachine, StateMachine};
 pub use machine::version::MACHINERY;
 
 pub use crate::services::rsm::input::{InvalidInput, time_for};
@@ -130,7 +136,7 @@ impl DynRsm {
         let reporting = progress.clone();
         raft.report_with(move || reporting.report());
         let applying = tokio::spawn(applier.run(apply_stream, stop_requests));
-        let lead = Arc::new(Lead::new(raft.clone(), progress.clone(), clock.clone()));
+        let lead = Arc::new(Lead::new(raft.clone(), progress.clone(), clock.clone(), replica.clone()));
         let leading = tokio::spawn(lead.clone().run());
         let (waiting, node) = (waiters.clone(), raft.clone());
         tokio::spawn(async move {
@@ -195,6 +201,19 @@ impl DynRsm {
         let now = self.log_time().unwrap_or(Duration::from_millis(self.clock.applied_ms()));
         let due_ms = *self.effects().next_due_ms().borrow();
         due_ms.map(|due_ms| Duration::from_millis(due_ms).saturating_sub(now))
+    }
+
+    pub(crate) async fn retry_timers(&self) -> Result<(), ReplyErr> {
+        self.lead.decide_on_request(Decision::RetryTimers).await
+    }
+
+    pub(crate) async fn reset_date(&self) -> Result<(), ReplyErr> {
+        self.lead.decide_on_request(Decision::ResetDate { wall: system_ms().unwrap_or(0) }).await
+    }
+
+    /// How far the date that commands see is ahead of the leader's clock.
+    pub(crate) fn date_ahead(&self) -> Duration {
+        Duration::from_millis(self.progress.calendar.ahead_ms(self.clock.applied_ms()))
     }
 
     pub(crate) fn machine_type(&self) -> &'static MachineType {

@@ -99,6 +99,11 @@ impl Snapshot for KvState {
         Self::count_keys(snapshot).map(drop)
     }
 
+    /// No argument makes a command panic, so a store in memory needs no second copy.
+    fn needs_undo(&self) -> bool {
+        false
+    }
+
     fn add_to_digest(&self, digest: &mut Digest) {
         digest.add("keys", &self.sum);
         digest.add("leases", &self.leases.outline());

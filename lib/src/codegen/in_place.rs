@@ -70,6 +70,14 @@ pub fn check<M: InPlace<INDEX>, const INDEX: usize>(
     with_arguments::<M, INDEX, _>(method, arguments, Source::Caller, accept)?
 }
 
+/// Checks that [`run`] would accept arguments.
+pub fn check_logged<M: InPlace<INDEX>, const INDEX: usize>(
+    method: &'static MethodDescriptor,
+    arguments: &str,
+) -> RpcResult<()> {
+    with_arguments::<M, INDEX, _>(method, &decode::logged(method, arguments), Source::Log, |_| ())
+}
+
 /// Runs a method. The inner result is that of the method; the outer error says that the arguments do not fit it.
 pub fn run<M: InPlace<INDEX, Error = RpcError>, const INDEX: usize>(
     method: &'static MethodDescriptor,

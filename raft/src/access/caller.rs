@@ -81,6 +81,7 @@ impl Caller {
         match self {
             Self::Node(_) => true,
             Self::Admin(_) => !is_of("raft"),
+            Self::Client(_) if matches!(method, "rsm.retry_timers" | "rsm.reset_date") => false,
             Self::Client(_) => {
                 matches!(method, "member.list" | "member.watch") || !["raft", "member", "backup"].into_iter().any(is_of)
             }
@@ -209,6 +210,10 @@ mod tests {
                 let expected = (place >= allowed).then_some(Code::PermissionDenied);
                 assert_eq!(refusal(Some(uri), method), expected, "{uri} calls {method}");
             }
+        }
+        for method in ["rsm.retry_timers", "rsm.reset_date"] {
+            let refusals = ["spiffe://c/admin/ada", "spiffe://c/client/ada"].map(|uri| refusal(Some(uri), method));
+            assert_eq!(refusals, [None, Some(Code::PermissionDenied)]);
         }
         // Only whole names of services count.
         assert_eq!(refusal(Some("spiffe://c/client/ada"), "members"), None);

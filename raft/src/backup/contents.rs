@@ -35,11 +35,19 @@ pub struct Contents<T> {
 
 impl<T> Contents<T> {
     /// Reads a file and checks all of it. `inspect` gets the state as
-    /// [`Snapshot::snapshot`](crate::rsm::Snapshot::snapshot) wrote it.
+    /// [`Snapshot::restore`](crate::rsm::Snapshot::restore) reads it.
     ///
     /// # Errors
     /// If the file cannot be read, is of another kind or is damaged, or if `inspect` fails.
     pub fn read(path: &Path, inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> Result<Self, BackupError> {
+        Self::read_with_head(path, |state| rsm::skip_head(state).and_then(|()| inspect(state)))
+    }
+
+    /// The same, but `inspect` also gets what precedes the state.
+    pub(crate) fn read_with_head(
+        path: &Path,
+        inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>,
+    ) -> Result<Self, BackupError> {
         let file = File::open(path).map_err(BackupError::Io)?;
         if !file.metadata().map_err(BackupError::Io)?.is_file() {
             return Err(BackupError::Io(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")));
@@ -69,7 +77,7 @@ impl<T> Contents<T> {
 
 /// Reads a state to its end, even if `inspect` does not: only then are all checksums checked.
 fn read_state<T>(mut state: &mut dyn Read, inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> io::Result<T> {
-    let result = rsm::skip_head(&mut state).and_then(|()| inspect(&mut state));
+    let result = inspect(&mut state);
     io::copy(&mut state, &mut io::sink())?;
     result
 }

@@ -1,6 +1,7 @@
 //! `debug`: examines the files of a node. `debug wal`, which reads the log, is in this file.
 
 mod recover;
+mod request;
 mod snapshot;
 
 use std::io::{self, BufWriter, Write};
@@ -8,16 +9,18 @@ use std::path::PathBuf;
 
 use traitwire::log::Excerpt;
 
+use self::request::Request;
 use super::application::Service;
 use super::failure::Failure;
 use super::output::write_failure;
+use crate::services::rsm::Rsm as _;
 use crate::storage::folder::SnapshotScan;
 use crate::storage::wal::{Inspection, Line, Verdict, inspect_to_last_entry, remains};
 use crate::storage::{IdentityFile, NodeIdentity, RealDisk, StorageError};
 
-/// Examine and recover the files of a node.
+/// Examine and recover the files of a node, its timers and its date.
 ///
-/// Only `recover` changes anything.
+/// `wal` and `snapshot` change nothing.
 ///
 /// Exit codes: 0 the files are intact; 1 they are damaged or cannot be read; 2 wrong usage.
 #[derive(clap::Subcommand)]
@@ -39,13 +42,27 @@ pub(super) enum Debug {
     },
     Snapshot(snapshot::Snapshot),
     Recover(recover::Recover),
+    /// Run the timers that have panicked again.
+    ///
+    /// Use it once all nodes run a release that fixes them. They also run again when a version rises.
+    ///
+    /// Exit codes: 0 the timers are due again; 1 the cluster has refused, or has not answered; 2 wrong usage.
+    RetryTimers(Request),
+    /// Set the date that commands see back to the leader's clock.
+    ///
+    /// After a clock was ahead, that date stands still until the real one has reached it. Correct all clocks first.
+    ///
+    /// Exit codes: 0 the date is set; 1 the cluster has refused, or has not answered; 2 wrong usage.
+    ResetDate(Request),
 }
 
 impl Debug {
-    pub(super) fn run(self, service: &dyn Service) -> Result<u8, Failure> {
+    pub(super) async fn run(self, service: &dyn Service) -> Result<u8, Failure> {
         let (folder, json) = match self {
             Self::Snapshot(command) => return command.run(service),
             Self::Recover(command) => return command.run(service),
+            Self::RetryTimers(request) => return request.send(async |node| node.retry_timers().await).await,
+            Self::ResetDate(request) => return request.send(async |node| node.reset_date().await).await,
             Self::Wal { folder, json } => (folder, json),
         };
         let mut out = BufWriter::new(io::stdout().lock());

@@ -132,7 +132,7 @@ impl Command {
             Self::Restore(command) => command.run(&*service),
             Self::Cert(command) => command.run(),
             Self::Token(command) => command.run(),
-            Self::Debug(command) => command.run(&*service),
+            Self::Debug(command) => command.run(&*service).await,
             Self::Generate(command) => command.run(),
             Self::Version(command) => command.run(&*service),
         };

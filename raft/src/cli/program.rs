@@ -14,7 +14,7 @@ use super::extras::{Extras, Started};
 use super::{Failure, ReadOwnCommand};
 use crate::backup::{self, BackupError, NewNode, Reader, Recovered, RestoredNode};
 use crate::replicated::{DynLocalServer, DynReplica, Leading, LocalServer, Machine, Replica, Replicated, Task};
-use crate::rsm::{MachineType, NodeConfig, OpenError, Snapshot, program_versions};
+use crate::rsm::{MachineType, NodeConfig, OpenError, program_versions};
 use crate::services::rsm::VersionInfo;
 
 /// A page of the application may run its own scripts and styles, and call its node.
@@ -219,7 +219,7 @@ impl<R: Replicated> Service for Parts<R> {
     }
 
     fn check_state(&self, state: &mut dyn Read) -> io::Result<()> {
-        R::State::check_snapshot(state)
+        MachineType::for_machine::<Machine<R>>().check_readable(state)
     }
 }
 

@@ -13,7 +13,9 @@ use super::arguments::{Endpoints, seconds};
 use super::failure::Failure;
 use super::output::{note, print_line, readable};
 use crate::services::member::{MemberInfo, Members as _, MembersStub};
-use crate::services::rsm::{Agreement, Rsm, RsmStub, SpaceReply, StateCheck, StatusReply, VersionInfo, VersionsReply};
+use crate::services::rsm::{
+    Agreement, Rsm, RsmStub, SpaceReply, StateCheck, StatusReply, TimerCount, VersionInfo, VersionsReply,
+};
 
 /// Show the role and the progress of each node.
 ///
@@ -155,7 +157,8 @@ impl Status {
                     let mut line = serde_json::to_value(status).map_err(Failure::new)?;
                     line["url"] = json!(url);
                     line["lag"] = json!(lag(status, newest));
-                    if let Some(VersionsReply { versions, holds_version, release, .. }) = versions {
+                    if let Some(VersionsReply { versions, holds_version, release, timers, .. }) = versions {
+                        line["timers"] = json!(timers);
                         line["release"] = json!(release);
                         (line["versions"], line["holds_version"]) = (json!(versions), json!(holds_version));
                     }
@@ -247,7 +250,12 @@ fn versions(answers: &Answers) -> Option<String> {
     let releases = nodes.clone().map(|(_, it)| it.and_then(|it| it.release.as_deref()).unwrap_or("an earlier one"));
     let releases = Vec::from_iter(BTreeSet::from_iter(releases));
     let versions: Vec<_> = furthest?.versions.iter().map(describe).collect();
-    Some(format!("release: {}\nversions: {}", releases.join(" and "), versions.join(", ")))
+    let timers: String = furthest?.timers.iter().map(timers_line).collect();
+    Some(format!("release: {}\nversions: {}{timers}", releases.join(" and "), versions.join(", ")))
+}
+
+fn timers_line(TimerCount { method, pending, failed }: &TimerCount) -> String {
+    format!("\ntimers of {method}: {pending} pending, {failed} failed")
 }
 
 /// The number of entries that some node has and this one has yet to apply.

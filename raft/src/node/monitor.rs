@@ -36,6 +36,9 @@ const NOTE_TIME_EVERY: Duration = Duration::from_secs(10);
 /// A write that takes this long is a problem of the node.
 const DISK_STALLS_AFTER: Duration = Duration::from_secs(5);
 
+/// A date that stands still for longer than this is a problem.
+const DATE_AHEAD_MAX: Duration = Duration::from_secs(60);
+
 /// The task that watches a node.
 pub(super) struct Monitor {
     id: NodeId,
@@ -102,6 +105,7 @@ impl Monitor {
             self.currency.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
             self.observe_peers(now);
             self.observe_disk();
+            self.observe_time();
             if status.leader.is_some() {
                 self.rsm.raft().problems().resolve(ProblemKind::Refused);
             }
@@ -141,6 +145,22 @@ impl Monitor {
             let rsm = self.rsm.clone();
             tokio::spawn(async move { rsm.hand_over().await });
         }
+    }
+
+    /// Reports timers that have failed, and a date that stands still.
+    fn observe_time(&self) {
+        let (problems, failed, ahead) =
+            (self.rsm.raft().problems(), self.rsm.effects().failed_count(), self.rsm.date_ahead());
+        let text = || format!("timers have panicked ({failed}): release a new version, or run `debug retry-timers`");
+        problems.set(self.id, Trouble::FailedTimers, (failed > 0).then(text));
+        let text = || {
+            format!(
+                "the date that commands see stands still, {} s ahead of the leader's clock: correct the clocks, and \
+                 then run `debug reset-date` if this remains",
+                ahead.as_secs()
+            )
+        };
+        problems.set(self.id, Trouble::Date, (ahead > DATE_AHEAD_MAX).then(text));
     }
 
     /// Follows a change of the membership.

@@ -1,16 +1,16 @@
 //! The `rsm` methods of a node, which clients of the cluster call. They are answered by this node alone: a client
-//! follows the hints in the errors to the leader.
+//! follows the hints in the errors to the leader. Only those for operators are forwarded.
 
 use std::sync::Arc;
 
 use traitwire::RpcResult;
 
 use super::backups::Backups;
-use super::leader::DynLeaderClient;
+use super::leader::{DynLeaderClient, Route};
 use crate::core::RaftRole;
 use crate::rsm::DynRsm;
 use crate::services::rsm::{
-    BatchReply, NodeRole, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, SessionReply,
+    BatchReply, NodeRole, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply,
     SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, VersionsReply,
 };
 
@@ -105,5 +105,25 @@ impl Rsm for NodeService {
 
     async fn space(&self) -> RpcResult<SpaceReply> {
         Ok(self.rsm.space())
+    }
+
+    async fn retry_timers(&self) -> RpcResult<()> {
+        let ask = |route: Route<RsmStub>| async move {
+            match route {
+                Route::Local => self.rsm.retry_timers().await,
+                Route::Remote(stub) => Ok(stub.retry_timers().await?),
+            }
+        };
+        Ok(self.leader.call(0, ask).await?)
+    }
+
+    async fn reset_date(&self) -> RpcResult<()> {
+        let ask = |route: Route<RsmStub>| async move {
+            match route {
+                Route::Local => self.rsm.reset_date().await,
+                Route::Remote(stub) => Ok(stub.reset_date().await?),
+            }
+        };
+        Ok(self.leader.call(0, ask).await?)
     }
 }

@@ -6,7 +6,8 @@ use traitwire::codegen::{Unwritten, unknown_method};
 use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 
 use super::Replicated;
-use crate::rsm::{ApplyContext, Digest, Snapshot};
+use crate::rsm::machine::pieces;
+use crate::rsm::{ApplyContext, Digest, PartType, Snapshot, Tree};
 
 /// The states of two services that share a log.
 ///
@@ -102,6 +103,26 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
         A::is_timer(method) || B::is_timer(method)
     }
 
+    fn check_timer(method: &str, arguments: &str) -> RpcResult<()> {
+        if A::method(method).is_some() || A::is_timer(method) {
+            A::check_timer(method, arguments)
+        } else {
+            B::check_timer(method, arguments)
+        }
+    }
+
+    fn part_types() -> Tree<PartType> {
+        Tree::Pair(Box::new([A::part_types(), B::part_types()]))
+    }
+
+    fn parts(Both(one, other): &Self::State) -> Vec<&dyn Snapshot> {
+        [A::parts(one), B::parts(other)].concat()
+    }
+
+    fn parts_mut(Both(one, other): &mut Self::State) -> Vec<&mut dyn Snapshot> {
+        A::parts_mut(one).into_iter().chain(B::parts_mut(other)).collect()
+    }
+
     fn frees_space(method: &str) -> bool {
         A::frees_space(method) || B::frees_space(method)
     }
@@ -112,13 +133,17 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
     }
 }
 
-/// The snapshot of the first state comes in pieces, each after its length in four bytes (little-endian). A piece of
-/// length 0 ends it, and the second state takes the rest.
 impl<A: Snapshot, B: Snapshot> Snapshot for Both<A, B> {
     fn snapshot(&self) -> Box<dyn Read + Send> {
-        Box::new(
-            Pieces { whole: self.0.snapshot(), piece: io::Cursor::default(), ended: false }.chain(self.1.snapshot()),
-        )
+        pieces::join(self.0.snapshot(), self.1.snapshot())
+    }
+
+    fn compact_snapshot(&self) -> Box<dyn Read + Send> {
+        pieces::join(self.0.compact_snapshot(), self.1.compact_snapshot())
+    }
+
+    fn is_copied_by_snapshots(&self) -> bool {
+        self.0.is_copied_by_snapshots() || self.1.is_copied_by_snapshots()
     }
 
     fn snapshot_bytes_estimate(&self) -> Option<u64> {
@@ -126,9 +151,7 @@ impl<A: Snapshot, B: Snapshot> Snapshot for Both<A, B> {
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        let mut first = Joined { pieces: snapshot, left: 0, ended: false };
-        self.0.restore(&mut first)?;
-        first.finish()?;
+        pieces::read_first(snapshot, &mut |first| self.0.restore(first))?;
         self.1.restore(snapshot)
     }
 
@@ -138,74 +161,13 @@ impl<A: Snapshot, B: Snapshot> Snapshot for Both<A, B> {
     }
 
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
-        let mut first = Joined { pieces: snapshot, left: 0, ended: false };
-        A::check_snapshot(&mut first)?;
-        first.finish()?;
+        pieces::read_first(snapshot, &mut A::check_snapshot)?;
         B::check_snapshot(snapshot)
     }
 
     fn add_to_digest(&self, digest: &mut Digest) {
         digest.add_part("0", |digest| self.0.add_to_digest(digest));
         digest.add_part("1", |digest| self.1.add_to_digest(digest));
-    }
-}
-
-/// The length of a piece.
-const PIECE_BYTES: u64 = 64 << 10;
-
-/// Divides a snapshot into pieces.
-struct Pieces<R> {
-    whole: R,
-    piece: io::Cursor<Vec<u8>>,
-    ended: bool,
-}
-
-impl<R: Read> Read for Pieces<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.piece.read(buffer)?;
-        if count > 0 || self.ended || buffer.is_empty() {
-            return Ok(count);
-        }
-        let mut piece = vec![0; 4];
-        (&mut self.whole).take(PIECE_BYTES).read_to_end(&mut piece)?;
-        let length = piece.len() - 4;
-        self.ended = length == 0;
-        let length = u32::try_from(length).map_err(io::Error::other)?;
-        piece[..4].copy_from_slice(&length.to_le_bytes());
-        self.piece = io::Cursor::new(piece);
-        self.piece.read(buffer)
-    }
-}
-
-/// Puts the pieces together again.
-struct Joined<'a> {
-    pieces: &'a mut dyn Read,
-    left: usize,
-    ended: bool,
-}
-
-impl Joined<'_> {
-    /// Reads what the first state has not read.
-    fn finish(mut self) -> io::Result<()> {
-        io::copy(&mut self, &mut io::sink()).map(drop)
-    }
-}
-
-impl Read for Joined<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.left == 0 && !self.ended {
-            let mut length = [0; 4];
-            self.pieces.read_exact(&mut length)?;
-            self.left = u32::from_le_bytes(length) as usize;
-            self.ended = self.left == 0;
-        }
-        let end = buffer.len().min(self.left);
-        let count = self.pieces.read(&mut buffer[..end])?;
-        if count == 0 && end > 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        self.left -= count;
-        Ok(count)
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 use traitwire::codegen::{answer_with_items, last_position, text};
 use traitwire::stream::ItemSender;
 use traitwire::sync::Mutex;
@@ -24,6 +24,9 @@ pub const LIVE_QUERIES_MAX: usize = 10_000;
 
 /// The pause after a live query was answered. The changes within it lead to a single answer.
 const LIVE_PAUSE: Duration = Duration::from_millis(10);
+
+/// How often a live query that reads the time is answered while the state does not change.
+const TIMED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The events of one command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -69,6 +72,7 @@ pub(super) struct Answer {
     pub(super) json: RpcResult<Bytes>,
     /// Whether the query has asked who calls. No other follower gets that answer.
     pub(super) is_personal: bool,
+    pub(super) has_read_time: bool,
 }
 
 /// Answers the call of a method with a stream, whose arguments were checked.
@@ -156,16 +160,21 @@ async fn send_answers(state: &dyn Followed, follower: &Follower, items: ItemSend
     let (mut changes, mut sent) = (state.effects().changes(), None);
     loop {
         let count = *changes.borrow_and_update();
-        let Some(answer) = follower.answer(state, count).transpose()? else {
+        let Some((answer, expiry)) = follower.answer(state, count) else {
             sleep(LIVE_PAUSE).await;
             continue;
         };
+        let answer = answer?;
         if sent.as_ref() != Some(&answer) {
             sent = Some(answer.clone());
             items.send((None, answer)).await?;
         }
         sleep(LIVE_PAUSE).await;
-        let _the_effects_have_the_sender = changes.wait_for(|now| *now != count).await.map(drop);
+        let changed = async { drop(changes.wait_for(|now| *now != count).await) };
+        match expiry {
+            Some(expiry) => timeout_at(expiry, changed).await.unwrap_or(()),
+            None => changed.await,
+        }
     }
 }
 
@@ -173,7 +182,10 @@ async fn send_answers(state: &dyn Followed, follower: &Follower, items: ItemSend
 type Question = (&'static str, Arc<str>);
 
 /// The last answer to a question, and how often the state had changed before it.
-type LastAnswer = Arc<Mutex<Option<(u64, RpcResult<Bytes>)>>>;
+type LastAnswer = Arc<Mutex<Option<(u64, Expiring)>>>;
+
+/// An answer, and when it expires if it depends on the time.
+type Expiring = (RpcResult<Bytes>, Option<Instant>);
 
 /// The live queries that have followers.
 #[derive(Clone, Default)]
@@ -200,14 +212,17 @@ impl LiveQueries {
 
 impl Follower {
     /// The answer of a state that has changed at least `changes` times.
-    fn answer(&self, state: &dyn Followed, changes: u64) -> Option<RpcResult<Bytes>> {
+    fn answer(&self, state: &dyn Followed, changes: u64) -> Option<Expiring> {
         let mut last = self.last.lock();
-        if let Some((_, answer)) = last.as_ref().filter(|(count, _)| *count >= changes) {
+        if let Some((_, answer)) = last.as_ref().filter(|(count, _)| *count >= changes)
+            && answer.1.is_none_or(|expiry| Instant::now() < expiry)
+        {
             return Some(answer.clone());
         }
-        let Answer { json, is_personal } = state.try_answer(self.question.0, &self.question.1)?;
-        *last = (!is_personal).then(|| (changes, json.clone()));
-        Some(json)
+        let Answer { json, is_personal, has_read_time } = state.try_answer(self.question.0, &self.question.1)?;
+        let answer = (json, has_read_time.then(|| Instant::now() + TIMED_INTERVAL));
+        *last = (!is_personal).then(|| (changes, answer.clone()));
+        Some(answer)
     }
 }
 

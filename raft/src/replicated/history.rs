@@ -2,32 +2,31 @@
 //!
 //! A file is named after its versions, such as `seats-2.jsonl`. Each line is a [`Line`]: a header, the commands with
 //! the digests of their replies and of the state after them, and the snapshot at the end.
+//!
+//! Format 2 names the parts of the snapshot, and adds the timers that were pending in it, as commands with a time.
+
+mod running;
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
-use traitwire::codegen::{text, to_wire};
-use traitwire::sync::Mutex;
-use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcResult, Server, ServiceDescriptor};
+use traitwire::RpcClient;
 
+use self::running::{Running, record};
 use super::machine::MachineAccess;
 use super::{Machine, Replicated};
-use crate::access::caller_name;
-use crate::rsm::effects::Effects;
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
+use crate::rsm::machine::parts::{Described, Layout, Parts};
 use crate::rsm::machine::program::Program;
 use crate::rsm::machine::version::Versions;
-use crate::rsm::{ApplyContext, Digest, DynMachine, MACHINERY, MachineType};
+use crate::rsm::{DynMachine, MACHINERY, MachineType};
 use crate::services::raft::SnapshotBytes;
-use crate::services::replicated::call::{LoggedCall, read_outcome};
+use crate::services::replicated::call::first_member;
 use crate::storage::format;
 
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// With this variable, a history that is missing is recorded.
 const RECORD: &str = "TRAITWIRE_TEST_RECORD";
@@ -47,11 +46,16 @@ enum Line {
         call: String,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         caller: Option<String>,
+        /// The time of a timer that runs after the last call.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        later_ms: Option<u64>,
         reply: String,
         reply_digest: Sums,
         state_digest: Sums,
     },
     Snapshot {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        parts: Option<Layout>,
         bytes: SnapshotBytes,
         digest: Sums,
     },
@@ -63,7 +67,7 @@ enum Line {
 /// each command. If `folder` has no history of these commands at the current version, the test fails and says how to
 /// record one: with `TRAITWIRE_TEST_RECORD=1`. Commit the files, and never change them. Those of versions below
 /// `oldest` are passed over. Each command happens one second after the one before, and so does each timer
-/// that is due by then.
+/// that is due by then. After the last call, time passes until the pending timers have run.
 ///
 /// ```no_run
 /// # #[traitwire::service(prefix = "counter", replicated)]
@@ -131,7 +135,10 @@ fn check(folder: &Path, tested: &Tested<'_>, calls: Calls<'_>, records: bool) ->
     }
     let mut lines = vec![Line::Header { digests: DIGEST_FORMAT, versions: newest.clone(), upgraded }];
     lines.extend(record(tested, newest.clone(), calls)?);
-    if files.iter().any(|file| file.versions == newest && commands(&file.lines).eq(commands(&lines))) {
+    // A file of format 1 lacks the later timers. It stays valid, and recording adds a file that has them.
+    let calls = lines.iter().position(|line| matches!(line, Line::Command { later_ms: Some(_), .. }));
+    let covers = |file: &File, lines| file.versions == newest && commands(&file.lines).eq(commands(lines));
+    if files.iter().any(|it| covers(it, &lines[..]) || calls.is_some_and(|end| !records && covers(it, &lines[..end]))) {
         return Ok(());
     }
     let path = free_path(folder, program, &newest);
@@ -196,53 +203,6 @@ fn read_file(folder: &Path, name: &str) -> Result<File, String> {
     Ok(File { name, versions: versions.clone(), is_judged, upgraded: upgraded.clone(), lines })
 }
 
-/// A state that runs commands as a node would.
-struct Running {
-    machine: Box<dyn DynMachine>,
-    versions: Versions,
-    index: u64,
-    effects: Effects,
-}
-
-impl Running {
-    fn new(machine: Box<dyn DynMachine>, versions: Versions) -> Self {
-        Self { machine, versions, index: 0, effects: Effects::default() }
-    }
-
-    fn context(&self) -> ApplyContext {
-        ApplyContext::new(self.index, Duration::from_secs(self.index), self.index).in_log(self.versions.clone())
-    }
-
-    /// Returns the reply to a command, and its digest.
-    fn run(&mut self, call: &str, caller: Option<&str>) -> Result<(String, Sums), String> {
-        self.index += 1;
-        let (cx, mut digest) = (caller.into_iter().fold(self.context(), ApplyContext::with_caller), None);
-        let reply = cx.digesting(&mut digest, || self.machine.apply_raw(&cx, call)).map_err(|error| error.0)?;
-        self.effects.take_from(&cx);
-        Ok((reply, digest.unwrap_or_default().sums()))
-    }
-
-    /// Runs a command, and adds its line. Returns its reply.
-    fn record(&mut self, lines: &mut Vec<Line>, call: String, caller: Option<String>) -> RpcResult<String> {
-        let (reply, reply_digest) = self.run(&call, caller.as_deref()).map_err(traitwire::RpcError::internal)?;
-        lines.push(Line::Command { call, caller, reply: reply.clone(), reply_digest, state_digest: self.digest() });
-        Ok(reply)
-    }
-
-    fn digest(&self) -> Sums {
-        let mut digest = Digest::default();
-        self.machine.add_to_digest(&mut digest);
-        digest.sums()
-    }
-
-    fn snapshot(&self) -> Result<Vec<u8>, String> {
-        let mut bytes = Vec::new();
-        let check = self.machine.machine_type().check_snapshot;
-        let saved = self.machine.snapshot().read_to_end(&mut bytes).and_then(|_| check(&mut &bytes[..]));
-        saved.map(|()| bytes).map_err(|error| format!("the state cannot be saved: {error}"))
-    }
-}
-
 /// Runs the commands of a file. Returns the state of its snapshot.
 fn replay(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<Running, String> {
     let mut running = Running::new(first(), file.versions.clone());
@@ -250,7 +210,8 @@ fn replay(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<Runnin
     for line in &file.lines {
         match line {
             Line::Header { .. } => {}
-            Line::Command { call, caller, reply, reply_digest, state_digest } => {
+            Line::Command { call, caller, later_ms, reply, reply_digest, state_digest } => {
+                running.later_ms = *later_ms;
                 let unread = |error| format!("{call} can no longer be run, but logs hold such calls: {error}");
                 let (now, digest) = running.run(call, caller.as_deref()).map_err(unread)?;
                 if let Some(field) = differs(&digest, reply_digest) {
@@ -263,9 +224,13 @@ fn replay(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<Runnin
                     return Err(format!("{call} now stores something else in `{field}`: {ADVICE}"));
                 }
             }
-            Line::Snapshot { bytes, digest } => {
-                running.machine = first();
-                running.machine.restore(&mut &bytes.0[..]).map_err(|error| {
+            Line::Snapshot { parts, bytes, digest } => {
+                (running.machine, running.later_ms) = (first(), None);
+                let called = commands(&file.lines).filter_map(|call| Some(first_member(call)?.0.to_owned())).collect();
+                let described = Described { layout: parts.as_ref(), commands: Some(&called) };
+                let restored =
+                    Parts::new(&*running.machine).restore(&mut *running.machine, described, &mut &bytes.0[..]);
+                restored.map_err(|error| {
                     format!(
                         "its snapshot can no longer be read ({error}): keep old fields, and give new ones a default"
                     )
@@ -297,59 +262,4 @@ fn upgrade(mut running: Running, program: &Program, file: &File, files: &[File])
         upgraded = Some(digest);
     }
     Ok(upgraded)
-}
-
-fn record(tested: &Tested<'_>, versions: Versions, calls: Calls<'_>) -> Result<Vec<Line>, String> {
-    let recorded = Arc::new(Mutex::new((Running::new((tested.first)(), versions), Vec::new())));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    let client =
-        async { calls(RpcClient::in_process(Recorder { recorded: recorded.clone(), access: tested.access })).await };
-    runtime.map_err(|error| error.to_string())?.block_on(client);
-    let (running, lines) = &mut *recorded.lock();
-    if lines.is_empty() {
-        return Err("no command was called, so there is no history".to_owned());
-    }
-    lines.push(Line::Snapshot { bytes: SnapshotBytes(running.snapshot()?.into()), digest: running.digest() });
-    Ok(std::mem::take(lines))
-}
-
-/// Serves a state, and notes its commands.
-struct Recorder {
-    recorded: Arc<Mutex<(Running, Vec<Line>)>>,
-    access: MachineAccess,
-}
-
-#[traitwire::async_trait]
-impl Server for Recorder {
-    async fn dispatch(&self, name: &str, args: String) -> String {
-        let result = self.try_dispatch(name, args.into()).await;
-        to_wire(result.map(|reply| String::from_utf8_lossy(&reply).into_owned()))
-    }
-
-    async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
-        let method = self.access.methods.find(name)?;
-        let args = self.access.methods.checked(method, args)?;
-        let (running, lines) = &mut *self.recorded.lock();
-        if method.is_read_only() {
-            let mut write = (self.access.answer)(&*running.machine, &running.context(), method.name, text(&args)?)??;
-            return write(String::new()).map(Bytes::from);
-        }
-        let call = LoggedCall::write(method.name, &args)?.get().to_owned();
-        // The time is fixed first, so that a timer which sets itself again cannot keep this going.
-        let now_ms = (running.index + 1) * 1_000;
-        while let Some(timer) = running.effects.take_due(now_ms) {
-            running.record(lines, timer.call().to_owned(), None)?;
-        }
-        let reply = running.record(lines, call, caller_name::current(""))?;
-        let outcome = serde_json::value::RawValue::from_string(reply);
-        read_outcome(outcome.map_err(|error| traitwire::RpcError::internal(error.to_string()))?)
-    }
-
-    fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {
-        (self.access.methods.method)(name)
-    }
-
-    fn services(&self) -> Vec<&'static ServiceDescriptor> {
-        (self.access.methods.services)()
-    }
 }

@@ -166,4 +166,12 @@ impl<S: Rsm> Rsm for Layered<S> {
     async fn space(&self) -> RpcResult<SpaceReply> {
         self.inner.space().await
     }
+
+    async fn retry_timers(&self) -> RpcResult<()> {
+        self.inner.retry_timers().await
+    }
+
+    async fn reset_date(&self) -> RpcResult<()> {
+        self.inner.reset_date().await
+    }
 }

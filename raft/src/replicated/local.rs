@@ -10,14 +10,15 @@ use std::time::{Duration, SystemTime};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use traitwire::codegen::{Unwritten, text, to_wire};
+use traitwire::codegen::{text, to_wire};
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcError, RpcResult, Server, ServiceDescriptor};
 
 use super::Replicated;
 use super::follow::{Answer, Emits, Emitted, Followed, LiveQueries, follow};
 use super::methods::Methods;
-use crate::rsm::effects::Effects;
+use super::undo::{DynState, Typed, Undo};
+use crate::rsm::effects::{Effects, Queue};
 use crate::rsm::{ApplyContext, TIMERS_MAX};
 use crate::services::replicated::call::LoggedCall;
 
@@ -52,6 +53,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(60);
 ///
 /// Its timers run when a call, a stream or [`LocalServer::peek`] looks at the state, each with the time at which it was
 /// due. A test lets time pass with [`LocalServer::advance`].
+///
+/// A command that panics has no effect. To undo it, the server keeps a snapshot and the commands since then.
 pub struct LocalServer<R: Replicated> {
     inner: DynLocalServer,
     services: PhantomData<fn() -> R>,
@@ -103,6 +106,12 @@ impl<R: Replicated> LocalServer<R> {
     pub fn pending_timers(&self) -> usize {
         let _current = self.inner.0.now();
         self.inner.0.effects.timer_count()
+    }
+
+    /// The number of timers that have panicked.
+    pub fn failed_timers(&self) -> usize {
+        let _current = self.inner.0.now();
+        self.inner.0.effects.failed_count()
     }
 }
 
@@ -167,25 +176,6 @@ impl<R: Replicated> Server for LocalServer<R> {
     }
 }
 
-/// The state of any services. Unlike a [`Machine`](super::Machine), it needs no code for snapshots.
-trait DynState: Any + Send {
-    fn run(&mut self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<String>>;
-
-    fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>>;
-}
-
-struct Typed<R: Replicated>(R::State);
-
-impl<R: Replicated> DynState for Typed<R> {
-    fn run(&mut self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<String>> {
-        R::run(&mut self.0, cx, method, arguments)
-    }
-
-    fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>> {
-        R::answer(&self.0, cx, method, arguments)
-    }
-}
-
 /// A [`LocalServer`] without the type of its services. Methods that both have are documented there.
 #[derive(Clone)]
 pub(crate) struct DynLocalServer(Arc<Shared>);
@@ -202,6 +192,7 @@ struct Shared {
 
 struct Inner {
     state: Box<dyn DynState>,
+    undo: Undo,
     /// Grows with each command.
     revision: u64,
     time_ms: u64,
@@ -215,7 +206,14 @@ impl DynLocalServer {
         let began = (Instant::now(), SystemTime::now());
         let time = began.1.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let revision = u64::try_from(time.as_micros()).unwrap_or_default();
-        let inner = Mutex::new(Inner { state, revision, time_ms: 0, advanced: Duration::ZERO, taken: revision });
+        let inner = Mutex::new(Inner {
+            state,
+            undo: Undo::default(),
+            revision,
+            time_ms: 0,
+            advanced: Duration::ZERO,
+            taken: revision,
+        });
         let effects = AssertUnwindSafe(Effects::default());
         effects.begin_at(revision);
         Self(Arc::new(Shared { inner, methods, began, effects, live: LiveQueries::default(), cluster: "".into() }))
@@ -269,8 +267,10 @@ impl Shared {
             let time_ms = timer.due_ms.max(inner.time_ms + u64::from(left == Some(0)));
             left = left.filter(|_| time_ms == inner.time_ms).map(|left| left - 1).or(Some(self.effects.timer_count()));
             inner.time_ms = time_ms;
-            if let Ok((method, arguments)) = LoggedCall::parts(timer.call()) {
-                let _nobody_waits = self.run(&mut inner, None, method, arguments);
+            if let Ok((method, arguments)) = LoggedCall::parts(timer.call())
+                && self.run(&mut inner, None, method, arguments).is_err()
+            {
+                self.effects.put_back(&timer, Queue::Failed, time_ms);
             }
         }
         inner.time_ms = inner.time_ms.max(now_ms);
@@ -293,10 +293,10 @@ impl Shared {
     fn run(&self, inner: &mut Inner, cluster: Option<&Arc<str>>, method: &str, arguments: &str) -> RpcResult<String> {
         inner.revision += 1;
         let cx = self.context(inner, cluster);
-        let reply = inner.state.run(&cx, method, arguments);
+        let reply = inner.undo.run(&mut *inner.state, &cx, method, arguments)?;
         self.effects.take_from(&cx);
         self.effects.note_changes(inner.revision);
-        reply?
+        reply
     }
 
     fn answer(&self, method: &str, arguments: &str) -> Answer {
@@ -305,7 +305,7 @@ impl Shared {
         let answer = inner.state.answer(&cx, method, arguments);
         drop(inner);
         let json = answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from);
-        Answer { json, is_personal: cx.is_personal() }
+        Answer { json, is_personal: cx.is_personal(), has_read_time: cx.has_read_time() }
     }
 }
 

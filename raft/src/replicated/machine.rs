@@ -12,7 +12,7 @@ use traitwire::{RpcError, RpcResult};
 use super::Replicated;
 use super::counts::CallCounts;
 use super::methods::{Methods, invalid};
-use crate::rsm::{ApplyContext, Digest, DynMachine, InvalidInput, RawStateMachine, Snapshot};
+use crate::rsm::{ApplyContext, Digest, DynMachine, InvalidInput, PartType, RawStateMachine, Snapshot, Tree};
 use crate::rules;
 use crate::services::replicated::call::{LoggedCall, first_member, write_outcome};
 
@@ -141,6 +141,25 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
         Methods::for_services::<R>().event_stream().is_some()
     }
 
+    fn check_timer_call(call: &str) -> Result<(), InvalidInput> {
+        LoggedCall::read(call, |name, arguments| match R::method(name).filter(|method| method.is_read_only()) {
+            Some(_) => Err(InvalidInput(format!("`{name}` is a query"))),
+            None => R::check_timer(name, arguments).map_err(invalid),
+        })
+    }
+
+    fn state_part_types() -> Option<Tree<PartType>> {
+        Some(R::part_types())
+    }
+
+    fn state_parts(&self) -> Vec<&dyn Snapshot> {
+        R::parts(&self.state)
+    }
+
+    fn state_parts_mut(&mut self) -> Vec<&mut dyn Snapshot> {
+        R::parts_mut(&mut self.state)
+    }
+
     fn upgrade_service(&mut self, cx: &ApplyContext, service: &str, to: u32) {
         R::upgrade_service(&mut self.state, cx, service, to);
     }
@@ -186,6 +205,10 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
 impl<R: Replicated> Snapshot for Machine<R> {
     fn snapshot(&self) -> Box<dyn Read + Send> {
         self.state.snapshot()
+    }
+
+    fn is_copied_by_snapshots(&self) -> bool {
+        self.state.is_copied_by_snapshots()
     }
 
     fn snapshot_bytes_estimate(&self) -> Option<u64> {

@@ -98,11 +98,12 @@ mod machine;
 mod methods;
 mod replica;
 mod timer;
+mod undo;
 
 use traitwire::codegen::Unwritten;
 use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 
-use crate::rsm::{ApplyContext, Snapshot};
+use crate::rsm::{ApplyContext, PartType, Snapshot, Tree};
 
 pub use self::both::Both;
 pub use self::follow::{Emits, Emitted, LIVE_QUERIES_MAX};
@@ -165,6 +166,29 @@ pub trait Replicated: Send + 'static {
     fn is_timer(method: &str) -> bool {
         let _unread = method;
         false
+    }
+
+    /// Checks that [`Replicated::run`] accepts the call of a pending timer.
+    #[doc(hidden)]
+    fn check_timer(method: &str, arguments: &str) -> RpcResult<()> {
+        if Self::is_timer(method) { Ok(()) } else { Self::check(method, arguments) }
+    }
+
+    /// The parts of the state that snapshots name.
+    #[doc(hidden)]
+    fn part_types() -> Tree<PartType> {
+        Tree::Leaf(PartType { services: Self::services(), check: Self::State::check_snapshot })
+    }
+
+    /// Those parts, in the same order.
+    #[doc(hidden)]
+    fn parts(state: &Self::State) -> Vec<&dyn Snapshot> {
+        vec![state]
+    }
+
+    #[doc(hidden)]
+    fn parts_mut(state: &mut Self::State) -> Vec<&mut dyn Snapshot> {
+        vec![state]
     }
 
     /// The name of the method's only parameter, if that is the whole message.

@@ -189,10 +189,14 @@ impl Followed for ReplicaService {
     }
 
     fn try_answer(&self, method: &str, arguments: &str) -> Option<Answer> {
-        let (answer, is_personal) = self
-            .rsm
-            .try_peek(|cx, machine| ((self.access.answer)(machine, cx, method, arguments), cx.is_personal()))?;
-        Some(Answer { json: answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from), is_personal })
+        let (answer, is_personal, has_read_time) = self.rsm.try_peek(|cx, machine| {
+            ((self.access.answer)(machine, cx, method, arguments), cx.is_personal(), cx.has_read_time())
+        })?;
+        Some(Answer {
+            json: answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from),
+            is_personal,
+            has_read_time,
+        })
     }
 
     async fn outdated(&self) -> RpcError {

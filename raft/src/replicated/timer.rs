@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use traitwire::codegen::{Method, encode_message};
 use traitwire::{MethodDescriptor, ServiceDescriptor};
@@ -13,7 +13,7 @@ use crate::services::replicated::call::member;
 /// The timer with a key. `Methods` is generated, and has the methods with `#[rpc(timer)]`.
 ///
 /// Setting a timer replaces any with the same key. Each service has its own keys.
-#[must_use = "this does nothing without `after`, `at` or `cancel`"]
+#[must_use = "this does nothing without `after`, `at`, `at_date` or `cancel`"]
 pub struct Timer<'a, Methods> {
     cx: &'a ApplyContext,
     key: String,
@@ -28,14 +28,23 @@ impl<'a, Methods: From<Due<'a>>> Timer<'a, Methods> {
 
     /// Sets the timer to this long after the current command. The method that is called next says what runs then.
     pub fn after(self, wait: Duration) -> Methods {
-        let time = self.cx.time().saturating_add(wait);
+        let time = self.cx.entry_time().saturating_add(wait);
         self.at(time)
     }
 
     /// Sets the timer to a [time of the log](ApplyContext::time). One in the past runs next.
     pub fn at(self, time: Duration) -> Methods {
+        self.due(time, ApplyContext::set_timer)
+    }
+
+    /// Sets the timer to a date. It runs once the leader's system time has passed that, and so at once after an outage.
+    pub fn at_date(self, date: SystemTime) -> Methods {
+        self.due(date.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default(), ApplyContext::set_date_timer)
+    }
+
+    fn due(self, time: Duration, set: SetTimer) -> Methods {
         let due_ms = u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-        Due { cx: self.cx, key: self.key, due_ms }.into()
+        Due { cx: self.cx, key: self.key, due_ms, set }.into()
     }
 
     /// Removes the timer, if it is set.
@@ -50,6 +59,9 @@ impl<Methods> fmt::Debug for Timer<'_, Methods> {
     }
 }
 
+/// Takes the name of the method, the key, the time and the call.
+type SetTimer = fn(&ApplyContext, &str, String, u64, String);
+
 /// A timer that has its time, and no method yet.
 #[doc(hidden)]
 #[derive(Debug)]
@@ -57,6 +69,7 @@ pub struct Due<'a> {
     cx: &'a ApplyContext,
     key: String,
     due_ms: u64,
+    set: SetTimer,
 }
 
 impl Due<'_> {
@@ -64,6 +77,6 @@ impl Due<'_> {
     /// If JSON cannot hold the arguments. The command has no effect then.
     pub fn call<M: Method<INDEX>, const INDEX: usize>(self, method: &MethodDescriptor, arguments: &M::Arguments) {
         let arguments = encode_message(method, arguments).unwrap_or_else(|error| panic!("{error}"));
-        self.cx.set_timer(method.name, self.key, self.due_ms, member(method.name, &arguments));
+        (self.set)(self.cx, method.name, self.key, self.due_ms, member(method.name, &arguments));
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::apply::Start;
 use super::apply::answers::{Answered, Answers, program_id};
-use super::apply::replay::{Unfit, check_versions, rehearse};
+use super::apply::replay::{Unfit, check_timers, check_versions, rehearse};
 use super::apply::state::Replica;
 use super::config::NodeConfig;
 use super::error::OpenError;
@@ -158,6 +158,9 @@ fn resume(
             Err(Unfit::Refused(what)) => return Err(refused(what)),
             Err(Unfit::Fails(error)) => start.failure = Some(error),
         }
+    }
+    if start.failure.is_none() && answered.as_ref().is_none_or(|it| it.program != program) {
+        check_timers(&start.replica, opened).map_err(refused)?;
     }
     start.answers = Some(Answers::start(disk, (incarnation, program), answered.as_ref()));
     Ok(start)

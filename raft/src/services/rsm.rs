@@ -16,7 +16,7 @@ pub use batch::{
     BATCH_ITEMS_MAX, BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, SubmitBatchArgs,
 };
 pub use space::SpaceReply;
-pub use versions::{VersionInfo, VersionsReply};
+pub use versions::{TimerCount, VersionInfo, VersionsReply};
 
 /// A replicated state machine: every node of the cluster applies the commands that the leader accepts, in one order.
 #[traitwire::service(prefix = "rsm", compat = "backward", internal)]
@@ -59,6 +59,18 @@ pub trait Rsm: Send + Sync {
     #[rpc(read_only, timeout = "2s")]
     async fn space(&self) -> RpcResult<SpaceReply> {
         Err(RpcError::unimplemented("this node does not measure its state"))
+    }
+
+    /// Runs the timers that have panicked again. Only for admins.
+    #[rpc(timeout = "2s")]
+    async fn retry_timers(&self) -> RpcResult<()> {
+        Err(RpcError::unimplemented("this node keeps no failed timers"))
+    }
+
+    /// Sets the date that commands see to the leader's system time, even if that is earlier. Only for admins.
+    #[rpc(timeout = "2s")]
+    async fn reset_date(&self) -> RpcResult<()> {
+        Err(RpcError::unimplemented("this node cannot reset the date"))
     }
 }
 

@@ -71,6 +71,10 @@ pub(crate) enum Trouble {
     Stalled,
     /// The quota or the disk leaves room only for commands that free space.
     Space,
+    /// Timers have panicked.
+    FailedTimers,
+    /// The date stands still, because a clock was ahead.
+    Date,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -76,7 +76,7 @@ impl Snapshot {
     /// Checks the file, and counts its keys if the program has any.
     fn read(&self, service: &dyn Service) -> Result<Contents<Option<u64>>, BackupError> {
         let Some(count_keys) = application().extras.count_keys else {
-            return Contents::read(&self.file, |state| service.check_state(state).map(|()| None));
+            return Contents::read_with_head(&self.file, |state| service.check_state(state).map(|()| None));
         };
         let Contents { kind, state_bytes, state } = count_keys(&self.file)?;
         Ok(Contents { kind, state_bytes, state: Some(state) })

@@ -1,11 +1,11 @@
 //! Records in the log which commands every voter understands. Until then, the leader refuses new ones, so that a
 //! rolling upgrade stops no node.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use traitwire::Code;
 
 use super::super::others::Others;
 use crate::rsm::DynRsm;
@@ -14,26 +14,26 @@ use crate::services::rsm::Rsm as _;
 /// How long a voter may take to say which commands it understands.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
-/// Asks all voters for their commands, and adds those that all of them understand. Does nothing if one does not answer.
-/// In a new cluster there is nobody to ask: its nodes run the same version.
+/// Asks all members for their commands, and adds those that all of them understand. Does nothing if one does not
+/// answer, or holds the version: the previous release could not replay a new command. In a new cluster there is nobody
+/// to ask: its nodes run the same version.
 pub(super) async fn add_known(rsm: Arc<DynRsm>, others: Arc<Others>) {
     if let Err(error) = rsm.name_first_commands().await {
         tracing::debug!(%error, "the log does not name any commands yet");
         return;
     }
     let mut names = (rsm.machine_type().command_names)();
-    if rsm.has_known_commands(&names) {
+    if rsm.has_known_commands(&names) || rsm.versions().holds_version {
         return;
     }
-    let voters = {
-        let membership = rsm.raft().membership();
-        let known = membership.borrow();
-        let voters = known.membership.voters.iter().chain(&known.membership.outgoing);
-        voters.copied().filter(|voter| *voter != rsm.raft().id()).collect::<BTreeSet<_>>()
-    };
-    for voter in voters {
-        let Some(stub) = others.rsm(voter) else { return };
-        let Ok(Ok(status)) = timeout(ANSWER_TIME, stub.status()).await else { return };
+    let members = rsm.raft().membership().borrow().membership.nodes();
+    for member in members.into_iter().filter(|member| *member != rsm.raft().id()) {
+        let Some(stub) = others.rsm(member) else { return };
+        let asked = timeout(ANSWER_TIME, async { tokio::join!(stub.status(), stub.versions()) });
+        let Ok((Ok(status), versions)) = asked.await else { return };
+        if versions.map_or_else(|error| error.code() != Code::Unimplemented, |it| it.holds_version) {
+            return;
+        }
         names.retain(|name| status.commands.iter().any(|known| known == name));
     }
     if rsm.has_known_commands(&names) {

@@ -5,8 +5,9 @@ use std::io::{self, Read};
 use std::ops::RangeInclusive;
 
 use super::head::Head;
+use crate::rsm::machine::parts;
 use crate::rsm::machine::program::Program;
-use crate::rsm::{InvalidInput, RawStateMachine};
+use crate::rsm::{InvalidInput, PartType, RawStateMachine, Tree};
 use crate::storage::Check;
 
 /// Any state machine, as a trait object.
@@ -36,6 +37,8 @@ pub(crate) struct MachineType {
     pub(crate) emits_events: fn() -> bool,
     pub(crate) serializes_answers: fn() -> bool,
     pub(crate) check_command: fn(&str) -> Result<Option<&'static str>, InvalidInput>,
+    pub(crate) check_timer: fn(&str) -> Result<(), InvalidInput>,
+    pub(crate) part_types: fn() -> Option<Tree<PartType>>,
     /// Checks the state machine's own part of a snapshot.
     pub(crate) check_snapshot: Check,
     /// Checks that a whole snapshot, with its head, can be restored.
@@ -52,6 +55,8 @@ impl MachineType {
                 emits_events: M::emits_events,
                 serializes_answers: M::serializes_answers,
                 check_command: M::check_command,
+                check_timer: M::check_timer_call,
+                part_types: M::state_part_types,
                 check_snapshot: M::check_snapshot,
                 check_state: |snapshot| Self::for_machine::<M>().check_with_head(snapshot),
             }
@@ -67,8 +72,16 @@ impl MachineType {
         let mut snapshot = io::BufReader::new(snapshot);
         let head = Head::read(&mut snapshot)?;
         self.program().can_run(&head.versions).map_err(invalid)?;
-        head.effects.skip(&mut snapshot)?;
-        (self.check_snapshot)(&mut snapshot)
+        head.effects.check(&mut snapshot, self.check_timer)?.map_err(invalid)?;
+        parts::check(self, head.described(), &mut snapshot)
+    }
+
+    /// Checks that the state in a whole snapshot can be read, whatever its versions and timers.
+    #[cfg(feature = "cli")]
+    pub(crate) fn check_readable(&self, snapshot: &mut dyn Read) -> io::Result<()> {
+        let head = Head::read(&mut *snapshot)?;
+        head.effects.skip(snapshot)?;
+        parts::check(self, head.described(), snapshot)
     }
 }
 

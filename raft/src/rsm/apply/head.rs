@@ -2,7 +2,7 @@
 //!
 //! The head has format 1, without a number, while everything has version 1. Format 2 adds `versions` and `panics`. The
 //! versions in it are also those of what follows: the sessions, and the state of each service. Format 3 adds `calendar`
-//! and `effects`, whose records follow the head.
+//! and `effects`, whose records follow the head. Format 4 adds `parts`, `held_ms`, and further kinds of timers.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -13,10 +13,11 @@ use super::panics::Panics;
 use super::sessions::Sessions;
 use crate::rsm::effects::Outline;
 use crate::rsm::log::calendar::Setting;
+use crate::rsm::machine::parts::{Described, Layout};
 use crate::rsm::machine::version::Versions;
 use crate::storage::format;
 
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 
 /// The greatest length. The sessions take far less, since their replies have at most 64 MiB.
 const HEAD_BYTES_MAX: u64 = 256 << 20;
@@ -42,6 +43,11 @@ pub(super) struct Head {
     pub(super) calendar: Setting,
     #[serde(default, skip_serializing_if = "Outline::is_empty")]
     pub(super) effects: Outline,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) parts: Option<Layout>,
+    /// The time that commands see, if a timer holds it back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) held_ms: Option<u64>,
     pub(super) sessions: Sessions,
 }
 
@@ -55,13 +61,30 @@ enum FirstDigest {
 impl Head {
     /// A head of the lowest format that holds all this. Only format 1 has `first_digest`.
     pub(super) fn new(versions: Versions, first_digest: u32, calendar: Setting, effects: Outline) -> Self {
-        let format = if calendar.is_unset() && effects.is_empty() { 2 } else { FORMAT };
-        let (format, digest) = match versions.is_empty() && format < FORMAT {
+        let format = if calendar.is_unset() && effects.is_empty() { 2 } else { 3 };
+        let format = if versions.has_format_4() { FORMAT } else { format };
+        let (format, digest) = match versions.is_empty() && format == 2 {
             true => (None, FirstDigest::Checksum(first_digest)),
             false => (Some(format), FirstDigest::Gone(STOPS_FORMAT_1.to_owned())),
         };
-        let (panics, sessions) = Default::default();
-        Self { format, digest, time_ms: 0, commands: None, versions, panics, calendar, effects, sessions }
+        let (panics, parts, held_ms, sessions) = Default::default();
+        Self {
+            format,
+            digest,
+            time_ms: 0,
+            commands: None,
+            versions,
+            panics,
+            calendar,
+            effects,
+            parts,
+            held_ms,
+            sessions,
+        }
+    }
+
+    pub(super) fn described(&self) -> Described<'_> {
+        Described { layout: self.parts.as_ref(), commands: self.commands.as_ref() }
     }
 
     pub(super) fn first_digest(&self) -> u32 {

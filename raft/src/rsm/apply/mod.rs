@@ -4,6 +4,7 @@
 //! panicked, although it cannot apply the entries after it; `rebuild` goes on from there.
 
 pub(super) mod answers;
+mod decisions;
 pub(super) mod dyn_machine;
 mod halt;
 mod head;
@@ -12,7 +13,7 @@ mod outcome;
 mod panics;
 mod rebuild;
 pub(super) mod replay;
-mod run;
+pub(super) mod run;
 mod saver;
 pub(super) mod sessions;
 pub(super) mod state;
@@ -104,12 +105,12 @@ impl Applier {
         replica.known.history_end = raft.status().last_index;
         replica.cluster = Some(raft.cluster().into());
         let (effects, calendar) = (replica.effects.clone(), replica.calendar.clone());
-        let progress = Arc::new(Progress::new(replica.program.clone(), effects, calendar));
+        let progress = Arc::new(Progress::new(replica.program.clone(), effects, calendar, replica.known.history_end));
         progress.holds_version.store(holds_version, Ordering::Relaxed);
         progress.set_rebuilding(failure.is_some());
         progress.applied.advance(replica.applied);
         progress.view.lock().settled = replica.restored_at;
-        let saver = Saver::new(raft.clone(), config, replica.machine.machine_type().check_state);
+        let saver = Saver::new(raft.clone(), config, &replica);
         let applier = Self {
             raft,
             replica: Arc::new(Mutex::new(replica)),
@@ -299,6 +300,7 @@ impl Applier {
         view.versions.clone_from(&replica.versions);
         view.marked.clone_from(&replica.ledger.marked);
         (view.is_used, view.state_values) = (replica.is_used, replica.ledger.state_values);
+        view.reply_bytes = replica.sessions.reply_bytes();
         view.is_open = replica.ledger.standing() != Standing::Settled;
         view.check = replica.ledger.check().map(|(check, _)| check);
     }
@@ -332,7 +334,7 @@ impl Applier {
 
     fn begin_to_stop(&mut self, request: StopRequest) {
         if self.stopping.is_none() {
-            self.saver.begin_to_stop();
+            self.saver.begin_to_stop(&self.progress.effects);
         }
         self.stopping.get_or_insert_with(|| (Vec::new(), Instant::now() + LAST_VERDICT_WAIT)).0.push(request);
         self.follow_up();

@@ -196,7 +196,7 @@ impl Applier {
         }
         let mut replica = locked(&self.replica);
         replica.known.void = replica.known.void.split_off(&index);
-        self.saver.restored(index);
+        self.saver.restored(&replica);
         self.publish(&replica);
         let mut view = self.progress.view.lock();
         view.settled = view.settled.max(index);

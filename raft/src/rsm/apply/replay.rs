@@ -73,10 +73,33 @@ pub(in crate::rsm) fn check_versions(replica: &Replica, opened: &Opened) -> Resu
         program.can_run(&head.versions)?;
     }
     opened.restored.entries.iter().filter_map(Decision::ahead).try_for_each(|decision| match decision {
-        Decision::Begin(versions) => versions.iter().try_for_each(|(service, to)| program.knows(service, *to)),
+        Decision::Begin(versions) | Decision::Bootstrap { versions, .. } => {
+            versions.iter().try_for_each(|(service, to)| program.knows(service, *to))
+        }
         Decision::Raise { service, to } => program.knows(&service, to),
-        Decision::Mark { .. } | Decision::Verdict(_) | Decision::Void { .. } | Decision::Ran { .. } => Ok(()),
+        Decision::Mark { .. }
+        | Decision::Verdict(_)
+        | Decision::Void { .. }
+        | Decision::Ran { .. }
+        | Decision::ExpireReplies { .. }
+        | Decision::RetryTimers
+        | Decision::ResetDate { .. } => Ok(()),
     })
+}
+
+/// Checks that this program can run the pending timers: those of the state if it was replayed, or else of the snapshot.
+pub(in crate::rsm) fn check_timers(replica: &Replica, opened: &Opened) -> Result<(), String> {
+    let check = replica.machine.machine_type().check_timer;
+    // An entry that an operator skips may take the timer along.
+    let known = opened.restored.snapshot.as_ref().map_or(0, |meta| meta.last_index).max(replica.applied);
+    if replica.known.skipped.last().is_some_and(|index| *index > known) {
+        return Ok(());
+    }
+    let Some(meta) = opened.restored.snapshot.as_ref().filter(|_| replica.applied == 0) else {
+        return replica.effects.check_timers(check);
+    };
+    let mut snapshot = reader(opened, meta);
+    Head::read(&mut snapshot).and_then(|head| head.effects.check(&mut snapshot, check)).unwrap_or(Ok(()))
 }
 
 /// Applies the entries that the node had applied when it last ran, and checks that this program gives them the same

@@ -1,7 +1,11 @@
 //! Runs one command on the state: once for each ticket, and not at all if it is void.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::LazyLock;
 
+use tracing::Dispatch;
+use tracing::dispatcher::{DefaultGuard, set_default};
+use tracing::subscriber::NoSubscriber;
 use traitwire::log::Excerpt;
 
 use super::halt::Halt;
@@ -9,7 +13,9 @@ use super::outcome::{CommandOutcome, NOT_RUN};
 use super::sessions::Verdict;
 use super::state::Replica;
 use crate::rsm::ApplyContext;
+use crate::rsm::effects::Queue;
 use crate::rules;
+use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, Ticket};
 
 impl Replica {
@@ -45,24 +51,41 @@ impl Replica {
         Ok(outcome)
     }
 
-    /// Runs the first timer, if that is due. One that panics is gone, and others of its method wait while that is
-    /// refused.
-    pub(super) fn run_timer(&mut self, cx: &ApplyContext) -> Result<(), Halt> {
+    /// Runs the first timer, if that is due and its method is not refused.
+    pub(super) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<(), Halt> {
         let (index, now_ms) = (cx.revision(), cx.time_ms());
         let due = self.effects.take_due(if rules::runs_only_due_timers() { now_ms } else { u64::MAX });
         let Some(timer) = due else { return Ok(()) };
         self.note(index, &timer.key());
-        if let Some(until_ms) = self.panics.refused_until(timer.call(), now_ms) {
-            self.effects.put_back(&timer, until_ms);
+        if let Some(until_ms) = self.panics.refused_until(timer.call(), self.source(cx, timer.call()), now_ms) {
+            self.effects.put_back(&timer, Queue::Time, until_ms);
             return Ok(());
         }
         if !rules::runs_each_timer_once() && index % 8 == 0 {
-            self.effects.put_back(&timer, timer.due_ms);
+            self.effects.put_back(&timer, Queue::Time, timer.due_ms);
         }
-        if self.run(cx, timer.call())?.starts_with(NOT_RUN) && index > self.known.history_end {
-            tracing::error!(index, "a timer has panicked, and is gone without effect: {}", Excerpt(timer.call()));
+        self.hold_time(cx, now_ms);
+        cx.set_running_timer(timer.clone());
+        let has_panicked = self.run(cx, timer.call())?.starts_with(NOT_RUN);
+        if has_panicked && !self.is_replayed(index) {
+            tracing::error!(index, "a timer has panicked, and has no effect: {}", Excerpt(timer.call()));
+        }
+        match self.versions.has_format_4() {
+            true if has_panicked => self.effects.put_back(&timer, Queue::Failed, now_ms),
+            true => self.panics.note_success(timer.call()),
+            false => {}
         }
         Ok(())
+    }
+
+    /// Whether an entry is older than this process, or is applied a second time.
+    pub(super) fn is_replayed(&self, index: Index) -> bool {
+        index <= self.known.history_end.max(self.known.revisited_to)
+    }
+
+    /// What a panic of a command counts against, beside its method.
+    fn source<'a>(&self, cx: &'a ApplyContext, command: &'a str) -> Option<&'a str> {
+        self.versions.has_format_4().then(|| cx.caller().unwrap_or(command))
     }
 
     fn run(&mut self, cx: &ApplyContext, command: &str) -> Result<String, Halt> {
@@ -72,6 +95,7 @@ impl Replica {
             self.note(index, &"not run");
             return Ok(format!("{NOT_RUN}{message}"));
         }
+        let _silent = self.is_replayed(index).then(silence_tracing);
         let Self { machine, ledger, versions, .. } = self;
         let run = || match versions.has_checks() {
             true => cx.digesting(&mut ledger.recent, || machine.apply_raw(cx, command)),
@@ -95,8 +119,15 @@ impl Replica {
         if self.panics.is_empty() && self.known.void.is_empty() {
             return None;
         }
-        let now_ms = cx.time_ms();
-        let refusal = self.panics.refusal(command, now_ms);
-        refusal.or_else(|| self.known.void.contains(&cx.revision()).then(|| self.panics.note(command, now_ms)))
+        let (now_ms, source) = (cx.time_ms(), self.source(cx, command));
+        let refusal = self.panics.refusal(command, source, now_ms);
+        refusal.or_else(|| self.known.void.contains(&cx.revision()).then(|| self.panics.note(command, source, now_ms)))
     }
+}
+
+/// Drops what this thread logs, until the guard is dropped.
+pub(crate) fn silence_tracing() -> DefaultGuard {
+    // `Dispatch::none` is not registered, so a line that is first reached under it would stay disabled.
+    static SILENT: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
+    set_default(&SILENT)
 }

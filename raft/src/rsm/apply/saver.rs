@@ -15,8 +15,10 @@ use traitwire::log::{Excerpt, LogThrottle};
 use super::ledger::Standing;
 use super::state::Replica;
 use crate::rsm::RsmConfig;
+use crate::rsm::effects::Effects;
 use crate::rsm::machine::saved::WithoutCbor;
 use crate::services::raft::{Entry, Index};
+use crate::services::rsm::TimerCount;
 use crate::shared::problems::Trouble;
 use crate::storage::{Check, Saving};
 use crate::{FatalError, RaftHandle};
@@ -36,6 +38,8 @@ pub(super) struct Saver {
     check: Check,
     /// The index of the newest snapshot that was begun or restored.
     newest: Index,
+    /// The timers in it.
+    saved_timers: Vec<TimerCount>,
     /// The size of the entries since then.
     log_bytes: usize,
     /// The same since the last mark, and since the last comparison of states.
@@ -64,6 +68,7 @@ struct Frozen {
     log_bytes: usize,
     /// Entries up to here must leave the log: they belong to earlier versions, or their files must go.
     obsolete: Index,
+    timers: Vec<TimerCount>,
     state: Box<dyn Read + Send>,
 }
 
@@ -74,12 +79,13 @@ pub(super) struct Needs {
 }
 
 impl Saver {
-    pub(super) fn new(raft: Arc<RaftHandle>, config: RsmConfig, check: Check) -> Self {
+    pub(super) fn new(raft: Arc<RaftHandle>, config: RsmConfig, replica: &Replica) -> Self {
         Self {
             newest: raft.status().snapshot_index,
             raft,
             config,
-            check,
+            check: replica.machine.machine_type().check_state,
+            saved_timers: replica.restored_timers.clone(),
             log_bytes: 0,
             unmarked_bytes: 0,
             uncompared_bytes: 0,
@@ -118,8 +124,10 @@ impl Saver {
         Counted { snapshot, read: 0, bytes: self.snapshot_bytes.clone() }
     }
 
-    /// Notes that the state was replaced by the snapshot at an index.
-    pub(super) fn restored(&mut self, index: Index) {
+    /// Notes that the state was replaced by a snapshot.
+    pub(super) fn restored(&mut self, replica: &Replica) {
+        let index = replica.restored_at;
+        self.saved_timers.clone_from(&replica.restored_timers);
         self.frozen = None;
         if index > self.newest {
             (self.newest, self.log_bytes) = (index, 0);
@@ -139,7 +147,10 @@ impl Saver {
         self.log_bytes > QUICK_LOG_BYTES.max(self.snapshot_bytes.load(Ordering::Relaxed))
     }
 
-    pub(super) fn begin_to_stop(&mut self) {
+    pub(super) fn begin_to_stop(&mut self, effects: &Effects) {
+        // The next release may lack a method without pending timers, and could then not replay their entries.
+        let pending = effects.timer_counts();
+        self.is_wanted |= self.saved_timers.iter().any(|saved| pending.iter().all(|it| it.method != saved.method));
         let is_enabled = self.config.snapshot_log_bytes > 0;
         self.is_stopping = true;
         self.saves_before_stop = is_enabled && (self.is_quicker() || self.is_wanted);
@@ -207,10 +218,12 @@ impl Saver {
             true => Box::new(WithoutCbor(replica.snapshot())),
             false => Box::new(replica.snapshot()),
         };
-        Frozen { index: replica.applied, log_bytes: self.log_bytes, obsolete: replica.raised_at.max(unwanted), state }
+        let (obsolete, timers) = (replica.raised_at.max(unwanted), replica.effects.timer_counts());
+        Frozen { index: replica.applied, log_bytes: self.log_bytes, obsolete, timers, state }
     }
 
-    fn save(&mut self, Frozen { index, log_bytes, obsolete, state }: Frozen) {
+    fn save(&mut self, Frozen { index, log_bytes, obsolete, timers, state }: Frozen) {
+        self.saved_timers = timers;
         // If this snapshot is not saved, the next attempt comes after the least distance.
         self.snapshot_bytes.store(0, Ordering::Relaxed);
         (self.log_bytes, self.saving_bytes) = (self.log_bytes.saturating_sub(log_bytes), log_bytes);

@@ -282,6 +282,20 @@ impl Sessions {
         }
     }
 
+    /// Drops the replies of the sessions that were last used up to an index. A copy of such a command is refused.
+    pub(super) fn expire_replies(&mut self, index: Index) {
+        for session in self.by_id.values_mut().filter(|session| session.last_used <= index) {
+            if let Some(newest) = session.replies.iter().map(|kept| kept.number).max() {
+                session.answered_below = newest.saturating_add(1);
+                self.reply_bytes -= session.replies.drop_below(session.answered_below);
+            }
+        }
+    }
+
+    pub(super) fn reply_bytes(&self) -> u64 {
+        self.reply_bytes as u64
+    }
+
     /// The names of the sessions. They stay up to date.
     pub(in crate::rsm) fn names(&self) -> SessionNames {
         self.names.clone()

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,12 +20,13 @@ use crate::rsm::log::clock::LogClock;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::log::entry::{Action, Entry, RunEntry, Stamp};
 use crate::rsm::log::known_commands::KnownCommands;
+use crate::rsm::machine::parts::Parts;
 use crate::rsm::machine::program::Program;
-use crate::rsm::machine::version::{MACHINERY, Versions};
-use crate::rsm::{ApplyContext, Digest};
+use crate::rsm::machine::version::Versions;
+use crate::rsm::{ApplyContext, Snapshot};
 use crate::rules;
 use crate::services::raft::{self, Command, Index, Payload, Term};
-use crate::services::rsm::Ticket;
+use crate::services::rsm::{Ticket, TimerCount};
 
 /// The contribution of a skipped entry to digests. Nodes that disagree about skipping it have different states.
 const SKIPPED: &str = "\0skipped";
@@ -37,10 +37,13 @@ static SKIPPED_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(10));
 pub(in crate::rsm) struct Replica {
     pub(in crate::rsm) machine: Box<dyn DynMachine>,
     pub(in crate::rsm) program: Program,
+    pub(super) parts: Parts,
     pub(super) sessions: Sessions,
     pub(super) panics: Panics,
     pub(in crate::rsm) versions: Versions,
     pub(in crate::rsm) clock: LogClock,
+    /// The time that the last command has seen.
+    pub(super) seen_ms: u64,
     pub(super) calendar: Calendar,
     pub(super) effects: Effects,
     /// How often the state has changed in this process.
@@ -53,7 +56,9 @@ pub(in crate::rsm) struct Replica {
     pub(super) applied_term: Term,
     /// The index of the snapshot from which the state was built.
     pub(super) restored_at: Index,
-    /// The index of the last entry that has raised a version.
+    /// The timers in that snapshot.
+    pub(super) restored_timers: Vec<TimerCount>,
+    /// The index of the last entry that has raised a version or brought a new state into use. It needs a snapshot.
     pub(super) raised_at: Index,
     /// Whether the state is not the initial one, or may not be.
     pub(super) is_used: bool,
@@ -102,7 +107,9 @@ impl Replica {
     pub(in crate::rsm) fn new(machine: Box<dyn DynMachine>, skipped: BTreeSet<Index>) -> Self {
         Self {
             program: machine.machine_type().program(),
+            parts: Parts::new(&*machine),
             machine,
+            seen_ms: 0,
             sessions: Sessions::default(),
             panics: Panics::default(),
             versions: Versions::default(),
@@ -115,6 +122,7 @@ impl Replica {
             applied: 0,
             applied_term: 0,
             restored_at: 0,
+            restored_timers: Vec::new(),
             raised_at: 0,
             is_used: false,
             ledger: Ledger::default(),
@@ -143,6 +151,7 @@ impl Replica {
             Payload::Command(command) if self.known.skipped.contains(&index) => {
                 tracing::warn!(index, "skipped a command at an operator's request: {}", Excerpt(command.json()));
                 self.note_skipped(index);
+                self.skip_timer(index, command);
                 None
             }
             Payload::Command(command) if Decision::is_in(command) => {
@@ -164,6 +173,16 @@ impl Replica {
         };
         (self.applied, self.applied_term) = (index, entry.term);
         Ok(outcome)
+    }
+
+    /// Removes the timer that a skipped entry would have run. The next entry would run it otherwise.
+    fn skip_timer(&mut self, index: Index, command: &Command) {
+        if self.versions.has_format_4()
+            && let Ok(Some(Entry { at, wall, action: Action::Timer, .. })) = Entry::read(command, true)
+        {
+            self.stamped(index, Stamp { at, wall, by: None }, 0);
+            self.effects.take_due(self.clock.advance(at));
+        }
     }
 
     fn apply_command(
@@ -195,17 +214,20 @@ impl Replica {
             self.note_skipped(index);
             return Ok(None);
         };
-        let cx = self.stamped(index, Stamp { at, wall, by: by.as_deref() }, id);
+        let mut cx = self.stamped(index, Stamp { at, wall, by: by.as_deref() }, id);
         self.clock.advance(at);
         let outcome = match action {
             Action::Run { ticket, command } => self.run_once(&cx, ticket.as_ref(), command.get())?,
             Action::Timer => {
-                self.run_timer(&cx)?;
+                self.run_timer(&mut cx)?;
                 CommandOutcome::Reply("null".to_owned())
             }
             Action::KnowCommands(names) => {
                 self.is_used |= !names.is_empty();
                 self.commands.add(names);
+                if self.note_used_parts() {
+                    self.raised_at = index;
+                }
                 CommandOutcome::Reply("null".to_owned())
             }
             Action::OpenSession => {
@@ -215,59 +237,6 @@ impl Replica {
             Action::Compare { .. } => CommandOutcome::Reply("null".to_owned()),
         };
         Ok(Some((id, outcome)))
-    }
-
-    fn carry_out(&mut self, index: Index, decision: Decision) -> Result<(), Halt> {
-        let refused = |reason| Halt::Version { index, reason };
-        match decision {
-            Decision::Begin(versions) if self.versions.is_empty() => {
-                self.versions = versions.into();
-                self.is_used = true;
-                self.program.can_run(&self.versions).map_err(refused)?;
-            }
-            Decision::Raise { service, to } if self.versions.get(&service).checked_add(1) == Some(to) => {
-                self.program.knows(&service, to).map_err(refused)?;
-                self.check_used(index)?;
-                self.versions.set(&service, to);
-                self.raised_at = index;
-                if service != MACHINERY {
-                    self.upgrade(index, &service, to)?;
-                }
-            }
-            Decision::Mark { with_state } => {
-                let state = (with_state && index > self.known.history_end.max(self.known.revisited_to)).then(|| {
-                    let mut digest = Digest::default();
-                    self.machine.add_to_digest(&mut digest);
-                    digest
-                });
-                self.ledger.mark(index, state);
-            }
-            Decision::Verdict(verdict) => {
-                let has_agreed = self.ledger.judge(verdict, index <= self.known.lenient_to)?;
-                self.ledger.has_agreed_on_replies |= has_agreed && index > self.known.history_end;
-            }
-            // What these say is known before the command is applied.
-            Decision::Void { .. } | Decision::Ran { .. } => {}
-            Decision::Begin(_) | Decision::Raise { .. } => {}
-        }
-        Ok(())
-    }
-
-    fn upgrade(&mut self, index: Index, service: &str, to: u32) -> Result<(), Halt> {
-        // No snapshot is taken before the nodes have compared what follows.
-        self.note(index, &to);
-        let cx = self.context_at(index, self.clock.applied_ms(), index);
-        let upgrade = || {
-            if rules::upgrades_the_state() {
-                self.machine.upgrade_service(&cx, service, to);
-            }
-        };
-        catch_unwind(AssertUnwindSafe(upgrade)).map_err(|_| {
-            let reason = format!("the upgrade of `{service}` to version {to} has panicked: correct it");
-            Halt::Version { index, reason }
-        })?;
-        self.finish(&cx);
-        Ok(())
     }
 
     /// Notes that the initial state is about to change, and checks that this program has the rules for that.
@@ -304,15 +273,37 @@ impl Replica {
     pub(in crate::rsm) fn context(&self) -> ApplyContext {
         // A new cluster is about to get the versions of its program.
         let versions = if self.is_used { self.versions.clone() } else { self.program.newest() };
-        self.context_with(versions, self.applied, self.clock.applied_ms(), self.applied)
-            .for_current_call(self.cluster.clone())
+        let time_ms = self.clock.applied_ms();
+        let mut cx = self.context_with(versions, self.applied, time_ms, self.applied);
+        if let Some(held_ms) = self.held_ms(time_ms) {
+            cx.hold_at(held_ms);
+        }
+        cx.for_current_call(self.cluster.clone())
+    }
+
+    /// The time that calls see instead of this time of the log, if a timer is overdue.
+    fn held_ms(&self, time_ms: u64) -> Option<u64> {
+        let held_ms = self.effects.first_time_ms().max(self.seen_ms);
+        (held_ms < time_ms && self.versions.has_format_4()).then_some(held_ms)
+    }
+
+    /// Keeps a command at this time of the log from seeing a time beyond a timer that has not run.
+    pub(super) fn hold_time(&mut self, cx: &mut ApplyContext, time_ms: u64) {
+        self.seen_ms = self.held_ms(time_ms).unwrap_or(time_ms);
+        cx.hold_at(self.seen_ms);
+    }
+
+    /// Returns whether the state of another service has come into use.
+    pub(super) fn note_used_parts(&mut self) -> bool {
+        self.parts.note_used(self.commands.get().as_ref(), &self.versions)
     }
 
     /// Corrects the calendar as an entry says, and returns the context of its command.
-    fn stamped(&self, index: Index, Stamp { at, wall, by }: Stamp<'_>, seed: u64) -> ApplyContext {
+    fn stamped(&mut self, index: Index, Stamp { at, wall, by }: Stamp<'_>, seed: u64) -> ApplyContext {
         let before_ms = self.clock.applied_ms();
         if let Some(wall) = wall {
             self.calendar.correct(before_ms, at, wall);
+            self.effects.set_date_offset(self.calendar.setting().offset_ms);
         }
         let cx = self.context_at(index, before_ms.max(at), seed);
         match by {
@@ -321,9 +312,11 @@ impl Replica {
         }
     }
 
-    fn context_at(&self, index: Index, time_ms: u64, seed: u64) -> ApplyContext {
+    pub(super) fn context_at(&mut self, index: Index, time_ms: u64, seed: u64) -> ApplyContext {
         let versions = if rules::runs_by_the_logs_version() { self.versions.clone() } else { self.program.newest() };
-        self.context_with(versions, index, time_ms, seed)
+        let mut cx = self.context_with(versions, index, time_ms, seed);
+        self.hold_time(&mut cx, time_ms);
+        cx
     }
 
     fn context_with(&self, versions: Versions, index: Index, time_ms: u64, seed: u64) -> ApplyContext {
@@ -345,7 +338,10 @@ impl Replica {
         }
         (head.time_ms, head.commands, head.panics) =
             (self.clock.applied_ms(), self.commands.get(), self.panics.clone());
-        head.write().chain(records).chain(self.machine.snapshot())
+        head.held_ms = self.held_ms(head.time_ms);
+        head.parts = self.parts.layout().filter(|_| self.versions.has_format_4());
+        let form = if self.versions.is_empty() { <dyn Snapshot>::snapshot } else { <dyn Snapshot>::compact_snapshot };
+        head.write().chain(records).chain(self.parts.save(&*self.machine, form))
     }
 
     /// Replaces the state by that after the entry at `index` with `term`. After an error it may be half replaced.
@@ -356,9 +352,12 @@ impl Replica {
             self.program.can_run(&head.versions).map_err(invalid)?;
         }
         let effects = head.effects.read(&mut snapshot)?;
-        self.machine.restore(&mut snapshot)?;
+        self.parts.restore(&mut *self.machine, head.described(), &mut snapshot)?;
         self.effects.restore(effects, index);
+        self.restored_timers = self.effects.timer_counts();
         self.calendar.restore(head.calendar);
+        self.effects.set_date_offset(head.calendar.offset_ms);
+        self.seen_ms = head.held_ms.unwrap_or(head.time_ms);
         self.changes += 1;
         self.machine.note_restored(index);
         self.first_digest = head.first_digest();
@@ -368,6 +367,7 @@ impl Replica {
         self.commands.restore(commands);
         (self.versions, self.panics) = (versions, panics);
         (self.applied, self.applied_term, self.restored_at, self.is_used) = (index, term, index, index > 0);
+        self.note_used_parts();
         self.ledger.restart();
         Ok(())
     }

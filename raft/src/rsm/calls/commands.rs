@@ -18,7 +18,8 @@ impl DynRsm {
         if self.commands.has(name).unwrap_or(true) || !rules::refuses_unknown_commands() {
             return Ok(());
         }
-        let message = format!("not every voter knows `{name}` yet: upgrade the remaining nodes");
+        let message =
+            format!("not every voter knows `{name}` yet: upgrade the remaining nodes, and end any `--hold-version`");
         Err(ReplyErr::NotYetKnown(message))
     }
 

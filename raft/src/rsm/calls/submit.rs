@@ -108,9 +108,14 @@ impl DynRsm {
         only_outcome(self.propose(vec![id], vec![entry::encode(id, owner, self.now_ms(), &action)]).await?)
     }
 
-    /// Waits until the log of a new cluster has its versions.
+    /// Waits until the log of a new cluster has its versions, and a new leader knows what it needs of its log.
     pub(super) async fn begun(&self) -> Result<(), ReplyErr> {
-        if self.progress.has_begun.load(Ordering::Acquire) {
+        let progress = &self.progress;
+        let is_replaying = progress.applied.index() < progress.started_with;
+        if is_replaying || !progress.has_effects() || progress.effects.has_dates() {
+            Box::pin(self.lead.ready()).await?;
+        }
+        if progress.has_begun.load(Ordering::Acquire) {
             return Ok(());
         }
         let message = match Box::pin(tokio::time::timeout_at(deadline(0), self.lead.begin())).await {

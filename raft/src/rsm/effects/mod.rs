@@ -7,7 +7,7 @@ mod saved;
 mod timers;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -19,10 +19,12 @@ use self::events::Events;
 pub use self::log::{EventLog, events_gone};
 pub(super) use self::saved::Outline;
 pub use self::timers::TIMERS_MAX;
-pub(crate) use self::timers::Timer;
-use self::timers::Timers;
+pub(crate) use self::timers::{Queue, Timer};
+use self::timers::{Timers, Unrunnable};
+use super::InvalidInput;
 use super::machine::context::{ApplyContext, Effect};
 use crate::services::raft::Index;
+use crate::services::rsm::TimerCount;
 
 /// The pending timers and the latest events of a state. Clones share them, so that nobody needs the lock of the state
 /// to read them.
@@ -33,6 +35,9 @@ pub(crate) struct Effects(Arc<Shared>);
 struct Shared {
     timers: Mutex<Timers>,
     is_full: AtomicBool,
+    has_dates: AtomicBool,
+    /// The complement of [`Effects::first_time_ms`], so that the default means none.
+    not_first_time_ms: AtomicU64,
     next_due_ms: watch::Sender<Option<u64>>,
     events: Mutex<Events>,
     emitted: watch::Sender<()>,
@@ -51,7 +56,8 @@ impl Effects {
         self.change_timers(|timers| {
             for effect in effects {
                 match effect {
-                    Effect::Set { key, due_ms, call } => timers.set(&key, due_ms, &call),
+                    Effect::Set { key, due_ms, call } => timers.set(&key, Queue::Time, due_ms, &call),
+                    Effect::SetDate { key, date_ms, call } => timers.set(&key, Queue::Date, date_ms, &call),
                     Effect::Cancel { key } => timers.cancel(&key),
                     Effect::Emit { stream, json } => match emitted.iter_mut().find(|(name, _)| *name == stream) {
                         Some((_, events)) => events.push(json),
@@ -70,6 +76,8 @@ impl Effects {
         let mut timers = self.0.timers.lock();
         let done = change(&mut timers);
         self.0.is_full.store(timers.len() >= TIMERS_MAX, Ordering::Relaxed);
+        self.0.has_dates.store(timers.queue(Queue::Date).len() > 0, Ordering::Relaxed);
+        self.0.not_first_time_ms.store(timers.queue(Queue::Time).next().map_or(0, |it| !it.due_ms), Ordering::Relaxed);
         let next = timers.next_due_ms();
         self.0.next_due_ms.send_if_modified(|known| std::mem::replace(known, next) != next);
         done
@@ -82,13 +90,52 @@ impl Effects {
     }
 
     /// Sets a timer again that was taken.
-    pub(super) fn put_back(&self, timer: &Timer, due_ms: u64) {
-        self.change_timers(|timers| timers.set(timer.key(), due_ms, timer.call()));
+    pub(crate) fn put_back(&self, timer: &Timer, queue: Queue, due_ms: u64) {
+        self.change_timers(|timers| timers.set(timer.key(), queue, due_ms, timer.call()));
+    }
+
+    /// Makes the failed timers due at this time of the log.
+    pub(super) fn retry_failed(&self, now_ms: u64) {
+        self.change_timers(|timers| {
+            for timer in timers.queue(Queue::Failed).cloned().collect::<Vec<_>>() {
+                timers.set(timer.key(), Queue::Time, now_ms, timer.call());
+            }
+        });
+    }
+
+    /// Notes the date at which the time of the log was 0.
+    pub(super) fn set_date_offset(&self, offset_ms: u64) {
+        self.change_timers(|timers| timers.date_offset_ms = offset_ms);
+    }
+
+    /// The earliest time of the log for which a timer is set; `u64::MAX` if there is none.
+    pub(super) fn first_time_ms(&self) -> u64 {
+        !self.0.not_first_time_ms.load(Ordering::Relaxed)
+    }
+
+    /// Whether a timer is set for a date.
+    pub(super) fn has_dates(&self) -> bool {
+        self.0.has_dates.load(Ordering::Relaxed)
+    }
+
+    /// Checks that a program can run all timers.
+    pub(super) fn check_timers(&self, check: fn(&str) -> Result<(), InvalidInput>) -> Result<(), String> {
+        let mut unrunnable = Unrunnable::new(check);
+        self.0.timers.lock().iter().for_each(|timer| unrunnable.check(timer.call()));
+        unrunnable.finish()
+    }
+
+    pub(crate) fn timer_counts(&self) -> Vec<TimerCount> {
+        self.0.timers.lock().counts()
+    }
+
+    pub(crate) fn failed_count(&self) -> usize {
+        self.0.timers.lock().queue(Queue::Failed).len()
     }
 
     /// How many timers are due at this time of the log, up to `most`.
     pub(super) fn count_due(&self, now_ms: u64, most: usize) -> usize {
-        self.0.timers.lock().iter().take_while(|timer| timer.due_ms <= now_ms).take(most).count()
+        self.0.timers.lock().count_due(now_ms, most)
     }
 
     /// When the first timer is due.
@@ -96,8 +143,10 @@ impl Effects {
         self.0.next_due_ms.subscribe()
     }
 
+    /// The number of timers that have neither run nor failed.
     pub(crate) fn timer_count(&self) -> usize {
-        self.0.timers.lock().len()
+        let timers = self.0.timers.lock();
+        timers.len() - timers.queue(Queue::Failed).len()
     }
 
     /// About how much memory the timers take.

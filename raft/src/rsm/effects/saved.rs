@@ -1,7 +1,9 @@
 //! Timers and events in a snapshot.
 //!
-//! The head of the snapshot has an [`Outline`], and records follow it: the timers in the order in which they run, and
-//! then the events. A record is a number and two texts, each text after its length. These three numbers have 8 bytes
+//! The head of the snapshot has an [`Outline`], and records follow it: the timers by time, those by date and the
+//! failed ones, each in the order in which they run, and then the events.
+//!
+//! A record is a number and two texts, each text after its length. These three numbers have 8 bytes
 //! (little-endian). A timer has its time, its key and its call; an item has its revision, its stream and its JSON.
 
 use std::collections::BTreeMap;
@@ -13,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::Effects;
 use super::events::Events;
 use super::log::EventLog;
-use super::timers::Timers;
+use super::timers::{Queue, Timers, Unrunnable};
+use crate::rsm::InvalidInput;
 use crate::rules;
 use crate::services::raft::Index;
 
@@ -21,6 +24,10 @@ use crate::services::raft::Index;
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::rsm) struct Outline {
     timers: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    dated: u64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    failed: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     events: Option<EventsOutline>,
 }
@@ -44,15 +51,18 @@ pub(in crate::rsm) struct Saved {
 impl Effects {
     /// The timers as they are now, and the events if `index` is that of the snapshot.
     pub(in crate::rsm) fn save(&self, index: Option<Index>) -> (Outline, impl Read + Send + use<>) {
-        let timers = self.0.timers.lock().iter().filter(|_| rules::snapshots_include_timers()).cloned().collect();
-        let (timers, events): (Vec<_>, _) = (timers, index.map(|end| (end, self.0.events.lock().clone())));
+        let (own, none) = (self.0.timers.lock(), Timers::default());
+        let own = if rules::snapshots_include_timers() { &*own } else { &none };
+        let [timed, dated, failed] = [Queue::Time, Queue::Date, Queue::Failed].map(|it| own.queue(it).len() as u64);
+        let timers: Vec<_> = own.iter().cloned().collect();
+        let events = index.map(|end| (end, self.0.events.lock().clone()));
         let outline = events.as_ref().map(|(end, Events { beginning, streams })| EventsOutline {
             items: streams.values().map(|stream| stream.since(0).len() as u64).sum(),
             beginning: *beginning,
             end: *end,
             dropped: streams.iter().map(|(name, stream)| (name.clone(), stream.complete_after())).collect(),
         });
-        let outline = Outline { timers: timers.len() as u64, events: outline };
+        let outline = Outline { timers: timed, dated, failed, events: outline };
         let timers = timers.into_iter().map(|timer| record(timer.due_ms, timer.key(), timer.call().as_bytes()));
         let streams = events.into_iter().flat_map(|(_, events)| events.streams);
         let items = streams.flat_map(|(name, stream)| {
@@ -84,9 +94,9 @@ impl Outline {
     /// Reads the records.
     pub(in crate::rsm) fn read(&self, snapshot: &mut dyn Read) -> io::Result<Saved> {
         let mut timers = Timers::default();
-        for _ in 0..self.timers {
+        for queue in self.queues() {
             let (due_ms, key, call) = read_record(snapshot)?;
-            timers.set(&key, due_ms, &call);
+            timers.set(&key, queue, due_ms, &call);
         }
         let Some(outline) = &self.events else { return Ok(Saved { timers, events: None }) };
         let mut events = Events::beginning_at(outline.beginning);
@@ -102,9 +112,31 @@ impl Outline {
 
     /// Checks the records, and keeps nothing.
     pub(in crate::rsm) fn skip(&self, snapshot: &mut dyn Read) -> io::Result<()> {
-        let items = self.events.as_ref().map_or(0, |events| events.items);
-        (0..self.timers.saturating_add(items)).try_for_each(|_| read_record(snapshot).map(drop))
+        self.check(snapshot, |_| Ok(())).map(drop)
     }
+
+    /// The same. The inner result says whether a program can run all timers.
+    pub(in crate::rsm) fn check(
+        &self,
+        snapshot: &mut dyn Read,
+        check_timer: fn(&str) -> Result<(), InvalidInput>,
+    ) -> io::Result<Result<(), String>> {
+        let mut unrunnable = Unrunnable::new(check_timer);
+        self.queues().try_for_each(|_| read_record(snapshot).map(|(_, _, call)| unrunnable.check(&call)))?;
+        let items = self.events.as_ref().map_or(0, |events| events.items);
+        (0..items).try_for_each(|_| read_record(snapshot).map(drop))?;
+        Ok(unrunnable.finish())
+    }
+
+    /// The queue of each timer among the records.
+    fn queues(&self) -> impl Iterator<Item = Queue> {
+        let counts = [(Queue::Time, self.timers), (Queue::Date, self.dated), (Queue::Failed, self.failed)];
+        counts.into_iter().flat_map(|(queue, count)| (0..count).map(move |_| queue))
+    }
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 fn record(number: u64, name: &str, text: &[u8]) -> Vec<u8> {
@@ -158,7 +190,7 @@ mod tests {
     fn timers_and_events_return_from_a_snapshot_and_a_backup_loses_the_events() {
         let effects = Effects::default();
         for (key, due_ms) in [("b", 9), ("ä", 9), ("c", 3)] {
-            effects.change_timers(|timers| timers.set(key, due_ms, &key.repeat(5_000)));
+            effects.change_timers(|timers| timers.set(key, Queue::Time, due_ms, &key.repeat(5_000)));
         }
         effects.0.events.lock().add("jobs.events", 6, &["true".to_owned()]);
         let (outline, mut records) = effects.save(Some(7));

@@ -2,8 +2,14 @@
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use traitwire::log::Excerpt;
+
+use crate::rsm::InvalidInput;
+use crate::services::replicated::call::first_member;
+use crate::services::rsm::TimerCount;
 
 /// With this many pending timers, a cluster accepts only commands that free space.
 pub const TIMERS_MAX: usize = 10_000_000;
@@ -11,24 +17,36 @@ pub const TIMERS_MAX: usize = 10_000_000;
 /// About how much memory a timer takes besides its key and its call.
 const OVERHEAD_BYTES: u64 = 112;
 
-/// A call that is to run at a time of the log.
+/// What a timer waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Queue {
+    /// A time of the log.
+    Time,
+    /// A date, in milliseconds since 1970.
+    Date,
+    /// It has panicked, and waits for another version or for an operator.
+    Failed,
+}
+
+/// A call that is to run later.
 #[derive(Debug)]
 pub(crate) struct Timer {
+    queue: Queue,
     pub(crate) due_ms: u64,
     /// Orders the timers of one millisecond as they were set. Only the order is the same on every node.
     number: u64,
-    key_bytes: usize,
+    key_bytes: u32,
     /// The key, and then the call.
     text: Box<str>,
 }
 
 impl Timer {
     pub(crate) fn key(&self) -> &str {
-        &self.text[..self.key_bytes]
+        &self.text[..self.key_bytes as usize]
     }
 
     pub(crate) fn call(&self) -> &str {
-        &self.text[self.key_bytes..]
+        &self.text[self.key_bytes as usize..]
     }
 
     fn bytes(&self) -> u64 {
@@ -36,46 +54,117 @@ impl Timer {
     }
 }
 
-/// Invariant: both sets have the same timers.
+fn method_of(call: &str) -> &str {
+    first_member(call).map_or("", |(method, _)| method)
+}
+
+/// Collects the timers that a program cannot run: for each method, their number and the first reason.
+pub(super) struct Unrunnable {
+    check: fn(&str) -> Result<(), InvalidInput>,
+    found: BTreeMap<String, (u64, InvalidInput)>,
+}
+
+impl Unrunnable {
+    pub(super) fn new(check: fn(&str) -> Result<(), InvalidInput>) -> Self {
+        Self { check, found: BTreeMap::new() }
+    }
+
+    pub(super) fn check(&mut self, call: &str) {
+        if let Err(reason) = (self.check)(call) {
+            self.found.entry(method_of(call).to_owned()).or_insert((0, reason)).0 += 1;
+        }
+    }
+
+    pub(super) fn finish(self) -> Result<(), String> {
+        let describe = |(method, (count, InvalidInput(reason))): (String, _)| {
+            let timers = if count == 1 { "timer" } else { "timers" };
+            format!("{count} pending {timers} of `{}` ({})", Excerpt(&method), Excerpt(&reason))
+        };
+        match self.found.into_iter().map(describe).collect::<Vec<_>>().join(", ") {
+            list if list.is_empty() => Ok(()),
+            list => Err(format!(
+                "this program cannot run {list}. Keep the method and its arguments until `status` shows no such timers"
+            )),
+        }
+    }
+}
+
+/// Invariant: each timer is in `by_key`, in its queue, and in `counts`.
 #[derive(Default)]
 pub(super) struct Timers {
     by_key: BTreeSet<ByKey>,
-    by_time: BTreeSet<ByTime>,
+    queues: [BTreeSet<ByTime>; 3],
+    /// How many timers each method has in each queue.
+    counts: BTreeMap<Box<str>, [u64; 3]>,
+    /// The date at which the time of the log was 0, by the clock of the leader.
+    pub(super) date_offset_ms: u64,
     set_count: u64,
     bytes: u64,
 }
 
 impl Timers {
-    pub(super) fn set(&mut self, key: &str, due_ms: u64, call: &str) {
+    pub(super) fn set(&mut self, key: &str, queue: Queue, due_ms: u64, call: &str) {
         self.cancel(key);
         self.set_count += 1;
-        let text = [key, call].concat().into();
-        let timer = Arc::new(Timer { due_ms, number: self.set_count, key_bytes: key.len(), text });
+        let (text, key_bytes) = ([key, call].concat().into(), key.len() as u32);
+        let timer = Arc::new(Timer { queue, due_ms, number: self.set_count, key_bytes, text });
         self.bytes += timer.bytes();
+        self.counts.entry(method_of(call).into()).or_default()[queue as usize] += 1;
         self.by_key.insert(ByKey(timer.clone()));
-        self.by_time.insert(ByTime(timer));
+        self.queues[queue as usize].insert(ByTime(timer));
     }
 
     pub(super) fn cancel(&mut self, key: &str) {
         if let Some(ByKey(timer)) = self.by_key.take(key) {
+            let queue = timer.queue as usize;
             self.bytes -= timer.bytes();
-            self.by_time.remove(&ByTime(timer));
+            self.counts.get_mut(method_of(timer.call())).expect("it was counted")[queue] -= 1;
+            self.queues[queue].remove(&ByTime(timer));
         }
     }
 
     pub(super) fn take_due(&mut self, now_ms: u64) -> Option<Arc<Timer>> {
-        let timer = self.iter().next().filter(|timer| timer.due_ms <= now_ms)?.clone();
+        let timer = self.first().filter(|timer| self.log_time_of(timer) <= now_ms)?.clone();
         self.cancel(timer.key());
         Some(timer)
     }
 
     pub(super) fn next_due_ms(&self) -> Option<u64> {
-        self.iter().next().map(|timer| timer.due_ms)
+        self.first().map(|timer| self.log_time_of(timer))
     }
 
-    /// All of them, in the order in which they run.
+    pub(super) fn count_due(&self, now_ms: u64, most: usize) -> usize {
+        let due = |queue| self.queue(queue).take_while(move |timer| self.log_time_of(timer) <= now_ms);
+        due(Queue::Time).chain(due(Queue::Date)).take(most).count()
+    }
+
+    fn first(&self) -> Option<&Arc<Timer>> {
+        let firsts = [Queue::Time, Queue::Date].into_iter().filter_map(|queue| self.queue(queue).next());
+        firsts.min_by_key(|timer| self.log_time_of(timer))
+    }
+
+    fn log_time_of(&self, timer: &Timer) -> u64 {
+        timer.due_ms.saturating_sub(if timer.queue == Queue::Date { self.date_offset_ms } else { 0 })
+    }
+
+    /// The timers of a queue, in the order in which they run.
+    pub(super) fn queue(&self, queue: Queue) -> impl ExactSizeIterator<Item = &Arc<Timer>> {
+        self.queues[queue as usize].iter().map(|ByTime(timer)| timer)
+    }
+
+    /// All of them, queue after queue.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Timer>> {
-        self.by_time.iter().map(|ByTime(timer)| timer)
+        self.queues.iter().flatten().map(|ByTime(timer)| timer)
+    }
+
+    pub(super) fn counts(&self) -> Vec<TimerCount> {
+        let used = self.counts.iter().filter(|(_, counts)| **counts != [0; 3]);
+        used.map(|(method, &[time, date, failed])| TimerCount {
+            method: method.to_string(),
+            pending: time + date,
+            failed,
+        })
+        .collect()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -146,7 +235,7 @@ mod tests {
                 }
                 _ => {
                     let due = now + random.u64(..5);
-                    timers.set(&key, due, &step.to_string());
+                    timers.set(&key, Queue::Time, due, &step.to_string());
                     list.retain(|(_, other, _)| *other != key);
                     list.insert(list.partition_point(|(other, ..)| *other <= due), (due, key, step.to_string()));
                 }

@@ -13,14 +13,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use traitwire::sync::Mutex;
 
 use self::poll::Poll;
+use super::apply::state::Replica;
 use super::log::clock::LogClock;
 use super::log::decision::Decision;
-use super::machine::version::MACHINERY;
+use super::machine::version::{MACHINERY, Versions};
 use super::progress::Progress;
-use super::{refused, stopping};
+use super::{deadline, deposed, refused, stopping};
 use crate::core::RaftRole;
 use crate::services::raft::{Index, NodeId, NodeReport, Term};
 use crate::services::rsm::ReplyErr;
@@ -38,16 +40,26 @@ const REPORT_WAIT: Duration = Duration::from_millis(300);
 /// The pause after the log has refused a decision.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
+/// An idle session keeps its replies for between this time and twice this time: usually, and while space is short.
+const REPLY_TIME: Duration = Duration::from_secs(300);
+const SHORT_REPLY_TIME: Duration = Duration::from_secs(5);
+
 pub(super) struct Lead {
     raft: Arc<RaftHandle>,
     progress: Arc<Progress>,
     clock: LogClock,
+    replica: Arc<Mutex<Replica>>,
     beginning: tokio::sync::Mutex<()>,
 }
 
 impl Lead {
-    pub(super) fn new(raft: Arc<RaftHandle>, progress: Arc<Progress>, clock: LogClock) -> Self {
-        Self { raft, progress, clock, beginning: tokio::sync::Mutex::default() }
+    pub(super) fn new(
+        raft: Arc<RaftHandle>,
+        progress: Arc<Progress>,
+        clock: LogClock,
+        replica: Arc<Mutex<Replica>>,
+    ) -> Self {
+        Self { raft, progress, clock, replica, beginning: tokio::sync::Mutex::default() }
     }
 
     /// Does the work of each term in which this node leads, until the node ends.
@@ -62,6 +74,7 @@ impl Lead {
                 _ = status.wait_for(|it| it.role != RaftRole::Leader || it.term != term) => {}
                 _ = async { tokio::join!(self.lead(term), self.make_way_while_behind(), self.clock.tick(term)) } => {}
             }
+            self.progress.ready_term.advance(term);
         }
     }
 
@@ -69,7 +82,12 @@ impl Lead {
         while self.begin().await.is_err() || !self.progress.seen.reach(self.raft.status().last_index).await {
             sleep(RETRY_PAUSE).await;
         }
-        tokio::join!(self.check_nodes(term), self.raise_versions(term), self.run_timers(term));
+        tokio::join!(
+            self.check_nodes(term),
+            self.raise_versions(term),
+            self.run_timers(term),
+            self.expire_replies(term)
+        );
     }
 
     /// Makes sure that the log has the versions of a new cluster. Commands must wait for that.
@@ -94,6 +112,8 @@ impl Lead {
         let mut poll = Poll::begin(&self.raft, &self.progress);
         let _some_are_silent = timeout(BEGIN_WAIT, poll.until_all_have_ended()).await;
         let mut versions = BTreeMap::from(self.progress.program.newest());
+        let known = poll.reports().values().filter_map(|report| report.offers.get(MACHINERY).copied()).min();
+        versions.entry(MACHINERY.to_owned()).and_modify(|own| *own = known.unwrap_or(*own).min(*own));
         if !poll.unable().is_empty() {
             versions.remove(MACHINERY);
         }
@@ -102,8 +122,59 @@ impl Lead {
             self.progress.has_begun.store(true, Ordering::Release);
             return Ok(());
         }
-        self.decide(term, Decision::Begin(versions)).await?;
+        self.decide(term, self.first_decision(versions)).await?;
         if has_begun() { Ok(()) } else { Err(ReplyErr::WrongLeader { leader: None, submitted: false }) }
+    }
+
+    fn first_decision(&self, versions: BTreeMap<String, u32>) -> Decision {
+        let has_state = Versions::from(versions.clone()).has_format_4();
+        match has_state.then(|| self.replica.lock().initial_state()) {
+            Some(Ok(state)) => Decision::Bootstrap { versions, state },
+            Some(Err(error)) => {
+                tracing::warn!(%error, "the initial state cannot be saved, so later releases must keep it as it is");
+                Decision::Begin(versions)
+            }
+            None => Decision::Begin(versions),
+        }
+    }
+
+    /// Drops the replies that no client has asked for again. They may hold data that was deleted since.
+    async fn expire_replies(&self, term: Term) {
+        let (mut index, mut noted_at) = (self.progress.applied.index(), Instant::now());
+        loop {
+            sleep(SHORT_REPLY_TIME).await;
+            if noted_at.elapsed() < REPLY_TIME && !self.progress.budget.measured().is_filled_by_replies {
+                continue;
+            }
+            let view = self.progress.view();
+            if view.reply_bytes > 0 && view.versions.has_format_4() {
+                let _repeated_later = self.decide(term, Decision::ExpireReplies { index }).await;
+            }
+            (index, noted_at) = (self.progress.applied.index(), Instant::now());
+        }
+    }
+
+    /// Writes a decision that an operator has asked for.
+    pub(super) async fn decide_on_request(&self, decision: Decision) -> Result<(), ReplyErr> {
+        let term = self.raft.status().term;
+        self.begin().await?;
+        if !self.progress.view().versions.has_format_4() {
+            return Err(ReplyErr::NotYetKnown("this needs version 4 of `rsm`: finish the upgrade of all nodes".into()));
+        }
+        self.decide(term, decision).await?;
+        let status = self.raft.status();
+        if status.term == term { Ok(()) } else { Err(deposed(status.leader)) }
+    }
+
+    /// Makes a command wait while this new leader does not know yet whether entries have callers, or has timers whose
+    /// dates may have passed during an outage.
+    pub(super) async fn ready(&self) -> Result<(), ReplyErr> {
+        let ((term, leads), ready) = (self.raft.get_state(), &self.progress.ready_term);
+        if leads && timeout_at(deadline(0), ready.reach(term)).await.is_err() {
+            let message = "the new leader is still applying the log".into();
+            return Err(ReplyErr::NoAnswer { message, submitted: false, cause: None });
+        }
+        Ok(())
     }
 
     /// The reports of the members that answer at once.

@@ -22,7 +22,7 @@ pub(in crate::rsm) struct Calendar(Arc<[AtomicU64; 2]>);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::rsm) struct Setting {
     /// The date at which the time of the log was 0.
-    offset_ms: u64,
+    pub(in crate::rsm) offset_ms: u64,
     /// The latest date by an earlier offset. If a leader's clock is behind that, the calendar waits for it.
     floor_ms: u64,
 }
@@ -46,8 +46,7 @@ impl Calendar {
 
     /// The system time, if an entry with this time of the log needs it.
     pub(in crate::rsm) fn correction(&self, at_ms: u64) -> Option<u64> {
-        let now = platform::date().duration_since(SystemTime::UNIX_EPOCH).ok()?;
-        let now_ms = u64::try_from(now.as_millis()).ok()?;
+        let now_ms = system_ms()?;
         (now_ms.saturating_sub(at_ms).abs_diff(self.setting().offset_ms) > TOLERANCE_MS).then_some(now_ms)
     }
 
@@ -55,6 +54,22 @@ impl Calendar {
     pub(in crate::rsm) fn correct(&self, before_ms: u64, at_ms: u64, date_ms: u64) {
         self.restore(Setting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: self.date_ms(before_ms) });
     }
+
+    /// Like [`Calendar::correct`], but the date may go back.
+    pub(in crate::rsm) fn reset(&self, at_ms: u64, date_ms: u64) {
+        self.restore(Setting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: 0 });
+    }
+
+    /// For how long the date stands still from this time of the log on, because an earlier clock was ahead.
+    pub(in crate::rsm) fn ahead_ms(&self, time_ms: u64) -> u64 {
+        let Setting { offset_ms, floor_ms } = self.setting();
+        floor_ms.saturating_sub(time_ms.saturating_add(offset_ms))
+    }
+}
+
+/// The system time, in milliseconds since 1970.
+pub(in crate::rsm) fn system_ms() -> Option<u64> {
+    u64::try_from(platform::date().duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis()).ok()
 }
 
 impl Setting {

@@ -8,12 +8,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::rsm::machine::digest::Sums;
-use crate::services::raft::{Command, Entry, Index, NodeId, Payload, Term};
+use crate::rsm::machine::parts::Layout;
+use crate::services::raft::{Command, Entry, Index, NodeId, Payload, SnapshotBytes, Term};
 
-/// The format of entries that are decisions.
-const FORMAT: u32 = 2;
-
-const BEGINNING: &str = r#"{"format":2,"#;
+/// How decisions begin. Each has the lowest format that knows its kind.
+const BEGINNINGS: [&str; 2] = [r#"{"format":2,"#, r#"{"format":4,"term":"#];
 
 /// Programs that know only format 1 skip an entry that they cannot read, but stop at a command that they cannot read.
 /// So an entry that raises a version ends like this. No type accepts the number.
@@ -46,6 +45,22 @@ pub(in crate::rsm) enum Decision {
     Void { index: Index, nodes: Vec<NodeId> },
     /// A majority has run the command at this index without a panic.
     Ran { index: Index },
+    /// Like `Begin`, with the initial state. If that is too large for an entry, the nodes take a snapshot instead.
+    Bootstrap { versions: BTreeMap<String, u32>, state: Option<InitialState> },
+    /// Sessions that were last used up to this index drop their replies.
+    ExpireReplies { index: Index },
+    /// The failed timers are due again.
+    RetryTimers,
+    /// The date is this one, in milliseconds since 1970, even if commands have seen a later one.
+    ResetDate { wall: u64 },
+}
+
+/// The state with which a cluster begins.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(in crate::rsm) struct InitialState {
+    pub(in crate::rsm) parts: Option<Layout>,
+    pub(in crate::rsm) bytes: SnapshotBytes,
 }
 
 /// The result of a comparison.
@@ -73,8 +88,12 @@ pub(in crate::rsm) enum Finding {
 impl Decision {
     /// The entry of a leader in `term`, whose clock shows `at`.
     pub(in crate::rsm) fn encode(self, term: Term, at: u64) -> Command {
-        let raises = matches!(self, Self::Begin(_) | Self::Raise { .. });
-        let envelope = Envelope { format: FORMAT, term, at, decision: self };
+        let raises = matches!(self, Self::Begin(_) | Self::Bootstrap { .. } | Self::Raise { .. });
+        let is_new = matches!(
+            self,
+            Self::Bootstrap { .. } | Self::ExpireReplies { .. } | Self::RetryTimers | Self::ResetDate { .. }
+        );
+        let envelope = Envelope { format: if is_new { 4 } else { 2 }, term, at, decision: self };
         let mut json = serde_json::to_string(&envelope).expect("it has string keys and no other way to fail");
         if raises {
             json.pop();
@@ -85,7 +104,7 @@ impl Decision {
 
     /// Whether an entry is written as a decision is.
     pub(in crate::rsm) fn is_in(command: &Command) -> bool {
-        command.json().starts_with(BEGINNING)
+        command.json().starts_with(BEGINNINGS[0]) || command.json().starts_with(BEGINNINGS[1])
     }
 
     /// Reads an entry of the log with this term. Returns the decision and its time, unless it does not count.
@@ -111,7 +130,14 @@ impl Decision {
             Self::Verdict(Verdict { mark: index, replies: Finding::Agreed { .. }, .. })
             | Self::Void { index, .. }
             | Self::Ran { index } => Some(*index),
-            Self::Begin(_) | Self::Raise { .. } | Self::Mark { .. } | Self::Verdict(_) => None,
+            Self::Begin(_)
+            | Self::Raise { .. }
+            | Self::Mark { .. }
+            | Self::Verdict(_)
+            | Self::Bootstrap { .. }
+            | Self::ExpireReplies { .. }
+            | Self::RetryTimers
+            | Self::ResetDate { .. } => None,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The entries that callers and timers cause: commands and sessions.
 //!
 //! They have format 1, without a number, or format 3 if they name a caller, have a date or run a timer. Those of format
-//! 2 are in `decision.rs`.
+//! 2 and 4 are in `decision.rs`.
 
 use std::fmt::{self, Write as _};
 
@@ -15,7 +15,7 @@ use crate::services::rsm::Ticket;
 use crate::storage::format::{self, FormatError};
 
 /// The newest format of entries.
-const ENTRY_FORMAT: u32 = 3;
+const ENTRY_FORMAT: u32 = 4;
 
 /// One entry.
 #[derive(Debug, Serialize, Deserialize)]

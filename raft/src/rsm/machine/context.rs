@@ -14,6 +14,7 @@ use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 use super::digest::{Digest, mix};
 use super::version::Versions;
 use crate::access::caller_name;
+use crate::rsm::effects::Timer;
 use crate::services::raft::Index;
 
 /// What a command may take from outside its arguments. It is the same on every node.
@@ -31,6 +32,11 @@ use crate::services::raft::Index;
 pub struct ApplyContext {
     revision: Index,
     time: Duration,
+    /// How far pending timers hold [`ApplyContext::time`] behind `time`.
+    lag_ms: u64,
+    /// The timer that runs.
+    timer: Option<Arc<Timer>>,
+    has_read_time: Cell<bool>,
     random: Cell<u64>,
     version: Cell<u32>,
     /// The versions in the log. Without a log, each service has the version of its program.
@@ -51,6 +57,12 @@ pub enum Effect {
     Set {
         key: String,
         due_ms: u64,
+        call: String,
+    },
+    /// The same for a date, in milliseconds since 1970.
+    SetDate {
+        key: String,
+        date_ms: u64,
         call: String,
     },
     Cancel {
@@ -89,7 +101,21 @@ impl ApplyContext {
     pub fn new(revision: u64, time: Duration, seed: u64) -> Self {
         let (random, version) = (Cell::new(seed), Cell::new(1));
         let (date_ms, caller, replies) = (millis(time), OnceCell::new(), Replies::default());
-        Self { revision, time, random, version, versions: None, date_ms, caller, cluster: None, replies }
+        let (lag_ms, timer, has_read_time) = Default::default();
+        Self {
+            revision,
+            time,
+            lag_ms,
+            timer,
+            has_read_time,
+            random,
+            version,
+            versions: None,
+            date_ms,
+            caller,
+            cluster: None,
+            replies,
+        }
     }
 
     /// The same context with a [caller](ApplyContext::caller), for a test that calls a method directly.
@@ -126,19 +152,30 @@ impl ApplyContext {
 
     /// The time of the log, counted from the founding of the cluster.
     ///
-    /// The leader's clock drives it. It never goes back, and never runs faster than real time. It stands still while
-    /// there is no leader, and a change of the leader can take back up to 10 s in which no command came. In a query, it
-    /// is the time of the last command, or up to 10 s later.
+    /// The leader's clock drives it, and it never goes back. It stands still while there is no leader, and a change of
+    /// the leader can take back up to 10 s in which no command came. In a query, it is the time of the last command, or
+    /// up to 10 s later.
+    ///
+    /// It also waits at the time of a timer that has not run yet, and then catches up with
+    /// [`ApplyContext::entry_time`].
     pub fn time(&self) -> Duration {
+        self.entry_time().saturating_sub(Duration::from_millis(self.lag_ms))
+    }
+
+    /// Like [`ApplyContext::time`], but it does not wait for timers, and so never runs faster than real time. Count
+    /// from it what must not end early, such as a lease.
+    pub fn entry_time(&self) -> Duration {
+        self.has_read_time.set(true);
         self.time
     }
 
-    /// The date and time, to within 10 ms of the leader's system time when it received the command. It never goes back,
-    /// but it jumps while there is no leader. Use it for what people read, and [`ApplyContext::time`] for waits. In a
-    /// query, it is that of the last command.
+    /// The date and time, to within 10 ms of the leader's system time when it received the command. It goes back only if
+    /// an operator resets it, and jumps while there is no leader. Use it for what people read, and
+    /// [`ApplyContext::time`] for waits. In a query, it is that of the last command.
     ///
     /// It counts from 1970 with the time of the log until all nodes of the cluster know dates.
     pub fn wall_time(&self) -> SystemTime {
+        self.has_read_time.set(true);
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.date_ms)
     }
 
@@ -219,13 +256,33 @@ impl ApplyContext {
     /// The context of a query at another place in the log, with the versions of this one.
     #[must_use]
     pub fn moved_to(&self, revision: u64, time: Duration) -> Self {
-        Self { revision, time, random: Cell::new(revision), ..self.clone() }
+        Self { revision, time, lag_ms: 0, random: Cell::new(revision), ..self.clone() }
+    }
+
+    /// The same context as a timer has it.
+    #[must_use]
+    pub fn without_caller(self) -> Self {
+        Self { caller: None.into(), ..self }
     }
 }
 
 impl ApplyContext {
     pub(crate) fn with_date_ms(self, date_ms: u64) -> Self {
         Self { date_ms, ..self }
+    }
+
+    /// Holds [`ApplyContext::time`] back at an earlier time.
+    pub(in crate::rsm) fn hold_at(&mut self, time_ms: u64) {
+        self.lag_ms = self.time_ms().saturating_sub(time_ms);
+    }
+
+    pub(in crate::rsm) fn set_running_timer(&mut self, timer: Arc<Timer>) {
+        self.timer = Some(timer);
+    }
+
+    /// Whether a query has asked for the time or the date.
+    pub(crate) fn has_read_time(&self) -> bool {
+        self.has_read_time.get()
     }
 
     /// The same context for the call that this task serves, in a cluster with this name.
@@ -243,7 +300,23 @@ impl ApplyContext {
     }
 
     pub(crate) fn set_timer(&self, method: &str, key: String, due_ms: u64, call: String) {
+        // Timers that keep setting themselves within the lag would hold each other's time back forever.
+        let repeats = self.lag_ms > 0 && self.timer.as_ref().is_some_and(|timer| timer.key() == key);
+        let due_ms = if repeats { due_ms.max(self.time_ms()) } else { due_ms };
         self.record(Effect::Set { key: key.clone(), due_ms, call }, method, &(key, due_ms));
+    }
+
+    /// Without a log that holds dates, the timer gets the time at which the date is expected.
+    pub(crate) fn set_date_timer(&self, method: &str, key: String, date_ms: u64, call: String) {
+        if !self.versions.as_ref().is_some_and(Versions::has_format_4) {
+            return self.set_timer(
+                method,
+                key,
+                self.time_ms().saturating_add(date_ms.saturating_sub(self.date_ms)),
+                call,
+            );
+        }
+        self.record(Effect::SetDate { key: key.clone(), date_ms, call }, method, &(key, date_ms));
     }
 
     pub(crate) fn cancel_timer(&self, key: String) {

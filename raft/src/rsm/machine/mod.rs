@@ -3,7 +3,10 @@
 
 pub(super) mod context;
 pub(crate) mod digest;
+pub(crate) mod parts;
+pub(crate) mod pieces;
 pub(crate) mod program;
 pub(super) mod saved;
+pub(crate) mod snapshot;
 pub(super) mod state_machine;
 pub(crate) mod version;

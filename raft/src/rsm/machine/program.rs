@@ -14,7 +14,8 @@ use crate::services::rsm::VersionInfo;
 /// | 1 | |
 /// | 2 | entries and heads of snapshots of format 2, digests of format 2, void commands, states in CBOR |
 /// | 3 | entries and heads of snapshots of format 3: callers, dates, timers and events |
-const MACHINERY_VERSIONS: RangeInclusive<u32> = 1..=3;
+/// | 4 | entries and heads of snapshots of format 4: see [`Versions::has_format_4`] |
+const MACHINERY_VERSIONS: RangeInclusive<u32> = 1..=4;
 
 /// The versions that a program can run: of the machinery, and then of its services.
 #[derive(Clone, Debug)]

@@ -1,4 +1,5 @@
-//! The snapshot of a state that implements serde's traits: JSON if that holds the state exactly, and CBOR otherwise.
+//! The snapshot of a state that implements serde's traits. From version 2 of the machinery on, nodes write CBOR.
+//! `Snapshot::snapshot` gives JSON if that holds the state exactly, which takes several copies to find out.
 //!
 //! JSON has no infinities and no keys but strings, and confuses `Some(None)` with `None`. The CBOR (RFC 8949) begins
 //! with [`MAGIC`] and has the structure that the JSON would have, with three additions:
@@ -24,6 +25,12 @@ const DEPTH_MAX: usize = 512;
 
 /// The tag of self-described CBOR, and an array of a name, the version of this format and the state.
 const MAGIC: [u8; 15] = *b"\xd9\xd9\xf7\x83\x69traitwire\x01";
+
+/// A buffer with a whole snapshot has at most this part unused: a quarter.
+const SLACK_PART: usize = 4;
+
+/// Held during a check, so that a snapshot and backups together need only one more copy of the state.
+static CHECKING: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 /// "Some" in ASCII.
 const SOME: u64 = 0x536f_6d65;
@@ -53,7 +60,7 @@ mod byte {
 }
 
 /// Why a state cannot be written or read.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 struct Error(Box<str>);
 
@@ -87,6 +94,41 @@ pub(in crate::rsm) fn save<T: Serialize + DeserializeOwned + 'static>(state: &T)
     Saved::<T> { written: Some(write::write(state)), bytes: None, state: PhantomData }
 }
 
+/// The snapshot of a state as CBOR. It is the only copy, and its memory is freed while it is read.
+pub(in crate::rsm) fn save_cbor<T: Serialize>(state: &T) -> impl Read + Send + 'static {
+    Draining::new(write::write(state))
+}
+
+/// Bytes that are taken from the end of their vector, because only that end can be freed.
+struct Draining {
+    bytes: Result<Vec<u8>, Error>,
+    is_reversed: bool,
+}
+
+impl Draining {
+    fn new(written: Result<Written, Error>) -> Self {
+        Self { bytes: written.map(|it| it.cbor.into_boxed_slice().into_vec()), is_reversed: false }
+    }
+}
+
+impl Read for Draining {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.bytes.as_mut().map_err(|error| error.clone())?;
+        if !std::mem::replace(&mut self.is_reversed, true) {
+            bytes.reverse();
+        }
+        let count = buffer.len().min(bytes.len());
+        let rest = bytes.len() - count;
+        buffer[..count].copy_from_slice(&bytes[rest..]);
+        buffer[..count].reverse();
+        bytes.truncate(rest);
+        if bytes.capacity() - rest > rest / SLACK_PART {
+            bytes.shrink_to_fit();
+        }
+        Ok(count)
+    }
+}
+
 /// A snapshot for programs that know only JSON. Reading it fails if some part of it is CBOR.
 pub(in crate::rsm) struct WithoutCbor<R>(pub(in crate::rsm) R);
 
@@ -102,14 +144,35 @@ impl<R: Read> Read for WithoutCbor<R> {
 
 /// Reads a snapshot in either form.
 pub(in crate::rsm) fn load<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io::Result<T> {
+    decode(&read_whole(snapshot)?)
+}
+
+/// Checks that [`load`] would succeed.
+pub(in crate::rsm) fn check<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io::Result<()> {
+    let bytes = read_whole(snapshot)?;
+    let _alone = CHECKING.lock();
+    decode::<T>(&bytes).map(drop)
+}
+
+fn read_whole(snapshot: &mut dyn Read) -> io::Result<Vec<u8>> {
+    const STEP_MIN: usize = 4 << 10;
     let mut bytes = Vec::new();
-    snapshot.read_to_end(&mut bytes)?;
+    loop {
+        let step = STEP_MIN.max(bytes.len() / SLACK_PART);
+        bytes.try_reserve_exact(step)?;
+        if snapshot.take(step as u64).read_to_end(&mut bytes)? < step {
+            return Ok(bytes);
+        }
+    }
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     match bytes.split_first_chunk::<{ MAGIC.len() }>() {
         Some((&MAGIC, cbor)) => Ok(read::read(cbor)?),
         Some(([tag @ .., format], _)) if *tag == MAGIC[..MAGIC.len() - 1] => {
             Err(Error(format!("the state has format {format}, and this program reads format 1").into()).into())
         }
-        _ => from_json(&bytes),
+        _ => from_json(bytes),
     }
 }
 

@@ -1,7 +1,6 @@
 //! What is replicated: [`StateMachine`] for a state of your own, and [`RawStateMachine`], the layer of JSON text under
 //! it.
 
-use std::io::{self, Read};
 use std::ops::RangeInclusive;
 
 use serde::Serialize;
@@ -10,8 +9,8 @@ use traitwire::RpcResult;
 use traitwire::codegen::Unwritten;
 
 use super::context::UNNAMED;
-use super::saved;
-use crate::rsm::{ApplyContext, Digest, InvalidInput};
+use super::parts::{PartType, Tree};
+use crate::rsm::{ApplyContext, InvalidInput, Snapshot};
 
 /// A state that changes only by commands. An [`RsmHandle`](crate::rsm::RsmHandle) keeps a copy of it on every node of a
 /// cluster.
@@ -102,75 +101,6 @@ pub trait StateMachine: Snapshot {
     }
 }
 
-/// How a state is saved and restored.
-///
-/// States that implement serde's `Serialize` and `Deserialize` get this trait for free: their snapshot is made while
-/// commands wait. It is JSON if that holds the state exactly, and CBOR otherwise. A large state implements this trait
-/// itself instead, so that commands continue while its snapshot is read.
-pub trait Snapshot: Send + 'static {
-    /// The whole state as it is now. It is read while commands continue to change the state.
-    fn snapshot(&self) -> Box<dyn Read + Send>;
-
-    /// About how many bytes [`Snapshot::snapshot`] will give, if that is known without reading it. People who wait for
-    /// a backup see it as the size to expect, and a large state that has shrunk gets its next snapshot sooner. This is
-    /// called often, and must be quick.
-    fn snapshot_bytes_estimate(&self) -> Option<u64> {
-        None
-    }
-
-    /// Replaces the state by a snapshot, which may come from another node.
-    ///
-    /// # Errors
-    /// If the snapshot cannot be read, or holds a different kind of state. The node then stops.
-    fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()>;
-
-    /// Tells a state that was just restored the revision of its snapshot. In a cluster that begins with a backup, that
-    /// is [far above](crate::backup::REVISION_JUMP_MIN) the revision of the last command.
-    fn note_restored(&mut self, revision: u64) {
-        let _unread = revision;
-    }
-
-    /// Checks that [`Snapshot::restore`] will accept a snapshot: a new one before it replaces the log, and one of
-    /// another node before it replaces the state. It may read only a part: checksums cover the whole snapshot in any
-    /// case.
-    ///
-    /// # Errors
-    /// If `restore` would fail. The snapshot is discarded then, and the node continues. The default accepts everything,
-    /// so a snapshot of something else ends the node.
-    fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()>
-    where
-        Self: Sized,
-    {
-        let _unread = snapshot;
-        Ok(())
-    }
-
-    /// Adds the state to the digest by which the nodes compare their states. Commands wait meanwhile. The default adds
-    /// nothing, so that only replies are compared.
-    fn add_to_digest(&self, digest: &mut Digest) {
-        let _unread = digest;
-    }
-}
-
-impl<T: Serialize + DeserializeOwned + Send + 'static> Snapshot for T {
-    fn snapshot(&self) -> Box<dyn Read + Send> {
-        Box::new(saved::save(self))
-    }
-
-    fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        *self = saved::load(snapshot)?;
-        Ok(())
-    }
-
-    fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
-        saved::load::<Self>(snapshot).map(drop)
-    }
-
-    fn add_to_digest(&self, digest: &mut Digest) {
-        digest.add("state", self);
-    }
-}
-
 /// A state machine whose commands, replies, queries and answers are JSON text.
 ///
 /// Every [`StateMachine`] is one. Implement this trait directly only where parsing into owned values costs too much: a
@@ -201,6 +131,35 @@ pub trait RawStateMachine: Snapshot {
         Self: Sized,
     {
         false
+    }
+
+    /// Checks that the call of a pending timer can run.
+    #[doc(hidden)]
+    fn check_timer_call(_call: &str) -> Result<(), InvalidInput>
+    where
+        Self: Sized,
+    {
+        Ok(())
+    }
+
+    /// The services whose states make up the snapshot, if there are any.
+    #[doc(hidden)]
+    fn state_part_types() -> Option<Tree<PartType>>
+    where
+        Self: Sized,
+    {
+        None
+    }
+
+    /// Their states, in the same order.
+    #[doc(hidden)]
+    fn state_parts(&self) -> Vec<&dyn Snapshot> {
+        Vec::new()
+    }
+
+    #[doc(hidden)]
+    fn state_parts_mut(&mut self) -> Vec<&mut dyn Snapshot> {
+        Vec::new()
     }
 
     /// Runs once on every node, at the entry that raises the version of a service to `to`.

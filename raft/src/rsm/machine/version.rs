@@ -54,4 +54,10 @@ impl Versions {
     pub(crate) fn has_effects(&self) -> bool {
         self.get(MACHINERY) >= 3
     }
+
+    /// Whether snapshots name their parts, replies expire, panics count by caller, and timers hold back the time of
+    /// commands, may have dates, and are kept if they fail.
+    pub(crate) fn has_format_4(&self) -> bool {
+        self.get(MACHINERY) >= 4
+    }
 }

@@ -28,6 +28,8 @@ pub(in crate::rsm) struct Measured {
     pub(in crate::rsm) limit: String,
     /// Whether a snapshot is about to raise it.
     pub(in crate::rsm) is_relieved: bool,
+    /// Whether the replies of sessions take more than is left.
+    pub(in crate::rsm) is_filled_by_replies: bool,
 }
 
 /// The counters only grow.

@@ -29,6 +29,10 @@ pub(super) struct Progress {
     /// The last entry whose decision is known. It is ahead of `applied` while a command that has panicked waits for
     /// one.
     pub(super) seen: Applied,
+    /// The last entry of the log when the node started.
+    pub(super) started_with: Index,
+    /// The last term in which this node, as the leader, has applied the earlier terms and begun the overdue timers.
+    pub(super) ready_term: Applied,
     /// Whether the state in memory is half changed, or older than `applied`. It is set under the lock of the state.
     is_rebuilding: AtomicBool,
     /// Whether a leader may put commands into the log, because the versions of a new cluster are there.
@@ -64,11 +68,15 @@ pub(super) struct View {
     pub(super) check: Option<StateCheck>,
     /// The size of the entries that no saved snapshot contains.
     pub(super) unsaved_bytes: u64,
+    /// The size of the replies that sessions keep.
+    pub(super) reply_bytes: u64,
 }
 
 impl Progress {
-    pub(super) fn new(program: Program, effects: Effects, calendar: Calendar) -> Self {
+    pub(super) fn new(program: Program, effects: Effects, calendar: Calendar, started_with: Index) -> Self {
         Self {
+            started_with,
+            ready_term: Applied::default(),
             program,
             effects,
             calendar,
@@ -132,6 +140,7 @@ impl Progress {
         VersionsReply {
             versions,
             holds_version: self.holds_version.load(Ordering::Relaxed),
+            timers: self.effects.timer_counts(),
             release: Some(env!("CARGO_PKG_VERSION").to_owned()),
         }
     }

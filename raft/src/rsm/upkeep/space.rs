@@ -133,7 +133,7 @@ impl SpaceKeeper {
         let refuses_growth = is_full || rsm.raft.status().disk == DiskSpace::Full;
         rsm.raft.problems().set(rsm.raft.id(), Trouble::Space, is_full.then(|| limit.clone()));
         let space = SpaceReply { state_bytes, quota_bytes: quota, disk_free_bytes: usage.free_bytes, refuses_growth };
-        Measured { space, own_quota: self.quota, own_room, budget, limit, is_relieved }
+        Measured { space, own_quota: self.quota, own_room, budget, limit, is_relieved, is_filled_by_replies: false }
     }
 
     /// Members that do not answer keep their last report.

@@ -14,6 +14,21 @@ pub struct VersionsReply {
     /// The release of Traitwire that the node is built with. Absent if it does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<String>,
+    /// The methods that have timers. The next release must be able to run them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub timers: Vec<TimerCount>,
+}
+
+/// The timers of one method.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct TimerCount {
+    /// The name of the method.
+    pub method: String,
+    /// How many wait for their time.
+    pub pending: u64,
+    /// How many have panicked. They run again after a version rises, or after `rsm.retry_timers`.
+    pub failed: u64,
 }
 
 /// The versions of one service.

@@ -127,14 +127,27 @@ fn timer(service: &Service, method: &Method) -> TokenStream {
     }
 }
 
-/// The test for the names of the timers, if there are any.
+/// The tests for the names and the arguments of the timers, if there are any.
 pub(super) fn is_timer(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
     let timers = service.methods.iter().filter(|method| extensions.is_timer(method));
+    let (runtime, stub) = (&service.runtime, &service.names.stub);
+    let checks = timers.clone().map(|method| {
+        let (Method { cfgs, constant, .. }, types) = (method, turbofish(service, method));
+        let names = method.wire_names().map(|name| &name.text);
+        quote! { #(#cfgs)* #(#names)|* => #runtime::codegen::check_logged #types(#stub::#constant, arguments), }
+    });
     let names: Vec<_> = timers.flat_map(Method::wire_names).map(|name| &name.text).collect();
     (!names.is_empty()).then(|| {
         quote! {
             fn is_timer(method: &str) -> bool {
                 [#(#names),*].contains(&method)
+            }
+
+            fn check_timer(method: &str, arguments: &str) -> ::core::result::Result<(), #runtime::RpcError> {
+                match method {
+                    #(#checks)*
+                    _ => <Self as ::traitwire_raft::replicated::Replicated>::check(method, arguments),
+                }
             }
         }
     })

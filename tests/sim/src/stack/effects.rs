@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -29,6 +29,10 @@ const CONNECTION_MAX: Duration = Duration::from_secs(2);
 pub(super) struct Expected {
     /// The pending timers by their keys, each with its time, its number and its call.
     timers: BTreeMap<String, (u64, u64, String)>,
+    /// The same for timers with dates.
+    dated: BTreeMap<String, (u64, u64, String)>,
+    /// The time that the last command has seen.
+    time: Duration,
     set_count: u64,
     /// The items of each stream.
     events: BTreeMap<&'static str, Vec<Value>>,
@@ -38,13 +42,40 @@ impl Expected {
     /// Notes that a timer has run.
     pub(super) fn ran(&mut self, cx: &ApplyContext, method: &str, arguments: &str) -> Result<(), Violation> {
         let (index, call) = (cx.revision(), format!(r#"{{"{method}":{arguments}}}"#));
-        let first = self.timers.iter().min_by_key(|(_, timer)| *timer).map(|(key, _)| key.clone());
-        let Some((due_ms, ..)) = first.and_then(|key| self.timers.remove(&key)).filter(|(.., own)| *own == call) else {
-            let what = format!("the timer {call} ran at index {index}, although it was not the first one that is set");
-            return Err(Violation::new(Rule::AppliedOnce, what));
+        for (timers, now) in [(&mut self.timers, cx.time()), (&mut self.dated, date_of(cx))] {
+            if let Some((key, _)) = first_in(timers).filter(|(_, (due, own))| *own == call && *due <= now) {
+                timers.remove(&key);
+                return Ok(());
+            }
+        }
+        let what = match first_in(&self.timers).filter(|(_, (_, own))| *own == call) {
+            Some((_, (due, _))) => format!("the timer {call} ran {:?} early at index {index}", due - cx.time()),
+            None => format!("the timer {call} ran at index {index}, although it was not the first one that is set"),
         };
-        let early = Duration::from_millis(due_ms).saturating_sub(cx.time());
-        ensure(early.is_zero(), Rule::AppliedOnce, || format!("the timer {call} ran {early:?} early at index {index}"))
+        Err(Violation::new(Rule::AppliedOnce, what))
+    }
+
+    /// Checks that a command sees a time that neither goes back nor passes a pending timer.
+    pub(super) fn check_time(&mut self, cx: &ApplyContext) -> Result<(), Violation> {
+        let (time, before) = (cx.time(), std::mem::replace(&mut self.time, cx.time()));
+        let most = first_in(&self.timers).map_or(Duration::MAX, |(_, (due, _))| due.max(before));
+        let what = || format!("index {} has the time {time:?}, not {before:?} to {most:?}", cx.revision());
+        ensure((before..=most).contains(&time), Rule::AppliedOnce, what)
+    }
+
+    /// Removes the first timer. Returns its key, its call and its context, which follows `last`.
+    pub(super) fn take_next(&mut self, last: &ApplyContext) -> Option<(String, String, ApplyContext)> {
+        let firsts = [(&self.timers, last.time()), (&self.dated, date_of(last))]
+            .map(|(timers, now)| first_in(timers).map(|(key, (due, call))| (due.saturating_sub(now), key, call)));
+        let (wait, key, call) = firsts.into_iter().flatten().min()?;
+        self.cancel(&key);
+        let cx = last.moved_to(last.revision() + 1, last.time() + wait).without_caller();
+        Some((key, call, cx.with_wall_time(last.wall_time() + wait)))
+    }
+
+    fn cancel(&mut self, key: &str) {
+        self.timers.remove(key);
+        self.dated.remove(key);
     }
 
     /// Notes the effects of the command at an index.
@@ -53,8 +84,15 @@ impl Expected {
         for effect in effects.iter().cloned() {
             self.set_count += 1;
             match effect {
-                Effect::Set { key, due_ms, call } => drop(self.timers.insert(key, (due_ms, self.set_count, call))),
-                Effect::Cancel { key } => drop(self.timers.remove(&key)),
+                Effect::Set { key, due_ms, call } => {
+                    self.cancel(&key);
+                    self.timers.insert(key, (due_ms, self.set_count, call));
+                }
+                Effect::SetDate { key, date_ms, call } => {
+                    self.cancel(&key);
+                    self.dated.insert(key, (date_ms, self.set_count, call));
+                }
+                Effect::Cancel { key } => self.cancel(&key),
                 Effect::Emit { stream, json } => emitted.entry(stream).or_default().extend(json.parse()),
                 other => panic!("the simulator has no rule for the effect {other:?}"),
             }
@@ -82,6 +120,16 @@ impl Expected {
         let what = format!("a subscriber of `{stream}` has received {received} where {emitted} was emitted");
         Err(Violation::new(Rule::AppliedOnce, what))
     }
+}
+
+/// The key, the time and the call of the first timer.
+fn first_in(timers: &BTreeMap<String, (u64, u64, String)>) -> Option<(String, (Duration, String))> {
+    let (key, (due_ms, _, call)) = timers.iter().min_by_key(|(_, timer)| *timer)?;
+    Some((key.clone(), (Duration::from_millis(*due_ms), call.clone())))
+}
+
+fn date_of(cx: &ApplyContext) -> Duration {
+    cx.wall_time().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// A client that follows a stream from its beginning.

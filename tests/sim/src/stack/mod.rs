@@ -22,6 +22,7 @@ mod alike;
 mod effects;
 mod history;
 mod host;
+mod later;
 mod load;
 mod log;
 mod outcome;

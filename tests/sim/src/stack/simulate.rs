@@ -14,6 +14,7 @@ use traitwire_raft::rsm::MACHINERY;
 use traitwire_raft::services::rsm::VersionInfo;
 
 use super::effects::{LATE_MAX, Subscriber};
+use super::later;
 use super::log::RunLog;
 use super::outcome::{Failure, SEED, Summary};
 use super::plan::StackPlan;
@@ -118,6 +119,7 @@ pub fn simulate<R: Replicated>(
             }
         }),
         older: None,
+        compare_timers: Box::new(|_| Ok(())),
         tasks: Vec::new(),
         expects: Expects::default(),
         first,
@@ -125,6 +127,9 @@ pub fn simulate<R: Replicated>(
 }
 
 type First<R> = Arc<dyn Fn() -> <R as Replicated>::State + Send + Sync>;
+
+/// Compares the releases of an upgrade in the timers that are pending.
+type CompareTimers = Box<dyn Fn(&Witness) -> Result<(), Violation>>;
 
 /// Checks the records of a run, given whether errors about calls that were not executed can be believed. Returns the
 /// state that the nodes must have in the end, if that is known.
@@ -142,6 +147,7 @@ pub struct Simulation<R: Replicated> {
     check: Check,
     begin_work: BeginWork,
     older: Option<MakeNodes>,
+    compare_timers: CompareTimers,
     tasks: Vec<Task>,
     expects: Expects,
 }
@@ -166,11 +172,13 @@ impl<R: Replicated> Simulation<R> {
     /// Simulates a rolling upgrade: all nodes begin with an earlier version of the service, whose state begins as
     /// `first`, and restart one after the other with the new one. Then the cluster must raise its versions. The two
     /// programs must give the same replies and store the same, except for the words of errors and for fields that only
-    /// one of them has.
+    /// one of them has. That includes the timers that are still pending.
     pub fn upgraded_from<Old: Replicated>(self, first: impl Fn() -> Old::State + Send + Sync + 'static) -> Self {
         let first: First<Old> = Arc::new(first);
+        let (old, new) = (first.clone(), self.first.clone());
+        let compare_timers: CompareTimers = Box::new(move |it| later::compare_timers::<Old, R>(it, old(), new()));
         let older: MakeNodes = Box::new(move |witness| watched_nodes::<Old>(first.clone(), Vec::new(), witness));
-        Self { older: Some(older), expects: Expects { upgrade: true, ..self.expects }, ..self }
+        Self { older: Some(older), compare_timers, expects: Expects { upgrade: true, ..self.expects }, ..self }
     }
 
     /// Lets each leader run a task, as [`Replica::while_leading`](traitwire_raft::replicated::Replica::while_leading)
@@ -284,6 +292,7 @@ impl<R: Replicated> Simulation<R> {
         // What clients saw matters more than a call that hangs.
         let alone = (self.check)(witness, promises_hold)?;
         lived?;
+        (self.compare_timers)(witness)?;
         let state = world.nodes().find(|node| node.applied_index() >= witness.last_index());
         let state = state.map(|node| node.state()).transpose()?;
         if let Some(difference) = alone.zip(state).and_then(|(alone, state)| alone.difference(&state)) {

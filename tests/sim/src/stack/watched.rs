@@ -8,7 +8,7 @@ use std::sync::Arc;
 use traitwire::codegen::Unwritten;
 use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 use traitwire_raft::replicated::Replicated;
-use traitwire_raft::rsm::{ApplyContext, Digest, Effect, Snapshot};
+use traitwire_raft::rsm::{ApplyContext, Digest, Effect, PartType, Snapshot, Tree};
 use traitwire_raft::services::raft::NodeId;
 
 use super::witness::{Step, Witness};
@@ -40,6 +40,22 @@ impl<R: Replicated> Replicated for Watched<R> {
 
     fn is_timer(method: &str) -> bool {
         R::is_timer(method)
+    }
+
+    fn check_timer(method: &str, arguments: &str) -> RpcResult<()> {
+        R::check_timer(method, arguments)
+    }
+
+    fn part_types() -> Tree<PartType> {
+        R::part_types()
+    }
+
+    fn parts(watched: &Self::State) -> Vec<&dyn Snapshot> {
+        R::parts(&watched.state)
+    }
+
+    fn parts_mut(watched: &mut Self::State) -> Vec<&mut dyn Snapshot> {
+        R::parts_mut(&mut watched.state)
     }
 
     fn run(
@@ -81,7 +97,7 @@ impl<R: Replicated> Replicated for Watched<R> {
     }
 }
 
-fn effects_in(cx: &ApplyContext) -> Vec<Effect> {
+pub(super) fn effects_in(cx: &ApplyContext) -> Vec<Effect> {
     let mut effects = Vec::new();
     cx.peek_effects(|effect| effects.push(effect.clone()));
     effects

@@ -167,9 +167,17 @@ impl Witness {
             if let (Step::Command { method, arguments, is_timer: true, .. }, false) = (step, self.expects.panics) {
                 expected.ran(cx, method, arguments)?;
             }
+            if !self.expects.panics {
+                expected.check_time(cx)?;
+            }
             expected.add(*index, effects);
         }
         Ok(expected)
+    }
+
+    /// The steps in the order of the log.
+    pub(super) fn steps(&self) -> Vec<(ApplyContext, Step)> {
+        self.records().applied.values().map(|applied| (applied.cx.clone(), applied.step.clone())).collect()
     }
 
     pub(super) fn has_upgraded(&self, service: &str, to: u32) -> bool {

@@ -15,6 +15,7 @@ use traitwire_raft::core::RaftConfig;
 use traitwire_raft::replicated::{Both, Emitted, LIVE_QUERIES_MAX, LocalServer, Machine};
 use traitwire_raft::rsm::{ApplyContext, EVENT_BYTES_MAX, RsmConfig, RsmHandle};
 use traitwire_raft::services::raft::Membership;
+use traitwire_raft::services::rsm::{ReplyErr, Rsm as _, RsmStub, Ticket};
 use traitwire_raft::storage::Memory;
 use traitwire_raft::{Caller, RaftHandle, RpcTransport};
 
@@ -35,6 +36,14 @@ trait Alarms {
 
     #[rpc(live)]
     fn me(&self, cx: &ApplyContext) -> Option<String>;
+
+    #[rpc(live)]
+    fn minutes(&self, cx: &ApplyContext) -> u64 {
+        cx.time().as_secs() / 60
+    }
+
+    /// Returns the time and the number of alarms so far.
+    fn look(&mut self, cx: &ApplyContext) -> (Duration, usize);
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -68,6 +77,11 @@ impl Alarms for Clock {
         (self.rung <= at_most.unwrap_or(usize::MAX))
             .then_some(self.rung)
             .ok_or_else(|| RpcError::new(Code::NotFound, "too many"))
+    }
+
+    fn look(&mut self, cx: &ApplyContext) -> (Duration, usize) {
+        tracing::info!(target: "alarms", "looked");
+        (cx.time(), self.rung)
     }
 
     fn me(&self, cx: &ApplyContext) -> Option<String> {
@@ -133,16 +147,90 @@ async fn no_client_gets_a_timer_into_the_log() {
 
 #[tokio::test(start_paused = true)]
 async fn a_timer_that_panics_has_no_effect_and_spares_the_others() {
+    for alarms in both().await {
+        let mut events = subscribe(&alarms).await;
+        for (name, ms) in [("first", 10), ("broken", 20), ("last", 30)] {
+            alarms.set(name, Some(ms)).await.unwrap();
+        }
+        for name in ["first", "last"] {
+            assert_eq!(next(&mut events).await.unwrap().events, [name]);
+        }
+        assert!(timeout(Duration::from_secs(30), events.next()).await.is_err());
+        assert_eq!(alarms.rung(None).await, Ok(2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn commands_run_during_a_burst_of_timers_and_see_no_time_beyond_them() {
+    const TIMERS: usize = 2_000;
     let alarms = stub(&node().await);
-    let mut events = subscribe(&alarms).await;
-    for (name, ms) in [("first", 10), ("broken", 20), ("last", 30)] {
-        alarms.set(name, Some(ms)).await.unwrap();
+    let due = alarms.look().await.unwrap().0 + Duration::from_millis(50);
+    for name in 0..TIMERS {
+        alarms.set(&name.to_string(), Some(50)).await.unwrap();
     }
-    for name in ["first", "last"] {
-        assert_eq!(next(&mut events).await.unwrap().events, [name]);
+    tokio::time::advance(Duration::from_millis(500)).await;
+    for during in 0.. {
+        let (time, rung) = alarms.look().await.unwrap();
+        if rung == TIMERS {
+            return assert!(during > 1 && time > due, "{during} commands, and then {time:?}");
+        }
+        assert_eq!(time, due);
     }
-    assert!(timeout(Duration::from_secs(30), events.next()).await.is_err());
-    assert_eq!(alarms.rung(None).await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_does_not_log_its_commands_again() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let lines = tracing_subscriber::fmt().with_env_filter("alarms=info").with_writer(log.reopen().unwrap());
+    // With a single subscriber, another test's thread could disable the line for this one too.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
+    let _default = tracing::subscriber::set_default(lines.finish());
+    let alarms = stub(&node().await);
+    alarms.look().await.unwrap();
+    alarms.set("broken", Some(0)).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    alarms.look().await.unwrap();
+    assert_eq!(std::fs::read_to_string(log.path()).unwrap().lines().count(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_live_query_that_reads_the_time_follows_it() {
+    for alarms in both().await {
+        let mut minutes = alarms.minutes_live().await.unwrap();
+        let first = next(&mut minutes).await.unwrap();
+        assert_eq!(timeout(Duration::from_secs(75), minutes.next()).await, Ok(Some(Ok(first + 1))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_date_from_a_wrong_clock_is_reported_until_it_is_reset() {
+    let (node, wrong) = (node().await, SystemTime::now() + Duration::from_secs(300_000_000));
+    let date = async || {
+        let (_, date) = stub(&node).say(Vec::new()).await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        (date > SystemTime::now() + Duration::from_secs(86_400), node.node().status().problem.is_some())
+    };
+    traitwire_raft::platform::simulate_date(move || wrong);
+    date().await;
+    traitwire_raft::platform::simulate_date(SystemTime::now);
+    assert_eq!(date().await, (true, true));
+    RsmStub::new(stub(&node).client().clone()).reset_date().await.unwrap();
+    assert_eq!(date().await, (false, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_replies_of_an_idle_session_expire_and_the_session_stays() {
+    let node = node().await;
+    let (rsm, look) = (node.node().rsm(), serde_json::value::to_raw_value(&json!({ "alarms.look": {} })).unwrap());
+    let session = rsm.open_session().await.unwrap();
+    let submit = async |number| {
+        rsm.submit_raw(&look, Some(Ticket { session, number, answered_below: 1 })).await.map(|reply| reply.to_string())
+    };
+    let reply = submit(1).await;
+    sleep(Duration::from_secs(299)).await;
+    assert_eq!(submit(1).await, reply);
+    sleep(Duration::from_secs(620)).await;
+    assert_eq!((submit(1).await, submit(2).await.is_ok()), (Err(ReplyErr::NoSession), true));
 }
 
 #[tokio::test(start_paused = true)]

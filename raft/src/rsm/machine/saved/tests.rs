@@ -197,3 +197,11 @@ fn a_newer_format_is_refused_by_its_number() {
     let error = load::<u8>(&mut &b"\xd9\xd9\xf7\x83\x69traitwire\x02\x07"[..]).unwrap_err();
     assert_eq!(error.to_string(), "the state has format 2, and this program reads format 1");
 }
+
+proptest! {
+    #[test]
+    fn any_state_comes_back_from_the_form_that_nodes_write(state in state(), padding in 0..40_000_usize) {
+        let state = ("x".repeat(padding), state);
+        prop_assert_eq!(load::<(String, Any)>(&mut save_cbor(&state)).unwrap(), state);
+    }
+}

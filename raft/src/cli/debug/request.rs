@@ -1,0 +1,29 @@
+//! The `debug` commands that call a running cluster.
+
+use traitwire::{Code, RpcResult};
+
+use crate::cli::arguments::Endpoints;
+use crate::cli::failure::Failure;
+use crate::services::rsm::RsmStub;
+
+#[derive(clap::Args)]
+pub(crate) struct Request {
+    #[command(flatten)]
+    endpoints: Endpoints,
+}
+
+impl Request {
+    /// Tries each node until one has reached the leader. The call must be harmless to repeat.
+    pub(super) async fn send(self, call: impl AsyncFn(RsmStub) -> RpcResult<()>) -> Result<u8, Failure> {
+        self.endpoints.refuse_foreign()?;
+        let mut failure = Failure::new("no node is given");
+        for (url, client) in self.endpoints.in_one_cluster().await?.clients(None) {
+            let Err(error) = call(RsmStub::new(client)).await else { return Ok(0) };
+            failure = Failure::new(format!("{url}: {error}"));
+            if !matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded) {
+                break;
+            }
+        }
+        Err(failure)
+    }
+}

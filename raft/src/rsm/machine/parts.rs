@@ -1,0 +1,226 @@
+//! The parts of a state, one for each service. Snapshots name them, so a release can add services.
+//!
+//! A part that a snapshot lacks has its initial state. It stays out of later snapshots until the cluster uses its
+//! service, so that the previous release can still read them.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+
+use serde::{Deserialize, Serialize};
+use traitwire::ServiceDescriptor;
+use traitwire::log::Excerpt;
+
+use super::pieces;
+use super::snapshot::read_now;
+use super::version::Versions;
+use crate::rsm::{DynMachine, MachineType, Snapshot};
+use crate::storage::Check;
+
+/// Parts, nested as the pairs of their services are.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+#[non_exhaustive]
+pub enum Tree<T> {
+    /// One part.
+    Leaf(T),
+    /// Two groups of parts.
+    Pair(Box<[Self; 2]>),
+}
+
+/// The names of the parts of a snapshot.
+pub(crate) type Layout = Tree<String>;
+
+/// What a program knows of a part without its state.
+#[derive(Debug)]
+pub struct PartType {
+    pub(crate) services: Vec<&'static ServiceDescriptor>,
+    pub(crate) check: Check,
+}
+
+/// What a snapshot says about its parts. One without a layout tells by the commands of its cluster.
+#[derive(Clone, Copy)]
+pub(crate) struct Described<'a> {
+    pub(crate) layout: Option<&'a Layout>,
+    pub(crate) commands: Option<&'a BTreeSet<String>>,
+}
+
+/// Saves and restores a state machine part by part.
+pub(crate) struct Parts {
+    types: Option<Tree<PartType>>,
+    /// The initial state of each part, if there are several and it can be saved.
+    initial: Vec<Option<Vec<u8>>>,
+    /// The parts that the last snapshot lacked, and that no command has reached since.
+    unused: BTreeSet<usize>,
+}
+
+impl Parts {
+    /// The machine must be in its initial state.
+    pub(crate) fn new(machine: &dyn DynMachine) -> Self {
+        let parts = machine.state_parts();
+        let initial = parts.iter().filter(|_| parts.len() > 1).map(|part| read_now(|| part.compact_snapshot()).ok());
+        Self { types: (machine.machine_type().part_types)(), initial: initial.collect(), unused: BTreeSet::new() }
+    }
+
+    pub(crate) fn layout(&self) -> Option<Layout> {
+        self.types.as_ref()?.filter_map(&mut 0, &mut |place, it| (!self.unused.contains(&place)).then(|| it.name()))
+    }
+
+    /// The snapshot that [`Parts::layout`] describes, with each part in a form.
+    pub(crate) fn save(
+        &self,
+        machine: &dyn DynMachine,
+        form: fn(&dyn Snapshot) -> Box<dyn Read + Send>,
+    ) -> Box<dyn Read + Send> {
+        let parts = machine.state_parts();
+        let mut save = |place, _: &PartType| (!self.unused.contains(&place)).then(|| form(parts[place]));
+        self.types.as_ref().and_then(|types| types.filter_map(&mut 0, &mut save)).map_or_else(|| form(machine), join)
+    }
+
+    /// Replaces the state. Call [`Parts::note_used`] next.
+    pub(crate) fn restore(
+        &mut self,
+        machine: &mut dyn DynMachine,
+        described: Described<'_>,
+        snapshot: &mut dyn Read,
+    ) -> io::Result<()> {
+        let Some(types) = &self.types else { return machine.restore(snapshot) };
+        let mut parts = machine.state_parts_mut();
+        self.unused = (0..parts.len()).collect();
+        read_parts(types, described, snapshot, &mut |place, part| {
+            self.unused.remove(&place);
+            parts[place].restore(part)
+        })?;
+        self.unused.iter().try_for_each(|place| match self.initial[*place].as_deref() {
+            Some(mut initial) => parts[*place].restore(&mut initial),
+            None => Err(io::Error::other("the initial state of a new service cannot be saved")),
+        })
+    }
+
+    /// Notes which commands and versions the log allows. Returns whether that brings a part into use.
+    pub(crate) fn note_used(&mut self, commands: Option<&BTreeSet<String>>, versions: &Versions) -> bool {
+        let (types, before) = (self.types.as_ref().map(Tree::leaves).unwrap_or_default(), self.unused.len());
+        let is_raised = |part: &PartType| part.services.iter().any(|it| versions.get(it.version_name()) > 1);
+        self.unused.retain(|place| !types[*place].has_any(commands) && !is_raised(types[*place]));
+        self.unused.len() < before
+    }
+}
+
+/// Checks that [`Parts::restore`] would succeed.
+pub(crate) fn check(machine: &MachineType, described: Described<'_>, snapshot: &mut dyn Read) -> io::Result<()> {
+    let Some(types) = (machine.part_types)() else { return (machine.check_snapshot)(snapshot) };
+    let leaves = types.leaves();
+    read_parts(&types, described, snapshot, &mut |place, part| (leaves[place].check)(part))
+}
+
+/// Takes a part of a snapshot, with its place among those of this program.
+type ReadPart<'a> = dyn FnMut(usize, &mut dyn Read) -> io::Result<()> + 'a;
+
+fn read_parts(
+    types: &Tree<PartType>,
+    described: Described<'_>,
+    snapshot: &mut dyn Read,
+    read: &mut ReadPart<'_>,
+) -> io::Result<()> {
+    let own = types.leaves();
+    if let Some(layout) = described.layout {
+        let places = match_names(&layout.leaves(), &own.iter().map(|it| it.name()).collect::<Vec<_>>())?;
+        return layout.split(&mut places.into_iter(), snapshot, read);
+    }
+    let mut beginning = Vec::new();
+    snapshot.take(size_of::<u32>() as u64).read_to_end(&mut beginning)?;
+    let mut snapshot = beginning.as_slice().chain(snapshot);
+    match pieces::may_be_joined(&beginning) {
+        true => types.split(&mut (0..), &mut snapshot, read),
+        false => read(own.iter().position(|it| it.has_any(described.commands)).unwrap_or(0), &mut snapshot),
+    }
+}
+
+/// The place of each saved part among those of this program. A service may have been renamed if none was added.
+fn match_names(saved: &[&String], own: &[String]) -> io::Result<Vec<usize>> {
+    let mut places = Vec::new();
+    for (position, name) in saved.iter().enumerate() {
+        let named = (0..own.len()).find(|place| own[*place] == **name && !places.contains(place));
+        let is_renamed = saved.len() == own.len() && !saved.contains(&&own[position]);
+        places.push(named.or(is_renamed.then_some(position)).ok_or_else(|| {
+            let message = format!("it holds the state of the service `{}`, which this program lacks", Excerpt(name));
+            io::Error::new(io::ErrorKind::InvalidData, message)
+        })?);
+    }
+    Ok(places)
+}
+
+fn join(parts: Tree<Box<dyn Read + Send>>) -> Box<dyn Read + Send> {
+    match parts {
+        Tree::Leaf(part) => part,
+        Tree::Pair(pair) => {
+            let [first, second] = (*pair).map(join);
+            pieces::join(first, second)
+        }
+    }
+}
+
+impl PartType {
+    fn name(&self) -> String {
+        self.services.first().map_or("", |service| service.version_name()).to_owned()
+    }
+
+    fn has_any(&self, commands: Option<&BTreeSet<String>>) -> bool {
+        commands.into_iter().flatten().any(|name| self.services.iter().any(|service| service.method(name).is_some()))
+    }
+}
+
+impl<T> Tree<T> {
+    fn leaves(&self) -> Vec<&T> {
+        match self {
+            Self::Leaf(leaf) => vec![leaf],
+            Self::Pair(pair) => pair.iter().flat_map(Self::leaves).collect(),
+        }
+    }
+
+    /// Maps each leaf with its place, which counts on from `next`.
+    fn filter_map<U>(&self, next: &mut usize, map: &mut dyn FnMut(usize, &T) -> Option<U>) -> Option<Tree<U>> {
+        match self {
+            Self::Leaf(leaf) => {
+                *next += 1;
+                map(*next - 1, leaf).map(Tree::Leaf)
+            }
+            Self::Pair(pair) => match pair.each_ref().map(|half| half.filter_map(next, map)) {
+                [Some(first), Some(second)] => Some(Tree::Pair(Box::new([first, second]))),
+                [first, second] => first.or(second),
+            },
+        }
+    }
+
+    /// Reads a snapshot of this shape.
+    fn split(
+        &self,
+        places: &mut dyn Iterator<Item = usize>,
+        snapshot: &mut dyn Read,
+        read: &mut ReadPart<'_>,
+    ) -> io::Result<()> {
+        let Self::Pair(pair) = self else { return read(places.next().expect("each leaf has a place"), snapshot) };
+        pieces::read_first(snapshot, &mut |first| pair[0].split(places, first, read))?;
+        pair[1].split(places, snapshot, read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn services_can_be_added_moved_and_renamed_but_not_removed() {
+        for (saved, own, places) in [
+            ("a", "ba", Some(vec![1])),
+            ("ab", "bca", Some(vec![2, 0])),
+            ("aa", "aab", Some(vec![0, 1])),
+            ("ab", "ax", Some(vec![0, 1])),
+            ("ab", "a", None),
+            ("ab", "bx", None),
+            ("a", "xy", None),
+        ] {
+            let [saved, own] = [saved, own].map(|names| names.chars().map(String::from).collect::<Vec<_>>());
+            assert_eq!(match_names(&saved.iter().collect::<Vec<_>>(), &own).ok(), places, "{saved:?} in {own:?}");
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! [`Snapshot`]: how a state is saved and restored.
+
+use std::io::{self, Read};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::saved;
+use crate::rsm::Digest;
+
+/// How a state is saved and restored.
+///
+/// States that implement serde's `Serialize` and `Deserialize` get this trait for free: their snapshot is made while
+/// commands wait. [`Snapshot::snapshot`] gives JSON if that holds the state exactly, and CBOR otherwise. Nodes always
+/// write CBOR, and [`Snapshot::restore`] reads both.
+///
+/// A large state implements this trait itself instead, so that commands continue while its snapshot is read.
+pub trait Snapshot: Send + 'static {
+    /// The whole state as it is now. It is read while commands continue to change the state.
+    fn snapshot(&self) -> Box<dyn Read + Send>;
+
+    /// About how many bytes [`Snapshot::snapshot`] will give, if that is known without reading it. People who wait for
+    /// a backup see it as the size to expect, and a large state that has shrunk gets its next snapshot sooner. This is
+    /// called often, and must be quick.
+    fn snapshot_bytes_estimate(&self) -> Option<u64> {
+        None
+    }
+
+    /// Replaces the state by a snapshot, which may come from another node.
+    ///
+    /// # Errors
+    /// If the snapshot cannot be read, or holds a different kind of state. The node then stops.
+    fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()>;
+
+    /// Tells a state that was just restored the revision of its snapshot. In a cluster that begins with a backup, that
+    /// is [far above](crate::backup::REVISION_JUMP_MIN) the revision of the last command.
+    fn note_restored(&mut self, revision: u64) {
+        let _unread = revision;
+    }
+
+    /// Checks that [`Snapshot::restore`] will accept a snapshot: a new one before it replaces the log, and one of
+    /// another node before it replaces the state. It may read only a part: checksums cover the whole snapshot in any
+    /// case.
+    ///
+    /// # Errors
+    /// If `restore` would fail. The snapshot is discarded then, and the node continues. The default accepts everything,
+    /// so a snapshot of something else ends the node.
+    fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()>
+    where
+        Self: Sized,
+    {
+        let _unread = snapshot;
+        Ok(())
+    }
+
+    /// Adds the state to the digest by which the nodes compare their states. Commands wait meanwhile. The default adds
+    /// nothing, so that only replies are compared.
+    fn add_to_digest(&self, digest: &mut Digest) {
+        let _unread = digest;
+    }
+
+    /// The snapshot in the form that costs least to write.
+    #[doc(hidden)]
+    fn compact_snapshot(&self) -> Box<dyn Read + Send> {
+        self.snapshot()
+    }
+
+    /// Whether a snapshot copies the whole state at once.
+    #[doc(hidden)]
+    fn is_copied_by_snapshots(&self) -> bool {
+        false
+    }
+
+    /// Whether a local server keeps a snapshot, to undo a command that panics.
+    #[doc(hidden)]
+    fn needs_undo(&self) -> bool {
+        true
+    }
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> Snapshot for T {
+    fn snapshot(&self) -> Box<dyn Read + Send> {
+        Box::new(saved::save(self))
+    }
+
+    fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
+        *self = saved::load(snapshot)?;
+        Ok(())
+    }
+
+    fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
+        saved::check::<Self>(snapshot)
+    }
+
+    fn add_to_digest(&self, digest: &mut Digest) {
+        digest.add("state", self);
+    }
+
+    fn compact_snapshot(&self) -> Box<dyn Read + Send> {
+        Box::new(saved::save_cbor(self))
+    }
+
+    fn is_copied_by_snapshots(&self) -> bool {
+        true
+    }
+}
+
+/// Takes a snapshot and reads it at once. A panic is an error.
+pub(crate) fn read_now<R: Read>(snapshot: impl FnOnce() -> R) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let read = catch_unwind(AssertUnwindSafe(|| snapshot().read_to_end(&mut bytes)));
+    read.unwrap_or_else(|_| Err(io::Error::other("the snapshot has panicked"))).map(|_| bytes)
+}
