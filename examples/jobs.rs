@@ -17,9 +17,11 @@ trait Jobs {
     fn add(&mut self, cx: &JobsContext, task: String) -> u64;
 
     /// Takes the oldest free job. It becomes free again if it is not finished in time.
+    #[rpc(frees_space)]
     fn take(&mut self, cx: &JobsContext, seconds: u32) -> Option<Job>;
 
     /// Finishes a job. Only the worker that has it can.
+    #[rpc(frees_space)]
     fn finish(&mut self, cx: &JobsContext, number: u64, attempt: u32, result: String) -> Result<(), JobError>;
 
     /// Frees a job that is late.

@@ -88,6 +88,7 @@ pub use machine::program::program_versions;
 pub use machine::snapshot::Snapshot;
 pub use machine::state_machine::{RawStateMachine, StateMachine};
 pub use machine::version::MACHINERY;
+pub(crate) use upkeep::memory::memory_limit;
 
 pub use crate::services::rsm::input::{InvalidInput, time_for};
 

@@ -4,14 +4,18 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use traitwire::{AllowedHost, HttpServer, Listener, Probe, Services};
+use traitwire::{AllowedHost, HttpServer, Limits, Listener, Probe, Services};
 
 use super::{DynNode, metrics, service};
 use crate::access::cluster_header;
+use crate::rsm::memory_limit;
 use crate::{Caller, RequireCaller};
 
 /// A disk that takes this long for one batch hangs: `/livez` fails.
 const DISK_HANGS_AFTER: Duration = Duration::from_secs(10);
+
+/// With less memory than this, a node has smaller limits than other servers: in proportion, down to an eighth.
+const AMPLE_MEMORY: u64 = 1 << 30;
 
 impl DynNode {
     pub(crate) fn server(self: &Arc<Self>, services: Services) -> HttpServer {
@@ -20,7 +24,7 @@ impl DynNode {
             let node = self.clone();
             move || check(&node)
         };
-        let mut server = HttpServer::new(services);
+        let mut server = HttpServer::new(services).limits(limits_within(memory_limit()));
         let profile = self.rsm.raft().profile();
         if profile.http.is_some() {
             let cluster = profile.cluster.clone();
@@ -99,6 +103,11 @@ impl DynNode {
     fn check_shutdown(&self) -> Result<(), String> {
         self.currency.check_running()
     }
+}
+
+fn limits_within(memory: Option<u64>) -> Limits {
+    let memory = memory.unwrap_or(AMPLE_MEMORY).clamp(AMPLE_MEMORY / 8, AMPLE_MEMORY);
+    Limits::default().scaled(memory as f64 / AMPLE_MEMORY as f64)
 }
 
 /// The host of a URL.

@@ -187,7 +187,8 @@ impl NodeConfig {
     /// Sets how large the state may get; 0 means no limit. The lowest quota of all members applies. Beyond it, only
     /// commands that free space run, and others fail with `resource_exhausted`.
     ///
-    /// The default is a third of the memory beyond 128 MiB, where limits of the process and of its control group count.
+    /// The default is a third of the memory beyond 128 MiB, or a sixth for a state that serde saves. It falls once the
+    /// process holds half of its memory. Limits of the process and of its control group count.
     #[must_use]
     pub fn quota_bytes(mut self, bytes: u64) -> Self {
         self.quota_bytes = Some(bytes);

@@ -10,7 +10,7 @@ use super::config::NodeConfig;
 use super::error::OpenError;
 use super::join::Keeper;
 use super::join::identity;
-use super::upkeep::memory::{default_quota, memory_limit};
+use super::upkeep::memory::{Quota, memory_limit};
 use super::upkeep::scrub::Scrub;
 use super::upkeep::space::SpaceKeeper;
 use super::upkeep::start_over::{block_on, start_over};
@@ -58,7 +58,7 @@ impl DynRsm {
         let memory = memory_limit();
         let cache_max = memory.and_then(|memory| usize::try_from(memory / MEMORY_PER_LOG_CACHE).ok());
         config.log_cache_bytes = config.log_cache_bytes.min(cache_max.unwrap_or(usize::MAX));
-        let quota = config.quota_bytes.or(memory.map(default_quota)).filter(|quota| *quota > 0);
+        let quota = Quota::new(config.quota_bytes, memory, &*machine);
         let (found, opened) = match open_folder(&disk, &config, &signals) {
             Err(OpenError::Storage(damage)) if damage.is_damage() && !platform::is_simulated() => {
                 config.peers = block_on(start_over(&disk, &config, damage)).map_err(failed)??;

@@ -31,7 +31,7 @@ pub(in crate::cli) struct NodeOptions {
     #[arg(long, value_name = "BYTES", value_parser = bytes::<usize>, default_value_t = LOG_CACHE_BYTES)]
     pub(super) log_cache_bytes: usize,
     /// Refuse writes that would make the state larger than this, such as 2GB; those that free space still work. The
-    /// lowest quota of all nodes applies, and 0 means none. The default is a third of the memory beyond 128 MiB.
+    /// lowest quota of all nodes applies, and 0 means none. The default follows the memory that the node may use.
     #[arg(long, value_name = "BYTES", value_parser = bytes::<u64>)]
     pub(super) quota_bytes: Option<u64>,
     /// Allow web pages of this origin to call the node, such as https://example.com. By default only the pages of the

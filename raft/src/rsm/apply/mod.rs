@@ -104,8 +104,9 @@ impl Applier {
         let Start { mut replica, initial, answers, failure, holds_version } = start;
         replica.known.history_end = raft.status().last_index;
         replica.cluster = Some(raft.cluster().into());
-        let (effects, calendar) = (replica.effects.clone(), replica.calendar.clone());
-        let progress = Arc::new(Progress::new(replica.program.clone(), effects, calendar, replica.known.history_end));
+        let (effects, calendar, freezes) = (replica.effects.clone(), replica.calendar.clone(), replica.freezes.clone());
+        let progress =
+            Arc::new(Progress::new(replica.program.clone(), effects, calendar, freezes, replica.known.history_end));
         progress.holds_version.store(holds_version, Ordering::Relaxed);
         progress.set_rebuilding(failure.is_some());
         progress.applied.advance(replica.applied);
@@ -327,6 +328,7 @@ impl Applier {
         drop(replica);
         let mut view = self.progress.view.lock();
         (view.needs_state, view.unsaved_bytes) = (needs.state, self.saver.unsaved_bytes());
+        (view.needs_successor, view.saved_extra_bytes) = (needs.successor, self.saver.extras.bytes);
         if !std::mem::replace(&mut view.needs_mark, needs.mark) && needs.mark {
             self.progress.urgent.notify_one();
         }

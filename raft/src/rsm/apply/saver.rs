@@ -38,8 +38,8 @@ pub(super) struct Saver {
     check: Check,
     /// The index of the newest snapshot that was begun or restored.
     newest: Index,
-    /// The timers in it.
-    saved_timers: Vec<TimerCount>,
+    /// Those of the newest snapshot that was saved or restored.
+    pub(super) extras: Extras,
     /// The size of the entries since then.
     log_bytes: usize,
     /// The same since the last mark, and since the last comparison of states.
@@ -57,8 +57,8 @@ pub(super) struct Saver {
     saves_before_stop: bool,
     /// A state that waits for the verdict on this mark.
     frozen: Option<(Index, Frozen)>,
-    saving: Option<JoinHandle<()>>,
-    /// The size of the entries that it adds to the snapshot before.
+    saving: Option<JoinHandle<Option<Extras>>>,
+    /// The size of the entries that only this snapshot contains, or only snapshots that have failed.
     saving_bytes: usize,
 }
 
@@ -68,14 +68,31 @@ struct Frozen {
     log_bytes: usize,
     /// Entries up to here must leave the log: they belong to earlier versions, or their files must go.
     obsolete: Index,
-    timers: Vec<TimerCount>,
+    extras: Extras,
     state: Box<dyn Read + Send>,
 }
 
+/// What a snapshot holds beside the state.
+#[derive(Clone, Default)]
+pub(super) struct Extras {
+    timers: Vec<TimerCount>,
+    /// About the size of its replies and events.
+    pub(super) bytes: u64,
+}
+
+impl Extras {
+    pub(super) fn new(Replica { effects, sessions, .. }: &Replica) -> Self {
+        Self { timers: effects.timer_counts(), bytes: sessions.reply_bytes() + effects.event_bytes() }
+    }
+}
+
 /// What snapshots need of the leader.
+#[derive(Default)]
 pub(super) struct Needs {
     pub(super) mark: bool,
     pub(super) state: bool,
+    /// Whether this leader should hand over before its state is frozen.
+    pub(super) successor: bool,
 }
 
 impl Saver {
@@ -85,7 +102,7 @@ impl Saver {
             raft,
             config,
             check: replica.machine.machine_type().check_state,
-            saved_timers: replica.restored_timers.clone(),
+            extras: replica.restored_extras.clone(),
             log_bytes: 0,
             unmarked_bytes: 0,
             uncompared_bytes: 0,
@@ -127,10 +144,10 @@ impl Saver {
     /// Notes that the state was replaced by a snapshot.
     pub(super) fn restored(&mut self, replica: &Replica) {
         let index = replica.restored_at;
-        self.saved_timers.clone_from(&replica.restored_timers);
+        self.extras = replica.restored_extras.clone();
         self.frozen = None;
         if index > self.newest {
-            (self.newest, self.log_bytes) = (index, 0);
+            (self.newest, self.log_bytes, self.saving_bytes) = (index, 0, 0);
         }
         let bytes = self.snapshot_bytes.load(Ordering::Relaxed);
         if index > 0 {
@@ -150,7 +167,7 @@ impl Saver {
     pub(super) fn begin_to_stop(&mut self, effects: &Effects) {
         // The next release may lack a method without pending timers, and could then not replay their entries.
         let pending = effects.timer_counts();
-        self.is_wanted |= self.saved_timers.iter().any(|saved| pending.iter().all(|it| it.method != saved.method));
+        self.is_wanted |= self.extras.timers.iter().any(|saved| pending.iter().all(|it| it.method != saved.method));
         let is_enabled = self.config.snapshot_log_bytes > 0;
         self.is_stopping = true;
         self.saves_before_stop = is_enabled && (self.is_quicker() || self.is_wanted);
@@ -165,7 +182,7 @@ impl Saver {
 
     /// The size of the entries that no saved snapshot contains.
     pub(super) fn unsaved_bytes(&self) -> u64 {
-        (self.log_bytes + if self.is_saving() { self.saving_bytes } else { 0 }) as u64
+        (self.log_bytes + self.saving_bytes) as u64
     }
 
     pub(super) fn is_saving(&self) -> bool {
@@ -182,7 +199,7 @@ impl Saver {
         self.frozen.take_if(|(mark, _)| ledger.marked.as_ref().is_none_or(|marked| marked.mark != *mark));
         let is_enabled = self.config.snapshot_log_bytes > 0;
         if !is_enabled && unwanted <= self.newest {
-            return Needs { mark: false, state: false };
+            return Needs::default();
         }
         let distance = due_after(self.config, self.expected_snapshot_bytes(replica), self.jitter);
         // A later program may lack the rules of the old version, and a later start will not accept changed replies.
@@ -191,6 +208,9 @@ impl Saver {
             !self.is_stopping && obsolete.iter().any(|last| (self.newest + 1..=replica.applied).contains(last));
         let is_due = self.is_wanted || (is_enabled && !self.is_stopping && self.log_bytes >= distance);
         let is_due = is_due && replica.applied > self.newest && self.frozen.is_none() && !self.is_saving();
+        if is_due && !self.is_stopping && replica.freezes.needs_successor(&self.raft) {
+            return Needs { successor: true, ..Needs::default() };
+        }
         let standing = ledger.standing();
         match standing {
             Standing::Settled if is_due => self.save(self.freeze(replica, unwanted)),
@@ -201,6 +221,7 @@ impl Saver {
         Needs {
             mark: standing == Standing::Open && (is_due || is_far),
             state: is_enabled && self.uncompared_bytes >= distance,
+            successor: false,
         }
     }
 
@@ -218,15 +239,14 @@ impl Saver {
             true => Box::new(WithoutCbor(replica.snapshot())),
             false => Box::new(replica.snapshot()),
         };
-        let (obsolete, timers) = (replica.raised_at.max(unwanted), replica.effects.timer_counts());
-        Frozen { index: replica.applied, log_bytes: self.log_bytes, obsolete, timers, state }
+        let (obsolete, extras) = (replica.raised_at.max(unwanted), Extras::new(replica));
+        Frozen { index: replica.applied, log_bytes: self.log_bytes, obsolete, extras, state }
     }
 
-    fn save(&mut self, Frozen { index, log_bytes, obsolete, timers, state }: Frozen) {
-        self.saved_timers = timers;
+    fn save(&mut self, Frozen { index, log_bytes, obsolete, extras, state }: Frozen) {
         // If this snapshot is not saved, the next attempt comes after the least distance.
         self.snapshot_bytes.store(0, Ordering::Relaxed);
-        (self.log_bytes, self.saving_bytes) = (self.log_bytes.saturating_sub(log_bytes), log_bytes);
+        (self.log_bytes, self.saving_bytes) = (self.log_bytes.saturating_sub(log_bytes), self.saving_bytes + log_bytes);
         (self.newest, self.jitter, self.is_wanted) = (index, fastrand::f64(), false);
         let (state, saving) = (self.measure(state), Saving { check: Some(self.check), is_paced: !self.is_stopping });
         let (raft, bytes, began) = (self.raft.clone(), self.snapshot_bytes.clone(), Instant::now());
@@ -236,19 +256,25 @@ impl Saver {
                 let (bytes, took) = (bytes.load(Ordering::Relaxed), began.elapsed());
                 log_snapshot(&TAKEN, || tracing::info!(index, bytes, ?took, "snapshot taken"));
             }
-            let trouble = saved.err().map(|error| {
+            let trouble = saved.as_ref().err().map(|error| {
                 format!("a snapshot could not be saved, so the log keeps growing: {}", Excerpt(&error.to_string()))
             });
             raft.problems().set(raft.id(), Trouble::Snapshot, trouble);
+            saved.is_ok().then_some(extras)
         }));
     }
 
     /// Waits until the snapshot that is being saved is done. Never returns if there is none.
     pub(super) async fn ended(&mut self) -> Result<(), FatalError> {
         let Some(saving) = &mut self.saving else { return std::future::pending().await };
-        let has_panicked = saving.await.is_err_and(|error| error.is_panic());
+        let ended = saving.await;
         self.saving = None;
-        if has_panicked { Err(FatalError::MachinePanicked) } else { Ok(()) }
+        match ended {
+            Ok(Some(extras)) => (self.extras, self.saving_bytes) = (extras, 0),
+            Err(error) if error.is_panic() => return Err(FatalError::MachinePanicked),
+            Ok(None) | Err(_) => {}
+        }
+        Ok(())
     }
 
     pub(super) fn abort(&self) {

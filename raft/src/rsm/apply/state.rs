@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use traitwire::log::{Excerpt, LogThrottle};
 
 use super::dyn_machine::{DynMachine, invalid};
@@ -13,6 +14,7 @@ use super::head::Head;
 use super::ledger::Ledger;
 use super::outcome::CommandOutcome;
 use super::panics::Panics;
+use super::saver::Extras;
 use super::sessions::{Opening, SessionNames, Sessions};
 use crate::rsm::effects::Effects;
 use crate::rsm::log::calendar::Calendar;
@@ -23,10 +25,11 @@ use crate::rsm::log::known_commands::KnownCommands;
 use crate::rsm::machine::parts::Parts;
 use crate::rsm::machine::program::Program;
 use crate::rsm::machine::version::Versions;
+use crate::rsm::progress::freezes::Freezes;
 use crate::rsm::{ApplyContext, Snapshot};
 use crate::rules;
 use crate::services::raft::{self, Command, Index, Payload, Term};
-use crate::services::rsm::{Ticket, TimerCount};
+use crate::services::rsm::Ticket;
 
 /// The contribution of a skipped entry to digests. Nodes that disagree about skipping it have different states.
 const SKIPPED: &str = "\0skipped";
@@ -46,6 +49,7 @@ pub(in crate::rsm) struct Replica {
     pub(super) seen_ms: u64,
     pub(super) calendar: Calendar,
     pub(super) effects: Effects,
+    pub(super) freezes: Freezes,
     /// How often the state has changed in this process.
     pub(super) changes: u64,
     /// The name of the cluster, by which queries recognize their callers.
@@ -56,8 +60,7 @@ pub(in crate::rsm) struct Replica {
     pub(super) applied_term: Term,
     /// The index of the snapshot from which the state was built.
     pub(super) restored_at: Index,
-    /// The timers in that snapshot.
-    pub(super) restored_timers: Vec<TimerCount>,
+    pub(super) restored_extras: Extras,
     /// The index of the last entry that has raised a version or brought a new state into use. It needs a snapshot.
     pub(super) raised_at: Index,
     /// Whether the state is not the initial one, or may not be.
@@ -116,13 +119,14 @@ impl Replica {
             clock: LogClock::default(),
             calendar: Calendar::default(),
             effects: Effects::default(),
+            freezes: Freezes::default(),
             changes: 0,
             cluster: None,
             commands: KnownCommands::default(),
             applied: 0,
             applied_term: 0,
             restored_at: 0,
-            restored_timers: Vec::new(),
+            restored_extras: Extras::default(),
             raised_at: 0,
             is_used: false,
             ledger: Ledger::default(),
@@ -341,7 +345,9 @@ impl Replica {
         head.held_ms = self.held_ms(head.time_ms);
         head.parts = self.parts.layout().filter(|_| self.versions.has_format_4());
         let form = if self.versions.is_empty() { <dyn Snapshot>::snapshot } else { <dyn Snapshot>::compact_snapshot };
-        head.write().chain(records).chain(self.parts.save(&*self.machine, form))
+        let (began, state) = (Instant::now(), self.parts.save(&*self.machine, form));
+        self.freezes.note(began.elapsed());
+        head.write().chain(records).chain(state)
     }
 
     /// Replaces the state by that after the entry at `index` with `term`. After an error it may be half replaced.
@@ -352,9 +358,13 @@ impl Replica {
             self.program.can_run(&head.versions).map_err(invalid)?;
         }
         let effects = head.effects.read(&mut snapshot)?;
+        let began = Instant::now();
         self.parts.restore(&mut *self.machine, head.described(), &mut snapshot)?;
+        if self.machine.is_copied_by_snapshots() {
+            // A guess until the first freeze: encoding is quicker than reading and decoding.
+            self.freezes.note(began.elapsed() / 3);
+        }
         self.effects.restore(effects, index);
-        self.restored_timers = self.effects.timer_counts();
         self.calendar.restore(head.calendar);
         self.effects.set_date_offset(head.calendar.offset_ms);
         self.seen_ms = head.held_ms.unwrap_or(head.time_ms);
@@ -368,6 +378,7 @@ impl Replica {
         (self.versions, self.panics) = (versions, panics);
         (self.applied, self.applied_term, self.restored_at, self.is_used) = (index, term, index, index > 0);
         self.note_used_parts();
+        self.restored_extras = Extras::new(self);
         self.ledger.restart();
         Ok(())
     }

@@ -38,6 +38,7 @@ impl DynRsm {
             if !self.progress.applied.reach(index).await {
                 return Err(stopping());
             }
+            self.lead.make_way_for_freeze().await;
             for _ in 0..TRIES {
                 let freeze = |it: &Replica| (it.applied, it.snapshot(), it.machine.snapshot_bytes_estimate());
                 let (applied, state, bytes_estimate) = self.look(freeze).await?;

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde_json::value::RawValue;
+use tokio::sync::OwnedSemaphorePermit;
 
-use crate::RaftError;
 use crate::access::caller_name::{self, CALLER_BYTES_MAX};
 use crate::core::ProposalResult;
 use crate::rsm::log::entry::{self, Action, RunEntry, Stamp};
@@ -14,9 +14,31 @@ use crate::rsm::progress::waiters::NoPlace;
 use crate::rsm::{DynMachine, DynRsm, TIMERS_MAX, deadline, deadline_within, entry_id, refused, stopping};
 use crate::services::raft::{Command, Index};
 use crate::services::rsm::{BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
+use crate::{RaftError, RaftHandle};
 
 /// How long a command waits for space that is about to become free.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Calls with smaller commands do not wait for the leader's disk. The limits on calls bound them.
+const LARGE_CALL_BYTES: usize = 16 << 10;
+
+/// Counts commands as on their way to the leader's disk. Followers may commit them before they are there.
+struct Unwritten<'a>(&'a RaftHandle, Option<OwnedSemaphorePermit>);
+
+impl Drop for Unwritten<'_> {
+    fn drop(&mut self) {
+        let Some(permit) = self.1.take() else { return };
+        let (index, mut status) = (self.0.status().commit_index, self.0.watch());
+        if self.0.status().durable_index < index
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(async move {
+                let _stopped = status.wait_for(|it| it.durable_index >= index).await;
+                drop(permit);
+            });
+        }
+    }
+}
 
 impl DynRsm {
     pub(crate) async fn submit_raw(
@@ -43,6 +65,7 @@ impl DynRsm {
             Some(ticket) => Some(Ticket { session: self.session(ticket.session).await?, ..ticket }),
             None => None,
         };
+        let _unwritten = self.wait_for_disk(command.get().len()).await?;
         let _admitted = match self.admit(&[command], |command| command.get()).await {
             // The first copy has taken the room, and this one only fetches its reply.
             Err(_) if ticket.is_some_and(|it| self.whole().is_some_and(|replica| replica.has_reply(&it))) => None,
@@ -68,6 +91,7 @@ impl DynRsm {
             }
         }
         let session = self.session(session).await?;
+        let _unwritten = self.wait_for_disk(commands.iter().map(|it| it.command.get().len()).sum()).await?;
         let _admitted = self.admit(&commands, |numbered| numbered.command.get()).await?;
         let caller = self.caller()?;
         let stamp = self.stamp(caller.as_deref());
@@ -79,6 +103,16 @@ impl DynRsm {
         let (ids, entries) = (entries.iter().map(|entry| entry.id).collect(), RunEntry::encode(&entries));
         drop(commands);
         self.propose(ids, entries).await
+    }
+
+    async fn wait_for_disk(&self, bytes: usize) -> Result<Unwritten<'_>, ReplyErr> {
+        if bytes < LARGE_CALL_BYTES || !self.raft.get_state().1 {
+            return Ok(Unwritten(&self.raft, None));
+        }
+        let waited =
+            Box::pin(tokio::time::timeout_at(deadline(bytes), self.progress.budget.wait_for_disk(bytes as u64)));
+        let permit = waited.await.map_err(|_| ReplyErr::Exhausted("too many commands wait for the log".into()))?;
+        Ok(Unwritten(&self.raft, permit))
     }
 
     /// Refuses commands for which the quota or a disk has no room, unless all of them free space.

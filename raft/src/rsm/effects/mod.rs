@@ -154,6 +154,11 @@ impl Effects {
         self.0.timers.lock().bytes()
     }
 
+    /// The same for the events.
+    pub(super) fn event_bytes(&self) -> u64 {
+        self.0.events.lock().streams.values().map(|stream| stream.bytes() as u64).sum()
+    }
+
     /// Whether [`TIMERS_MAX`] timers are pending.
     pub(crate) fn is_full(&self) -> bool {
         self.0.is_full.load(Ordering::Relaxed)

@@ -34,6 +34,9 @@ impl Lead {
         let mut open = None;
         let (mut marked_at, mut compared_at) = (Instant::now(), None);
         loop {
+            if std::mem::take(&mut self.progress.view.lock().needs_successor) {
+                self.make_way_for_freeze().await;
+            }
             let view = self.progress.view();
             let decision = if open.is_some() || view.panicked.is_some() {
                 self.collect(&mut open).await

@@ -41,6 +41,21 @@ impl Lead {
         }
     }
 
+    /// Hands over if freezing the state would cost this node its leadership anyway.
+    pub(in crate::rsm) async fn make_way_for_freeze(&self) {
+        if !self.progress.freezes.needs_successor(&self.raft) {
+            return;
+        }
+        if let Some(ready) = self.voter_that_has_applied(self.progress.applied.index()).await {
+            tracing::info!(to = ready, "hands the leadership over, because freezing its state takes long");
+            self.raft.transfer(Some(ready)).await;
+        }
+        if self.raft.get_state().1 {
+            self.progress.freezes.note_failed_search();
+        }
+        self.progress.snapshot_request.notify_one();
+    }
+
     async fn voter_that_has_applied(&self, index: Index) -> Option<NodeId> {
         let mut voters = self.raft.membership().borrow().membership.voters.clone();
         voters.retain(|voter| *voter != self.raft.id());

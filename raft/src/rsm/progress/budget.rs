@@ -3,10 +3,10 @@
 //! Measuring takes too long for each command. So each measurement grants a budget, and a command that finds it used up
 //! waits for the next one. A refusal is never in the log, so nodes need not agree on their limits.
 
-use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, MutexGuard, OnceLock};
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 use traitwire::sync::Mutex;
 
@@ -24,6 +24,8 @@ pub(in crate::rsm) struct Measured {
     pub(in crate::rsm) own_room: Option<u64>,
     /// The budget, as if no command were under way.
     pub(in crate::rsm) budget: u64,
+    /// The part of it that waits for the next measurement, because commands may add more than their size.
+    pub(in crate::rsm) withheld: u64,
     /// What limits it.
     pub(in crate::rsm) limit: String,
     /// Whether a snapshot is about to raise it.
@@ -39,12 +41,14 @@ pub(in crate::rsm) struct Budget {
     ended: AtomicU64,
     /// How far `admitted` may grow.
     granted: AtomicU64,
-    /// The size of the last commands that have found no room. The next measurement takes it.
+    /// The size of the largest commands that have found no room. The next measurement takes it.
     pub(in crate::rsm) asked: AtomicU64,
     pub(in crate::rsm) request: Notify,
     measured: Mutex<Measured>,
     /// Wakes commands in the order in which they came.
     published: Notify,
+    /// How many bytes of large commands may be on their way to this node's disk, and a permit for each.
+    unwritten: OnceLock<(u32, Arc<Semaphore>)>,
 }
 
 /// Commands that count as under way until this is dropped.
@@ -59,20 +63,31 @@ impl Drop for Admitted<'_> {
 impl Budget {
     /// A budget without a limit, until it is closed.
     pub(in crate::rsm) fn new() -> Self {
-        let (admitted, ended, asked, request, measured, published) = Default::default();
-        Self { admitted, ended, granted: AtomicU64::new(u64::MAX), asked, request, measured, published }
+        let (admitted, ended, asked, request, measured, published, unwritten) = Default::default();
+        Self { admitted, ended, granted: AtomicU64::new(u64::MAX), asked, request, measured, published, unwritten }
     }
 
     /// Lets commands wait for the first measurement.
-    pub(in crate::rsm) fn close(&self) {
+    pub(in crate::rsm) fn close(&self, unwritten_max: u32) {
         self.granted.store(0, Ordering::Relaxed);
+        self.unwritten.get_or_init(|| (unwritten_max, Arc::new(Semaphore::new(unwritten_max as usize))));
+    }
+
+    /// Waits until these bytes fit into what the log has left if its disk fills up now.
+    pub(in crate::rsm) async fn wait_for_disk(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        let (most, permits) = self.unwritten.get()?;
+        let bytes = u32::try_from(bytes).unwrap_or(*most).min(*most);
+        if permits.available_permits() < bytes as usize {
+            self.request.notify_one();
+        }
+        permits.clone().acquire_many_owned(bytes).await.ok()
     }
 
     /// Begins a measurement. The commands that end from now on may be missing in it.
     pub(in crate::rsm) fn begin_measuring(&self) -> impl FnOnce(Measured) {
         let ended = self.ended.load(Ordering::Relaxed);
         move |measured| {
-            self.granted.store(ended.saturating_add(measured.budget), Ordering::Relaxed);
+            self.granted.store(ended.saturating_add(measured.budget - measured.withheld), Ordering::Relaxed);
             *self.measured.lock() = measured;
             self.published.notify_waiters();
         }
@@ -93,7 +108,7 @@ impl Budget {
         // The first measurement may have begun before the call.
         for round in 0.. {
             let published = self.published.notified();
-            self.asked.store(bytes, Ordering::Relaxed);
+            self.asked.fetch_max(bytes, Ordering::Relaxed);
             self.request.notify_one();
             let is_late = timeout_at(end, published).await.is_err();
             if let Some(admitted) = self.try_take(bytes) {

@@ -2,6 +2,7 @@
 
 mod applied;
 pub(super) mod budget;
+pub(super) mod freezes;
 pub(super) mod waiters;
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use traitwire::sync::Mutex;
 
 use self::applied::Applied;
 use self::budget::{Budget, Measured};
+use self::freezes::Freezes;
 use super::effects::Effects;
 use super::log::calendar::Calendar;
 use super::machine::program::Program;
@@ -23,6 +25,7 @@ pub(super) struct Progress {
     pub(super) program: Program,
     pub(super) effects: Effects,
     pub(super) calendar: Calendar,
+    pub(super) freezes: Freezes,
     /// See [`Versions::has_effects`].
     has_effects: AtomicBool,
     pub(super) applied: Applied,
@@ -70,16 +73,27 @@ pub(super) struct View {
     pub(super) unsaved_bytes: u64,
     /// The size of the replies that sessions keep.
     pub(super) reply_bytes: u64,
+    /// The size of the replies and events in the last snapshot.
+    pub(super) saved_extra_bytes: u64,
+    /// Whether a snapshot waits until this node no longer leads.
+    pub(super) needs_successor: bool,
 }
 
 impl Progress {
-    pub(super) fn new(program: Program, effects: Effects, calendar: Calendar, started_with: Index) -> Self {
+    pub(super) fn new(
+        program: Program,
+        effects: Effects,
+        calendar: Calendar,
+        freezes: Freezes,
+        started_with: Index,
+    ) -> Self {
         Self {
             started_with,
             ready_term: Applied::default(),
             program,
             effects,
             calendar,
+            freezes,
             has_effects: AtomicBool::new(false),
             applied: Applied::default(),
             seen: Applied::default(),

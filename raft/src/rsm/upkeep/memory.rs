@@ -1,7 +1,10 @@
 //! How much memory this process may use, and how large a state fits into it.
 
 use std::fs::read_to_string;
+use std::ops::RangeInclusive;
 use std::path::Path;
+
+use crate::rsm::Snapshot;
 
 /// What a node needs beside its state: its log cache, the latest changes, and the messages under way.
 const OVERHEAD_BYTES: u64 = 128 << 20;
@@ -9,9 +12,69 @@ const OVERHEAD_BYTES: u64 = 128 << 20;
 /// While a node installs a snapshot it has the state twice, and the allocator needs some more.
 const COPIES: u64 = 3;
 
+/// The same for a state that serde saves. It is also encoded for a snapshot and for two backups.
+const SERDE_COPIES: u64 = 6;
+
+/// A state may always reach this part of the memory, whatever else the process holds.
+const LEAST_PART: u64 = 64;
+
+/// The process counts as having grown once it holds this part of the memory more.
+const GROWTH_PART: u64 = 32;
+
+/// How large a state may get.
+pub(in crate::rsm) enum Quota {
+    Fixed(Option<u64>),
+    Memory(MemoryQuota),
+}
+
+/// The default quota. It falls to the size of the state once the process holds half of its memory, because a state can
+/// take many times its size.
+pub(in crate::rsm) struct MemoryQuota {
+    memory: u64,
+    most: u64,
+    allowed: u64,
+    /// What the process held when `allowed` was last lowered, or the least since. 0 while it has room.
+    held: u64,
+}
+
+impl Quota {
+    pub(in crate::rsm) fn new(configured: Option<u64>, memory: Option<u64>, state: &dyn Snapshot) -> Self {
+        let (None, Some(memory)) = (configured, memory) else { return Self::Fixed(configured.filter(|it| *it > 0)) };
+        let copies = if state.is_copied_by_snapshots() { SERDE_COPIES } else { COPIES };
+        let most = (memory.saturating_sub(OVERHEAD_BYTES) / copies).max(memory / 16);
+        Self::Memory(MemoryQuota { memory, most, allowed: most, held: 0 })
+    }
+
+    /// The quota now, for a state whose size is within this range.
+    pub(super) fn bytes(&mut self, state: RangeInclusive<u64>) -> Option<u64> {
+        match self {
+            Self::Fixed(bytes) => *bytes,
+            Self::Memory(quota) => Some(quota.bytes(state, resident_bytes())),
+        }
+    }
+}
+
+impl MemoryQuota {
+    fn bytes(&mut self, state: RangeInclusive<u64>, held: u64) -> u64 {
+        (self.allowed, self.held) = match (self.memory / 2).checked_sub(held) {
+            Some(room) => (state.end() + room, 0),
+            None if held > self.held + self.memory / GROWTH_PART => (self.allowed.min(*state.start()), held),
+            // An allocator may keep what deletes have freed. The state can grow into that again.
+            None => (self.allowed, self.held.min(held)),
+        };
+        self.allowed.clamp(self.memory / LEAST_PART, self.most)
+    }
+}
+
+/// The memory of this process that the system cannot take back.
+fn resident_bytes() -> u64 {
+    let status = read_to_string("/proc/self/status").unwrap_or_default();
+    ["RssAnon:", "VmSwap:"].into_iter().filter_map(|name| number_after(&status, name)).sum::<u64>() << 10
+}
+
 /// The least of the machine's memory, the limits of the process and those of its control groups. `None` on systems
 /// other than Linux.
-pub(in crate::rsm) fn memory_limit() -> Option<u64> {
+pub(crate) fn memory_limit() -> Option<u64> {
     let read = |path: &str| read_to_string(path).unwrap_or_default();
     let machine = number_after(&read("/proc/meminfo"), "MemTotal:").map(|kib| kib << 10);
     let limits = read("/proc/self/limits");
@@ -20,21 +83,16 @@ pub(in crate::rsm) fn memory_limit() -> Option<u64> {
     process.into_iter().chain([machine, groups]).flatten().min()
 }
 
-/// The size of the largest state that a node with this much memory can hold.
-pub(in crate::rsm) fn default_quota(memory: u64) -> u64 {
-    (memory.saturating_sub(OVERHEAD_BYTES) / COPIES).max(memory / 16)
-}
-
 fn number_after(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }
 
 /// The lowest limit of the groups that `/proc/self/cgroup` lists, and of those above them.
 fn group_limit(root: &Path, groups: &str) -> Option<u64> {
-    let files = groups.lines().filter_map(|line| match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-        [_, "", group] => Some((root.to_owned(), group, "memory.max")),
-        [_, "memory", group] => Some((root.join("memory"), group, "memory.limit_in_bytes")),
-        _ => None,
+    let files = groups.lines().flat_map(|line| match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+        [_, "", group] => vec![(root.to_owned(), group, "memory.max"), (root.to_owned(), group, "memory.high")],
+        [_, "memory", group] => vec![(root.join("memory"), group, "memory.limit_in_bytes")],
+        _ => Vec::new(),
     });
     let limits = files.flat_map(|(root, group, file)| {
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
@@ -50,18 +108,38 @@ mod tests {
     #[test]
     fn the_lowest_limit_of_a_group_and_those_above_it_counts() {
         let root = tempfile::tempdir().unwrap();
-        for (file, limit) in
-            [("a/memory.max", "5000\n"), ("a/b/memory.max", "max\n"), ("memory/memory.limit_in_bytes", "7000\n")]
-        {
+        for (file, limit) in [
+            ("a/memory.max", "5000\n"),
+            ("a/c/memory.high", "4000\n"),
+            ("a/b/memory.max", "max\n"),
+            ("memory/memory.limit_in_bytes", "7000\n"),
+        ] {
             let path = root.path().join(file);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, limit).unwrap();
         }
         assert_eq!(group_limit(root.path(), "0::/a/b\n"), Some(5_000));
+        assert_eq!(group_limit(root.path(), "0::/a/c\n"), Some(4_000));
         assert_eq!(group_limit(root.path(), "5:cpu:/a\n4:memory:/docker/1\n"), Some(7_000));
         assert_eq!(group_limit(root.path(), "0::/\n"), None);
         let limits = "Max data size   200000000   unlimited   bytes\nMax address space   unlimited   unlimited   bytes";
         assert_eq!(number_after(limits, "Max data size"), Some(200_000_000));
         assert_eq!(number_after(limits, "Max address space"), None);
+    }
+
+    #[test]
+    fn the_quota_follows_what_the_process_holds_and_an_empty_state_can_always_grow() {
+        let mut quota = MemoryQuota { memory: 6_400, most: 2_000, allowed: 2_000, held: 0 };
+        for (state, held, expected, when) in [
+            (0, 100, 2_000, "empty"),
+            (500, 3_000, 700, "nearly half"),
+            (550, 3_300, 550, "half"),
+            (0, 3_300, 550, "deleted, and the allocator keeps the memory"),
+            (300, 3_600, 300, "filled with what takes more"),
+            (0, 5_000, 100, "others take the memory"),
+            (0, 100, 2_000, "returned"),
+        ] {
+            assert_eq!(quota.bytes(state..=state, held), expected, "{when}");
+        }
     }
 }

@@ -11,10 +11,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
+use super::memory::Quota;
 use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
+use crate::rsm::progress::View;
 use crate::rsm::progress::budget::{COMMAND_OVERHEAD_BYTES, Measured};
-use crate::services::raft::{Index, NodeId, NodeReport};
+use crate::services::raft::{Index, NodeId};
 use crate::services::rsm::SpaceReply;
 use crate::shared::problems::Trouble;
 use crate::storage::Disk;
@@ -39,15 +41,20 @@ const REFUSAL_TIME: Duration = Duration::from_secs(30);
 /// A refusal is a problem of the node only if the state can grow by less than this part: a quarter.
 const LAST_PART: u64 = 4;
 
+/// One measurement grants this part of what the quota leaves: a quarter.
+const GRANTED_PART: u64 = 4;
+
 pub(in crate::rsm) struct SpaceKeeper {
     rsm: Arc<DynRsm>,
     disk: Arc<dyn Disk>,
     signals: Arc<Signals>,
-    quota: Option<u64>,
+    quota: Quota,
     /// The state machine's last estimate of its size.
     estimate: Option<u64>,
-    /// The last report of each other member, while this node leads.
-    reports: BTreeMap<NodeId, NodeReport>,
+    /// The quota of each other member, while this node leads.
+    quotas: BTreeMap<NodeId, Option<u64>>,
+    /// The room that enough other voters have to make a quorum with this one.
+    quorum_room: Option<u64>,
     /// The last snapshot that was asked for, and when.
     wanted: Option<(Index, Instant)>,
     /// The size of the last commands that have found no room, and when.
@@ -55,14 +62,10 @@ pub(in crate::rsm) struct SpaceKeeper {
 }
 
 impl SpaceKeeper {
-    pub(in crate::rsm) fn new(
-        rsm: Arc<DynRsm>,
-        disk: Arc<dyn Disk>,
-        signals: Arc<Signals>,
-        quota: Option<u64>,
-    ) -> Self {
-        rsm.progress.budget.close();
-        Self { rsm, disk, signals, quota, estimate: None, reports: BTreeMap::new(), wanted: None, asked: None }
+    pub(in crate::rsm) fn new(rsm: Arc<DynRsm>, disk: Arc<dyn Disk>, signals: Arc<Signals>, quota: Quota) -> Self {
+        rsm.progress.budget.close(u32::try_from(disk.segment_bytes() / 2).unwrap_or(u32::MAX));
+        let (estimate, quotas, quorum_room, wanted, asked) = Default::default();
+        Self { rsm, disk, signals, quota, estimate, quotas, quorum_room, wanted, asked }
     }
 
     /// Never returns.
@@ -77,7 +80,7 @@ impl SpaceKeeper {
             let usage = usage.ok().and_then(Result::ok).unwrap_or_default();
             let measured = self.judge(usage, unsaved);
             let room = measured.own_room.unwrap_or(u64::MAX);
-            publish(measured);
+            publish(self.unless_only_copy_is_damaged(measured));
             if room >= 2 * self.disk.segment_bytes() && usage.lacks_reserve {
                 let disk = self.disk.clone();
                 if let Ok(Err(error)) = rsm.raft.with_disk(move || make_reserve(&*disk)).await {
@@ -95,18 +98,24 @@ impl SpaceKeeper {
         let rsm = self.rsm.clone();
         let estimate = rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
         self.estimate = estimate.map_or(self.estimate, |bytes| Some(bytes? + rsm.effects().timer_bytes()));
-        let state_bytes = self.estimate.unwrap_or(usage.snapshot_bytes);
+        // A snapshot holds replies and events too. They count for the disk, and not for the quota.
+        let View { reply_bytes, saved_extra_bytes, .. } = rsm.progress.view();
+        let extra_bytes = reply_bytes + rsm.effects().event_bytes();
+        let state_bytes = self.estimate.unwrap_or(usage.snapshot_bytes.saturating_sub(saved_extra_bytes));
         // Without an estimate, all of the log may have become state.
-        let state_max = self.estimate.unwrap_or(usage.snapshot_bytes + unsaved);
+        let state_max = self.estimate.unwrap_or(state_bytes + unsaved);
         // A snapshot, a segment, and a quarter more for growth and for the small files.
-        let kept_free = (state_max + self.disk.segment_bytes()) / 4 * 5;
+        let kept_free = (state_max + extra_bytes + self.disk.segment_bytes()) / 4 * 5;
         let own_room = usage.free_bytes.map(|free| free.saturating_sub(kept_free));
-        let quota = self.reports.values().filter_map(|report| report.quota_bytes).chain(self.quota).min();
+        let own_quota = self.quota.bytes(state_bytes..=state_max);
+        let quota = self.quotas.values().flatten().copied().chain(own_quota).min();
         let in_quota = quota.map_or(u64::MAX, |quota| quota.saturating_sub(state_max));
         // A command takes space in the log, and then in a snapshot.
-        let on_disk = own_room.unwrap_or(u64::MAX).min(self.room_of_majority()) / 2;
+        let on_disk = own_room.unwrap_or(u64::MAX).min(self.quorum_room.unwrap_or(u64::MAX)) / 2;
         let budget = in_quota.min(on_disk);
-        let needed = self.needed(budget);
+        let asked = rsm.progress.budget.asked.swap(0, Ordering::Relaxed);
+        let (needed, withheld) =
+            (self.needed(budget, asked), budget.saturating_sub(asked.max(in_quota / GRANTED_PART)));
 
         let is_short = own_room.is_some_and(|room| usage.old_log_bytes >= room);
         self.signals.is_short.store(is_short, Ordering::Relaxed);
@@ -114,7 +123,8 @@ impl SpaceKeeper {
         let pause = Duration::from_secs(state_bytes / MEASURED_BYTES_PER_S) + INTERVAL;
         let is_rested = self.wanted.is_none_or(|(_, at)| at.elapsed() >= pause);
         let measures = self.estimate.is_none() && unsaved > 0 && budget < needed && self.asked.is_some();
-        let has_shrunk = is_rested && own_room.is_some_and(|room| usage.snapshot_bytes > state_max / 4 * 5 + room);
+        let has_shrunk =
+            is_rested && own_room.is_some_and(|room| usage.snapshot_bytes > (state_max + extra_bytes) / 4 * 5 + room);
         let helps = frees_log || has_shrunk || (measures && (is_rested || unsaved > state_bytes / 16));
         let is_relieved = self.want_snapshot(helps, is_rested);
         let has_room = budget >= COMMAND_OVERHEAD_BYTES.max(state_max / LAST_PART);
@@ -132,32 +142,42 @@ impl SpaceKeeper {
         let is_full = budget < needed && !is_relieved && !has_room;
         let refuses_growth = is_full || rsm.raft.status().disk == DiskSpace::Full;
         rsm.raft.problems().set(rsm.raft.id(), Trouble::Space, is_full.then(|| limit.clone()));
+        let state_bytes = if usage.snapshot_bytes == 0 { state_max } else { state_bytes };
         let space = SpaceReply { state_bytes, quota_bytes: quota, disk_free_bytes: usage.free_bytes, refuses_growth };
-        Measured { space, own_quota: self.quota, own_room, budget, limit, is_relieved, is_filled_by_replies: false }
+        let is_filled_by_replies = reply_bytes > budget.max(self.disk.segment_bytes() / 8);
+        Measured { space, own_quota, own_room, budget, withheld, limit, is_relieved, is_filled_by_replies }
     }
 
-    /// Members that do not answer keep their last report.
+    /// The only voter could not start from damaged files, and would lose what it accepts before the repair.
+    fn unless_only_copy_is_damaged(&self, measured: Measured) -> Measured {
+        let raft = &self.rsm.raft;
+        if !raft.problems().has(Trouble::Damage) || raft.membership().borrow().membership.voters.len() > 1 {
+            return measured;
+        }
+        let limit = "the only voter is repairing its files: try again".to_owned();
+        Measured { budget: 0, withheld: 0, limit, is_relieved: true, ..measured }
+    }
+
+    /// Members that do not answer keep their quota. Their room is of no use.
     async fn ask_members(&mut self) {
         let raft = &self.rsm.raft;
         if !raft.get_state().1 {
-            return self.reports.clear();
+            self.quorum_room = None;
+            return self.quotas.clear();
         }
-        self.reports.extend(self.rsm.lead.reports().await);
+        let reports = self.rsm.lead.reports().await;
+        let voters = raft.membership().borrow().membership.voters.clone();
+        let others = voters.iter().filter(|voter| **voter != raft.id()).filter_map(|voter| reports.get(voter));
+        let mut rooms: Vec<_> = others.map(|report| report.room_bytes.unwrap_or(u64::MAX)).collect();
+        rooms.sort_unstable();
+        self.quorum_room = rooms.into_iter().rev().take(voters.len() / 2).min();
+        self.quotas.extend(reports.into_iter().map(|(node, report)| (node, report.quota_bytes)));
         let membership = raft.membership();
-        self.reports.retain(|node, _| *node != raft.id() && membership.borrow().membership.has(*node));
-    }
-
-    /// The room that enough other voters have to make a majority with this one.
-    fn room_of_majority(&self) -> u64 {
-        let room = |voter| self.reports.get(voter).and_then(|report| report.room_bytes).unwrap_or(u64::MAX);
-        let mut rooms: Vec<_> = self.rsm.raft.membership().borrow().membership.voters.iter().map(room).collect();
-        rooms.sort_unstable_by(|one, other| other.cmp(one));
-        rooms.get(rooms.len() / 2).copied().unwrap_or(u64::MAX)
+        self.quotas.retain(|node, _| *node != raft.id() && membership.borrow().membership.has(*node));
     }
 
     /// The budget that callers need: that for the commands that were refused lately, or for the smallest one.
-    fn needed(&mut self, budget: u64) -> u64 {
-        let asked = self.rsm.progress.budget.asked.swap(0, Ordering::Relaxed);
+    fn needed(&mut self, budget: u64, asked: u64) -> u64 {
         let asked = (asked > 0).then(|| (asked, Instant::now())).or(self.asked);
         self.asked = asked.filter(|(bytes, at)| budget < *bytes && at.elapsed() < REFUSAL_TIME);
         self.asked.map_or(COMMAND_OVERHEAD_BYTES, |(bytes, _)| bytes)

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct SpaceReply {
-    /// The estimated size of the state, or else that of its last snapshot.
+    /// The estimated size of the state, or else that in its last snapshot, or before the first one that of its log.
     pub state_bytes: u64,
     /// How large the state may get. A leader reports the lowest quota of all members. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -16,6 +16,7 @@ use crate::common::wait::{PATIENCE, until};
 struct Held {
     is_held: Arc<AtomicBool>,
     has_waited: Arc<AtomicBool>,
+    freeze_time: Duration,
 }
 
 impl Held {
@@ -35,6 +36,7 @@ impl Held {
 
 impl Snapshot for Held {
     fn snapshot(&self) -> Box<dyn Read + Send> {
+        std::thread::sleep(self.freeze_time);
         Box::new(io::empty())
     }
 
@@ -110,6 +112,28 @@ async fn a_node_that_has_the_log_and_has_not_applied_it_does_not_keep_the_leader
     ready[stopped].stop().await;
     until(PATIENCE, "a command at the successor", async || ready[1 - stopped].leader().submit(&()).await.ok()).await;
     state.is_held.store(false, Ordering::SeqCst);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_whose_state_takes_long_to_freeze_hands_over_first() {
+    let (folder, timeout) = (tempfile::tempdir().unwrap(), crate::common::machines::LONG_ELECTION_TIMEOUT);
+    let bind = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listeners = [(1, bind().await), (2, bind().await)];
+    let [one, two] = listeners.each_ref().map(|(_, listener)| format!("http://{}", listener.local_addr().unwrap()));
+    let nodes = listeners.map(|(id, listener)| {
+        let config = config(id, folder.path()).rsm(RsmConfig::default()).election_timeout(timeout);
+        let state = Held { freeze_time: timeout / 2, ..Held::default() };
+        let node = Node::open(&config.peer(1, &one).peer(2, &two), state).unwrap();
+        tokio::spawn(node.serve(node.server(node.services()), listener, std::future::pending()));
+        node
+    });
+    until(PATIENCE, "a command", async || nodes[0].leader().submit(&()).await.ok()).await;
+    // A leader that finds no successor in time keeps its role for that freeze.
+    until(PATIENCE, "a freeze after which the leader is a follower", async || {
+        let leader = nodes.iter().map(Node::rsm).find(|node| node.raft().get_state().1)?;
+        leader.freeze(0, tokio::time::Instant::now() + PATIENCE).await.ok().filter(|_| !leader.raft().get_state().1)
+    })
+    .await;
 }
 
 /// The test has a single thread, like a node.

@@ -8,7 +8,7 @@ use serde_json::json;
 use serde_json::value::to_raw_value;
 use traitwire::{Code, Executed, KVError, RpcClient, RpcError, RpcResult};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
-use traitwire_kv::services::kv::KvStub;
+use traitwire_kv::services::kv::{KvStub, Operation, Txn};
 use traitwire_raft::rsm::NodeConfig;
 use traitwire_raft::services::rsm::{Rsm as _, RsmStub, SubmitArgs, Ticket};
 
@@ -174,6 +174,55 @@ async fn deletes_free_the_space_of_the_last_snapshot() {
     kv.try_put("more", "v", 0, PATIENCE).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces, to mount small file systems"]
+async fn the_replies_of_sessions_do_not_keep_an_empty_store_full() {
+    let mut machines = Machines::new(1).await;
+    machines.mount_small_disks().await;
+    machines.start(1, &[]).await;
+    create(&machines, "read", 1_000_000).await.unwrap();
+    for _ in 0..45 {
+        let txn = Txn { then: vec![Operation::Get { key: "read".to_owned() }], ..Txn::default() };
+        machines.client([1]).with_timeout(PATIENCE).stub().txn(txn).await.unwrap();
+    }
+    // More than the disk holds, so snapshots must succeed.
+    let kv = machines.client([1]);
+    for version in 1..80 {
+        kv.try_put("read", &"v".repeat(1_000_000), version, PATIENCE).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces, to mount small file systems"]
+async fn the_room_of_a_dead_voter_does_not_count() {
+    let mut machines = Machines::new(3).await;
+    machines.mount_small_disks().await;
+    machines.start_all(&[]).await;
+    machines.settled().await;
+    let leader = machines.leader().await;
+    let (small, dead) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    machines.write(&[leader], "before").await;
+    machines.kill(dead).await;
+    std::fs::write(machines.data(small).join("other"), vec![0; SMALL_DISK_BYTES]).unwrap_err();
+    machines.problem(leader, &["the disk is full"]).await;
+    assert_eq!(create(&machines, "more", 10).await.unwrap_err().executed(), Executed::No);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_with_tiny_keys_exceed_the_quota_by_at_most_one_of_them() {
+    let mut machines = Machines::new(1).await;
+    machines.start(1, &["--quota-bytes", "500000"]).await;
+    create(&machines, "first", 1).await.unwrap();
+    let client = RpcClient::new(machines.url(1), 0);
+    for round in 0..100 {
+        let put = |key| Operation::Put { key: format!("{round}.{key}"), value: String::new(), lease: None };
+        let _refused =
+            KvStub::new(client.clone()).txn(Txn { then: (0..100).map(put).collect(), ..Txn::default() }).await;
+    }
+    let bytes = RsmStub::new(client).space().await.unwrap().state_bytes;
+    assert!((480_000..512_000).contains(&bytes), "{bytes}");
+}
+
 #[traitwire::service(prefix = "shelf", replicated)]
 trait Shelf {
     fn add(&mut self, number: u64, text: String);
@@ -211,5 +260,39 @@ async fn a_service_of_a_user_has_a_quota_too() {
     assert_eq!((refused.code(), refused.executed()), (Code::ResourceExhausted, Executed::No));
     until(PATIENCE, "the command that frees space", async || shelf.clear().await.ok()).await;
     is_added(12).await;
+    node.stop().await;
+}
+
+/// Texts whose snapshots fail, because they cannot be read back.
+#[derive(Default, Serialize, Deserialize)]
+struct Unsavable {
+    #[serde(rename(deserialize = "other"))]
+    texts: Texts,
+}
+
+impl Shelf for Unsavable {
+    fn add(&mut self, number: u64, text: String) {
+        self.texts.add(number, text);
+    }
+
+    fn clear(&mut self) {
+        self.texts.clear();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_fails_does_not_reset_the_quota() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = NodeConfig::new("shelf", 1, folder.path()).quota_bytes(100_000);
+    let node = ShelfReplica::open(&config, Unsavable::default()).unwrap();
+    let shelf = ShelfStub::new(RpcClient::in_process(node.services()));
+    let add = async |number| shelf.add(number, "v".repeat(60_000)).await;
+    until(PATIENCE, "room for a text", async || add(0).await.ok()).await;
+    until(PATIENCE, "a failed snapshot", async || {
+        add(1).await.unwrap_err();
+        node.node().status().problem.filter(|problem| problem.contains("could not be saved"))
+    })
+    .await;
+    assert_eq!(add(1).await.unwrap_err().code(), Code::ResourceExhausted);
     node.stop().await;
 }
