@@ -39,6 +39,11 @@ const PREFETCHED_KEY_BYTES_MAX: usize = 256;
 /// From this version of the service on, a timer ends the leases.
 pub(crate) const LEASE_TIMER_VERSION: u32 = 3;
 
+/// From this version on, a command ends expired leases only until it has removed this many leases and keys. The others
+/// last until their turn.
+const LEASE_TURNS_VERSION: u32 = 4;
+const TURN_ITEMS: usize = 1_000;
+
 /// The state that every node has.
 ///
 /// Invariants: `names` has exactly the keys of `store`. A key with a lease is in the store, and the lease in `leases`.
@@ -126,8 +131,12 @@ impl KvState {
         struct Put {
             key: String,
             value: String,
+            lease: Option<u64>,
         }
-        let is_shorter = |put: Put| self.store.get(&put.key).is_some_and(|(value, _)| put.value.len() < value.len());
+        let is_shorter = |put: Put| {
+            self.store.get(&put.key).is_some_and(|(value, _)| json_bytes(&put.value) < json_bytes(value))
+                && put.lease.is_none_or(|_| self.leases.lease_of(&put.key).is_some())
+        };
         let is_put = |operation: &Operation| matches!(operation, Operation::Put { .. });
         let has_no_puts = |txn: Txn| !txn.then.iter().chain(&txn.otherwise).any(is_put);
         match method {
@@ -158,7 +167,7 @@ impl KvState {
         let ended = self.end_due_leases(cx);
         let done = run(self, ended);
         self.events.add(&mut self.changes);
-        if self.leases.next_due_ms() != first_due {
+        if self.leases.next_due_ms() != first_due || ended > 0 {
             self.set_lease_timer(cx);
         }
         done
@@ -176,8 +185,11 @@ impl KvState {
 
     fn end_due_leases(&mut self, cx: &ApplyContext) -> u64 {
         self.revision = cx.revision();
-        let mut ended = 0;
-        while let Some(lease) = self.leases.first_due(millis(cx)) {
+        let (mut ended, mut items) = (0, 0);
+        while let Some(lease) = self.leases.first_due(millis(cx))
+            && (items < TURN_ITEMS || cx.version() < LEASE_TURNS_VERSION)
+        {
+            items += 1 + self.leases.key_count(lease).unwrap_or(0);
             self.end_lease(lease);
             ended += 1;
         }
@@ -192,9 +204,9 @@ impl KvState {
         true
     }
 
-    /// A key, unless its lease has expired and the key is only waiting to be removed.
+    /// A key, unless its lease has expired and the next command is certain to remove it.
     fn find(&self, cx: &ApplyContext, key: &str) -> Option<Found<'_>> {
-        self.store.find(key).filter(|_| !self.leases.is_over(key, millis(cx)))
+        self.store.find(key).filter(|_| cx.version() >= LEASE_TURNS_VERSION || !self.leases.is_over(key, millis(cx)))
     }
 
     /// The version of a key; 0 if it does not exist.
@@ -420,6 +432,10 @@ fn record_hash(key: &str, value: &str, version: Version) -> u64 {
 fn has_escapes(text: &str) -> bool {
     // Without an early return, the compiler checks many bytes at once.
     text.bytes().fold(false, |any, byte| any | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
+}
+
+fn json_bytes(text: &str) -> u64 {
+    text.len() as u64 + escapes(text)
 }
 
 /// About how many bytes JSON adds to a text.

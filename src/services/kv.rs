@@ -33,7 +33,7 @@ pub const LEASE_KEYS_MAX: usize = 20_000;
 /// Each command has a *revision*, a number that only grows and is the same on every node.
 #[traitwire::service(
     replicated,
-    version = 3,
+    version = 4,
     compat = "backward",
     unknown_fields = "typos",
     grpc = "traitwire.kv.v1",
@@ -111,7 +111,7 @@ pub trait Kv {
         #[schemars(range(min = 100, max = 86_400_000), example = 10_000)]
         ttl_ms: u64,
         /// Whose lease it is. A server sets this for callers with limited rights, who can renew and end only their own.
-        #[rpc(default)]
+        #[rpc(default, check = check_owner)]
         #[schemars(example = None::<String>)]
         owner: Option<String>,
     ) -> RpcResult<LeaseReply>;
@@ -182,6 +182,15 @@ pub(crate) fn check_ttl(ttl_ms: &u64) -> RpcResult<()> {
         return Ok(());
     }
     Err(RpcError::invalid_argument(format!("`ttl_ms` must be from {TTL_MS_MIN} to {TTL_MS_MAX}, not {ttl_ms}")))
+}
+
+fn check_owner(owner: &Option<String>) -> RpcResult<()> {
+    /// The longest name of a caller.
+    const OWNER_BYTES_MAX: usize = 1_024;
+    match owner.as_ref().map_or(0, String::len) {
+        ..=OWNER_BYTES_MAX => Ok(()),
+        bytes => Err(RpcError::invalid_argument(format!("`owner` may have {OWNER_BYTES_MAX} bytes, not {bytes}"))),
+    }
 }
 
 pub(crate) fn check_txn(txn: &Txn) -> RpcResult<()> {

@@ -1,9 +1,11 @@
 //! Leases by the time of the log. Pure, and the same on every node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use traitwire::{RpcError, RpcResult};
 
+use super::json_bytes;
 use crate::services::kv::LeaseInfo;
 
 /// The greatest number of leases. Each client needs one.
@@ -12,28 +14,39 @@ const LEASES_MAX: usize = 100_000;
 /// The greatest number of leases of one owner, so that it leaves enough to others.
 const LEASES_PER_OWNER_MAX: usize = 1_000;
 
+/// About how much memory a lease takes beside its owner, and a key of it beside its text.
+const LEASE_BYTES: usize = 256;
+const KEY_BYTES: usize = 96;
+
 /// The leases and their keys.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Leases {
     by_id: BTreeMap<u64, Lease>,
     /// When each lease ends, and its id.
     due: BTreeSet<(u64, u64)>,
-    by_key: BTreeMap<Box<str>, u64>,
+    by_key: BTreeMap<Arc<str>, u64>,
     /// How many leases each owner has.
-    by_owner: BTreeMap<Box<str>, usize>,
+    by_owner: BTreeMap<Arc<str>, usize>,
+    /// The length of all owners and keys as JSON.
+    text_bytes: u64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Lease {
     ttl_ms: u64,
     due_ms: u64,
-    keys: BTreeSet<Box<str>>,
-    owner: Option<Box<str>>,
+    keys: BTreeSet<Arc<str>>,
+    owner: Option<Arc<str>>,
 }
 
 impl Leases {
     pub(super) fn len(&self) -> usize {
         self.by_id.len()
+    }
+
+    /// What the leases count toward the quota.
+    pub(super) fn bytes(&self) -> u64 {
+        self.text_bytes + (LEASE_BYTES * self.by_id.len() + KEY_BYTES * self.by_key.len()) as u64
     }
 
     pub(super) fn has(&self, lease: u64) -> bool {
@@ -76,8 +89,8 @@ impl Leases {
     /// Sets the owner of a lease that has none.
     pub(super) fn set_owner(&mut self, lease: u64, owner: &str) {
         if let Some(lease) = self.by_id.get_mut(&lease) {
-            lease.owner = Some(owner.into());
-            *self.by_owner.entry(owner.into()).or_default() += 1;
+            self.text_bytes += json_bytes(owner);
+            *self.by_owner.entry(lease.owner.insert(owner.into()).clone()).or_default() += 1;
         }
     }
 
@@ -91,7 +104,7 @@ impl Leases {
     }
 
     /// Ends a lease, and returns its keys.
-    pub(super) fn remove(&mut self, id: u64) -> Option<BTreeSet<Box<str>>> {
+    pub(super) fn remove(&mut self, id: u64) -> Option<BTreeSet<Arc<str>>> {
         let lease = self.by_id.remove(&id)?;
         self.due.remove(&(lease.due_ms, id));
         if let Some(owner) = &lease.owner
@@ -105,6 +118,7 @@ impl Leases {
         for key in &lease.keys {
             self.by_key.remove(key);
         }
+        self.text_bytes -= lease.keys.iter().chain(&lease.owner).map(|text| json_bytes(text)).sum::<u64>();
         Some(lease.keys)
     }
 
@@ -140,10 +154,13 @@ impl Leases {
         }
         if let Some(before) = self.by_key.remove(key).and_then(|id| self.by_id.get_mut(&id)) {
             before.keys.remove(key);
+            self.text_bytes -= json_bytes(key);
         }
         if let Some((id, lease)) = lease.and_then(|id| Some((id, self.by_id.get_mut(&id)?))) {
-            lease.keys.insert(key.into());
-            self.by_key.insert(key.into(), id);
+            self.text_bytes += json_bytes(key);
+            let key = Arc::<str>::from(key);
+            lease.keys.insert(key.clone());
+            self.by_key.insert(key, id);
         }
     }
 
@@ -169,12 +186,12 @@ impl Leases {
     }
 
     /// The owner of each lease that has one.
-    pub(super) fn owners(&self) -> impl Iterator<Item = (u64, &str)> {
-        self.by_id.iter().filter_map(|(id, lease)| Some((*id, lease.owner.as_deref()?)))
+    pub(super) fn owners(&self) -> impl Iterator<Item = (u64, Arc<str>)> {
+        self.by_id.iter().filter_map(|(id, lease)| Some((*id, lease.owner.clone()?)))
     }
 
     /// The lease of each key that has one.
-    pub(super) fn keys(&self) -> impl Iterator<Item = (u64, &str)> {
-        self.by_key.iter().map(|(key, id)| (*id, &**key))
+    pub(super) fn keys(&self) -> impl Iterator<Item = (u64, Arc<str>)> {
+        self.by_key.iter().map(|(key, id)| (*id, key.clone()))
     }
 }

@@ -18,6 +18,9 @@ use crate::store::Found;
 /// The greatest length of a line. No command is that long.
 const LINE_BYTES_MAX: u64 = 4 << 20;
 
+/// About how much of the leases is written at a time.
+const PIECE_BYTES: usize = 64 << 10;
+
 /// A key: `["colour","blue",1,7]`. Snapshots of earlier versions have no revisions.
 #[derive(Serialize, Deserialize)]
 struct KeyLine<'a>(#[serde(borrow)] Cow<'a, str>, #[serde(borrow)] Cow<'a, str>, Version, #[serde(default)] u64);
@@ -57,15 +60,21 @@ impl KvState {
 
 impl Snapshot for KvState {
     fn snapshot(&self) -> Box<dyn Read + Send> {
-        let leases = self.leases.clone();
-        let revision = self.revision;
-        let others = std::iter::once_with(move || {
+        // The texts are shared, and each is copied only when its line is read.
+        let leases = Vec::from_iter(self.leases.all()).into_iter().map(|(id, ttl, due)| OtherLine::Lease(id, ttl, due));
+        let owners =
+            Vec::from_iter(self.leases.owners()).into_iter().map(|(id, it)| OtherLine::Owner(id, it.to_string()));
+        let leased =
+            Vec::from_iter(self.leases.keys()).into_iter().map(|(id, it)| OtherLine::Leased(id, it.to_string()));
+        let mut others = [OtherLine::Revision(self.revision)].into_iter().chain(leases).chain(owners).chain(leased);
+        let others = std::iter::from_fn(move || {
             let mut lines = Vec::new();
-            write_line(&mut lines, &OtherLine::Revision(revision));
-            leases.all().for_each(|(id, ttl, due)| write_line(&mut lines, &OtherLine::Lease(id, ttl, due)));
-            leases.owners().for_each(|(id, owner)| write_line(&mut lines, &OtherLine::Owner(id, owner.to_owned())));
-            leases.keys().for_each(|(id, key)| write_line(&mut lines, &OtherLine::Leased(id, key.to_owned())));
-            lines
+            while lines.len() < PIECE_BYTES
+                && let Some(line) = others.next()
+            {
+                write_line(&mut lines, &line);
+            }
+            (!lines.is_empty()).then_some(lines)
         });
         let keys = self.store.freeze().map(|part| {
             let mut lines = Vec::with_capacity(part.bytes());
@@ -77,7 +86,12 @@ impl Snapshot for KvState {
     }
 
     fn snapshot_bytes_estimate(&self) -> Option<u64> {
-        Some(self.store.bytes() + self.escape_bytes + (KEY_OVERHEAD_BYTES * self.store.len()) as u64)
+        Some(
+            self.store.bytes()
+                + self.escape_bytes
+                + self.leases.bytes()
+                + (KEY_OVERHEAD_BYTES * self.store.len()) as u64,
+        )
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {

@@ -257,3 +257,40 @@ fn unknown_fields_are_refused_before_the_log_and_ignored_in_it() {
     machine.apply_raw(&Log::default().cx(), command).unwrap();
     assert_eq!(machine.state().version("a"), 1);
 }
+
+#[test]
+fn leases_that_expire_together_end_in_turns_and_count_until_then() {
+    let at = |revision, ms| ApplyContext::new(revision, Duration::from_millis(ms), 0).with_version(4);
+    let mut state = KvState::default();
+    for lease in 1..=1_200 {
+        state.grant_lease(&at(lease, 0), 100, Some(format!("{lease:500}"))).unwrap();
+        state.put(&at(lease, 0), &lease.to_string(), "", 0, Some(lease), None).unwrap();
+    }
+    let written = std::io::copy(&mut state.snapshot(), &mut std::io::sink()).unwrap();
+    assert!(state.snapshot_bytes_estimate().unwrap() > written);
+    for ended in [500, 500, 200] {
+        let (cx, mut timers) = (at(2_000, 100), 0);
+        assert_eq!(state.get(&cx, "1200").version, 1, "a query sees what a command would");
+        assert_eq!(state.expire_leases(&cx), ended);
+        cx.peek_effects(|effect| timers += usize::from(matches!(effect, traitwire_raft::rsm::Effect::Set { .. })));
+        assert_eq!(timers, state.lease_count().min(1));
+    }
+    assert_eq!(state.snapshot_bytes_estimate(), Some(0));
+}
+
+#[test]
+fn a_put_frees_space_only_if_the_quota_counts_less_after_it() {
+    let mut state = KvState::default();
+    state.put(&ApplyContext::new(1, Duration::ZERO, 0), "k", "four", 0, None, None).unwrap();
+    for (rest, frees) in [(r#""abc""#, true), (r#""\u0001""#, false), (r#""abc","lease":7"#, false)] {
+        assert_eq!(state.frees_space("put", &format!(r#"{{"key":"k","value":{rest}}}"#)), frees, "{rest}");
+    }
+}
+
+#[test]
+fn the_owner_of_a_lease_has_a_limit() {
+    use traitwire_raft::replicated::Replicated;
+    let grant = |bytes| format!(r#"{{"ttl_ms":100,"owner":"{}"}}"#, "o".repeat(bytes));
+    let is_valid = |bytes| crate::services::kv::KvCalls::<KvState>::check("lease.grant", &grant(bytes)).is_ok();
+    assert!(is_valid(1_024) && !is_valid(1_025));
+}
