@@ -64,6 +64,9 @@ pub(super) struct Link {
     unanswered: u32,
     /// The bytes that the link carries in about [`WINDOW_US`].
     window_bytes: usize,
+    /// The window after the first failure since the last reply. It returns with the next one: the failures of an outage
+    /// say nothing about the speed of a link.
+    window_after_outage: Option<usize>,
 }
 
 impl Default for Link {
@@ -75,6 +78,7 @@ impl Default for Link {
             measured_at: Time(0),
             unanswered: 0,
             window_bytes: WINDOW_UNKNOWN,
+            window_after_outage: None,
         }
     }
 }
@@ -93,6 +97,7 @@ impl Link {
         self.slowest_us = us.max(self.slowest_us - self.slowest_us.saturating_sub(us) / 8);
         self.samples += 1;
         self.measured_at = now;
+        self.window_bytes = self.window_bytes.max(self.window_after_outage.take().unwrap_or(0));
         self.unanswered = 0;
     }
 
@@ -104,6 +109,7 @@ impl Link {
     /// Entries or a piece of a snapshot were answered after this long. `bytes` were in flight when they were sent.
     pub(super) fn on_bulk(&mut self, bytes: usize, took_us: u64) {
         self.unanswered = 0;
+        self.window_after_outage = None;
         let carries = |us: u64| {
             let carries = bytes as u64 * WINDOW_US / us.max(1);
             usize::try_from(carries).unwrap_or(usize::MAX).clamp(WINDOW_MIN, WINDOW_MAX)
@@ -129,6 +135,7 @@ impl Link {
         // What fails at once, such as a refused connection, was not too large.
         if took_us >= WINDOW_US {
             self.window_bytes = (self.window_bytes / 2).max(WINDOW_MIN);
+            self.window_after_outage.get_or_insert(self.window_bytes.min(WINDOW_UNKNOWN));
         }
     }
 

@@ -313,12 +313,11 @@ pub(super) fn measure(node: &mut Node, from: NodeId, carried: Option<Carried>) {
 }
 
 /// While much is in flight to a node, its silence does not mean that it is unreachable. What is sent to a node that
-/// has been silent for long does not move the beginning of its excuse, or each repetition would renew it.
+/// has been silent for long adds nothing to its excuse, or new commands and repetitions would keep extending it.
 pub(super) fn excuse_while_busy(progress: &mut Progress, node: &Node, to: NodeId) {
     let busy_us = node.busy_us(to, progress.inflight().bytes());
-    if busy_us > 0 {
-        let from = node.now.min(progress.answered_at().after_us(quorum_timeout_us(node)));
-        progress.excuse_until(from.after_us(busy_us));
+    if busy_us > 0 && node.now <= progress.answered_at().after_us(quorum_timeout_us(node)) {
+        progress.excuse_until(node.now.after_us(busy_us));
     }
 }
 

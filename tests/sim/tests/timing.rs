@@ -27,6 +27,7 @@ fn a_leader_that_hears_nobody_soon_makes_way() {
     at_most(1_500, |seed| timing::put_after_the_leader_is_deaf(seed, 1 << 10));
     // The link is not measured yet, and a slow one could take half a second for this.
     at_most(2_500, |seed| timing::put_after_the_leader_is_deaf(seed, 64 << 10));
+    at_most(2_000, timing::lead_while_deaf_after_an_outage);
 }
 
 #[test]

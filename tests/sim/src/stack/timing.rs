@@ -101,6 +101,29 @@ pub fn put_after_the_leader_is_deaf(seed: u64, bytes: usize) -> Measured {
     })
 }
 
+/// For how long a leader that hears nobody keeps its role under load, a second after an outage of its predecessor.
+pub fn lead_while_deaf_after_an_outage(seed: u64) -> Measured {
+    measure(StackPlan::calm(seed), async |world, first| {
+        let (kv, mut load) = (std::sync::Arc::new(cluster_client(world, CLIENT)), JoinSet::new());
+        load.spawn(async move {
+            let mut puts = JoinSet::new();
+            for key in 0..400 {
+                let kv = kv.clone();
+                puts.spawn(async move { kv.put(&key.to_string(), &"v".repeat(4_000), 0).await });
+                sleep(Duration::from_millis(40)).await;
+            }
+        });
+        world.cut(|from, _| from == first);
+        sleep(Duration::from_secs(7)).await;
+        world.net.heal();
+        sleep(Duration::from_secs(1)).await;
+        let (leader, began) = (world.leader_besides(&[]).await?, Instant::now());
+        world.cut(|_, to| to == leader);
+        world.leader_besides(&[leader]).await?;
+        Ok(began.elapsed())
+    })
+}
+
 /// From the cut of a node until ten watchers, each at a random node, have a change that the others have made.
 pub fn watchers_after_a_cut(seed: u64) -> Measured {
     measure(StackPlan::calm(seed), async |world, _| {
