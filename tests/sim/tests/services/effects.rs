@@ -29,7 +29,10 @@ struct Hall {
 
 impl Holds for Hall {
     fn hold(&mut self, cx: &HoldsContext, seat: u8, ms: u64) -> bool {
-        cx.timer(seat).after(Duration::from_millis(ms)).expire(seat);
+        match (seat % 3, Duration::from_millis(ms)) {
+            (0, wait) => cx.timer(seat).at_date(cx.wall_time() + wait).expire(seat),
+            (_, wait) => cx.timer(seat).after(wait).expire(seat),
+        }
         cx.emit((seat, cx.caller().map(str::to_owned)));
         let date_ms = cx.wall_time().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as u64;
         assert!(self.held.values().all(|earlier| *earlier <= date_ms), "the calendar has gone back");
@@ -102,4 +105,36 @@ fn each_bug_of_effects_is_found() {
         println!("{bug:?}: seed {}: {}", failure.seed, failure.violation);
         assert!(said.iter().any(|words| failure.violation.what.contains(words)), "{bug:?}: {failure}");
     }
+}
+
+#[traitwire::service(prefix = "fees", replicated)]
+trait Fees {
+    fn open(&mut self, cx: &FeesContext);
+    #[rpc(timer)]
+    fn charge(&mut self);
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Account<const FEE: u64>(u64);
+
+impl<const FEE: u64> Fees for Account<FEE> {
+    fn open(&mut self, cx: &FeesContext) {
+        cx.timer("fee").after(Duration::from_secs(30 * 86_400)).charge();
+    }
+
+    fn charge(&mut self) {
+        self.0 += FEE;
+    }
+}
+
+#[test]
+fn an_upgrade_notices_a_change_in_a_timer_of_a_month() {
+    let fees = || {
+        traitwire_sim::simulate::<FeesCalls<Account<1>>>(Account::default, async |client, _| {
+            drop(FeesStub::new(client).open().await);
+        })
+    };
+    fees().upgraded_from::<FeesCalls<Account<1>>>(Account::default).seeds(0..2);
+    let failure = fees().upgraded_from::<FeesCalls<Account<2>>>(Account::default).try_seeds(0..2).unwrap_err();
+    assert!(failure.to_string().contains("the pending timer"), "{failure}");
 }
