@@ -14,8 +14,9 @@ use crate::{Caller, RequireCaller};
 /// A disk that takes this long for one batch hangs: `/livez` fails.
 const DISK_HANGS_AFTER: Duration = Duration::from_secs(10);
 
-/// With less memory than this, a node has smaller limits than other servers: in proportion, down to an eighth.
-const AMPLE_MEMORY: u64 = 1 << 30;
+/// A node serves one stream for this much of its memory, up to the default limit.
+const MEMORY_PER_STREAM: u64 = 256 << 10;
+const STREAMS_MAX: u64 = 4_096;
 
 impl DynNode {
     pub(crate) fn server(self: &Arc<Self>, services: Services) -> HttpServer {
@@ -24,7 +25,8 @@ impl DynNode {
             let node = self.clone();
             move || check(&node)
         };
-        let mut server = HttpServer::new(services).limits(limits_within(memory_limit()));
+        let streams = memory_limit().map_or(STREAMS_MAX, |memory| STREAMS_MAX.min(memory / MEMORY_PER_STREAM));
+        let mut server = HttpServer::new(services).limits(Limits::default().streams(streams as usize));
         let profile = self.rsm.raft().profile();
         if profile.http.is_some() {
             let cluster = profile.cluster.clone();
@@ -103,11 +105,6 @@ impl DynNode {
     fn check_shutdown(&self) -> Result<(), String> {
         self.currency.check_running()
     }
-}
-
-fn limits_within(memory: Option<u64>) -> Limits {
-    let memory = memory.unwrap_or(AMPLE_MEMORY).clamp(AMPLE_MEMORY / 8, AMPLE_MEMORY);
-    Limits::default().scaled(memory as f64 / AMPLE_MEMORY as f64)
 }
 
 /// The host of a URL.

@@ -97,7 +97,8 @@ pub trait DiskFile: Send + Sync {
     /// Says that the synced bytes will not be read soon, so that they need not stay in the system's cache.
     fn evict(&self) {}
 
-    /// Whether the name under which the file was opened is gone. False if that is unknown, which is the default.
+    /// Whether the name under which the file was opened is gone, or now belongs to another file. False if that is
+    /// unknown, which is the default.
     fn is_removed(&self) -> bool {
         false
     }
@@ -265,7 +266,7 @@ fn regular(name: &str, kind: fs::FileType) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-struct RealFile(File, PathBuf);
+struct RealFile(File, #[cfg_attr(not(unix), expect(dead_code))] PathBuf);
 
 impl DiskFile for RealFile {
     fn bytes(&self) -> io::Result<u64> {
@@ -293,8 +294,13 @@ impl DiskFile for RealFile {
         self.0.sync_data()
     }
 
+    #[cfg(unix)]
     fn is_removed(&self) -> bool {
-        self.1.try_exists().is_ok_and(|exists| !exists)
+        use std::os::unix::fs::MetadataExt;
+        match fs::metadata(&self.1) {
+            Ok(named) => self.0.metadata().is_ok_and(|own| own.ino() != named.ino()),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        }
     }
 
     #[cfg(target_os = "linux")]

@@ -98,16 +98,3 @@ settings! {
         shutdown_timeout: Duration = Duration::from_secs(4),
     }
 }
-
-impl Limits {
-    /// Multiplies the limits that decide how much memory callers can take together.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn scaled(mut self, factor: f64) -> Self {
-        let Self { streams, connections, total_body_bytes, unread_reply_bytes, http2_request_bytes, .. } = &mut self;
-        for limit in [streams, connections, total_body_bytes, unread_reply_bytes, http2_request_bytes] {
-            *limit = (*limit as f64 * factor) as usize;
-        }
-        self
-    }
-}

@@ -208,20 +208,19 @@ impl Saver {
             !self.is_stopping && obsolete.iter().any(|last| (self.newest + 1..=replica.applied).contains(last));
         let is_due = self.is_wanted || (is_enabled && !self.is_stopping && self.log_bytes >= distance);
         let is_due = is_due && replica.applied > self.newest && self.frozen.is_none() && !self.is_saving();
-        if is_due && !self.is_stopping && replica.freezes.needs_successor(&self.raft) {
-            return Needs { successor: true, ..Needs::default() };
-        }
+        let successor = is_due && !self.is_stopping && replica.freezes.needs_successor(&self.raft);
         let standing = ledger.standing();
         match standing {
+            _ if successor => {}
             Standing::Settled if is_due => self.save(self.freeze(replica, unwanted)),
             Standing::Marked(mark) if is_due => self.frozen = Some((mark, self.freeze(replica, unwanted))),
             Standing::Settled | Standing::Marked(_) | Standing::Disputed | Standing::Open => {}
         }
         let is_far = is_enabled && self.unmarked_bytes >= self.config.snapshot_log_bytes / MARKS_PER_SNAPSHOT;
         Needs {
-            mark: standing == Standing::Open && (is_due || is_far),
+            mark: standing == Standing::Open && ((is_due && !successor) || is_far),
             state: is_enabled && self.uncompared_bytes >= distance,
-            successor: false,
+            successor,
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::value::RawValue;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::RaftError;
 use crate::access::caller_name::{self, CALLER_BYTES_MAX};
 use crate::core::ProposalResult;
 use crate::rsm::log::entry::{self, Action, RunEntry, Stamp};
@@ -14,31 +15,15 @@ use crate::rsm::progress::waiters::NoPlace;
 use crate::rsm::{DynMachine, DynRsm, TIMERS_MAX, deadline, deadline_within, entry_id, refused, stopping};
 use crate::services::raft::{Command, Index};
 use crate::services::rsm::{BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
-use crate::{RaftError, RaftHandle};
 
 /// How long a command waits for space that is about to become free.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Calls with smaller commands do not wait for the leader's disk. The limits on calls bound them.
-const LARGE_CALL_BYTES: usize = 16 << 10;
+/// Calls with smaller commands do not wait for the leader's disk.
+const LARGE_CALL_BYTES: usize = 4 << 10;
 
-/// Counts commands as on their way to the leader's disk. Followers may commit them before they are there.
-struct Unwritten<'a>(&'a RaftHandle, Option<OwnedSemaphorePermit>);
-
-impl Drop for Unwritten<'_> {
-    fn drop(&mut self) {
-        let Some(permit) = self.1.take() else { return };
-        let (index, mut status) = (self.0.status().commit_index, self.0.watch());
-        if self.0.status().durable_index < index
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn(async move {
-                let _stopped = status.wait_for(|it| it.durable_index >= index).await;
-                drop(permit);
-            });
-        }
-    }
-}
+/// Counts commands as on their way to the leader's disk.
+type Unwritten = Option<OwnedSemaphorePermit>;
 
 impl DynRsm {
     pub(crate) async fn submit_raw(
@@ -65,7 +50,7 @@ impl DynRsm {
             Some(ticket) => Some(Ticket { session: self.session(ticket.session).await?, ..ticket }),
             None => None,
         };
-        let _unwritten = self.wait_for_disk(command.get().len()).await?;
+        let unwritten = self.wait_for_disk(command.get().len()).await?;
         let _admitted = match self.admit(&[command], |command| command.get()).await {
             // The first copy has taken the room, and this one only fetches its reply.
             Err(_) if ticket.is_some_and(|it| self.whole().is_some_and(|replica| replica.has_reply(&it))) => None,
@@ -74,7 +59,7 @@ impl DynRsm {
         let (id, caller) = (entry_id(), self.caller()?);
         let entries =
             RunEntry::encode(&[RunEntry { id, stamp: self.stamp(caller.as_deref()), ticket, command: command.get() }]);
-        only_outcome(self.propose(vec![id], entries).await?)
+        only_outcome(self.propose(vec![id], entries, unwritten).await?)
     }
 
     /// Submits commands as consecutive entries. If one of them is malformed or unknown, none is submitted.
@@ -91,7 +76,7 @@ impl DynRsm {
             }
         }
         let session = self.session(session).await?;
-        let _unwritten = self.wait_for_disk(commands.iter().map(|it| it.command.get().len()).sum()).await?;
+        let unwritten = self.wait_for_disk(commands.iter().map(|it| it.command.get().len()).sum()).await?;
         let _admitted = self.admit(&commands, |numbered| numbered.command.get()).await?;
         let caller = self.caller()?;
         let stamp = self.stamp(caller.as_deref());
@@ -102,17 +87,16 @@ impl DynRsm {
         let entries: Vec<_> = entries.collect();
         let (ids, entries) = (entries.iter().map(|entry| entry.id).collect(), RunEntry::encode(&entries));
         drop(commands);
-        self.propose(ids, entries).await
+        self.propose(ids, entries, unwritten).await
     }
 
-    async fn wait_for_disk(&self, bytes: usize) -> Result<Unwritten<'_>, ReplyErr> {
+    async fn wait_for_disk(&self, bytes: usize) -> Result<Unwritten, ReplyErr> {
         if bytes < LARGE_CALL_BYTES || !self.raft.get_state().1 {
-            return Ok(Unwritten(&self.raft, None));
+            return Ok(None);
         }
         let waited =
             Box::pin(tokio::time::timeout_at(deadline(bytes), self.progress.budget.wait_for_disk(bytes as u64)));
-        let permit = waited.await.map_err(|_| ReplyErr::Exhausted("too many commands wait for the log".into()))?;
-        Ok(Unwritten(&self.raft, permit))
+        waited.await.map_err(|_| ReplyErr::Exhausted("too many commands wait for the log".into()))
     }
 
     /// Refuses commands for which the quota or a disk has no room, unless all of them free space.
@@ -139,7 +123,7 @@ impl DynRsm {
         owner: Option<u64>,
         action: Action<'_>,
     ) -> Result<Box<RawValue>, ReplyErr> {
-        only_outcome(self.propose(vec![id], vec![entry::encode(id, owner, self.now_ms(), &action)]).await?)
+        only_outcome(self.propose(vec![id], vec![entry::encode(id, owner, self.now_ms(), &action)], None).await?)
     }
 
     /// Waits until the log of a new cluster has its versions, and a new leader knows what it needs of its log.
@@ -191,9 +175,14 @@ impl DynRsm {
     }
 
     /// Proposes entries with these ids, and counts those that fail. The answer that another node leads does not count.
-    async fn propose(&self, ids: Vec<u64>, entries: Vec<Command>) -> Result<Vec<BatchOutcome>, ReplyErr> {
+    async fn propose(
+        &self,
+        ids: Vec<u64>,
+        entries: Vec<Command>,
+        unwritten: Unwritten,
+    ) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let count = ids.len();
-        let outcomes = self.outcomes_of(ids, entries).await;
+        let outcomes = self.outcomes_of(ids, entries, unwritten).await;
         let failed = match &outcomes {
             Ok(outcomes) => outcomes.iter().filter(|outcome| matches!(outcome, BatchOutcome::Error(_))).count(),
             Err(ReplyErr::WrongLeader { submitted: false, .. }) => 0,
@@ -205,9 +194,14 @@ impl DynRsm {
         outcomes
     }
 
-    async fn outcomes_of(&self, ids: Vec<u64>, entries: Vec<Command>) -> Result<Vec<BatchOutcome>, ReplyErr> {
+    async fn outcomes_of(
+        &self,
+        ids: Vec<u64>,
+        entries: Vec<Command>,
+        unwritten: Unwritten,
+    ) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let end = deadline(entries.iter().map(Command::bytes).sum());
-        let first = ids[0];
+        let (first, count) = (ids[0], ids.len() as u64);
         let mut place = self.waiters.enter(ids).map_err(|error| match error {
             NoPlace::Closed => {
                 ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None }
@@ -215,9 +209,19 @@ impl DynRsm {
             NoPlace::Full => ReplyErr::Exhausted("too many commands wait".into()),
         })?;
         let waiters = self.waiters.clone();
+        let unwritten = unwritten.map(|permit| (permit, self.raft.watch()));
         let callback = move |proposed| match proposed {
             // This runs before anyone can see that this node has stopped leading in that term.
-            ProposalResult::Accepted { term, .. } => waiters.entry_has_term(first, term),
+            ProposalResult::Accepted { first: index, term } => {
+                waiters.entry_has_term(first, term);
+                if let Some((permit, mut status)) = unwritten {
+                    tokio::spawn(async move {
+                        let _stopped =
+                            status.wait_for(|it| it.durable_index + 1 >= index + count || it.term > term).await;
+                        drop(permit);
+                    });
+                }
+            }
             ProposalResult::Refused(refusal) => waiters.refuse(first, refused(RaftError::Refused(refusal))),
         };
         let replied = async {

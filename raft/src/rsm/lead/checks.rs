@@ -27,14 +27,18 @@ const DISPUTE_WAIT: Duration = Duration::from_secs(1);
 /// How often a leader looks at its own progress, if nothing wakes it.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How long a leader stays before it hands over for a snapshot. The others need its marks for theirs, and would
+/// otherwise hand back at once.
+const LEAD_MIN: Duration = Duration::from_secs(3);
+
 impl Lead {
     /// Compares the nodes, and decides about commands that have panicked.
     pub(super) async fn check_nodes(&self, term: Term) {
         // The mark that waits for its verdict.
-        let mut open = None;
+        let (mut open, began) = (None, Instant::now());
         let (mut marked_at, mut compared_at) = (Instant::now(), None);
         loop {
-            if std::mem::take(&mut self.progress.view.lock().needs_successor) {
+            if began.elapsed() >= LEAD_MIN && std::mem::take(&mut self.progress.view.lock().needs_successor) {
                 self.make_way_for_freeze().await;
             }
             let view = self.progress.view();

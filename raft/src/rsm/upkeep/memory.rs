@@ -45,11 +45,11 @@ impl Quota {
         Self::Memory(MemoryQuota { memory, most, allowed: most, held: 0 })
     }
 
-    /// The quota now, for a state whose size is within this range.
-    pub(super) fn bytes(&mut self, state: RangeInclusive<u64>) -> Option<u64> {
+    /// The quota now, for a state whose size is within this range. That is unknown while it is restored.
+    pub(super) fn bytes(&mut self, state: Option<RangeInclusive<u64>>) -> Option<u64> {
         match self {
             Self::Fixed(bytes) => *bytes,
-            Self::Memory(quota) => Some(quota.bytes(state, resident_bytes())),
+            Self::Memory(quota) => Some(state.map_or(quota.most, |state| quota.bytes(state, resident_bytes()))),
         }
     }
 }

@@ -155,6 +155,8 @@ impl Scrub {
     /// Replaces the files until they pass a check.
     async fn repair(&self) {
         let (raft, mut pause) = (&self.rsm.raft, REPAIR_PAUSE);
+        // The only voter stops accepting writes with the next measurement.
+        self.rsm.progress.budget.request.notify_one();
         loop {
             self.replace_files().await;
             let Err(error) = self.check(Duration::ZERO).await else { break };

@@ -51,8 +51,8 @@ pub(in crate::rsm) struct SpaceKeeper {
     quota: Quota,
     /// The state machine's last estimate of its size.
     estimate: Option<u64>,
-    /// The quota of each other member, while this node leads.
-    quotas: BTreeMap<NodeId, Option<u64>>,
+    /// The current and the highest quota of each other member, while this node leads.
+    quotas: BTreeMap<NodeId, [Option<u64>; 2]>,
     /// The room that enough other voters have to make a quorum with this one.
     quorum_room: Option<u64>,
     /// The last snapshot that was asked for, and when.
@@ -107,8 +107,8 @@ impl SpaceKeeper {
         // A snapshot, a segment, and a quarter more for growth and for the small files.
         let kept_free = (state_max + extra_bytes + self.disk.segment_bytes()) / 4 * 5;
         let own_room = usage.free_bytes.map(|free| free.saturating_sub(kept_free));
-        let own_quota = self.quota.bytes(state_bytes..=state_max);
-        let quota = self.quotas.values().flatten().copied().chain(own_quota).min();
+        let own_quota = self.quota.bytes(estimate.map(|_| state_bytes..=state_max));
+        let quota = self.quotas.values().filter_map(|[current, _]| *current).chain(own_quota).min();
         let in_quota = quota.map_or(u64::MAX, |quota| quota.saturating_sub(state_max));
         // A command takes space in the log, and then in a snapshot.
         let on_disk = own_room.unwrap_or(u64::MAX).min(self.quorum_room.unwrap_or(u64::MAX)) / 2;
@@ -158,7 +158,8 @@ impl SpaceKeeper {
         Measured { budget: 0, withheld: 0, limit, is_relieved: true, ..measured }
     }
 
-    /// Members that do not answer keep their quota. Their room is of no use.
+    /// Members that do not answer count with their highest quota, since a low one may have been due to a peak of
+    /// memory. Their room is of no use.
     async fn ask_members(&mut self) {
         let raft = &self.rsm.raft;
         if !raft.get_state().1 {
@@ -171,7 +172,11 @@ impl SpaceKeeper {
         let mut rooms: Vec<_> = others.map(|report| report.room_bytes.unwrap_or(u64::MAX)).collect();
         rooms.sort_unstable();
         self.quorum_room = rooms.into_iter().rev().take(voters.len() / 2).min();
-        self.quotas.extend(reports.into_iter().map(|(node, report)| (node, report.quota_bytes)));
+        self.quotas.values_mut().for_each(|[current, highest]| *current = *highest);
+        for (node, report) in reports {
+            let [current, highest] = self.quotas.entry(node).or_default();
+            (*current, *highest) = (report.quota_bytes, report.quota_bytes.and(report.quota_bytes.max(*highest)));
+        }
         let membership = raft.membership();
         self.quotas.retain(|node, _| *node != raft.id() && membership.borrow().membership.has(*node));
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use traitwire::sync::Mutex;
 
-use super::super::disk::TEMPORARY_SEGMENT_NAME;
+use super::super::disk::{RESERVE_NAME, TEMPORARY_SEGMENT_NAME};
 use super::super::{Disk, DiskFile, StorageError, read_all};
 use super::format::{FRAME_BYTES_MIN, SegmentHeader, written_end};
 use crate::services::raft::{Index, NodeId};
@@ -118,7 +118,10 @@ impl ActiveSegment {
         tracing::error!("{} was removed, and is written again", disk.path(&name).display());
         let mut bytes = vec![0; self.capacity.max(self.offset) as usize];
         self.file.read_at(&mut bytes, 0)?;
-        let copy = disk.create(TEMPORARY_SEGMENT_NAME)?;
+        // Files are often removed because the disk is full.
+        let reserve = disk.rename(RESERVE_NAME, TEMPORARY_SEGMENT_NAME).and_then(|()| disk.sync_names());
+        let copy =
+            if reserve.is_ok() { disk.open(TEMPORARY_SEGMENT_NAME) } else { disk.create(TEMPORARY_SEGMENT_NAME) }?;
         copy.write_at(&bytes, 0)?;
         copy.sync()?;
         disk.rename(TEMPORARY_SEGMENT_NAME, &name)?;

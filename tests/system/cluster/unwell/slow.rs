@@ -121,7 +121,9 @@ async fn a_leader_whose_state_takes_long_to_freeze_hands_over_first() {
     let listeners = [(1, bind().await), (2, bind().await)];
     let [one, two] = listeners.each_ref().map(|(_, listener)| format!("http://{}", listener.local_addr().unwrap()));
     let nodes = listeners.map(|(id, listener)| {
-        let config = config(id, folder.path()).rsm(RsmConfig::default()).election_timeout(timeout);
+        let config = config(id, folder.path())
+            .rsm(RsmConfig { snapshot_log_bytes: 20_000, snapshot_ratio: 0 })
+            .election_timeout(timeout);
         let state = Held { freeze_time: timeout / 2, ..Held::default() };
         let node = Node::open(&config.peer(1, &one).peer(2, &two), state).unwrap();
         tokio::spawn(node.serve(node.server(node.services()), listener, std::future::pending()));
@@ -132,6 +134,11 @@ async fn a_leader_whose_state_takes_long_to_freeze_hands_over_first() {
     until(PATIENCE, "a freeze after which the leader is a follower", async || {
         let leader = nodes.iter().map(Node::rsm).find(|node| node.raft().get_state().1)?;
         leader.freeze(0, tokio::time::Instant::now() + PATIENCE).await.ok().filter(|_| !leader.raft().get_state().1)
+    })
+    .await;
+    until(PATIENCE, "a snapshot of both nodes, which are due together", async || {
+        futures_util::future::join_all((0..20).map(async |_| nodes[0].leader().submit(&()).await)).await;
+        nodes.iter().all(|node| node.status().snapshot_index > 0).then_some(())
     })
     .await;
 }

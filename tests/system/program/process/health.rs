@@ -72,8 +72,10 @@ async fn a_lost_quorum_and_its_return_are_reported() {
     }
     let mut second = node(2, first_port, folder.path());
     first.logged(&["there is a leader again"]).await;
-    let (status, body) = get(&url, "/readyz?verbose").await;
-    assert_eq!((status, body.contains("[+]leader ok\n")), (200, true), "{body}");
+    // The node is ready once it has also applied what it had then.
+    let (_, body) =
+        until(PATIENCE, "readiness", async || Some(get(&url, "/readyz?verbose").await).filter(|it| it.0 == 200)).await;
+    assert!(body.contains("[+]leader ok\n"), "{body}");
     // A follower asks for the status of the others, so it may notice later than the leader that one is back.
     let reachable = |line: &String| line.contains("peer reachable") && line.contains(&peers[0]);
     if !first.log.read_lines().iter().any(reachable) {
