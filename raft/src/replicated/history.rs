@@ -18,7 +18,7 @@ use self::running::{Running, record};
 use super::machine::MachineAccess;
 use super::{Machine, Replicated};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
-use crate::rsm::machine::parts::{Described, Layout, Parts};
+use crate::rsm::machine::parts::{Described, Layout, Parts, Tree};
 use crate::rsm::machine::program::Program;
 use crate::rsm::machine::version::Versions;
 use crate::rsm::{DynMachine, MACHINERY, MachineType};
@@ -206,6 +206,7 @@ fn read_file(folder: &Path, name: &str) -> Result<File, String> {
 /// Runs the commands of a file. Returns the state of its snapshot.
 fn replay(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<Running, String> {
     let mut running = Running::new(first(), file.versions.clone());
+    running.places = restore(file, first).ok().map(|(_, places)| places);
     let differs = |own: &Sums, recorded| difference(own, recorded).filter(|_| file.is_judged).map(str::to_owned);
     for line in &file.lines {
         match line {
@@ -224,17 +225,8 @@ fn replay(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<Runnin
                     return Err(format!("{call} now stores something else in `{field}`: {ADVICE}"));
                 }
             }
-            Line::Snapshot { parts, bytes, digest } => {
-                (running.machine, running.later_ms) = (first(), None);
-                let called = commands(&file.lines).filter_map(|call| Some(first_member(call)?.0.to_owned())).collect();
-                let described = Described { layout: parts.as_ref(), commands: Some(&called) };
-                let restored =
-                    Parts::new(&*running.machine).restore(&mut *running.machine, described, &mut &bytes.0[..]);
-                restored.map_err(|error| {
-                    format!(
-                        "its snapshot can no longer be read ({error}): keep old fields, and give new ones a default"
-                    )
-                })?;
+            Line::Snapshot { digest, .. } => {
+                (running.machine, running.later_ms) = (restore(file, first)?.0, None);
                 if let Some(field) = differs(&running.digest(), digest) {
                     return Err(format!("`{field}` does not come back from its snapshot as it was"));
                 }
@@ -242,6 +234,17 @@ fn replay(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<Runnin
         }
     }
     Ok(running)
+}
+
+/// The state in the snapshot of a file, and the places of its parts.
+fn restore(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<(Box<dyn DynMachine>, Tree<usize>), String> {
+    let Some(Line::Snapshot { parts, bytes, .. }) = file.lines.last() else { unreachable!("a file ends with one") };
+    let called = commands(&file.lines).filter_map(|call| Some(first_member(call)?.0.to_owned())).collect();
+    let (mut machine, described) = (first(), Described { layout: parts.as_ref(), commands: Some(&called) });
+    let places = Parts::new(&*machine).restore(&mut *machine, described, &mut &bytes.0[..]).map_err(|error| {
+        format!("its snapshot can no longer be read ({error}): keep old fields, and give new ones a default")
+    })?;
+    Ok((machine, places))
 }
 
 /// Upgrades the state of a file step by step, and compares it with what later files have recorded of that. Returns its

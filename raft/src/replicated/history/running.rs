@@ -14,7 +14,7 @@ use crate::access::caller_name;
 use crate::replicated::machine::MachineAccess;
 use crate::rsm::effects::Effects;
 use crate::rsm::machine::digest::Sums;
-use crate::rsm::machine::parts::Parts;
+use crate::rsm::machine::parts::{Parts, Tree};
 use crate::rsm::machine::version::Versions;
 use crate::rsm::{ApplyContext, Digest, DynMachine};
 use crate::services::raft::SnapshotBytes;
@@ -31,12 +31,14 @@ pub(super) struct Running {
     pub(super) index: u64,
     /// The time, once it no longer follows from the index.
     pub(super) later_ms: Option<u64>,
+    /// The parts that a recorded history has. Services may have been added since.
+    pub(super) places: Option<Tree<usize>>,
     effects: Effects,
 }
 
 impl Running {
     pub(super) fn new(machine: Box<dyn DynMachine>, versions: Versions) -> Self {
-        Self { machine, versions, index: 0, later_ms: None, effects: Effects::default() }
+        Self { machine, versions, index: 0, later_ms: None, places: None, effects: Effects::default() }
     }
 
     pub(super) fn context(&self) -> ApplyContext {
@@ -78,7 +80,10 @@ impl Running {
 
     pub(super) fn digest(&self) -> Sums {
         let mut digest = Digest::default();
-        self.machine.add_to_digest(&mut digest);
+        match &self.places {
+            Some(places) => places.add_parts_to(&mut digest, &self.machine.state_parts()),
+            None => self.machine.add_to_digest(&mut digest),
+        }
         digest.sums()
     }
 

@@ -124,6 +124,23 @@ impl Replica {
         Ok(())
     }
 
+    pub(super) fn know_commands(&mut self, index: Index, names: Vec<String>) {
+        self.is_used |= !names.is_empty();
+        let are_first = !self.commands.are_named();
+        self.commands.add(names);
+        if are_first && !self.versions.has_format_4() {
+            self.parts.note_first_commands(self.commands.get().as_ref());
+        }
+        if self.note_used_parts() && !are_first {
+            self.raised_at = index;
+        }
+    }
+
+    /// Returns whether the state of another service has come into use.
+    pub(super) fn note_used_parts(&mut self) -> bool {
+        self.parts.note_used(self.commands.get().as_ref(), &self.versions)
+    }
+
     fn retry_timers(&mut self) {
         self.panics = Panics::default();
         self.effects.retry_failed(self.clock.applied_ms());

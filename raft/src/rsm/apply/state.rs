@@ -227,11 +227,7 @@ impl Replica {
                 CommandOutcome::Reply("null".to_owned())
             }
             Action::KnowCommands(names) => {
-                self.is_used |= !names.is_empty();
-                self.commands.add(names);
-                if self.note_used_parts() {
-                    self.raised_at = index;
-                }
+                self.know_commands(index, names);
                 CommandOutcome::Reply("null".to_owned())
             }
             Action::OpenSession => {
@@ -295,11 +291,6 @@ impl Replica {
     pub(super) fn hold_time(&mut self, cx: &mut ApplyContext, time_ms: u64) {
         self.seen_ms = self.held_ms(time_ms).unwrap_or(time_ms);
         cx.hold_at(self.seen_ms);
-    }
-
-    /// Returns whether the state of another service has come into use.
-    pub(super) fn note_used_parts(&mut self) -> bool {
-        self.parts.note_used(self.commands.get().as_ref(), &self.versions)
     }
 
     /// Corrects the calendar as an entry says, and returns the context of its command.

@@ -112,8 +112,14 @@ impl Lead {
         let mut poll = Poll::begin(&self.raft, &self.progress);
         let _some_are_silent = timeout(BEGIN_WAIT, poll.until_all_have_ended()).await;
         let mut versions = BTreeMap::from(self.progress.program.newest());
-        let known = poll.reports().values().filter_map(|report| report.offers.get(MACHINERY).copied()).min();
-        versions.entry(MACHINERY.to_owned()).and_modify(|own| *own = known.unwrap_or(*own).min(*own));
+        // A member that holds the version offers nothing yet.
+        for NodeReport { offers, .. } in poll.reports().values().filter(|report| !report.offers.is_empty()) {
+            let common = versions.iter().map(|(name, own)| (name.clone(), *own.min(offers.get(name).unwrap_or(&1))));
+            let common = Versions::from(common.collect::<BTreeMap<_, _>>());
+            if self.progress.program.can_run(&common).is_ok() {
+                versions = common.into();
+            }
+        }
         if !poll.unable().is_empty() {
             versions.remove(MACHINERY);
         }

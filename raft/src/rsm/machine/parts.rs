@@ -13,7 +13,7 @@ use traitwire::log::Excerpt;
 use super::pieces;
 use super::snapshot::read_now;
 use super::version::Versions;
-use crate::rsm::{DynMachine, MachineType, Snapshot};
+use crate::rsm::{Digest, DynMachine, MachineType, Snapshot};
 use crate::storage::Check;
 
 /// Parts, nested as the pairs of their services are.
@@ -76,24 +76,35 @@ impl Parts {
         self.types.as_ref().and_then(|types| types.filter_map(&mut 0, &mut save)).map_or_else(|| form(machine), join)
     }
 
-    /// Replaces the state. Call [`Parts::note_used`] next.
+    /// Replaces the state, and returns the places of the parts that the snapshot has. Call [`Parts::note_used`] next.
     pub(crate) fn restore(
         &mut self,
         machine: &mut dyn DynMachine,
         described: Described<'_>,
         snapshot: &mut dyn Read,
-    ) -> io::Result<()> {
-        let Some(types) = &self.types else { return machine.restore(snapshot) };
+    ) -> io::Result<Tree<usize>> {
+        let Some(types) = &self.types else { return machine.restore(snapshot).map(|()| Tree::Leaf(0)) };
         let mut parts = machine.state_parts_mut();
         self.unused = (0..parts.len()).collect();
-        read_parts(types, described, snapshot, &mut |place, part| {
+        let places = read_parts(types, described, snapshot, &mut |place, part| {
             self.unused.remove(&place);
             parts[place].restore(part)
         })?;
         self.unused.iter().try_for_each(|place| match self.initial[*place].as_deref() {
             Some(mut initial) => parts[*place].restore(&mut initial),
             None => Err(io::Error::other("the initial state of a new service cannot be saved")),
-        })
+        })?;
+        Ok(places)
+    }
+
+    /// Notes the first commands of a log that does not name its parts. Services with other commands came later.
+    pub(crate) fn note_first_commands(&mut self, commands: Option<&BTreeSet<String>>) {
+        let types = self.types.as_ref().map(Tree::leaves).unwrap_or_default();
+        let has_commands =
+            |part: &PartType| part.services.iter().flat_map(|it| it.methods).any(|it| !it.is_read_only());
+        if types.iter().any(|part| part.has_any(commands)) {
+            self.unused = (0..types.len()).filter(|place| has_commands(types[*place])).collect();
+        }
     }
 
     /// Notes which commands and versions the log allows. Returns whether that brings a part into use.
@@ -109,7 +120,7 @@ impl Parts {
 pub(crate) fn check(machine: &MachineType, described: Described<'_>, snapshot: &mut dyn Read) -> io::Result<()> {
     let Some(types) = (machine.part_types)() else { return (machine.check_snapshot)(snapshot) };
     let leaves = types.leaves();
-    read_parts(&types, described, snapshot, &mut |place, part| (leaves[place].check)(part))
+    read_parts(&types, described, snapshot, &mut |place, part| (leaves[place].check)(part)).map(drop)
 }
 
 /// Takes a part of a snapshot, with its place among those of this program.
@@ -120,19 +131,31 @@ fn read_parts(
     described: Described<'_>,
     snapshot: &mut dyn Read,
     read: &mut ReadPart<'_>,
-) -> io::Result<()> {
-    let own = types.leaves();
-    if let Some(layout) = described.layout {
-        let places = match_names(&layout.leaves(), &own.iter().map(|it| it.name()).collect::<Vec<_>>())?;
-        return layout.split(&mut places.into_iter(), snapshot, read);
-    }
+) -> io::Result<Tree<usize>> {
+    let Some(layout) = described.layout else { return read_unnamed((types, 0), described, snapshot, read) };
+    let places = match_names(&layout.leaves(), &types.leaves().iter().map(|it| it.name()).collect::<Vec<_>>())?;
+    let places = layout.filter_map(&mut 0, &mut |position, _| Some(places[position])).expect("a tree has a leaf");
+    places.read(snapshot, read).map(|()| places)
+}
+
+/// Reads the parts from a place on. Where this program has a pair, the snapshot may have a single part.
+fn read_unnamed(
+    (types, place): (&Tree<PartType>, usize),
+    described: Described<'_>,
+    snapshot: &mut dyn Read,
+    read: &mut ReadPart<'_>,
+) -> io::Result<Tree<usize>> {
     let mut beginning = Vec::new();
     snapshot.take(size_of::<u32>() as u64).read_to_end(&mut beginning)?;
     let mut snapshot = beginning.as_slice().chain(snapshot);
-    match pieces::may_be_joined(&beginning) {
-        true => types.split(&mut (0..), &mut snapshot, read),
-        false => read(own.iter().position(|it| it.has_any(described.commands)).unwrap_or(0), &mut snapshot),
-    }
+    let (Tree::Pair(pair), true) = (types, pieces::may_be_joined(&beginning)) else {
+        let place = place + types.leaves().iter().position(|it| it.has_any(described.commands)).unwrap_or(0);
+        return read(place, &mut snapshot).map(|()| Tree::Leaf(place));
+    };
+    let first =
+        pieces::read_first(&mut snapshot, &mut |first| read_unnamed((&pair[0], place), described, first, read))?;
+    let second = read_unnamed((&pair[1], place + pair[0].leaves().len()), described, &mut snapshot, read)?;
+    Ok(Tree::Pair(Box::new([first, second])))
 }
 
 /// The place of each saved part among those of this program. A service may have been renamed if none was added.
@@ -190,17 +213,28 @@ impl<T> Tree<T> {
             },
         }
     }
+}
 
-    /// Reads a snapshot of this shape.
-    fn split(
-        &self,
-        places: &mut dyn Iterator<Item = usize>,
-        snapshot: &mut dyn Read,
-        read: &mut ReadPart<'_>,
-    ) -> io::Result<()> {
-        let Self::Pair(pair) = self else { return read(places.next().expect("each leaf has a place"), snapshot) };
-        pieces::read_first(snapshot, &mut |first| pair[0].split(places, first, read))?;
-        pair[1].split(places, snapshot, read)
+impl Tree<usize> {
+    fn read(&self, snapshot: &mut dyn Read, read: &mut ReadPart<'_>) -> io::Result<()> {
+        match self {
+            Self::Leaf(place) => read(*place, snapshot),
+            Self::Pair(pair) => {
+                pieces::read_first(snapshot, &mut |first| pair[0].read(first, read))?;
+                pair[1].read(snapshot, read)
+            }
+        }
+    }
+
+    /// Adds the parts at these places to a digest, as a program with only those would.
+    pub(crate) fn add_parts_to(&self, digest: &mut Digest, parts: &[&dyn Snapshot]) {
+        match self {
+            Self::Leaf(place) => parts[*place].add_to_digest(digest),
+            Self::Pair(pair) => {
+                digest.add_part("0", |digest| pair[0].add_parts_to(digest, parts));
+                digest.add_part("1", |digest| pair[1].add_parts_to(digest, parts));
+            }
+        }
     }
 }
 

@@ -8,10 +8,13 @@ pub(crate) fn join(first: Box<dyn Read + Send>, second: Box<dyn Read + Send>) ->
 }
 
 /// Passes the first snapshot to `read`, and leaves `both` at the second.
-pub(crate) fn read_first(both: &mut dyn Read, read: &mut dyn FnMut(&mut dyn Read) -> io::Result<()>) -> io::Result<()> {
+pub(crate) fn read_first<T>(
+    both: &mut dyn Read,
+    read: &mut dyn FnMut(&mut dyn Read) -> io::Result<T>,
+) -> io::Result<T> {
     let mut first = Joined { pieces: both, left: 0, ended: false };
-    read(&mut first)?;
-    io::copy(&mut first, &mut io::sink()).map(drop)
+    let done = read(&mut first)?;
+    io::copy(&mut first, &mut io::sink()).map(|_| done)
 }
 
 /// Whether a snapshot that begins with these bytes may be two. Neither JSON nor CBOR begins like that.

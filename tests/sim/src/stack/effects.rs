@@ -33,6 +33,8 @@ pub(super) struct Expected {
     dated: BTreeMap<String, (u64, u64, String)>,
     /// The time that the last command has seen.
     time: Duration,
+    /// By how much its date was ahead of the time of the log.
+    date_offset: Duration,
     set_count: u64,
     /// The items of each stream.
     events: BTreeMap<&'static str, Vec<Value>>,
@@ -42,22 +44,22 @@ impl Expected {
     /// Notes that a timer has run.
     pub(super) fn ran(&mut self, cx: &ApplyContext, method: &str, arguments: &str) -> Result<(), Violation> {
         let (index, call) = (cx.revision(), format!(r#"{{"{method}":{arguments}}}"#));
+        let mut what = format!("the timer {call} ran at index {index}, although it was not the first one that is set");
         for (timers, now) in [(&mut self.timers, cx.time()), (&mut self.dated, date_of(cx))] {
-            if let Some((key, _)) = first_in(timers).filter(|(_, (due, own))| *own == call && *due <= now) {
+            let Some((key, (due, _))) = first_in(timers).filter(|(_, (_, own))| *own == call) else { continue };
+            if due <= now {
                 timers.remove(&key);
                 return Ok(());
             }
+            what = format!("the timer {call} ran {:?} early at index {index}", due - now);
         }
-        let what = match first_in(&self.timers).filter(|(_, (_, own))| *own == call) {
-            Some((_, (due, _))) => format!("the timer {call} ran {:?} early at index {index}", due - cx.time()),
-            None => format!("the timer {call} ran at index {index}, although it was not the first one that is set"),
-        };
         Err(Violation::new(Rule::AppliedOnce, what))
     }
 
     /// Checks that a command sees a time that neither goes back nor passes a pending timer.
     pub(super) fn check_time(&mut self, cx: &ApplyContext) -> Result<(), Violation> {
         let (time, before) = (cx.time(), std::mem::replace(&mut self.time, cx.time()));
+        self.date_offset = date_of(cx).saturating_sub(cx.entry_time());
         let most = first_in(&self.timers).map_or(Duration::MAX, |(_, (due, _))| due.max(before));
         let what = || format!("index {} has the time {time:?}, not {before:?} to {most:?}", cx.revision());
         ensure((before..=most).contains(&time), Rule::AppliedOnce, what)
@@ -104,8 +106,10 @@ impl Expected {
 
     /// Checks that no timer has been left behind at this time of the log.
     pub(super) fn check_timers(&self, now: Duration) -> Result<(), Violation> {
-        let Some((due_ms, _, call)) = self.timers.values().min() else { return Ok(()) };
-        let late = now.saturating_sub(Duration::from_millis(*due_ms));
+        let lateness =
+            |(timers, now): (_, Duration)| first_in(timers).map(|(_, (due, call))| (now.saturating_sub(due), call));
+        let queues = [(&self.timers, now), (&self.dated, now + self.date_offset)];
+        let Some((late, call)) = queues.into_iter().filter_map(lateness).max() else { return Ok(()) };
         ensure(late <= LATE_MAX, Rule::Liveness, || format!("the timer {call} is {late:?} late, and has not run"))
     }
 

@@ -261,6 +261,19 @@ fn the_history_covers_a_timer_of_a_day_and_outlives_a_new_service() {
     }
     check::<First>();
     check::<WithLikes>();
-    let said = catch_unwind(check::<First<2>>).unwrap_err().downcast::<String>().unwrap();
-    assert!(said.contains("lots.close") && said.contains("now stores something else"), "{said}");
+    for changed in [check::<First<2>>, check::<(LikesCalls<u64>, First<2>)>] {
+        let said = catch_unwind(changed).unwrap_err().downcast::<String>().unwrap();
+        assert!(said.contains("lots.close") && said.contains("now stores something else"), "{said}");
+    }
+}
+
+/// Its snapshot, like those of d3403db9, does not name its parts.
+#[test]
+fn a_history_of_format_1_outlives_a_new_service() {
+    type Services = (LikesCalls<u64>, (super::seats::first::SeatsCalls<super::seats::first::Hall>, First));
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::copy("tests/history/seats/seats-1.jsonl", folder.path().join("seats-1.jsonl")).unwrap();
+    let check = || assert_history_holds::<Services>(folder.path(), Default::default, async |_| ());
+    // It fails only after the old file has passed.
+    assert!(catch_unwind(check).unwrap_err().downcast::<String>().unwrap().contains("no command was called"));
 }

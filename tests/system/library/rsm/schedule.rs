@@ -109,6 +109,8 @@ async fn commands_until_snapshot(rsm: &RsmHandle<Probe>) -> usize {
 #[tokio::test(start_paused = true)]
 async fn the_log_grows_to_a_multiple_of_the_state_unless_that_has_shrunk_or_was_not_saved() {
     let rsm = start().await;
+    // The bootstrap reads the initial state, which the probe would count.
+    rsm.submit_raw(&to_raw_value(&()).unwrap(), None).await.unwrap();
     let check = async |bytes: usize, is_unreadable: bool, log_bytes: usize| {
         rsm.peek(|probe| {
             let mut probed = probe.0.lock();
