@@ -198,6 +198,11 @@ impl Progress {
         self.busy_until = self.busy_until.max(time);
     }
 
+    /// What is still in flight excuses the node at most until this time.
+    pub(super) fn limit_excuse(&mut self, time: Time) {
+        self.busy_until = self.busy_until.min(time);
+    }
+
     /// Entries or a commit wait at most until this time for a message that carries them.
     pub(super) fn flush_by(&mut self, time: Time) {
         if self.state == ProgressState::Replicate {

@@ -264,6 +264,8 @@ impl Leadership {
 
     /// A node has more of the log.
     pub(super) fn on_progress(&mut self, node: &mut Node, from: NodeId) {
+        let progress = self.progress_mut(from);
+        progress.limit_excuse(node.now.after_us(node.busy_us(from, progress.inflight().bytes())));
         self.advance_commit(node);
         // That may have committed the removal of this very node.
         if self.progress.contains_key(&from) {
