@@ -23,11 +23,12 @@ pub(super) fn check_writable(data: &Path) -> Result<(), Failure> {
     })
 }
 
-/// The node and the cluster that a data folder belongs to. The log names them too, in case the identity is damaged.
+/// The node and the cluster that a data folder belongs to. The log names them too, in case the identity is lost.
 pub(super) fn owner(data: &Path) -> Result<Option<(u64, String)>, Failure> {
     let disk = RealDisk::view(data);
     match IdentityFile::read(&disk) {
-        Ok(found) => Ok(found.map(|found| (found.node, found.cluster))),
+        Ok(Some(found)) => Ok(Some((found.node, found.cluster))),
+        Ok(None) => Ok(wal::owner(&disk).ok().flatten().map(|owner| (owner.node, owner.cluster))),
         Err(damage @ StorageError::Damaged { .. }) => {
             let owner = wal::owner(&disk).ok().flatten().ok_or_else(|| Failure::new(damage))?;
             Ok(Some((owner.node, owner.cluster)))
