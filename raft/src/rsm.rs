@@ -67,6 +67,7 @@ use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
 #[doc(hidden)]
 pub use self::upkeep::start_over::start_over;
 pub(crate) use apply::dyn_machine::{DynMachine, MachineType};
+pub(crate) use apply::parts::Parts;
 pub(crate) use apply::replay::{replay, skip_head};
 pub(crate) use apply::run::silence_tracing;
 pub use calls::freeze::Frozen;

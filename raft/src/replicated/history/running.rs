@@ -14,9 +14,8 @@ use crate::access::caller_name;
 use crate::replicated::machine::MachineAccess;
 use crate::rsm::effects::Effects;
 use crate::rsm::machine::digest::Sums;
-use crate::rsm::machine::parts::{Parts, Tree};
 use crate::rsm::machine::version::Versions;
-use crate::rsm::{ApplyContext, Digest, DynMachine};
+use crate::rsm::{ApplyContext, Digest, DynMachine, Parts, Tree};
 use crate::services::raft::SnapshotBytes;
 use crate::services::replicated::call::{LoggedCall, read_outcome};
 

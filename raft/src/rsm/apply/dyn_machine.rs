@@ -68,12 +68,19 @@ impl MachineType {
         Program::new((self.service_versions)())
     }
 
+    fn check_parts(&self, head: &Head, state: &mut dyn Read) -> io::Result<()> {
+        match (self.part_types)() {
+            Some(types) => parts::check(&types, head.described(), state),
+            None => (self.check_snapshot)(state),
+        }
+    }
+
     fn check_with_head(&self, snapshot: &mut dyn Read) -> io::Result<()> {
         let mut snapshot = io::BufReader::new(snapshot);
         let head = Head::read(&mut snapshot)?;
         self.program().can_run(&head.versions).map_err(invalid)?;
         head.effects.check(&mut snapshot, self.check_timer)?.map_err(invalid)?;
-        parts::check(self, head.described(), &mut snapshot)
+        self.check_parts(&head, &mut snapshot)
     }
 
     /// Checks that the state in a whole snapshot can be read, whatever its versions and timers.
@@ -81,7 +88,7 @@ impl MachineType {
     pub(crate) fn check_readable(&self, snapshot: &mut dyn Read) -> io::Result<()> {
         let head = Head::read(&mut *snapshot)?;
         head.effects.skip(snapshot)?;
-        parts::check(self, head.described(), snapshot)
+        self.check_parts(&head, snapshot)
     }
 }
 

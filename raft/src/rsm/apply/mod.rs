@@ -11,6 +11,7 @@ mod head;
 mod ledger;
 mod outcome;
 mod panics;
+pub(super) mod parts;
 mod rebuild;
 pub(super) mod replay;
 pub(super) mod run;

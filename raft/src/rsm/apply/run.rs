@@ -65,7 +65,7 @@ impl Replica {
             self.effects.put_back(&timer, Queue::Time, timer.due_ms);
         }
         self.hold_time(cx, now_ms);
-        cx.set_running_timer(timer.clone());
+        cx.set_running_timer(timer.key());
         let has_panicked = self.run(cx, timer.call())?.starts_with(NOT_RUN);
         if has_panicked && !self.is_replayed(index) {
             tracing::error!(index, "a timer has panicked, and has no effect: {}", Excerpt(timer.call()));

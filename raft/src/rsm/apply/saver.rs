@@ -13,12 +13,11 @@ use tokio::time::Instant;
 use traitwire::log::{Excerpt, LogThrottle};
 
 use super::ledger::Standing;
-use super::state::Replica;
+use super::state::{Extras, Replica};
 use crate::rsm::RsmConfig;
 use crate::rsm::effects::Effects;
 use crate::rsm::machine::saved::WithoutCbor;
 use crate::services::raft::{Entry, Index};
-use crate::services::rsm::TimerCount;
 use crate::shared::problems::Trouble;
 use crate::storage::{Check, Saving};
 use crate::{FatalError, RaftHandle};
@@ -70,20 +69,6 @@ struct Frozen {
     obsolete: Index,
     extras: Extras,
     state: Box<dyn Read + Send>,
-}
-
-/// What a snapshot holds beside the state.
-#[derive(Clone, Default)]
-pub(super) struct Extras {
-    timers: Vec<TimerCount>,
-    /// About the size of its replies and events.
-    pub(super) bytes: u64,
-}
-
-impl Extras {
-    pub(super) fn new(Replica { effects, sessions, .. }: &Replica) -> Self {
-        Self { timers: effects.timer_counts(), bytes: sessions.reply_bytes() + effects.event_bytes() }
-    }
 }
 
 /// What snapshots need of the leader.

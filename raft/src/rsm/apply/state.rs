@@ -14,7 +14,7 @@ use super::head::Head;
 use super::ledger::Ledger;
 use super::outcome::CommandOutcome;
 use super::panics::Panics;
-use super::saver::Extras;
+use super::parts::Parts;
 use super::sessions::{Opening, SessionNames, Sessions};
 use crate::rsm::effects::Effects;
 use crate::rsm::log::calendar::Calendar;
@@ -22,14 +22,13 @@ use crate::rsm::log::clock::LogClock;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::log::entry::{Action, Entry, RunEntry, Stamp};
 use crate::rsm::log::known_commands::KnownCommands;
-use crate::rsm::machine::parts::Parts;
 use crate::rsm::machine::program::Program;
 use crate::rsm::machine::version::Versions;
 use crate::rsm::progress::freezes::Freezes;
 use crate::rsm::{ApplyContext, Snapshot};
 use crate::rules;
 use crate::services::raft::{self, Command, Index, Payload, Term};
-use crate::services::rsm::Ticket;
+use crate::services::rsm::{Ticket, TimerCount};
 
 /// The contribution of a skipped entry to digests. Nodes that disagree about skipping it have different states.
 const SKIPPED: &str = "\0skipped";
@@ -85,6 +84,20 @@ pub(in crate::rsm) struct Known {
     pub(super) revisited_to: Index,
     /// Verdicts up to here are not held against this program, at an operator's request.
     pub(super) lenient_to: Index,
+}
+
+/// What a snapshot holds beside the state.
+#[derive(Clone, Default)]
+pub(super) struct Extras {
+    pub(super) timers: Vec<TimerCount>,
+    /// About the size of its replies and events.
+    pub(super) bytes: u64,
+}
+
+impl Extras {
+    pub(super) fn new(Replica { effects, sessions, .. }: &Replica) -> Self {
+        Self { timers: effects.timer_counts(), bytes: sessions.reply_bytes() + effects.event_bytes() }
+    }
 }
 
 /// An entry whose head is read once, for both [`Replica::prefetch`] and [`Replica::apply`].

@@ -14,7 +14,6 @@ use traitwire::{MethodDescriptor, RpcResult, ServiceDescriptor};
 use super::digest::{Digest, mix};
 use super::version::Versions;
 use crate::access::caller_name;
-use crate::rsm::effects::Timer;
 use crate::services::raft::Index;
 
 /// What a command may take from outside its arguments. It is the same on every node.
@@ -34,8 +33,8 @@ pub struct ApplyContext {
     time: Duration,
     /// How far pending timers hold [`ApplyContext::time`] behind `time`.
     lag_ms: u64,
-    /// The timer that runs.
-    timer: Option<Arc<Timer>>,
+    /// The key of the timer that runs, if there is a lag.
+    timer: Option<Box<str>>,
     has_read_time: Cell<bool>,
     random: Cell<u64>,
     version: Cell<u32>,
@@ -169,8 +168,8 @@ impl ApplyContext {
         self.time
     }
 
-    /// The date and time, to within 10 ms of the leader's system time when it received the command. It goes back only if
-    /// an operator resets it, and jumps while there is no leader. Use it for what people read, and
+    /// The date and time, to within 10 ms of the leader's system time when it received the command. It goes back only
+    /// if an operator resets it, and jumps while there is no leader. Use it for what people read, and
     /// [`ApplyContext::time`] for waits. In a query, it is that of the last command.
     ///
     /// It counts from 1970 with the time of the log until all nodes of the cluster know dates.
@@ -276,8 +275,8 @@ impl ApplyContext {
         self.lag_ms = self.time_ms().saturating_sub(time_ms);
     }
 
-    pub(in crate::rsm) fn set_running_timer(&mut self, timer: Arc<Timer>) {
-        self.timer = Some(timer);
+    pub(in crate::rsm) fn set_running_timer(&mut self, key: &str) {
+        self.timer = (self.lag_ms > 0).then(|| key.into());
     }
 
     /// Whether a query has asked for the time or the date.
@@ -301,7 +300,7 @@ impl ApplyContext {
 
     pub(crate) fn set_timer(&self, method: &str, key: String, due_ms: u64, call: String) {
         // Timers that keep setting themselves within the lag would hold each other's time back forever.
-        let repeats = self.lag_ms > 0 && self.timer.as_ref().is_some_and(|timer| timer.key() == key);
+        let repeats = self.timer.as_deref() == Some(key.as_str());
         let due_ms = if repeats { due_ms.max(self.time_ms()) } else { due_ms };
         self.record(Effect::Set { key: key.clone(), due_ms, call }, method, &(key, due_ms));
     }
