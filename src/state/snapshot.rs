@@ -77,7 +77,8 @@ impl Snapshot for KvState {
             (!lines.is_empty()).then_some(lines)
         });
         let keys = self.store.freeze().map(|part| {
-            let mut lines = Vec::with_capacity(part.bytes());
+            // The allocator reserves megabytes for each size that a thread asks for, so these have few sizes.
+            let mut lines = Vec::with_capacity(part.bytes().next_power_of_two());
             part.entries().for_each(|(key, found)| write_key(&mut lines, key, found));
             lines
         });

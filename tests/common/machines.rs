@@ -40,8 +40,8 @@ pub(crate) enum Program {
     Store(PathBuf),
     /// `traitwire serve`, with at most this number of open descriptors.
     LimitedStore(usize),
-    /// `traitwire serve`, with at most this many bytes of memory.
-    SmallStore(u64),
+    /// `serve` of the program at this path, with at most this many bytes of memory.
+    Small(PathBuf, u64),
     /// The example `raft_log`.
     RaftLog,
     /// An example that has the command line of a node.
@@ -105,7 +105,20 @@ impl Machines {
 
     /// Gives each machine a file system of [`SMALL_DISK_BYTES`]. This needs user namespaces.
     pub(crate) async fn mount_small_disks(&mut self) {
-        let script = format!(r#"mount -t tmpfs -o size={SMALL_DISK_BYTES} tmpfs "$0" && echo mounted && exec cat"#);
+        self.mount_disks(SMALL_DISK_BYTES).await;
+    }
+
+    /// Takes all free space of a mounted disk at once.
+    pub(crate) async fn shrink_disk(&self, id: u64) {
+        let keeper = self.mounts[id as usize - 1].id().unwrap().to_string();
+        let script = r#"mount --options-mode ignore -o "remount,size=$(($(du -sk "$0" | cut -f1) + 64))k" "$0""#;
+        let mut command = new_command("nsenter");
+        command.args(["--user", "--mount", "--preserve-credentials", "--target", &keeper, "sh", "-c", script]);
+        assert!(command.arg(self.data(id).with_extension("disk")).status().await.unwrap().success());
+    }
+
+    pub(crate) async fn mount_disks(&mut self, bytes: usize) {
+        let script = format!(r#"mount -t tmpfs -o size={bytes} tmpfs "$0" && echo mounted && exec cat"#);
         for id in self.ids() {
             let mount = self.data(id).with_extension("disk");
             std::fs::create_dir(&mount).unwrap();
@@ -173,7 +186,7 @@ impl Machines {
             Program::Service(_) => [id.to_string()].into_iter().chain(peers.map(url)).collect(),
             Program::Store(_)
             | Program::LimitedStore(_)
-            | Program::SmallStore(_)
+            | Program::Small(..)
             | Program::Example(_)
             | Program::RaftLog => {
                 let peers = peers.map(|to| format!("--peers={to}={}", url(to)));
@@ -250,14 +263,14 @@ impl Machines {
                 _ => format!("--election-timeout={}ms", timeout.as_millis()).into(),
             });
         }
-        let limited = |limit: String| {
+        let limited = |program: &Path, limit: String| {
             let script = format!("ulimit {limit} && exec \"$0\" serve \"$@\"");
-            ("sh".into(), [vec!["-c".into(), script.into(), traitwire().into()], place.clone()].concat())
+            ("sh".into(), [vec!["-c".into(), script.into(), program.into()], place.clone()].concat())
         };
         let (program, first) = match &self.program {
             Program::Store(program) => (program.clone(), [vec!["serve".into()], place].concat()),
-            Program::LimitedStore(descriptors) => limited(format!("-n {descriptors}")),
-            Program::SmallStore(bytes) => limited(format!("-d {}", bytes / 1_024)),
+            Program::LimitedStore(descriptors) => limited(&traitwire(), format!("-n {descriptors}")),
+            Program::Small(program, bytes) => limited(program, format!("-d {}", bytes / 1_024)),
             Program::Example(name) => (example(name), [vec!["serve".into()], place].concat()),
             Program::RaftLog => (example("raft_log"), place),
             Program::Service(name) => (example(name), vec![self.data(id).into()]),

@@ -15,6 +15,8 @@ pub(crate) mod proxy;
 pub(crate) mod script;
 pub(crate) mod shaper;
 
+use std::process::Stdio;
+
 pub(crate) use traitwire_testkit::{process, wait};
 
 /// The seed of a run's random choices: `TRAITWIRE_TEST_SEED`, or 1. Its users print it when the test fails. It decides
@@ -40,4 +42,17 @@ pub(crate) fn plain_http() -> reqwest::ClientBuilder {
 pub(crate) fn http_client() -> reqwest::Client {
     let client = plain_http().timeout(wait::PATIENCE);
     client.build().expect("the settings are valid")
+}
+
+/// Delays each sync of a process, until the returned `strace` is dropped.
+pub(crate) async fn delay_syncs(pid: &str, delay: std::time::Duration) -> tokio::process::Child {
+    let inject = &format!("inject=fdatasync,fsync:delay_enter={}", delay.as_micros());
+    let mut strace = process::new_command("strace");
+    strace.args(["-f", "-e", "trace=fdatasync,fsync", "-e", inject, "-p", pid]).kill_on_drop(true);
+    let mut strace = strace.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("strace is installed");
+    let mut lines = tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(strace.stderr.take().unwrap()));
+    let first = wait::soon(lines.next_line()).await.unwrap().unwrap_or_default();
+    assert!(first.contains("attached"), "strace may not trace: {first}");
+    tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
+    strace
 }

@@ -6,8 +6,9 @@ use std::thread::JoinHandle;
 
 use crate::storage::{Check, not_read_back};
 
-/// How many pieces wait for the check.
-const PIECES_MAX: usize = 4;
+/// How many pieces wait for the check, and the size of each.
+const PIECES_MAX: usize = 8;
+const PIECE_BYTES_MAX: usize = 64 << 10;
 
 /// Where the pieces go, and the thread that reads them.
 type Checking = (SyncSender<Vec<u8>>, JoinHandle<io::Result<()>>);
@@ -41,7 +42,7 @@ impl<R: Read> Read for ReadBack<R> {
                 (pieces, std::thread::Builder::new().name("backup-check".to_owned()).spawn(check)?)
             }
         };
-        let count = self.state.read(buffer)?;
+        let count = self.state.by_ref().take(PIECE_BYTES_MAX as u64).read(buffer)?;
         if count > 0 {
             // A check may read only a part.
             let _has_ended = pieces.send(buffer[..count].to_vec());

@@ -26,7 +26,7 @@ fn all_rules_hold_for_nodes_that_are_unwell() {
         lines.extend(outcome.lines);
     }
     if is_long() {
-        for part in ["finds damage", "FillAllDisks", "Remove", "HearNobody", "is re"] {
+        for part in ["finds damage", "FillAllDisks", "Remove", "HearNobody", "is re", "little space"] {
             assert!(lines.iter().any(|line| line.contains(part)), "no run has reached `{part}`");
         }
     }

@@ -21,6 +21,9 @@ const LEAST_PART: u64 = 64;
 /// The process counts as having grown once it holds this part of the memory more.
 const GROWTH_PART: u64 = 32;
 
+/// What `ulimit` counts beside the memory in use: the stacks of threads, and pages that the allocator has reserved.
+const RESERVED_BYTES: u64 = 64 << 20;
+
 /// How large a state may get.
 pub(in crate::rsm) enum Quota {
     Fixed(Option<u64>),
@@ -78,7 +81,8 @@ pub(crate) fn memory_limit() -> Option<u64> {
     let read = |path: &str| read_to_string(path).unwrap_or_default();
     let machine = number_after(&read("/proc/meminfo"), "MemTotal:").map(|kib| kib << 10);
     let limits = read("/proc/self/limits");
-    let process = ["Max data size", "Max address space"].map(|name| number_after(&limits, name));
+    let usable = |limit: u64| limit - RESERVED_BYTES.min(limit / 4);
+    let process = ["Max data size", "Max address space"].map(|name| number_after(&limits, name).map(usable));
     let groups = group_limit(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"));
     process.into_iter().chain([machine, groups]).flatten().min()
 }

@@ -7,6 +7,7 @@
 //! - A stream is current or ends (`streams.rs`).
 //! - A free lock soon reaches its first waiter, and no token repeats (`locks.rs`).
 //! - Damage on a minority is repaired, and loses nothing (`ailments.rs`).
+//! - Deletes commit while a disk stays full and a minority stays away (`space.rs`).
 //!
 //! `site.rs` opens the nodes, and `operator.rs` does what an operator would.
 
@@ -14,6 +15,7 @@ mod ailments;
 mod locks;
 mod operator;
 mod site;
+mod space;
 mod streams;
 
 use std::sync::Arc;
@@ -134,7 +136,7 @@ impl Run {
         let backup = tokio::spawn(operator::back_up(world.net.clone(), last_client(world), after));
         self.cluster(world, site, random).await?;
         if random.u8(..4) > 0 {
-            return Ok(());
+            return space::deletes_commit(world, random).await;
         }
         let backup = backup.await.map_err(|panic| Violation::new(Rule::NoPanic, panic.to_string()))?;
         operator::begin_again(world, site, random.bool().then_some(backup)).await?;

@@ -141,6 +141,38 @@ async fn a_running_node_replaces_files_that_were_removed() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: damages each file in turn"]
+async fn either_of_the_only_two_copies_is_repaired_while_a_follower_is_behind() {
+    let mut machines = cluster_with(3, &OPTIONS[..2]).await;
+    machines.kill(3).await;
+    let removals = ["snapshot-0", "wal-", "identity.json", "lock", "reserve", "answers.json"].map(Ok);
+    let flips = [Place::Snapshot, Place::LastEntry, Place::Identity].map(Err);
+    for (harm, is_leader) in removals.into_iter().chain(flips).flat_map(|harm| [(harm, true), (harm, false)]) {
+        println!("{harm:?}, at the leader: {is_leader}");
+        machines.write(&[1, 2], &format!("before {harm:?} {is_leader}")).await;
+        let leader = machines.leader().await;
+        let id = if is_leader { leader } else { 3 - leader };
+        let folder = machines.data(id);
+        match harm {
+            Ok(prefix) => machines.remove_files(id, prefix),
+            Err(place) => {
+                until(PATIENCE, "the place", async || find(&folder, place)).await;
+                flip(&folder, place);
+            }
+        }
+        machines.write(&[1, 2], &format!("after {harm:?} {is_leader}")).await;
+        until(4 * PATIENCE, "sound files", async || {
+            let is_sound = run("", &["debug", "wal", folder.to_str().unwrap()]).await.0 == 0;
+            names(&folder, harm.unwrap_or_default()).pop().filter(|_| is_sound)
+        })
+        .await;
+        machines.crash_and_restart(1).await;
+        machines.crash_and_restart(2).await;
+        machines.check(&[1, 2]).await;
+    }
+}
+
 /// The names of the files that begin with a prefix, in order.
 fn names(folder: &Path, prefix: &str) -> Vec<String> {
     let mut names = RealDisk::view(folder).list().unwrap();

@@ -1,6 +1,7 @@
 //! Nodes that are cut off, full, damaged or restored: they say so, do no harm, and get well.
 
 mod damage;
+mod memory;
 mod numbers;
 mod slow;
 mod space;

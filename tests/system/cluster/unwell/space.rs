@@ -13,7 +13,9 @@ use traitwire_raft::rsm::NodeConfig;
 use traitwire_raft::services::rsm::{Rsm as _, RsmStub, SubmitArgs, Ticket};
 
 use super::status;
+use crate::common::delay_syncs;
 use crate::common::machines::{Machines, PATIENCE, Program, SMALL_DISK_BYTES};
+use crate::common::process::traitwire;
 use crate::common::wait::until;
 
 /// One attempt to create a key. The error is a refusal for lack of space; attempts without an answer are repeated.
@@ -111,11 +113,11 @@ async fn a_command_above_the_quota_fails_alone_and_a_repeated_one_gets_its_reply
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: measures memory"]
-async fn nodes_with_200_mb_of_memory_refuse_before_they_run_out() {
-    let mut machines = Machines::with_program(3, Program::SmallStore(200_000_000)).await;
+async fn nodes_with_256_mib_of_memory_refuse_before_they_run_out() {
+    let mut machines = Machines::with_program(3, Program::Small(traitwire(), 256 << 20)).await;
     machines.start_all(&[]).await;
     let (count, refusal) = fills_and_recovers(&mut machines, 2_000_000, 100).await;
-    assert!(count >= 10 && refusal.message().contains("quota"), "{count}: {refusal}");
+    assert!(count >= 5 && refusal.message().contains("quota"), "{count}: {refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -206,6 +208,21 @@ async fn the_room_of_a_dead_voter_does_not_count() {
     std::fs::write(machines.data(small).join("other"), vec![0; SMALL_DISK_BYTES]).unwrap_err();
     machines.problem(leader, &["the disk is full"]).await;
     assert_eq!(create(&machines, "more", 10).await.unwrap_err().executed(), Executed::No);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs strace and user namespaces"]
+async fn a_leader_outlives_a_disk_that_fills_during_a_burst() {
+    let mut machines = Machines::new(1).await;
+    machines.mount_disks(2 << 30).await;
+    machines.start(1, &[]).await;
+    create(&machines, "old", 1).await.unwrap();
+    let _slow = delay_syncs(&machines.process(1).pid().to_string(), std::time::Duration::from_millis(200)).await;
+    let (kv, value) = (KvStub::new(RpcClient::new(machines.url(1), 0)), "v".repeat(2_000_000));
+    machines.shrink_disk(1).await;
+    let puts = (0..14).map(async |key| kv.put(&key.to_string(), &value, 0, None, None).await);
+    assert!(futures_util::future::join_all(puts).await.iter().any(Result::is_err));
+    delete(&machines.client([1]).with_timeout(PATIENCE), "old").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

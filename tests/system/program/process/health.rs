@@ -7,9 +7,13 @@ use std::time::Duration;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::kv_single::client::SingleKvClient;
 
+use crate::common::delay_syncs;
 use crate::common::process::{Process, free_ports, new_command};
 use crate::common::wait::{PATIENCE, soon, until};
 use crate::program::process::traitwire;
+
+/// How long a sync takes on a disk that hangs.
+const HUNG: Duration = Duration::from_secs(60);
 
 async fn get(url: &str, path: &str) -> (u16, String) {
     let client = crate::common::plain_http().timeout(Duration::from_secs(5)).build().unwrap();
@@ -133,25 +137,12 @@ async fn a_snapshot_that_is_sent_is_logged_on_both_sides() {
     nodes[usize::from(!leading)].logged(&["snapshot sent", "peer=3", "index="]).await;
 }
 
-/// `strace` delays each sync for a minute, as a hanging disk would.
-async fn stall_disk(pid: &str) -> tokio::process::Child {
-    let inject = "inject=fdatasync,fsync:delay_enter=60000000";
-    let mut strace = new_command("strace");
-    strace.args(["-f", "-e", "trace=fdatasync,fsync", "-e", inject, "-p", pid]).kill_on_drop(true);
-    let mut strace = strace.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("strace is installed");
-    let mut lines = tokio::io::AsyncBufReadExt::lines(tokio::io::BufReader::new(strace.stderr.take().unwrap()));
-    let first = soon(lines.next_line()).await.unwrap().unwrap_or_default();
-    assert!(first.contains("attached"), "strace may not trace: {first}");
-    tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
-    strace
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs strace"]
 async fn a_leader_with_a_hung_disk_reports_it_and_hands_over() {
     let mut machines = crate::common::machines::Machines::founded(3).await;
     let stalled = machines.leader().await;
-    let mut strace = stall_disk(&machines.process(stalled).pid().to_string()).await;
+    let mut strace = delay_syncs(&machines.process(stalled).pid().to_string(), HUNG).await;
     machines.write(&[1, 2, 3], "during").await;
     machines.problem(stalled, &["the disk has not finished a write"]).await;
     machines.status_when(stalled % 3 + 1, "another leader", |it| it.leader.is_some_and(|id| id != stalled)).await;
@@ -182,7 +173,7 @@ async fn a_hung_disk_fails_the_liveness_check() {
     let mut node = traitwire(["serve", "--listen", "127.0.0.1:0", "--data", folder.path().to_str().unwrap()]);
     let url = node.url().await;
     node.logged(&["became leader"]).await;
-    let mut strace = stall_disk(&node.pid().to_string()).await;
+    let mut strace = delay_syncs(&node.pid().to_string(), HUNG).await;
     assert_eq!(get(&url, "/livez").await.0, 200);
     let put = tokio::spawn({
         let client = SingleKvClient::new(traitwire::RpcClient::new(url.clone(), 1));
