@@ -206,7 +206,12 @@ impl Disk for RealDisk {
     fn lock(&self) -> io::Result<DiskLock> {
         let file = os::writable()?.truncate(false).open(self.regular(LOCK_NAME)?)?;
         file.try_lock()?;
-        Ok(Box::new(Locked(file)))
+        // Someone may remove the file. Some network file systems cannot lock a directory.
+        let locks = [Locked(file), Locked(File::open(&self.folder)?)];
+        match locks[1].0.try_lock() {
+            Err(taken @ fs::TryLockError::WouldBlock) => Err(taken.into()),
+            Ok(()) | Err(fs::TryLockError::Error(_)) => Ok(Box::new(locks)),
+        }
     }
 
     fn path(&self, name: &str) -> PathBuf {

@@ -21,7 +21,8 @@ const FORMAT: u32 = 1;
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
 const ADVICE: &str = "Bring back the file as it was written. If it is lost, move the whole folder away and start the \
-    node with an empty one: it rejoins its cluster and votes again once it has caught up";
+    node with an empty one: it rejoins its cluster and votes again once it has caught up. For the only node of \
+    a cluster, remove the file and use `debug recover --force-new-cluster` instead";
 
 /// The identity of a node, as its folder contains it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -198,7 +199,8 @@ impl IdentityFile {
         let damage = match Self::read(&*self.disk) {
             Ok(Some(_)) => return Ok(()),
             Ok(None) => "the file is missing".to_owned(),
-            Err(damage) => damage.to_string(),
+            Err(StorageError::Damaged { what, .. }) => what,
+            Err(other) => other.to_string(),
         };
         tracing::error!("the identity of the node is written again: {damage}");
         write(&*self.disk, &self.get())

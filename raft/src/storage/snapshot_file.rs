@@ -38,7 +38,7 @@ const UNSYNCED_MAX: usize = 4 << 20;
 const BACKGROUND_UNSYNCED_MAX: usize = 1 << 20;
 
 const ADVICE: &str = "Start the node while the others have a leader: it then fetches their data. Or bring back the \
-    bytes that were written here. Without its snapshot the log is not the whole state";
+    bytes that were written here, or restore a backup";
 
 /// Where the blocks of a file are.
 #[derive(Clone, Copy, Debug)]

@@ -324,11 +324,16 @@ impl ApplyContext {
 
     /// Records an effect, and adds what nodes compare of it to the digest of the replies.
     fn record(&self, effect: Effect, name: &str, compared: &impl Serialize) {
+        let sets_timer = matches!(effect, Effect::Set { .. } | Effect::SetDate { .. });
         let mut effects = self.take_effects();
         effects.push(effect);
         self.replies.effects.set(effects);
         if let Some(mut digest) = self.replies.digest.take() {
             digest.add_reply(name, self.revision, compared);
+            if sets_timer {
+                // Only fields that both sides have are compared, so another method would go unnoticed.
+                digest.add_reply("the method of a timer", self.revision, name);
+            }
             self.replies.digest.set(Some(digest));
         }
     }

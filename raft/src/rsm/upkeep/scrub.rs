@@ -16,7 +16,7 @@ use crate::rsm::DynRsm;
 use crate::rules;
 use crate::services::raft::Index;
 use crate::shared::problems::Trouble;
-use crate::storage::disk::{IDENTITY_NAME, LOCK_NAME};
+use crate::storage::disk::IDENTITY_NAME;
 use crate::storage::folder::{SnapshotScan, evict_cold_files};
 use crate::storage::wal::Signals;
 use crate::storage::{Disk, IdentityFile, StorageError};
@@ -63,15 +63,9 @@ impl Scrub {
     }
 
     async fn watch_names(&self) {
-        let mut _new_lock = None;
         loop {
             sleep(LIST_INTERVAL).await;
-            let names = self.check_names().await;
-            if names.as_ref().is_ok_and(|names| !names.iter().any(|name| name == LOCK_NAME)) {
-                let disk = self.disk.clone();
-                _new_lock = self.blocking(move || Ok(disk.lock().ok())).await.ok();
-            }
-            self.report(names.map(drop));
+            self.report(self.check_names().await);
         }
     }
 
@@ -83,8 +77,8 @@ impl Scrub {
         }
     }
 
-    /// Checks that the directory has all files that a start needs, and returns their names.
-    async fn check_names(&self) -> Result<Vec<String>, StorageError> {
+    /// Checks that the directory has all files that a start needs.
+    async fn check_names(&self) -> Result<(), StorageError> {
         let snapshot = || self.rsm.raft.newest_snapshot().map_or(0, |meta| meta.last_index);
         let (disk, identity, before) = (self.disk.clone(), self.identity.clone(), snapshot());
         let mut needed = self.signals.needed_segments(before + 1);
@@ -94,13 +88,12 @@ impl Scrub {
                 identity.repair()?;
             }
             let lacks_snapshot = before > 0 && !names.iter().any(|name| name.ends_with(".snap"));
-            let lacked = needed.find(|name| !names.contains(name)).or(lacks_snapshot.then(|| "snapshot-*.snap".into()));
-            Ok((names, lacked))
+            Ok(needed.find(|name| !names.contains(name)).or(lacks_snapshot.then(|| "snapshot-*.snap".into())))
         };
         match self.blocking(list).await? {
             // A newer snapshot may have replaced the file meanwhile.
-            (_, Some(name)) if snapshot() == before => Err(missing(self.disk.path(&name))),
-            (names, _) => Ok(names),
+            Some(name) if snapshot() == before => Err(missing(self.disk.path(&name))),
+            _ => Ok(()),
         }
     }
 
@@ -119,7 +112,7 @@ impl Scrub {
             sleep(pause).await;
         }
         self.check_log(SEGMENT_MEGABYTES * pause).await?;
-        self.check_names().await.map(drop)
+        self.check_names().await
     }
 
     async fn blocking<T: Default + Send + 'static>(

@@ -131,7 +131,7 @@ async fn a_running_node_finds_damage_and_repairs_it_from_memory() {
 async fn a_running_node_replaces_files_that_were_removed() {
     // With the usual cache: a new entry that is neither in memory nor in a file is lost, and its node has to end.
     let mut machines = cluster_with(1, &OPTIONS[..2]).await;
-    for prefix in ["snapshot-0", "wal-", "identity.json", "lock", "reserve", "answers.json"] {
+    for prefix in ["snapshot-0", "wal-", "identity.json", "reserve", "answers.json"] {
         machines.remove_files(1, prefix);
         machines.write(&[1], prefix).await;
         until(PATIENCE, prefix, async || names(&machines.data(1), prefix).pop()).await;
@@ -146,7 +146,7 @@ async fn a_running_node_replaces_files_that_were_removed() {
 async fn either_of_the_only_two_copies_is_repaired_while_a_follower_is_behind() {
     let mut machines = cluster_with(3, &OPTIONS[..2]).await;
     machines.kill(3).await;
-    let removals = ["snapshot-0", "wal-", "identity.json", "lock", "reserve", "answers.json"].map(Ok);
+    let removals = ["snapshot-0", "wal-", "identity.json", "reserve", "answers.json"].map(Ok);
     let flips = [Place::Snapshot, Place::LastEntry, Place::Identity].map(Err);
     for (harm, is_leader) in removals.into_iter().chain(flips).flat_map(|harm| [(harm, true), (harm, false)]) {
         println!("{harm:?}, at the leader: {is_leader}");
@@ -171,6 +171,17 @@ async fn either_of_the_only_two_copies_is_repaired_while_a_follower_is_behind() 
         machines.crash_and_restart(2).await;
         machines.check(&[1, 2]).await;
     }
+}
+
+#[test]
+fn a_directory_stays_locked_without_its_lock_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = RealDisk::new(folder.path()).unwrap();
+    let first = disk.lock().unwrap();
+    disk.remove("lock").unwrap();
+    assert_eq!(disk.lock().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    drop(first);
+    disk.lock().unwrap();
 }
 
 /// The names of the files that begin with a prefix, in order.
