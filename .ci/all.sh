@@ -39,7 +39,8 @@ step_errors() { timeout "$TESTS_MAX" cargo test --test fail; }
 
 step_upgrade() {
     TRAITWIRE_RELEASE=$(release_programs)
-    export TRAITWIRE_RELEASE
+    TRAITWIRE_RELEASE_JOBS=$(.ci/release d3403db9 jobs)
+    export TRAITWIRE_RELEASE TRAITWIRE_RELEASE_JOBS
     timeout "$TESTS_MAX" cargo test --test releases -- --ignored rolling::
 }
 

@@ -1,6 +1,5 @@
 //! A job queue that survives the loss of a node. `cargo run --example jobs -- cluster` starts three nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -9,6 +8,7 @@ use traitwire::stream::StreamExt;
 use traitwire::{OrInternal, RpcError, RpcResult, ServiceError};
 use traitwire_raft::replicated::Leading;
 use traitwire_raft::rsm::ApplyContext;
+use traitwire_raft::table::{Table, TableSet};
 
 /// A job queue. Each job is finished once, whatever happens to its workers.
 #[traitwire::service(prefix = "jobs", replicated, events = JobEvent)]
@@ -75,9 +75,9 @@ enum JobError {
 #[derive(Default, Serialize, Deserialize)]
 struct Queue {
     added: u64,
-    open: BTreeMap<u64, Job>,
-    free: BTreeSet<u64>,
-    outbox: BTreeMap<u64, String>,
+    open: Table<u64, Job>,
+    free: TableSet<u64>,
+    outbox: Table<u64, String>,
 }
 
 impl Jobs for Queue {
@@ -90,7 +90,7 @@ impl Jobs for Queue {
     }
 
     fn take(&mut self, cx: &JobsContext, seconds: u32) -> Option<Job> {
-        let job = self.open.get_mut(&self.free.pop_first()?)?;
+        let mut job = self.open.get_mut(&self.free.pop_first()?)?;
         (job.attempt, job.worker) = (job.attempt + 1, cx.caller().map(str::to_owned));
         cx.timer(job.number).after(Duration::from_secs(seconds.into())).give_back(job.number);
         cx.emit(JobEvent::Taken(job.number));
@@ -119,7 +119,7 @@ impl Jobs for Queue {
     }
 
     fn outbox(&self) -> Vec<(u64, String)> {
-        self.outbox.iter().take(20).map(|(number, result)| (*number, result.clone())).collect()
+        self.outbox.iter().take(20).collect()
     }
 
     fn delivered(&mut self, cx: &ApplyContext, number: u64) {

@@ -65,6 +65,8 @@ mod guide {
     mod clients {}
     #[doc = include_str!("../docs/streams.md")]
     mod streams {}
+    #[doc = include_str!("../docs/tables.md")]
+    mod tables {}
     #[doc = include_str!("../docs/grpc.md")]
     mod grpc {}
     #[doc = include_str!("../docs/layers.md")]

@@ -167,3 +167,26 @@ pub mod effects {
 
     seeded_bugs!(EffectBug);
 }
+
+/// Bugs of tables.
+pub mod tables {
+    /// A bug in how a node moves changed rows to its disk.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    #[non_exhaustive]
+    pub enum TableBug {
+        /// The base also gets the changes after the mark that a majority has confirmed.
+        UnconfirmedChangeInBase,
+        /// A snapshot replaces the log before any file has the changed rows.
+        LogCutBeforeCheckpoint,
+        /// The base keeps rows that were removed.
+        RemovedRowReturns,
+    }
+
+    impl TableBug {
+        /// All of them.
+        pub const ALL: &[Self] =
+            &[Self::UnconfirmedChangeInBase, Self::LogCutBeforeCheckpoint, Self::RemovedRowReturns];
+    }
+
+    seeded_bugs!(TableBug);
+}

@@ -41,6 +41,7 @@
 //! - `raft` is the handle that a program holds, [`RaftHandle`].
 //! - `rsm/` runs a state machine on the log, and `node/` is a whole node of it, with its services and health checks.
 //! - `replicated` makes a node from an annotated trait, and `client/` finds the leader for its callers.
+//! - `table/`, with the feature `tables`, is state on disk, and `rows/` stores it.
 //! - `backup/` writes and restores backups.
 //! - `cli/`, with the feature `cli`, is the command line of a node.
 //!
@@ -96,11 +97,15 @@ mod outbound;
 pub mod platform;
 mod program_name;
 pub mod replicated;
+#[cfg_attr(not(feature = "tables"), allow(dead_code, reason = "without tables, it only refuses their data"))]
+mod rows;
 pub mod rsm;
 mod rules;
 pub mod services;
 mod shared;
 pub mod storage;
+#[cfg(feature = "tables")]
+pub mod table;
 pub mod url;
 
 pub use access::caller::{Caller, RequireCaller, WatchPermit};

@@ -44,8 +44,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use traitwire::CallContext;
 use traitwire::sync::Mutex;
 
+use self::apply::replay::open_rows;
 use self::apply::sessions::SessionNames;
 use self::apply::state::Replica;
+use self::apply::transfers::Transfers;
 use self::apply::{Applier, Start, StopRequest};
 use self::large::LargeAnswers;
 use self::lead::Lead;
@@ -66,9 +68,11 @@ use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
 #[cfg(feature = "bugs")]
 #[doc(hidden)]
 pub use self::upkeep::start_over::start_over;
-pub(crate) use apply::dyn_machine::{DynMachine, MachineType};
+pub(crate) use apply::dyn_machine::{DynMachine, MachineType, Use};
 pub(crate) use apply::parts::Parts;
-pub(crate) use apply::replay::{replay, skip_head};
+#[cfg(feature = "cli")]
+pub(crate) use apply::replay::read_outline;
+pub(crate) use apply::replay::{inspect_state, replay};
 pub(crate) use apply::run::silence_tracing;
 pub use calls::freeze::Frozen;
 pub use calls::limits::WAIT_MAX;
@@ -121,7 +125,8 @@ impl DynRsm {
         machine: Box<dyn DynMachine>,
         config: RsmConfig,
     ) -> Arc<Self> {
-        let start = Start::new(Replica::new(machine, BTreeSet::new()), raft.newest_snapshot().is_some());
+        let (rows, _fails_again_in_the_restore) = open_rows(&raft.snapshot_access().snapshots, None);
+        let start = Start::new(Replica::new(machine, BTreeSet::new(), rows), raft.newest_snapshot().is_some());
         Self::start_with(raft, apply_stream, start, config)
     }
 
@@ -132,9 +137,11 @@ impl DynRsm {
         let (ended_in, ended) = watch::channel(None);
         let (stops, stop_requests) = mpsc::channel(1);
         let machine_type = start.replica.machine.machine_type();
-        raft.check_snapshots(machine_type.check_state);
+        raft.check_snapshots(|snapshot| machine_type.check_for(Use::Receive, snapshot).map(drop));
         let applier = Applier::new(raft.clone(), start, waiters.clone(), config);
         let (replica, progress) = (applier.replica.clone(), applier.progress.clone());
+        let access = raft.snapshot_access();
+        access.sender.get_or_init(|| Box::new(Transfers::new(access.snapshots.clone(), progress.tables.store.clone())));
         let reporting = progress.clone();
         raft.report_with(move || reporting.report());
         let applying = tokio::spawn(applier.run(apply_stream, stop_requests));
@@ -272,6 +279,9 @@ impl DynRsm {
         if !self.progress.is_rebuilding() && tokio::time::timeout(STOP_WAIT_MAX, prepare).await.is_err() {
             tracing::warn!("stops without a snapshot, which was not saved in {STOP_WAIT_MAX:?}");
         }
+        // First, because the directory is free for another node after that.
+        let rows = self.progress.tables.store.clone();
+        let _shutting_down = self.raft.with_disk(move || rows.close()).await;
         self.raft.stop().await;
     }
 

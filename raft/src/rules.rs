@@ -2,6 +2,7 @@
 
 use crate::bugs::effects::{self, EffectBug};
 use crate::bugs::health::{self, HealthBug};
+use crate::bugs::tables::{self, TableBug};
 use crate::bugs::versions::{self, VersionBug};
 use crate::bugs::{RsmBug, has};
 
@@ -133,4 +134,19 @@ pub(crate) fn resumes_after_the_position() -> bool {
 /// Whether the header with the name of a caller counts only if a node has sent it.
 pub(crate) fn only_nodes_name_callers() -> bool {
     !effects::has(EffectBug::CallerIsForged)
+}
+
+/// Whether the base gets only the changes of its checkpoint. A start applies the later entries again.
+pub(crate) fn flushes_only_confirmed_changes() -> bool {
+    !tables::has(TableBug::UnconfirmedChangeInBase)
+}
+
+/// Whether a checkpoint holds the changed rows. A crash may come before the base has them.
+pub(crate) fn checkpoints_before_the_log_is_cut() -> bool {
+    !tables::has(TableBug::LogCutBeforeCheckpoint)
+}
+
+/// Whether removals reach the base. The changes that hide its rows are dropped then.
+pub(crate) fn bases_forget_removed_rows() -> bool {
+    !tables::has(TableBug::RemovedRowReturns)
 }

@@ -8,6 +8,8 @@ mod common;
 
 mod data;
 // The crate of the other frozen programs lacks the features that these need.
+#[path = "../common/jobs.rs"]
+mod jobs;
 #[path = "../user/tests/d3403db9/features/mod.rs"]
 mod programs_of_d3403db9;
 mod recorded;

@@ -38,6 +38,30 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the programs of the releases"]
+async fn the_maps_of_a_queue_under_load_become_tables() {
+    let old = std::env::var_os("TRAITWIRE_RELEASE_JOBS");
+    let old = old.expect("set TRAITWIRE_RELEASE_JOBS to the path that `.ci/release d3403db9 jobs` prints");
+    let (old, new) = (Path::new(&old), &*crate::common::process::example("jobs"));
+    let mut machines = Machines::with_program(3, Program::Store(old.to_owned())).await;
+    machines.start_all(&OPTIONS).await;
+    machines.settled().await;
+    let load = crate::jobs::Load::begin(&machines);
+    // The old program returns once, and reads what the new one has saved.
+    for (id, program) in [(1, new), (2, new), (1, old), (3, new), (1, new)] {
+        load.advance(500).await;
+        upgrade(&mut machines, id, program).await;
+        crate::jobs::agree(&machines).await;
+    }
+    for id in machines.ids() {
+        crate::jobs::tables(&machines, id).await;
+        machines.crash_and_restart(id).await;
+    }
+    load.check(&machines).await;
+    is_refused(&mut machines, old, Some(&[])).await;
+}
+
 async fn upgrade_cluster(old: &Path) {
     let mut machines = Machines::with_program(3, Program::Store(old.to_owned())).await;
     machines.start_all(&OPTIONS).await;

@@ -35,12 +35,12 @@ pub struct Contents<T> {
 
 impl<T> Contents<T> {
     /// Reads a file and checks all of it. `inspect` gets the state as
-    /// [`Snapshot::restore`](crate::rsm::Snapshot::restore) reads it.
+    /// [`Snapshot::restore`](crate::rsm::Snapshot::restore) reads it. The rows of a backup's tables are loaded into memory.
     ///
     /// # Errors
     /// If the file cannot be read, is of another kind or is damaged, or if `inspect` fails.
     pub fn read(path: &Path, inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> Result<Self, BackupError> {
-        Self::read_with_head(path, |state| rsm::skip_head(state).and_then(|()| inspect(state)))
+        Self::read_with_head(path, |state| rsm::inspect_state(state, inspect))
     }
 
     /// The same, but `inspect` also gets what precedes the state.

@@ -14,7 +14,7 @@ use super::reader::Reader;
 use crate::SnapshotReader;
 use crate::core::Op;
 use crate::platform;
-use crate::rsm::{MachineType, RawStateMachine};
+use crate::rsm::{MachineType, RawStateMachine, Use};
 use crate::services::raft::{ClusterId, Goal, Member, Membership, NodeId, SnapshotMeta};
 use crate::storage::wal::{Wal, WalConfig};
 use crate::storage::{Disk, Identity, IdentityFile, NodeIdentity, RealDisk, Storage, StorageError, Unfinished, lock};
@@ -120,7 +120,7 @@ fn restore_into(
         return Err(backup.failure().unwrap_or(BackupError::Storage(error)));
     }
     let mut state = SnapshotReader::new(snapshots, snapshot.clone());
-    (machine_type.check_state)(&mut state).map_err(BackupError::State)?;
+    machine_type.check_for(Use::Restore, &mut state).map_err(BackupError::State)?;
     let term = Op::Vote { term: last_term, voted_for: None };
     begin(opened.storage, &[term, Op::Install { snapshot: snapshot.clone(), keep_suffix: false }], || {
         IdentityFile::create(disk.clone(), identity.clone())?;

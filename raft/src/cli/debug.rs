@@ -14,7 +14,7 @@ use super::application::Service;
 use super::failure::Failure;
 use super::output::write_failure;
 use crate::services::rsm::Rsm as _;
-use crate::storage::folder::SnapshotScan;
+use crate::storage::folder::{SnapshotScan, newest_state};
 use crate::storage::wal::{Inspection, Line, Verdict, inspect_to_last_entry, remains};
 use crate::storage::{IdentityFile, NodeIdentity, RealDisk, StorageError};
 
@@ -111,7 +111,9 @@ fn check_other_files(
     {
         return Err(IdentityFile::missing(disk, cluster_id));
     }
-    SnapshotScan::all(disk)
+    SnapshotScan::all(disk)?;
+    let tables = newest_state(disk)?.and_then(crate::rsm::read_outline).unwrap_or_default();
+    crate::rows::Place::Folder { path: crate::storage::Disk::path(disk, ""), cache_bytes: 0 }.check(&tables)
 }
 
 fn print_identity(out: &mut dyn Write, identity: &NodeIdentity) -> io::Result<()> {

@@ -218,8 +218,8 @@ impl<R: Replicated> Service for Parts<R> {
         backup::recover(data, Machine::<R>::new((self.first)()))
     }
 
-    fn check_state(&self, state: &mut dyn Read) -> io::Result<()> {
-        MachineType::for_machine::<Machine<R>>().check_readable(state)
+    fn check_state(&self, state: &mut dyn Read) -> io::Result<Option<crate::rows::Outline>> {
+        MachineType::for_machine::<Machine<R>>().check_for(crate::rsm::Use::Inspect, state)
     }
 }
 

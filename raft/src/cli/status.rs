@@ -203,8 +203,10 @@ fn leader(answers: &Answers) -> Option<(&StatusReply, Option<&SpaceReply>)> {
 fn sizes(space: &SpaceReply) -> String {
     let size = |bytes: Option<u64>| bytes.map_or_else(|| "unknown".to_owned(), |bytes| HumanBytes(bytes).to_string());
     let quota = space.quota_bytes.map_or_else(|| "no quota".to_owned(), |it| format!("a quota of {}", HumanBytes(it)));
+    let tables = space.tables.map(|it| format!(" ({} rows in {} of files)", it.rows, HumanBytes(it.file_bytes)));
+    let tables = tables.unwrap_or_default();
     format!(
-        "state: {}, with {quota}; free on the leader's disk: {}",
+        "state: {}{tables}, with {quota}; free on the leader's disk: {}",
         HumanBytes(space.state_bytes),
         size(space.disk_free_bytes)
     )

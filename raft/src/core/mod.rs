@@ -312,11 +312,10 @@ impl Core {
     /// The state machine has been saved, so the log can be compacted (Raft, 7). Each node does this by
     /// itself, without the leader.
     fn on_snapshot_saved(&mut self, snapshot: SnapshotMeta) {
-        let sent = match &self.state {
-            State::Leader(leadership) => leadership.oldest_sent_snapshot(),
-            State::Follower | State::PreCandidate(_) | State::Candidate(_) => None,
-        };
-        self.node.compact(snapshot, sent);
+        let leadership = if let State::Leader(leadership) = &self.state { Some(leadership) } else { None };
+        let sent = leadership.and_then(|it| it.oldest_sent_snapshot());
+        let behind = leadership.and_then(|it| it.furthest_behind(&self.node, snapshot.last_index));
+        self.node.compact(snapshot, sent, behind);
     }
 
     /// The disk has confirmed a position. That releases messages, and may make this node a leader or commit

@@ -60,6 +60,8 @@ pub(super) struct Node {
     install_position: Position,
     /// Entries up to here do not trail a snapshot, because some programs can no longer apply them.
     pub(super) obsolete: Index,
+    /// How much of the later entries a leader keeps for nodes that lack them.
+    pub(super) kept_log_bytes: usize,
     /// What waits for the disk, with the position that it needs.
     held: Vec<(Position, Held)>,
     /// What the current step persists.
@@ -112,6 +114,7 @@ impl Node {
             voted_at: now,
             install_position: 0,
             obsolete: 0,
+            kept_log_bytes: 0,
             held: Vec::new(),
             ops: Vec::new(),
             effects: Effects::default(),
@@ -221,14 +224,16 @@ impl Node {
 
     /// Removes entries that a saved snapshot covers. Some stay: the last ones, for followers that are a little behind,
     /// and those after `sent`, the last index of an older snapshot that is being sent. Its receiver needs them next.
-    pub(super) fn compact(&mut self, snapshot: SnapshotMeta, sent: Option<Index>) {
+    /// The last ones count back from `behind`, if the log is kept for a node there.
+    pub(super) fn compact(&mut self, snapshot: SnapshotMeta, sent: Option<Index>, behind: Option<Index>) {
         let newest = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.last_index);
         // Snapshots are saved in the background, so this one may be outdated by one that a leader has sent.
         if snapshot.last_index <= newest || snapshot.last_index > self.commit {
             return;
         }
         let RaftConfig { trailing_entries, trailing_bytes_max, .. } = self.config;
-        let mut index = self.log.before_trailing(snapshot.last_index, trailing_entries, trailing_bytes_max);
+        let mut index =
+            self.log.before_trailing(behind.unwrap_or(snapshot.last_index), trailing_entries, trailing_bytes_max);
         index = index.max(self.obsolete.min(snapshot.last_index));
         // A transfer may take minutes. If the entries after it were removed meanwhile, its receiver would
         // need yet another snapshot, and might never catch up.

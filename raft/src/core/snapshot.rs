@@ -20,8 +20,10 @@ use crate::services::raft::{
 };
 
 impl Core {
-    /// Lets the next snapshots remove the entries up to an index, even if nodes that are behind lack them.
-    pub(crate) fn note_obsolete(&mut self, index: Index) {
+    /// Lets the next snapshots remove the entries up to an index, even if nodes that are behind lack them. Later ones
+    /// stay for such nodes, up to a size.
+    pub(crate) fn limit_kept_log(&mut self, index: Index, bytes: usize) {
+        self.node.kept_log_bytes = bytes;
         self.node.obsolete = self.node.obsolete.max(index);
     }
 }
@@ -56,6 +58,15 @@ impl Leadership {
     /// The last index of the oldest snapshot that is being sent.
     pub(super) fn oldest_sent_snapshot(&self) -> Option<Index> {
         self.progress.values().filter_map(Progress::snapshot_index).min()
+    }
+
+    /// The last entry of the node that is furthest behind an index, among those for which the log is kept.
+    pub(super) fn furthest_behind(&self, node: &Node, index: Index) -> Option<Index> {
+        let last =
+            |it: &Progress| it.snapshot_index().unwrap_or(if it.matched() > 0 { it.matched() } else { it.next() - 1 });
+        let behind = self.progress.values().filter(|_| node.kept_log_bytes > 0).map(last);
+        let behind = behind.filter(|last| (node.log.base_index()..index).contains(last));
+        behind.filter(|last| node.log.estimate_bytes_after(*last) <= node.kept_log_bytes).min()
     }
 
     /// A node has answered a piece of a snapshot: it names the offset that it needs next, or has installed

@@ -44,7 +44,7 @@ pub(crate) enum Inbound {
     /// A caller wants to read.
     Read { answer: oneshot::Sender<ReadResult> },
     /// A snapshot is on the disk. Entries up to `obsolete` must not stay in the log for nodes that are behind.
-    SnapshotSaved { snapshot: SnapshotMeta, obsolete: Index },
+    SnapshotSaved { snapshot: SnapshotMeta, obsolete: Index, kept_log_bytes: usize },
     /// The received part of a snapshot has been removed from the disk.
     SnapshotGivenUp,
     /// A caller wants to hand over the leadership. It is notified once this node does not lead.

@@ -259,8 +259,8 @@ impl Driver {
                     self.reads.insert(token, answers);
                     self.step(Input::Read(token));
                 }
-                Inbound::SnapshotSaved { snapshot, obsolete } => {
-                    self.core.note_obsolete(obsolete);
+                Inbound::SnapshotSaved { snapshot, obsolete, kept_log_bytes } => {
+                    self.core.limit_kept_log(obsolete, kept_log_bytes);
                     self.step(Input::SnapshotSaved(snapshot));
                 }
                 Inbound::SnapshotGivenUp => self.step(Input::SnapshotGivenUp),

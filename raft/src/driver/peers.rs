@@ -106,7 +106,7 @@ impl Peers {
         let small_since = (!request.is_bulk()).then(Instant::now);
         tokio::spawn(async move {
             let call = async {
-                let request = complete(request, snapshots, bounds.piece_bytes).await?;
+                let request = complete(to, request, snapshots, bounds.piece_bytes).await?;
                 Ok(transport.send(to, request).await?)
             };
             let outcome = match tokio::time::timeout(bounds.time, call).await {
@@ -132,6 +132,7 @@ impl Peers {
     /// Lets go of the snapshots that were kept for sending.
     pub(super) fn release_snapshots(&self) {
         self.snapshots.snapshots.release();
+        self.snapshots.sender.get().iter().for_each(|sender| sender.release());
     }
 
     /// Warns about a node whose round trip makes elections take longer than configured.
@@ -174,11 +175,20 @@ fn inbound(from: NodeId, sent: Sent, outcome: Result<Reply, RequestError>, since
 }
 
 /// Adds the bytes to a request for a piece of a snapshot.
-async fn complete(request: Request, snapshots: SnapshotAccess, piece_bytes: usize) -> Result<Request, RequestError> {
+async fn complete(
+    to: NodeId,
+    request: Request,
+    snapshots: SnapshotAccess,
+    piece_bytes: usize,
+) -> Result<Request, RequestError> {
     let Request::Snapshot(args) = request else { return Ok(request) };
     let (snapshot, offset) = (args.snapshot.clone(), args.offset);
-    let read = snapshots.run(move |it| it.read(&snapshot, offset, piece_bytes)).await;
-    let piece = read.map_err(|_| RpcError::internal("reading the snapshot was interrupted"))?;
+    let sender = snapshots.sender.clone();
+    let read = snapshots.run(move |files| match sender.get() {
+        Some(sender) => sender.read(to, &snapshot, offset, piece_bytes),
+        None => files.read(&snapshot, offset, piece_bytes),
+    });
+    let piece = read.await.map_err(|_| RpcError::internal("reading the snapshot was interrupted"))?;
     let piece = piece.map_err(RequestError::Unreadable)?;
     let (data, last) = piece.ok_or(RequestError::SnapshotGone)?;
     Ok(Request::Snapshot(InstallSnapshotArgs { data, last, ..args }))

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::RaftHandle;
 use crate::driver::Inbound;
 use crate::services::raft::{Index, SnapshotMeta};
-use crate::storage::{Saving, Snapshots, StorageError};
+use crate::storage::{Saving, SnapshotAccess, Snapshots, StorageError};
 
 /// The size of one read.
 const SNAPSHOT_READ_BYTES: usize = 1 << 20;
@@ -82,7 +82,7 @@ impl RaftHandle {
     /// # Errors
     /// If the disk fails. The previous snapshot stays, and the node continues.
     pub async fn save_snapshot(&self, index: Index, state: impl Read + Send + 'static) -> Result<(), StorageError> {
-        self.save_as(index, state, Saving { check: None, is_paced: true }, 0).await
+        self.save_as(index, state, Saving { check: None, is_paced: true, kept_log_bytes: 0 }, 0).await
     }
 
     /// The same with a choice of how it is saved. Entries up to `obsolete` leave the log, even if nodes that are behind
@@ -104,13 +104,19 @@ impl RaftHandle {
         let before = logged.get();
         match self.snapshots.save(meta, state, saving, move || logged.get() - before).await {
             Ok(saved) => {
-                let _stopped = self.inbox.send(Inbound::SnapshotSaved { snapshot: saved?, obsolete }).await;
+                let saved =
+                    Inbound::SnapshotSaved { snapshot: saved?, obsolete, kept_log_bytes: saving.kept_log_bytes };
+                let _stopped = self.inbox.send(saved).await;
             }
             Err(panic) if panic.is_panic() => std::panic::resume_unwind(panic.into_panic()),
             // The runtime is shutting down.
             Err(_) => {}
         }
         Ok(())
+    }
+
+    pub(crate) fn snapshot_access(&self) -> &SnapshotAccess {
+        &self.snapshots
     }
 
     /// The newest snapshot on the disk.

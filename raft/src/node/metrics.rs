@@ -55,6 +55,10 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
         truth(node.rsm.raft().problems().all().is_some())
     });
     gauge("state_bytes", "The size of the state, as the quota counts it", |node| count(node.rsm.space().state_bytes));
+    gauge("table_rows", "The rows of all tables", |node| count(node.rsm.space().tables.unwrap_or_default().rows));
+    gauge("table_file_bytes", "The size of the files of tables", |node| {
+        count(node.rsm.space().tables.unwrap_or_default().file_bytes)
+    });
     gauge("quota_bytes", "How large the state may get", |node| {
         node.rsm.space().quota_bytes.map_or(f64::INFINITY, count)
     });
@@ -79,8 +83,9 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     counter("proposals_committed", "Entries of the log that are known to be committed", |node| {
         node.status().commit_index
     });
-    counter("damage_found", "How often the node has found its snapshot or its log damaged", |node| {
-        node.rsm.raft().problems().damage_count()
+    counter("damage_found", "How often the node has found its files damaged", |node| {
+        let problems = node.rsm.raft().problems();
+        problems.damage_count() + u64::from(problems.has(Trouble::Rows))
     });
     counter("proposals_applied", "Entries of the log that are a part of the state", |node| node.rsm.applied_index());
 }

@@ -6,12 +6,13 @@ use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use traitwire::RpcResult;
 use traitwire::codegen::Unwritten;
-use traitwire::{RpcError, RpcResult};
 
 use super::Replicated;
 use super::counts::CallCounts;
 use super::methods::{Methods, invalid};
+use crate::rows::meter;
 use crate::rsm::{ApplyContext, Digest, DynMachine, InvalidInput, PartType, RawStateMachine, Snapshot, Tree};
 use crate::rules;
 use crate::services::replicated::call::{LoggedCall, first_member, write_outcome};
@@ -87,9 +88,7 @@ impl<R: Replicated> Machine<R> {
     /// Answers a query. A panic is returned as the answer, because retrying would not help.
     fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>> {
         self.counts.add(method);
-        // A query changes nothing, so that nothing is left half done.
-        let answered = catch_unwind(AssertUnwindSafe(|| R::answer(&self.state, cx, method, arguments)));
-        answered.unwrap_or_else(|_| Ok(Err(RpcError::internal(format!("`{method}` has panicked")))))
+        meter::query(method, || R::answer(&self.state, cx, method, arguments)).unwrap_or_else(|error| Ok(Err(error)))
     }
 }
 

@@ -1,12 +1,12 @@
 //! The state of a local server, which undoes a command that panics as a node does: from a snapshot and a log.
 
 use std::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use traitwire::codegen::Unwritten;
 use traitwire::{RpcError, RpcResult};
 
 use super::Replicated;
+use crate::rows::meter::{self, Limit};
 use crate::rsm::machine::snapshot::read_now;
 use crate::rsm::{ApplyContext, Snapshot, silence_tracing};
 
@@ -34,7 +34,7 @@ impl<R: Replicated> DynState for Typed<R> {
     }
 
     fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>> {
-        R::answer(&self.0, cx, method, arguments)
+        meter::query(method, || R::answer(&self.0, cx, method, arguments))?
     }
 }
 
@@ -69,7 +69,7 @@ impl Undo {
         // The copy of the context must know the caller once the call is over.
         cx.caller();
         let logged = (cx.clone(), method.into(), arguments.into());
-        let Ok(result) = catch_unwind(AssertUnwindSafe(|| state.run(cx, method, arguments))) else {
+        let (Ok(result), _) = meter::run(Limit::Command, || state.run(cx, method, arguments)) else {
             if self.rebuild(state) {
                 let message = format!("`{method}` has panicked, and the command has no effect");
                 return Err(RpcError::internal(message).not_executed());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::apply::Start;
 use super::apply::answers::{Answered, Answers, program_id};
-use super::apply::replay::{Unfit, check_timers, check_versions, rehearse};
+use super::apply::replay::{Unfit, check_rows, check_timers, check_versions, open_rows, rehearse};
 use super::apply::state::Replica;
 use super::config::NodeConfig;
 use super::error::OpenError;
@@ -16,6 +16,7 @@ use super::upkeep::space::SpaceKeeper;
 use super::upkeep::start_over::{block_on, start_over};
 use super::{DynMachine, DynRsm};
 use crate::core::{RaftConfig, Restored};
+use crate::rows::RowStore;
 use crate::services::raft::{Entry, Incarnation, Membership, NodeId, RunId};
 use crate::storage::folder::SnapshotScan;
 use crate::storage::wal::{Signals, Wal, WalConfig};
@@ -59,7 +60,7 @@ impl DynRsm {
         let cache_max = memory.and_then(|memory| usize::try_from(memory / MEMORY_PER_LOG_CACHE).ok());
         config.log_cache_bytes = config.log_cache_bytes.min(cache_max.unwrap_or(usize::MAX));
         let quota = Quota::new(config.quota_bytes, memory, &*machine);
-        let (found, opened) = match open_folder(&disk, &config, &signals) {
+        let (found, opened, rows) = match open_folder(&disk, &config, &signals) {
             Err(OpenError::Storage(damage)) if damage.is_damage() && !platform::is_simulated() => {
                 config.peers = block_on(start_over(&disk, &config, damage)).map_err(failed)??;
                 open_folder(&disk, &config, &signals)?
@@ -70,7 +71,7 @@ impl DynRsm {
         log_recovery(*id, &opened.restored);
         let file = Arc::new(identity::settle(disk.clone(), config, found, &opened.restored)?);
         let NodeIdentity { static_members, skipped, .. } = file.get();
-        let start = resume(config, (disk.clone(), file.ids().0), &opened, Replica::new(machine, skipped))?;
+        let start = resume(config, (disk.clone(), file.ids().0), &opened, Replica::new(machine, skipped, rows))?;
         let membership = Membership::from_voters(static_members.keys().copied());
         identity::warn_of_peers(config, identity::membership(&opened.restored).unwrap_or(&membership));
         let mut raft_config = RaftConfig::new(*id, membership, fastrand::u64(..))
@@ -117,12 +118,12 @@ impl DynRsm {
     }
 }
 
-/// Reads the identity and opens the log, and checks the checksums of all files.
+/// Reads the identity and opens the log and the tables. Checks the checksums of all files but those of rows.
 fn open_folder(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
     signals: &Arc<Signals>,
-) -> Result<(Option<NodeIdentity>, Opened), OpenError> {
+) -> Result<(Option<NodeIdentity>, Opened, Arc<RowStore>), OpenError> {
     Unfinished::refuse(&**disk)?;
     let found = identity::read(&**disk, config)?;
     let whose = Identity { cluster: config.cluster.clone(), node: config.id };
@@ -132,7 +133,9 @@ fn open_folder(
     if let (None, Some(cluster_id)) = (&found, identity::membership(&opened.restored).and_then(|it| it.cluster_id)) {
         return Err(IdentityFile::missing(&**disk, cluster_id).into());
     }
-    Ok((found, opened))
+    let (rows, is_open) = open_rows(&opened.storage.snapshots(), memory_limit());
+    is_open?;
+    Ok((found, opened, rows))
 }
 
 /// Checks that this program can continue from a folder, before the node serves or votes.
@@ -160,7 +163,7 @@ fn resume(
         }
     }
     if start.failure.is_none() && answered.as_ref().is_none_or(|it| it.program != program) {
-        check_timers(&start.replica, opened).map_err(refused)?;
+        check_timers(&start.replica, opened).and_then(|()| check_rows(&start.replica)).map_err(refused)?;
     }
     start.answers = Some(Answers::start(disk, (incarnation, program), answered.as_ref()));
     Ok(start)

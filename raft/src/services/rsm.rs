@@ -15,7 +15,7 @@ use super::raft::{ClusterId, Incarnation, Index, NodeId, Term};
 pub use batch::{
     BATCH_ITEMS_MAX, BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, SubmitBatchArgs,
 };
-pub use space::SpaceReply;
+pub use space::{SpaceReply, TableSpace};
 pub use versions::{TimerCount, VersionInfo, VersionsReply};
 
 /// A replicated state machine: every node of the cluster applies the commands that the leader accepts, in one order.

@@ -65,6 +65,8 @@ pub(crate) enum Trouble {
     Snapshot,
     /// A file is damaged, and not replaced yet.
     Damage,
+    /// Rows cannot be read. Only another node has them.
+    Rows,
     /// The log has no space for entries.
     Disk,
     /// A write to the log does not return.

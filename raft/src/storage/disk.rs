@@ -61,6 +61,12 @@ pub trait Disk: Send + Sync {
     fn segment_bytes(&self) -> u64 {
         SEGMENT_BYTES
     }
+
+    /// Whether [`Disk::path`] leads to a real directory, in which an engine can keep tables.
+    #[doc(hidden)]
+    fn is_directory(&self) -> bool {
+        false
+    }
 }
 
 /// The default size of a segment of the log.
@@ -216,6 +222,10 @@ impl Disk for RealDisk {
 
     fn path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
+    }
+
+    fn is_directory(&self) -> bool {
+        true
     }
 
     #[cfg(target_os = "linux")]

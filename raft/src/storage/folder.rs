@@ -41,6 +41,12 @@ impl SnapshotScan {
     }
 }
 
+/// The state in the newest snapshot.
+#[cfg(feature = "cli")]
+pub(crate) fn newest_state(disk: &dyn Disk) -> Result<Option<impl std::io::Read>, StorageError> {
+    Ok(newest_in(disk)?.map(super::snapshots::Stream::new))
+}
+
 /// The snapshots and then the segments, each the oldest first.
 fn data_files(disk: &dyn Disk) -> Result<Vec<String>, StorageError> {
     let mut names = disk.list().map_err(StorageError::io(disk, ""))?;

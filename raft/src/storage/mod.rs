@@ -4,6 +4,7 @@
 //! - [`PersisterStorage`]: one small file that each sync rewrites.
 //! - [`Memory`]: for tests and benchmarks.
 
+mod access;
 pub mod disk;
 mod evicted;
 pub(crate) mod folder;
@@ -26,13 +27,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tokio::task::JoinError;
-
 use super::core::{DiskSpace, Op, Restored};
 use crate::services::raft::{NodeId, SnapshotBytes, SnapshotMeta};
 
-use paced::Paced;
-
+pub(crate) use access::{Piece, Saving, SnapshotAccess, SnapshotSender};
 pub use disk::{Disk, DiskFile, DiskLock, RealDisk};
 pub(crate) use evicted::EntryAccess;
 pub use evicted::EntryReader;
@@ -152,6 +150,12 @@ pub trait Snapshots: Send + Sync {
     /// The newest snapshot.
     fn newest(&self) -> Option<SnapshotMeta>;
 
+    /// The disk on which tables can keep their rows.
+    #[doc(hidden)]
+    fn disk(&self) -> Option<Arc<dyn Disk>> {
+        None
+    }
+
     /// Adds the last piece to a snapshot that was received up to `offset`. Lets `check` read the whole state, and makes
     /// it the newest snapshot if `check` accepts it. Otherwise the received part is removed, and the previous snapshot
     /// stays.
@@ -175,15 +179,6 @@ pub type SnapshotCheck<'a> = &'a dyn Fn(&mut dyn io::Read) -> io::Result<()>;
 /// The same for a state machine, which needs no data for it.
 pub(crate) type Check = fn(&mut dyn io::Read) -> io::Result<()>;
 
-/// How a node saves its own state.
-#[derive(Clone, Copy)]
-pub(crate) struct Saving {
-    /// Must accept the state before it counts.
-    pub(crate) check: Option<Check>,
-    /// Whether to leave time for everything else.
-    pub(crate) is_paced: bool,
-}
-
 pub(crate) fn not_read_back(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("the state cannot be read back: {error}"))
 }
@@ -203,61 +198,6 @@ pub enum Completed {
 
 /// The greatest number of older snapshots that stay readable while they are being read.
 pub const OLDER_MAX: usize = 2;
-
-/// Gives the tasks of a node access to its snapshots.
-#[derive(Clone)]
-pub(crate) struct SnapshotAccess {
-    pub(crate) snapshots: Arc<dyn Snapshots>,
-    is_immediate: bool,
-}
-
-impl SnapshotAccess {
-    pub(crate) fn new(storage: &dyn Storage) -> Self {
-        Self { snapshots: storage.snapshots(), is_immediate: storage.is_immediate() }
-    }
-
-    /// Saves a state. `log_growth` returns how many bytes were added to the log since this call.
-    ///
-    /// # Errors
-    /// As [`SnapshotAccess::run`] and [`Snapshots::save`].
-    pub(crate) async fn save(
-        &self,
-        meta: SnapshotMeta,
-        mut state: impl io::Read + Send + 'static,
-        Saving { check, is_paced }: Saving,
-        log_growth: impl Fn() -> u64 + Send + 'static,
-    ) -> Result<Result<SnapshotMeta, StorageError>, JoinError> {
-        let is_paced = is_paced && !self.is_immediate;
-        self.run(move |snapshots| {
-            let state: &mut dyn io::Read = if is_paced { &mut Paced::new(state, &log_growth) } else { &mut state };
-            let saved = match check {
-                None => snapshots.save(&meta, state),
-                Some(check) if is_paced => {
-                    snapshots.save_checked(&meta, state, &|written| check(&mut Paced::new(written, &log_growth)))
-                }
-                Some(check) => snapshots.save_checked(&meta, state, &check),
-            };
-            saved.map(|()| meta)
-        })
-        .await
-    }
-
-    /// Runs work that may block on the disk in a thread for that. If the storage never blocks, runs it in place.
-    ///
-    /// # Errors
-    /// If the work has panicked, or the runtime is shutting down.
-    pub(crate) async fn run<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Arc<dyn Snapshots>) -> T + Send + 'static,
-    ) -> Result<T, JoinError> {
-        let snapshots = self.snapshots.clone();
-        if self.is_immediate {
-            Ok(work(&snapshots))
-        } else {
-            tokio::task::spawn_blocking(move || work(&snapshots)).await
-        }
-    }
-}
 
 /// Why a disk cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -246,6 +246,10 @@ impl Snapshots for SnapshotFiles {
         Ok(Some((SnapshotBytes(bytes.into()), last)))
     }
 
+    fn disk(&self) -> Option<Arc<dyn Disk>> {
+        Some(self.disk.clone())
+    }
+
     fn release(&self) {
         self.readable().release();
     }

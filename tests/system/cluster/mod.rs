@@ -2,8 +2,11 @@
 
 mod backup;
 mod identity;
+#[path = "../../common/jobs.rs"]
+mod jobs;
 mod links;
 mod member;
 pub(crate) mod secure;
 mod synced;
+mod tables;
 mod unwell;

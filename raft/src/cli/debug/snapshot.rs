@@ -11,14 +11,19 @@ use crate::backup::{BackupError, Contents, Kind};
 use crate::cli::application::{Service, application};
 use crate::cli::failure::Failure;
 use crate::cli::output::print_line;
+use crate::rows::Outline;
 use crate::services::raft::Membership;
 
 /// The years of dates have four digits.
 const YEAR_10000_MS: u64 = 253_402_300_800_000;
 
+/// The keys of the store, or the tables of a service.
+type Counted = (Option<u64>, Option<Outline>);
+
 /// Check and describe the file of a backup or a snapshot.
 ///
-/// Snapshots are in the data folder of a node. The command checks every byte of the file.
+/// Snapshots are in the data folder of a node. The command checks every byte of the file, and that this program
+/// can read its state and its rows.
 ///
 /// Exit codes: 0 the file is intact; 1 it is damaged or cannot be read; 2 wrong usage.
 #[derive(clap::Args)]
@@ -32,7 +37,7 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     pub(super) fn run(self, service: &dyn Service) -> Result<u8, Failure> {
-        let Contents { kind, state_bytes, state: keys } = self.read(service).map_err(|error| {
+        let Contents { kind, state_bytes, state: (keys, tables) } = self.read(service).map_err(|error| {
             let failure = Failure::new(format!("{}: {error}", self.file.display()));
             match error.offset() {
                 Some(offset) => failure.with("offset", offset),
@@ -50,6 +55,9 @@ impl Snapshot {
             });
             if let Some(keys) = keys {
                 line["keys"] = json!(keys);
+            }
+            if let Some(tables) = &tables {
+                line["tables"] = json!({ "rows": tables.totals().rows, "whole": tables.is_whole() });
             }
             if let Kind::Backup(header) = &kind {
                 line["cluster"] = json!(header.cluster);
@@ -69,17 +77,23 @@ impl Snapshot {
         print_line(format_args!("revision    {index}, term {term}"))?;
         print_line(format_args!("members     {}", members(membership)))?;
         keys.map_or(Ok(()), |keys| print_line(format_args!("keys        {keys}")))?;
+        if let Some(tables) = tables {
+            let part = if tables.is_whole() { "" } else { "; the file has only the latest changes" };
+            print_line(format_args!("rows        {}{part}", tables.totals().rows))?;
+        }
         print_line(format_args!("state       {state_bytes} bytes"))?;
         Ok(0)
     }
 
     /// Checks the file, and counts its keys if the program has any.
-    fn read(&self, service: &dyn Service) -> Result<Contents<Option<u64>>, BackupError> {
+    fn read(&self, service: &dyn Service) -> Result<Contents<Counted>, BackupError> {
         let Some(count_keys) = application().extras.count_keys else {
-            return Contents::read_with_head(&self.file, |state| service.check_state(state).map(|()| None));
+            return Contents::read_with_head(&self.file, |state| {
+                service.check_state(state).map(|tables| (None, tables))
+            });
         };
         let Contents { kind, state_bytes, state } = count_keys(&self.file)?;
-        Ok(Contents { kind, state_bytes, state: Some(state) })
+        Ok(Contents { kind, state_bytes, state: (Some(state), None) })
     }
 }
 

@@ -7,6 +7,9 @@ use crate::services::raft::{Index, Round, SnapshotMeta};
 /// A transfer of a snapshot that makes no progress for this long gives way to the newest snapshot.
 const SNAPSHOT_STALL_US: u64 = 10_000_000;
 
+/// It waits a second more for each of these that has arrived, because the receiver checks all of it at the end.
+const CHECKED_BYTES_PER_S: u64 = 8 << 20;
+
 /// What a node has done with a piece of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum PieceOutcome {
@@ -33,7 +36,8 @@ impl Progress {
     /// none would ever arrive.
     pub(in super::super) fn next_piece(&mut self, newest: SnapshotMeta, at: Moment) -> (SnapshotMeta, u64) {
         if let ProgressState::Snapshot { snapshot, offset } = &self.state
-            && (*snapshot == newest || self.piece_at.after_us(SNAPSHOT_STALL_US) > at.now)
+            && (*snapshot == newest
+                || self.piece_at.after_us(SNAPSHOT_STALL_US + offset / CHECKED_BYTES_PER_S * 1_000_000) > at.now)
         {
             return (snapshot.clone(), *offset);
         }

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::halt::Halt;
 use super::panics::Panics;
 use super::run::silence_tracing;
 use super::state::Replica;
+use crate::rows::meter::{self, Limit};
 use crate::rsm::log::decision::{Decision, InitialState};
 use crate::rsm::machine::parts::Described;
 use crate::rsm::machine::snapshot::read_now;
-use crate::rsm::machine::version::MACHINERY;
+use crate::rsm::machine::version::{MACHINERY, TABLE};
 use crate::rsm::{Digest, Snapshot};
 use crate::rules;
 use crate::services::raft::{Index, SnapshotBytes};
@@ -31,6 +31,9 @@ impl Replica {
                     Some(state) => self.adopt(&state).map_err(refused)?,
                     None => self.raised_at = index,
                 }
+                if self.program.has_tables() {
+                    self.tables.want_checkpoint();
+                }
             }
             Decision::Raise { service, to } if self.versions.get(&service).checked_add(1) == Some(to) => {
                 self.program.knows(&service, to).map_err(refused)?;
@@ -43,14 +46,14 @@ impl Replica {
                 self.versions.set(&service, to);
                 self.note_used_parts();
                 self.raised_at = index;
-                if service != MACHINERY {
+                if service != MACHINERY && !service.starts_with(TABLE) {
                     self.upgrade(index, &service, to)?;
                 }
             }
             Decision::Mark { with_state } => {
                 let state = (with_state && !self.is_replayed(index)).then(|| {
-                    let mut digest = Digest::default();
-                    self.machine.add_to_digest(&mut digest);
+                    let (digest, totals) = Digest::without_rows(|digest| self.machine.add_to_digest(digest));
+                    self.tables.update_totals(totals);
                     digest
                 });
                 self.ledger.mark(index, state);
@@ -82,7 +85,10 @@ impl Replica {
                 self.machine.upgrade_service(&cx, service, to);
             }
         };
-        catch_unwind(AssertUnwindSafe(upgrade)).map_err(|_| {
+        // A panic here ends all nodes, so the changes have no limit.
+        let (upgraded, meter) = meter::run(Limit::None, upgrade);
+        self.note_rows(&meter)?;
+        upgraded.map_err(|_| {
             let reason = format!("the upgrade of `{service}` to version {to} has panicked: correct it");
             Halt::Version { index, reason }
         })?;

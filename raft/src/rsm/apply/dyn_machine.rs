@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::ops::RangeInclusive;
 
 use super::head::Head;
+use crate::rows::{Outline, Place, RowStore, read_rows, scope};
 use crate::rsm::machine::parts;
 use crate::rsm::machine::program::Program;
 use crate::rsm::{InvalidInput, PartType, RawStateMachine, Tree};
@@ -58,7 +59,7 @@ impl MachineType {
                 check_timer: M::check_timer_call,
                 part_types: M::state_part_types,
                 check_snapshot: M::check_snapshot,
-                check_state: |snapshot| Self::for_machine::<M>().check_with_head(snapshot),
+                check_state: |snapshot| Self::for_machine::<M>().check_for(Use::Own, snapshot).map(drop),
             }
         }
     }
@@ -75,21 +76,42 @@ impl MachineType {
         }
     }
 
-    fn check_with_head(&self, snapshot: &mut dyn Read) -> io::Result<()> {
+    /// Checks a whole snapshot, with its head. Returns what that says about tables.
+    pub(crate) fn check_for(&self, purpose: Use, snapshot: &mut dyn Read) -> io::Result<Option<Outline>> {
         let mut snapshot = io::BufReader::new(snapshot);
         let head = Head::read(&mut snapshot)?;
-        self.program().can_run(&head.versions).map_err(invalid)?;
-        head.effects.check(&mut snapshot, self.check_timer)?.map_err(invalid)?;
-        self.check_parts(&head, &mut snapshot)
+        let (outline, [mut rest, mut rows]) = (head.outline(), head.split(&mut snapshot)?);
+        if purpose == Use::Inspect {
+            head.effects.skip(&mut rest)?;
+        } else {
+            self.program().can_run(&head.versions).map_err(invalid)?;
+            head.effects.check(&mut rest, self.check_timer)?.map_err(invalid)?;
+        }
+        if !outline.is_whole() && matches!(purpose, Use::Receive | Use::Restore) {
+            return Err(invalid("it holds only the latest changes of its tables".to_owned()));
+        }
+        let (checked, found) =
+            scope::restore(&RowStore::new(Place::Memory), &outline, || self.check_parts(&head, &mut rest));
+        checked?;
+        let decodes_rows = matches!(purpose, Use::Restore | Use::Inspect);
+        if head.tables.is_some() {
+            read_rows(&outline, &mut rows).try_for_each(|row| match row? {
+                (table, (key, Some(value))) if decodes_rows => found.check_row(table, &key, &value).map_err(invalid),
+                _ => Ok(()),
+            })?;
+        }
+        Ok(head.tables)
     }
+}
 
-    /// Checks that the state in a whole snapshot can be read, whatever its versions and timers.
-    #[cfg(feature = "cli")]
-    pub(crate) fn check_readable(&self, snapshot: &mut dyn Read) -> io::Result<()> {
-        let head = Head::read(&mut *snapshot)?;
-        head.effects.skip(snapshot)?;
-        self.check_parts(&head, snapshot)
-    }
+/// What a snapshot is checked for. A running cluster decodes no rows, because a bad one must not stop its snapshots.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Use {
+    Own,
+    Receive,
+    Restore,
+    /// Its versions and timers do not matter.
+    Inspect,
 }
 
 pub(super) fn invalid(message: String) -> io::Error {

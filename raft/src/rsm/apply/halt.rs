@@ -7,6 +7,7 @@ use traitwire::log::Excerpt;
 use super::ledger::Mismatch;
 use crate::FatalError;
 use crate::services::raft::Index;
+use crate::storage::StorageError;
 
 #[derive(Debug)]
 pub(in crate::rsm) enum Halt {
@@ -18,6 +19,8 @@ pub(in crate::rsm) enum Halt {
     Panicked { index: Index, command: String },
     /// A majority has other replies.
     Differs(Mismatch),
+    /// A row cannot be read from the disk.
+    Unreadable(Box<StorageError>),
 }
 
 impl Halt {
@@ -36,6 +39,7 @@ impl From<Halt> for FatalError {
     fn from(halt: Halt) -> Self {
         match halt {
             Halt::Unknown { index, reason } | Halt::Version { index, reason } => Self::Command { index, reason },
+            Halt::Unreadable(damage) => Self::Disk(damage.into()),
             Halt::Panicked { index, command } => Self::CommandPanicked { index, command },
             Halt::Differs(Mismatch { mark, nodes, calls }) => {
                 tracing::error!("this node has other replies than the majority for {calls}");

@@ -3,6 +3,8 @@
 //! The head has format 1, without a number, while everything has version 1. Format 2 adds `versions` and `panics`. The
 //! versions in it are also those of what follows: the sessions, and the state of each service. Format 3 adds `calendar`
 //! and `effects`, whose records follow the head. Format 4 adds `parts`, `held_ms`, and further kinds of timers.
+//!
+//! Format 4 may also have `tables`. The records and the state then come in pieces, and rows follow them.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -11,11 +13,15 @@ use serde::{Deserialize, Serialize};
 
 use super::panics::Panics;
 use super::sessions::Sessions;
+use crate::rows;
 use crate::rsm::effects::Outline;
 use crate::rsm::log::calendar::Setting;
 use crate::rsm::machine::parts::{Described, Layout};
+use crate::rsm::machine::pieces;
 use crate::rsm::machine::version::Versions;
 use crate::storage::format;
+
+pub(super) type Reader = Box<dyn Read + Send>;
 
 const FORMAT: u32 = 4;
 
@@ -48,6 +54,8 @@ pub(super) struct Head {
     /// The time that commands see, if a timer holds it back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) held_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) tables: Option<rows::Outline>,
     pub(super) sessions: Sessions,
 }
 
@@ -79,6 +87,7 @@ impl Head {
             effects,
             parts,
             held_ms,
+            tables: None,
             sessions,
         }
     }
@@ -91,7 +100,29 @@ impl Head {
         if let FirstDigest::Checksum(checksum) = self.digest { checksum } else { 0 }
     }
 
-    pub(super) fn write(&self) -> impl Read + Send + use<> {
+    /// A whole snapshot. `rest` is the records and the state.
+    pub(super) fn write_with(mut self, rest: Reader, rows: Option<(rows::Outline, Reader)>) -> impl Read + Send {
+        let Some((outline, rows)) = rows else { return self.write().chain(rest) };
+        self.tables = Some(outline);
+        self.write().chain(pieces::join(rest, rows))
+    }
+
+    /// Divides what follows the head into the rest and the rows. With tables, the rest is copied to memory.
+    pub(super) fn split<'a>(&self, snapshot: &'a mut dyn Read) -> io::Result<[Box<dyn Read + 'a>; 2]> {
+        if self.tables.is_none() {
+            return Ok([Box::new(snapshot), Box::new(io::empty())]);
+        }
+        let mut rest = Vec::new();
+        pieces::read_first(snapshot, &mut |first| first.read_to_end(&mut rest))?;
+        Ok([Box::new(io::Cursor::new(rest)), Box::new(snapshot)])
+    }
+
+    /// An empty one if there are no tables.
+    pub(super) fn outline(&self) -> rows::Outline {
+        self.tables.clone().unwrap_or_default()
+    }
+
+    fn write(&self) -> impl Read + Send + use<> {
         let head = serde_json::to_vec(self).expect("it has string keys and a Vec takes all");
         io::Cursor::new((head.len() as u64).to_le_bytes()).chain(io::Cursor::new(head))
     }

@@ -17,7 +17,10 @@ pub(super) mod replay;
 pub(super) mod run;
 mod saver;
 pub(super) mod sessions;
+mod snapshot;
+mod start;
 pub(super) mod state;
+pub(super) mod transfers;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,6 +35,7 @@ use self::halt::Halt;
 use self::ledger::Standing;
 use self::rebuild::{Initial, Stuck};
 use self::saver::Saver;
+pub(super) use self::start::Start;
 use self::state::{Replica, Upcoming};
 use super::large::LARGE_BYTES;
 use super::log::decision::Decision;
@@ -47,31 +51,11 @@ use crate::{ApplyStream, FatalError, RaftHandle};
 /// The most entries that are applied before other tasks run.
 const TURN_ENTRIES: usize = 128;
 
+/// With tables, a turn also ends after this time, because reads may wait for the disk.
+const TURN_TIME: Duration = Duration::from_millis(2);
+
 /// How long a node that stops waits for the comparison without which it takes no snapshot.
 const LAST_VERDICT_WAIT: Duration = Duration::from_secs(2);
-
-/// What a node begins with.
-pub(super) struct Start {
-    pub(super) replica: Replica,
-    initial: Initial,
-    pub(super) answers: Option<Answers>,
-    /// What has gone wrong while the folder was opened.
-    pub(super) failure: Option<FatalError>,
-    pub(super) holds_version: bool,
-}
-
-impl Start {
-    /// A start with a replica in its initial state.
-    pub(super) fn new(replica: Replica, has_snapshot: bool) -> Self {
-        let initial = if has_snapshot { Initial::Gone } else { Initial::new(&replica) };
-        Self { replica, initial, answers: None, failure: None, holds_version: false }
-    }
-
-    /// Accepts the replies of this program to the entries up to an index, whatever was recorded.
-    pub(super) fn be_lenient_to(&mut self, index: Index) {
-        self.replica.known.lenient_to = index;
-    }
-}
 
 /// Asks the task to prepare for a stop. It answers when it has.
 pub(super) type StopRequest = oneshot::Sender<()>;
@@ -106,8 +90,8 @@ impl Applier {
         replica.known.history_end = raft.status().last_index;
         replica.cluster = Some(raft.cluster().into());
         let (effects, calendar, freezes) = (replica.effects.clone(), replica.calendar.clone(), replica.freezes.clone());
-        let progress =
-            Arc::new(Progress::new(replica.program.clone(), effects, calendar, freezes, replica.known.history_end));
+        let (program, tables) = (replica.program.clone(), replica.tables.clone());
+        let progress = Arc::new(Progress::new(program, effects, calendar, freezes, tables, replica.known.history_end));
         progress.holds_version.store(holds_version, Ordering::Relaxed);
         progress.set_rebuilding(failure.is_some());
         progress.applied.advance(replica.applied);
@@ -139,9 +123,15 @@ impl Applier {
         stream: ApplyStream,
         stops: mpsc::Receiver<StopRequest>,
     ) -> Result<(), FatalError> {
-        let result = self.apply_all(stream, stops).await;
+        let rows = self.progress.tables.store.clone();
+        let result = match self.apply_all(stream, stops).await {
+            // The stop has interrupted it.
+            Err(FatalError::Snapshot { .. }) if rows.is_closed() => Ok(()),
+            result => result,
+        };
         self.waiters.close(&stopping());
         self.saver.abort();
+        let _shutting_down = self.raft.with_disk(move || rows.close()).await;
         let is_wrong = matches!(result, Err(FatalError::Diverged { .. }));
         if let Err(FatalError::Diverged { index, .. }) = result {
             self.progress.view.lock().check = Some(StateCheck { index, agreement: Agreement::Differs });
@@ -198,6 +188,10 @@ impl Applier {
                 () = at(wakes_at) => self.follow_up(),
                 () = self.progress.snapshot_request.notified() => self.follow_up(),
             }
+            let tables = &self.progress.tables;
+            if let Some(damage) = tables.gives_up.load(Ordering::Relaxed).then(|| tables.store.damage()).flatten() {
+                return Err(FatalError::Disk(damage.into()));
+            }
             self.end_if_ready().await;
         }
     }
@@ -232,6 +226,9 @@ impl Applier {
         let known = (applied + 1).checked_sub(first).expect("the state has all entries before these");
         let mut done = entries.len().min(usize::try_from(known).unwrap_or(usize::MAX));
         loop {
+            if self.progress.tables.stops_applying() {
+                self.saver.flushed().await?;
+            }
             let end = entries.len().min(done + TURN_ENTRIES);
             done += self.apply_turn(first + done as u64, &entries[done..end])?;
             self.follow_up();
@@ -249,6 +246,7 @@ impl Applier {
         let (mut count, mut bytes, mut halt) = (0, 0, None);
         let answered = self.progress.applied.index();
         let mut replica = locked(&self.replica);
+        let ends_at = replica.tables.totals().map(|_| Instant::now() + TURN_TIME);
         let upcoming: Vec<_> = entries.iter().map(Upcoming::new).collect();
         replica.prefetch(&upcoming);
         for ((index, entry), upcoming) in (first..).zip(entries).zip(upcoming) {
@@ -268,7 +266,7 @@ impl Applier {
                 self.report_comparison(&replica);
                 break;
             }
-            if bytes >= LARGE_BYTES {
+            if bytes >= LARGE_BYTES || ends_at.is_some_and(|end| Instant::now() >= end) {
                 break;
             }
         }

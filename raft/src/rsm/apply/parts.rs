@@ -5,12 +5,15 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::dyn_machine::DynMachine;
-use crate::rsm::Snapshot;
+use crate::rows::scope::TABLE_FIELD;
 use crate::rsm::machine::parts::{Described, Layout, PartType, Tree, join, read_parts};
+use crate::rsm::machine::program::Fields;
 use crate::rsm::machine::snapshot::read_now;
-use crate::rsm::machine::version::Versions;
+use crate::rsm::machine::version::{TABLE, Versions};
+use crate::rsm::{Digest, Snapshot};
 
 /// Saves and restores a state machine part by part.
 pub(crate) struct Parts {
@@ -27,6 +30,24 @@ impl Parts {
         let parts = machine.state_parts();
         let initial = parts.iter().filter(|_| parts.len() > 1).map(|part| read_now(|| part.compact_snapshot()).ok());
         Self { types: (machine.machine_type().part_types)(), initial: initial.collect(), unused: BTreeSet::new() }
+    }
+
+    /// The fields of a machine in its initial state.
+    pub(super) fn fields(&self, machine: &dyn DynMachine) -> Fields {
+        let parts: Vec<(_, &dyn Snapshot)> = match &self.types {
+            Some(types) => types.leaves().iter().map(|it| it.name()).zip(machine.state_parts()).collect(),
+            None => vec![("state".to_owned(), machine)],
+        };
+        let mut fields = Fields::new();
+        for (service, part) in parts {
+            let walk = || Digest::without_rows(|digest| part.add_to_digest(digest)).0.sums();
+            for path in catch_unwind(AssertUnwindSafe(walk)).unwrap_or_default().keys() {
+                let Some(path) = path.strip_prefix("state") else { continue };
+                let name = path.trim_end_matches(TABLE_FIELD).trim_end_matches('/').replace('/', ".");
+                *fields.entry(format!("{TABLE}{service}{name}")).or_default() |= path.ends_with(TABLE_FIELD);
+            }
+        }
+        fields
     }
 
     pub(crate) fn layout(&self) -> Option<Layout> {

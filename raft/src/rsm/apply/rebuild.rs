@@ -173,6 +173,7 @@ impl Applier {
 
     /// Restores the newest snapshot, or the initial state. Returns its index, or `None` if a newer one has replaced it.
     async fn restore(&mut self) -> Result<Option<Index>, FatalError> {
+        self.saver.flushed().await?;
         let meta = self.raft.newest_snapshot();
         let (index, term) = meta.as_ref().map_or((0, 0), |meta| (meta.last_index, meta.last_term));
         let failed = |error: io::Error| FatalError::Snapshot { index, error: error.into() };

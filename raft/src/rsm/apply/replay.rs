@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
+use std::sync::Arc;
 
 use super::answers::Answered;
 use super::dyn_machine::DynMachine;
@@ -9,11 +10,19 @@ use super::halt::Halt;
 use super::head::Head;
 use super::ledger::{Mismatch, changed_calls};
 use super::state::{Replica, Upcoming};
+use crate::rows::{Outline, Place, RowStore, scope};
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
 use crate::services::raft::{Index, SnapshotMeta};
-use crate::storage::{Opened, StorageError};
+use crate::storage::{Opened, Snapshots, StorageError};
 use crate::{FatalError, SnapshotReader};
+
+/// The cache of tables takes an eighth of the memory, up to this size. The system's cache does the rest.
+const MEMORY_PER_CACHE: u64 = 8;
+const CACHE_BYTES_MAX: u64 = 256 << 20;
+
+/// How much of its tables a new program decodes before it starts.
+const CHECKED_ROW_BYTES: u64 = 64 << 20;
 
 /// Restores a snapshot to `machine`, which is in its initial state, and applies all entries of the log, committed or
 /// not, except for those in `skipped`. Returns the state in the format of a snapshot.
@@ -22,7 +31,9 @@ pub(crate) fn replay(
     skipped: BTreeSet<Index>,
     opened: &Opened,
 ) -> Result<Box<dyn Read + Send>, FatalError> {
-    let mut replica = Replica::new(machine, skipped);
+    let (rows, is_open) = open_rows(&opened.storage.snapshots(), None);
+    is_open.map_err(|error| FatalError::Disk(error.into()))?;
+    let mut replica = Replica::new(machine, skipped, rows);
     replay_to(&mut replica, opened, opened.restored.last_index())??;
     Ok(Box::new(replica.snapshot()))
 }
@@ -99,7 +110,9 @@ pub(in crate::rsm) fn check_timers(replica: &Replica, opened: &Opened) -> Result
         return replica.effects.check_timers(check);
     };
     let mut snapshot = reader(opened, meta);
-    Head::read(&mut snapshot).and_then(|head| head.effects.check(&mut snapshot, check)).unwrap_or(Ok(()))
+    Head::read(&mut snapshot)
+        .and_then(|head| head.effects.check(&mut head.split(&mut snapshot)?[0], check))
+        .unwrap_or(Ok(()))
 }
 
 /// Applies the entries that the node had applied when it last ran, and checks that this program gives them the same
@@ -124,7 +137,7 @@ pub(in crate::rsm) fn rehearse(
             return Err(changed(format!("entry {index}, which panics: {command}")));
         }
         Err(Halt::Version { reason, .. }) => return Err(Unfit::Refused(reason)),
-        Err(halt @ Halt::Unknown { .. }) => return Err(Unfit::Fails(halt.into())),
+        Err(halt @ (Halt::Unknown { .. } | Halt::Unreadable(_))) => return Err(Unfit::Fails(halt.into())),
     }
     // The snapshot may be newer than the record, or hold a part of its replies.
     if is_lenient || answered.digests != DIGEST_FORMAT || answered.first <= replica.restored_at {
@@ -134,7 +147,39 @@ pub(in crate::rsm) fn rehearse(
     changed_calls(&sums, &calls, &answered.replies).map_or(Ok(()), |calls| Err(changed(calls)))
 }
 
-/// Skips the part of a snapshot before the state machine.
-pub(crate) fn skip_head(state: &mut dyn Read) -> io::Result<()> {
-    Head::read(&mut *state)?.effects.skip(state)
+/// Checks that this program can read the first and the last rows of the tables in a restored state.
+pub(in crate::rsm) fn check_rows(replica: &Replica) -> Result<(), String> {
+    let checked = replica.found.check_ends(&replica.tables.store, CHECKED_ROW_BYTES);
+    checked.map_err(|mistake| format!("{mistake}. Nothing was changed: start the previous program again"))
+}
+
+/// The store for the rows of a node with this much memory, and whether the base of its newest snapshot has opened.
+pub(in crate::rsm) fn open_rows(
+    snapshots: &Arc<dyn Snapshots>,
+    memory: Option<u64>,
+) -> (Arc<RowStore>, Result<(), StorageError>) {
+    let cache_bytes = memory.map_or(CACHE_BYTES_MAX, |memory| CACHE_BYTES_MAX.min(memory / MEMORY_PER_CACHE));
+    let store = RowStore::new(Place::new(snapshots.disk(), cache_bytes));
+    // A head that cannot be read ends the node when it is restored.
+    let read =
+        |meta: SnapshotMeta| Some((meta.last_index, read_outline(SnapshotReader::new(snapshots.clone(), meta))?));
+    let opened = snapshots.newest().and_then(read).map_or(Ok(()), |(index, outline)| store.open(index, &outline));
+    (store, opened)
+}
+
+/// What a snapshot says about its tables.
+pub(crate) fn read_outline(snapshot: impl Read) -> Option<Outline> {
+    Head::read(snapshot).ok()?.tables
+}
+
+/// Lets `inspect` read the state machine's own part of a snapshot.
+pub(crate) fn inspect_state<T>(
+    snapshot: &mut dyn Read,
+    inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>,
+) -> io::Result<T> {
+    let (head, store) = (Head::read(&mut *snapshot)?, RowStore::new(Place::Memory));
+    let (outline, [mut rest, mut rows]) = (head.outline(), head.split(snapshot)?);
+    store.restore(0, &outline, &mut rows)?;
+    head.effects.skip(&mut rest)?;
+    scope::restore(&store, &outline, || inspect(&mut rest)).0
 }

@@ -1,6 +1,5 @@
 //! Runs one command on the state: once for each ticket, and not at all if it is void.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::LazyLock;
 
 use tracing::Dispatch;
@@ -12,6 +11,7 @@ use super::halt::Halt;
 use super::outcome::{CommandOutcome, NOT_RUN};
 use super::sessions::Verdict;
 use super::state::Replica;
+use crate::rows::meter::{self, Limit, Meter};
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::Queue;
 use crate::rules;
@@ -101,12 +101,26 @@ impl Replica {
             true => cx.digesting(&mut ledger.recent, || machine.apply_raw(cx, command)),
             false => machine.apply_raw(cx, command),
         };
-        let reply = catch_unwind(AssertUnwindSafe(run));
+        let (reply, meter) = meter::run(Limit::Command, run);
+        self.note_rows(&meter)?;
         let reply = reply.map_err(|_| Halt::Panicked { index, command: Excerpt(command).to_string() })?;
         let reply = reply.map_err(|error| Halt::Unknown { index, reason: error.0 })?;
         self.note_text(&reply);
         self.finish(cx);
         Ok(reply)
+    }
+
+    /// Notes what a command has done to tables. Those that must stay in memory cannot wait for a checkpoint.
+    pub(super) fn note_rows(&self, meter: &Meter) -> Result<(), Halt> {
+        if let Some(damage) = meter.has_failed.then(|| self.tables.store.damage()).flatten() {
+            return Err(Halt::Unreadable(damage.into()));
+        }
+        if meter.grown_bytes + meter.freed_bytes > 0
+            && (self.tables.totals().is_some() || self.program.stores_tables(&self.versions))
+        {
+            self.tables.note_changes(meter);
+        }
+        Ok(())
     }
 
     /// Notes that the state may have changed, and carries out what was recorded meanwhile.

@@ -3,7 +3,7 @@
 //! A snapshot makes a state permanent. So the state is frozen at a mark, and saved only if the verdict for that mark
 //! agrees with this node. It is read back before it replaces the log.
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -17,10 +17,12 @@ use super::state::{Extras, Replica};
 use crate::rsm::RsmConfig;
 use crate::rsm::effects::Effects;
 use crate::rsm::machine::saved::WithoutCbor;
+use crate::rsm::machine::snapshot::measured;
+use crate::rsm::progress::tables::{CHECKPOINT_BYTES, Flush};
 use crate::services::raft::{Entry, Index};
 use crate::shared::problems::Trouble;
 use crate::storage::{Check, Saving};
-use crate::{FatalError, RaftHandle};
+use crate::{FatalError, RaftHandle, rules};
 
 /// A snapshot is taken early by up to this part of the log size, at random.
 const EARLIEST: f64 = 0.25;
@@ -30,6 +32,9 @@ const MARKS_PER_SNAPSHOT: usize = 4;
 
 /// A shorter log is replayed in about a tenth of a second, so no snapshot is taken to save that time.
 const QUICK_LOG_BYTES: usize = 4 << 20;
+
+/// How often a checkpoint is tried while commands wait for one.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Saver {
     raft: Arc<RaftHandle>,
@@ -59,6 +64,9 @@ pub(super) struct Saver {
     saving: Option<JoinHandle<Option<Extras>>>,
     /// The size of the entries that only this snapshot contains, or only snapshots that have failed.
     saving_bytes: usize,
+    /// When it began, and whether it writes to the base of the tables.
+    began: Instant,
+    flushes: bool,
 }
 
 struct Frozen {
@@ -69,6 +77,7 @@ struct Frozen {
     obsolete: Index,
     extras: Extras,
     state: Box<dyn Read + Send>,
+    flush: Flush,
 }
 
 /// What snapshots need of the leader.
@@ -99,6 +108,8 @@ impl Saver {
             frozen: None,
             saving: None,
             saving_bytes: 0,
+            began: Instant::now(),
+            flushes: false,
         }
     }
 
@@ -123,7 +134,7 @@ impl Saver {
 
     /// Measures a snapshot while it is read.
     pub(super) fn measure<R: Read>(&self, snapshot: R) -> impl Read + use<R> {
-        Counted { snapshot, read: 0, bytes: self.snapshot_bytes.clone() }
+        measured(snapshot, self.snapshot_bytes.clone())
     }
 
     /// Notes that the state was replaced by a snapshot.
@@ -174,24 +185,35 @@ impl Saver {
         self.saving.is_some()
     }
 
+    /// Waits until no checkpoint changes the base of the tables.
+    pub(super) async fn flushed(&mut self) -> Result<(), FatalError> {
+        if self.flushes && self.is_saving() { self.ended().await } else { Ok(()) }
+    }
+
     /// Freezes or saves the state, as far as that is due and allowed. The log up to `unwanted` must go, even if
     /// snapshots are disabled.
     pub(super) fn step(&mut self, replica: &Replica, unwanted: Index) -> Needs {
         let ledger = &replica.ledger;
-        if let Some((_, frozen)) = self.frozen.take_if(|(mark, _)| *mark == ledger.agreed) {
+        if let Some((_, mut frozen)) = self.frozen.take_if(|(mark, _)| *mark == ledger.agreed) {
+            if !rules::flushes_only_confirmed_changes() {
+                frozen.flush = replica.checkpoint().1;
+            }
             self.save(frozen);
         }
         self.frozen.take_if(|(mark, _)| ledger.marked.as_ref().is_none_or(|marked| marked.mark != *mark));
         let is_enabled = self.config.snapshot_log_bytes > 0;
-        if !is_enabled && unwanted <= self.newest {
+        let tables = &replica.tables;
+        let has_rows =
+            tables.needs_checkpoint() || (tables.delays_commands() && self.began.elapsed() >= RETRY_INTERVAL);
+        if !is_enabled && unwanted <= self.newest && !has_rows {
             return Needs::default();
         }
-        let distance = due_after(self.config, self.expected_snapshot_bytes(replica), self.jitter);
+        let distance = self.distance(replica);
         // A later program may lack the rules of the old version, and a later start will not accept changed replies.
         let obsolete = [replica.raised_at, replica.known.lenient_to, unwanted];
         self.is_wanted |=
             !self.is_stopping && obsolete.iter().any(|last| (self.newest + 1..=replica.applied).contains(last));
-        let is_due = self.is_wanted || (is_enabled && !self.is_stopping && self.log_bytes >= distance);
+        let is_due = self.is_wanted || (!self.is_stopping && (has_rows || (is_enabled && self.log_bytes >= distance)));
         let is_due = is_due && replica.applied > self.newest && self.frozen.is_none() && !self.is_saving();
         let successor = is_due && !self.is_stopping && replica.freezes.needs_successor(&self.raft);
         let standing = ledger.standing();
@@ -209,6 +231,17 @@ impl Saver {
         }
     }
 
+    /// The size of the log at which the next snapshot is due. A checkpoint writes little, so it comes sooner.
+    fn distance(&self, replica: &Replica) -> usize {
+        let Some(rest) = replica.tables.rest_bytes() else {
+            return due_after(self.config, self.expected_snapshot_bytes(replica), self.jitter);
+        };
+        let config =
+            RsmConfig { snapshot_log_bytes: self.config.snapshot_log_bytes.min(CHECKPOINT_BYTES), ..self.config };
+        let rest = rest + self.extras.bytes + replica.effects.timer_bytes();
+        due_after(config, usize::try_from(rest).unwrap_or(usize::MAX), self.jitter)
+    }
+
     /// The size of the last snapshot, or less if the state has shrunk since.
     fn expected_snapshot_bytes(&self, replica: &Replica) -> usize {
         let last = self.snapshot_bytes.load(Ordering::Relaxed);
@@ -219,31 +252,39 @@ impl Saver {
 
     /// The state as it is now. It is read while commands continue.
     fn freeze(&self, replica: &Replica, unwanted: Index) -> Frozen {
-        let state: Box<dyn Read + Send> = match replica.versions.is_empty() {
-            true => Box::new(WithoutCbor(replica.snapshot())),
-            false => Box::new(replica.snapshot()),
-        };
+        let (state, flush) = replica.checkpoint();
+        let state: Box<dyn Read + Send> =
+            if replica.versions.is_empty() { Box::new(WithoutCbor(state)) } else { Box::new(state) };
         let (obsolete, extras) = (replica.raised_at.max(unwanted), Extras::new(replica));
-        Frozen { index: replica.applied, log_bytes: self.log_bytes, obsolete, extras, state }
+        Frozen { index: replica.applied, log_bytes: self.log_bytes, obsolete, extras, state, flush }
     }
 
-    fn save(&mut self, Frozen { index, log_bytes, obsolete, extras, state }: Frozen) {
+    fn save(&mut self, Frozen { index, log_bytes, obsolete, extras, state, flush }: Frozen) {
         // If this snapshot is not saved, the next attempt comes after the least distance.
         self.snapshot_bytes.store(0, Ordering::Relaxed);
         (self.log_bytes, self.saving_bytes) = (self.log_bytes.saturating_sub(log_bytes), self.saving_bytes + log_bytes);
         (self.newest, self.jitter, self.is_wanted) = (index, fastrand::f64(), false);
-        let (state, saving) = (self.measure(state), Saving { check: Some(self.check), is_paced: !self.is_stopping });
-        let (raft, bytes, began) = (self.raft.clone(), self.snapshot_bytes.clone(), Instant::now());
+        let kept_log_bytes =
+            flush.rows.totals().map_or(0, |totals| usize::try_from(totals.bytes).unwrap_or(usize::MAX));
+        let (state, flush, began) = (self.measure(state), flush.begin(), Instant::now());
+        (self.began, self.flushes) = (began, flush.is_some());
+        // Changes fill the memory while a checkpoint rests.
+        let saving = Saving { check: Some(self.check), is_paced: !self.is_stopping && !self.flushes, kept_log_bytes };
+        let (raft, bytes) = (self.raft.clone(), self.snapshot_bytes.clone());
         self.saving = Some(tokio::spawn(async move {
+            let failed = |what: &str, error: &dyn std::fmt::Display| format!("{what}: {}", Excerpt(&error.to_string()));
             let saved = raft.save_as(index, state, saving, obsolete).await;
+            let mut saved = saved.map_err(|it| failed("a snapshot could not be saved, so the log keeps growing", &it));
+            let is_newest = saved.is_ok() && raft.newest_snapshot().is_some_and(|meta| meta.last_index == index);
+            if let Some(flush) = flush.filter(|_| is_newest) {
+                let flushed = raft.with_disk(move || flush.run(index)).await.map_err(std::io::Error::other).flatten();
+                saved = flushed.map_err(|it| failed("changed rows could not be written, so they stay in memory", &it));
+            }
             if saved.is_ok() {
                 let (bytes, took) = (bytes.load(Ordering::Relaxed), began.elapsed());
                 log_snapshot(&TAKEN, || tracing::info!(index, bytes, ?took, "snapshot taken"));
             }
-            let trouble = saved.as_ref().err().map(|error| {
-                format!("a snapshot could not be saved, so the log keeps growing: {}", Excerpt(&error.to_string()))
-            });
-            raft.problems().set(raft.id(), Trouble::Snapshot, trouble);
+            raft.problems().set(raft.id(), Trouble::Snapshot, saved.clone().err());
             saved.is_ok().then_some(extras)
         }));
     }
@@ -286,24 +327,6 @@ fn log_snapshot(throttle: &LogThrottle, log: impl FnOnce()) {
     }
 }
 
-/// A snapshot that is being read. Once it was read to its end, `bytes` is its size.
-struct Counted<R> {
-    snapshot: R,
-    read: usize,
-    bytes: Arc<AtomicUsize>,
-}
-
-impl<R: Read> Read for Counted<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.snapshot.read(buffer)?;
-        self.read += count;
-        if count == 0 && !buffer.is_empty() {
-            self.bytes.store(self.read, Ordering::Relaxed);
-        }
-        Ok(count)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -320,7 +343,7 @@ mod tests {
     #[test]
     fn a_snapshot_counts_once_it_is_read() {
         let bytes = Arc::new(AtomicUsize::new(7));
-        let mut snapshot = Counted { snapshot: &[0; 100_000][..], read: 0, bytes: bytes.clone() };
+        let mut snapshot = measured(&[0; 100_000][..], bytes.clone());
         snapshot.read_exact(&mut [0; 50_000]).unwrap();
         assert_eq!(bytes.load(Ordering::Relaxed), 7);
         snapshot.read_to_end(&mut Vec::new()).unwrap();

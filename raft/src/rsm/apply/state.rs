@@ -1,21 +1,21 @@
-//! The replicated state of one node: applies log entries to it, saves it and restores it.
+//! The replicated state of one node: applies log entries to it.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
 use traitwire::log::{Excerpt, LogThrottle};
 
-use super::dyn_machine::{DynMachine, invalid};
+use super::dyn_machine::DynMachine;
 use super::halt::Halt;
-use super::head::Head;
 use super::ledger::Ledger;
 use super::outcome::CommandOutcome;
 use super::panics::Panics;
 use super::parts::Parts;
 use super::sessions::{Opening, SessionNames, Sessions};
+use crate::rows::RowStore;
+use crate::rows::scope::Found;
+use crate::rsm::ApplyContext;
 use crate::rsm::effects::Effects;
 use crate::rsm::log::calendar::Calendar;
 use crate::rsm::log::clock::LogClock;
@@ -25,7 +25,7 @@ use crate::rsm::log::known_commands::KnownCommands;
 use crate::rsm::machine::program::Program;
 use crate::rsm::machine::version::Versions;
 use crate::rsm::progress::freezes::Freezes;
-use crate::rsm::{ApplyContext, Snapshot};
+use crate::rsm::progress::tables::Tables;
 use crate::rules;
 use crate::services::raft::{self, Command, Index, Payload, Term};
 use crate::services::rsm::{Ticket, TimerCount};
@@ -49,6 +49,9 @@ pub(in crate::rsm) struct Replica {
     pub(super) calendar: Calendar,
     pub(super) effects: Effects,
     pub(super) freezes: Freezes,
+    pub(super) tables: Arc<Tables>,
+    /// The tables in the snapshot from which the state was built.
+    pub(super) found: Found,
     /// How often the state has changed in this process.
     pub(super) changes: u64,
     /// The name of the cluster, by which queries recognize their callers.
@@ -67,7 +70,7 @@ pub(in crate::rsm) struct Replica {
     pub(super) ledger: Ledger,
     /// The digest of format 1: the CRC-32 of the text of all replies. It is kept for snapshots while everything has
     /// version 1, because programs that know nothing else continue it.
-    first_digest: u32,
+    pub(super) first_digest: u32,
     pub(in crate::rsm) known: Known,
 }
 
@@ -120,10 +123,13 @@ impl Replica {
     }
 
     /// Creates the initial state. The entries in `skipped` are not applied.
-    pub(in crate::rsm) fn new(machine: Box<dyn DynMachine>, skipped: BTreeSet<Index>) -> Self {
+    pub(in crate::rsm) fn new(machine: Box<dyn DynMachine>, skipped: BTreeSet<Index>, rows: Arc<RowStore>) -> Self {
+        let parts = Parts::new(&*machine);
         Self {
-            program: machine.machine_type().program(),
-            parts: Parts::new(&*machine),
+            program: machine.machine_type().program().with_fields(parts.fields(&*machine)),
+            parts,
+            tables: Tables::new(rows),
+            found: Found::default(),
             machine,
             seen_ms: 0,
             sessions: Sessions::default(),
@@ -295,7 +301,7 @@ impl Replica {
     }
 
     /// The time that calls see instead of this time of the log, if a timer is overdue.
-    fn held_ms(&self, time_ms: u64) -> Option<u64> {
+    pub(super) fn held_ms(&self, time_ms: u64) -> Option<u64> {
         let held_ms = self.effects.first_time_ms().max(self.seen_ms);
         (held_ms < time_ms && self.versions.has_format_4()).then_some(held_ms)
     }
@@ -331,59 +337,5 @@ impl Replica {
         let first = self.program.services().next().map_or(1, |service| versions.get(service));
         let cx = ApplyContext::new(index, Duration::from_millis(time_ms), seed).with_version(first);
         cx.in_log(versions).with_date_ms(self.calendar.date_ms(time_ms))
-    }
-
-    /// The current state, to be read later.
-    pub(in crate::rsm) fn snapshot(&self) -> impl Read + Send + use<> {
-        let has_events = self.versions.has_effects() && (self.machine.machine_type().emits_events)();
-        let (outline, records) = self.effects.save(has_events.then_some(self.applied));
-        let mut head = Head::new(self.versions.clone(), self.first_digest, self.calendar.setting(), outline);
-        if !rules::snapshots_include_versions() {
-            self.program.services().for_each(|service| head.versions.set(service, 1));
-        }
-        if rules::snapshots_include_sessions() {
-            head.sessions = self.sessions.clone();
-        }
-        (head.time_ms, head.commands, head.panics) =
-            (self.clock.applied_ms(), self.commands.get(), self.panics.clone());
-        head.held_ms = self.held_ms(head.time_ms);
-        head.parts = self.parts.layout().filter(|_| self.versions.has_format_4());
-        let form = if self.versions.is_empty() { <dyn Snapshot>::snapshot } else { <dyn Snapshot>::compact_snapshot };
-        let (began, state) = (Instant::now(), self.parts.save(&*self.machine, form));
-        self.freezes.note(began.elapsed());
-        head.write().chain(records).chain(state)
-    }
-
-    /// Replaces the state by that after the entry at `index` with `term`. After an error it may be half replaced.
-    pub(super) fn restore(&mut self, (index, term): (Index, Term), mut snapshot: impl Read) -> io::Result<()> {
-        let head = Head::read(&mut snapshot)?;
-        // The initial state has no version yet.
-        if index > 0 {
-            self.program.can_run(&head.versions).map_err(invalid)?;
-        }
-        let effects = head.effects.read(&mut snapshot)?;
-        let began = Instant::now();
-        self.parts.restore(&mut *self.machine, head.described(), &mut snapshot)?;
-        if self.machine.is_copied_by_snapshots() {
-            // A guess until the first freeze: encoding is quicker than reading and decoding.
-            self.freezes.note(began.elapsed() / 3);
-        }
-        self.effects.restore(effects, index);
-        self.calendar.restore(head.calendar);
-        self.effects.set_date_offset(head.calendar.offset_ms);
-        self.seen_ms = head.held_ms.unwrap_or(head.time_ms);
-        self.changes += 1;
-        self.machine.note_restored(index);
-        self.first_digest = head.first_digest();
-        let Head { time_ms, commands, versions, panics, sessions, .. } = head;
-        sessions.replace(&mut self.sessions);
-        self.clock.restore(time_ms);
-        self.commands.restore(commands);
-        (self.versions, self.panics) = (versions, panics);
-        (self.applied, self.applied_term, self.restored_at, self.is_used) = (index, term, index, index > 0);
-        self.note_used_parts();
-        self.restored_extras = Extras::new(self);
-        self.ledger.restart();
-        Ok(())
     }
 }

@@ -17,7 +17,7 @@ const TRIES: usize = 5;
 pub struct Frozen {
     /// The index, the term and the membership of the state.
     pub meta: SnapshotMeta,
-    /// The state in the format of a snapshot. Reading it takes time but never waits.
+    /// The state in the format of a snapshot. Reading it takes time, and waits only for the rows of tables.
     pub state: Box<dyn Read + Send>,
     /// The approximate size, if it is known.
     pub bytes_estimate: Option<u64>,
@@ -40,7 +40,7 @@ impl DynRsm {
             }
             self.lead.make_way_for_freeze().await;
             for _ in 0..TRIES {
-                let freeze = |it: &Replica| (it.applied, it.snapshot(), it.machine.snapshot_bytes_estimate());
+                let freeze = |it: &Replica| (it.applied, it.snapshot(), it.snapshot_bytes_estimate());
                 let (applied, state, bytes_estimate) = self.look(freeze).await?;
                 // Other nodes may have committed entries that are not on the disk of this one yet.
                 let mut status = self.raft.watch();

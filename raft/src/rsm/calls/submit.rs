@@ -91,6 +91,11 @@ impl DynRsm {
     }
 
     async fn wait_for_disk(&self, bytes: usize) -> Result<Unwritten, ReplyErr> {
+        if self.progress.tables.delays_commands() && self.raft.get_state().1 {
+            let waited =
+                Box::pin(tokio::time::timeout_at(deadline_within(SPACE_WAIT_MAX), self.progress.tables.room()));
+            waited.await.map_err(|_| ReplyErr::Exhausted("too many changed rows wait for the disk".into()))?;
+        }
         if bytes < LARGE_CALL_BYTES || !self.raft.get_state().1 {
             return Ok(None);
         }

@@ -20,7 +20,7 @@ use self::poll::Poll;
 use super::apply::state::Replica;
 use super::log::clock::LogClock;
 use super::log::decision::Decision;
-use super::machine::version::{MACHINERY, Versions};
+use super::machine::version::{MACHINERY, TABLE, Versions};
 use super::progress::Progress;
 use super::{deadline, deposed, refused, stopping};
 use crate::core::RaftRole;
@@ -121,7 +121,7 @@ impl Lead {
             }
         }
         if !poll.unable().is_empty() {
-            versions.remove(MACHINERY);
+            versions.retain(|name, _| name != MACHINERY && !name.starts_with(TABLE));
         }
         drop(poll);
         if versions.is_empty() {
@@ -210,7 +210,7 @@ impl Lead {
         }
     }
 
-    async fn next_version(&self) -> Option<(&'static str, u32)> {
+    async fn next_version(&self) -> Option<(&str, u32)> {
         let versions = self.progress.view().versions;
         let offers = |report: &NodeReport, service: &str, to| report.offers.get(service).is_some_and(|it| *it >= to);
         let own = self.progress.report();

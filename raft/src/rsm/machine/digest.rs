@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use self::walk::Walk;
+use crate::rows::Totals;
+use crate::rows::scope::{self, TABLE_FIELD};
 use crate::services::raft::Index;
 
 /// The version of the rules by which digests are computed. Those of another version are not judged. Version 1 was a
@@ -88,6 +90,20 @@ impl Digest {
         difference(&self.sums(), &other.sums()).map(str::to_owned)
     }
 
+    /// The digest that `add` makes, with the sums that tables keep in place of their rows.
+    pub(crate) fn without_rows(add: impl FnOnce(&mut Self)) -> (Self, Totals) {
+        let mut digest = Self::default();
+        let (tables, totals) = scope::sum(|| add(&mut digest));
+        if tables > 0 {
+            // The names keep apart what releases with other tables or other fields have written.
+            let paths = digest.sums().into_keys().filter(|path| path.ends_with(TABLE_FIELD));
+            let places = paths.fold(0, |seed, path| Self::hash(seed, path.as_bytes()));
+            digest.add(&format!("the keys of tables ({:08x})", places as u32), &totals.keys);
+            digest.add(&format!("the values of tables ({:08x})", (places ^ totals.fields) as u32), &totals.values);
+        }
+        (digest, totals)
+    }
+
     /// Adds values below a name.
     pub(crate) fn add_part(&mut self, name: &str, add: impl FnOnce(&mut Self)) {
         let (outer, part) = (self.part, self.child(self.part, name));
@@ -149,7 +165,9 @@ impl Digest {
                 let name = &self.fields[*child].name;
                 paths[*child] = if place == ROOT { name.to_string() } else { format!("{path}/{name}") };
             }
-            if place > UNCOMPARED {
+            // Another node may still have a map there, whose sum is that of its keys.
+            let is_table = field.children.iter().any(|child| *self.fields[*child].name == *TABLE_FIELD);
+            if place > UNCOMPARED && !is_table {
                 let sum = sums.entry(path).or_default();
                 *sum = sum.wrapping_add(field.sum as u32);
             }

@@ -6,7 +6,7 @@ pub(crate) mod digest;
 pub(crate) mod parts;
 pub(crate) mod pieces;
 pub(crate) mod program;
-pub(super) mod saved;
+pub(crate) mod saved;
 pub(crate) mod snapshot;
 pub(super) mod state_machine;
 pub(crate) mod version;

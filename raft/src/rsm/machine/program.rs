@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::version::{MACHINERY, Versions};
+use super::version::{MACHINERY, TABLE, Versions};
 use crate::rsm::RawStateMachine;
 use crate::services::rsm::VersionInfo;
 
@@ -17,9 +17,14 @@ use crate::services::rsm::VersionInfo;
 /// | 4 | entries and heads of snapshots of format 4: see [`Versions::has_format_4`] |
 const MACHINERY_VERSIONS: RangeInclusive<u32> = 1..=4;
 
-/// The versions that a program can run: of the machinery, and then of its services.
+/// The versions that a program can run: of the machinery, of its services, and of its tables.
 #[derive(Clone, Debug)]
-pub(crate) struct Program(Vec<(&'static str, RangeInclusive<u32>)>);
+pub(crate) struct Program(Vec<(&'static str, RangeInclusive<u32>)>, Fields);
+
+/// The fields of an initial state by the names that they have as tables, and whether they are.
+pub(crate) type Fields = BTreeMap<String, bool>;
+
+const TABLE_VERSIONS: RangeInclusive<u32> = 1..=2;
 
 impl Program {
     pub(crate) fn new(services: Vec<(&'static str, RangeInclusive<u32>)>) -> Self {
@@ -30,7 +35,25 @@ impl Program {
                 all.push(service);
             }
         }
-        Self(all)
+        Self(all, Fields::new())
+    }
+
+    pub(crate) fn with_fields(self, fields: Fields) -> Self {
+        Self(self.0, fields)
+    }
+
+    pub(crate) fn has_tables(&self) -> bool {
+        self.all().count() > self.0.len()
+    }
+
+    /// Whether all members know every table of this program, so that new ones may go to the disk.
+    pub(crate) fn stores_tables(&self, log: &Versions) -> bool {
+        self.next(log, |_, _| true).is_none()
+    }
+
+    fn all(&self) -> impl Iterator<Item = (&str, RangeInclusive<u32>)> {
+        let tables = self.1.iter().filter(|(_, is_table)| **is_table).map(|(name, _)| (name.as_str(), TABLE_VERSIONS));
+        self.0.iter().cloned().chain(tables)
     }
 
     /// Checks that each name has one range of versions, which begins at 1 or later.
@@ -52,13 +75,13 @@ impl Program {
     }
 
     pub(crate) fn newest(&self) -> Versions {
-        self.0.iter().map(|(name, versions)| ((*name).to_owned(), *versions.end())).collect::<BTreeMap<_, _>>().into()
+        self.all().map(|(name, versions)| (name.to_owned(), *versions.end())).collect::<BTreeMap<_, _>>().into()
     }
 
     /// The first step from the versions of a log towards those of this program that `is_allowed` accepts.
-    pub(crate) fn next(&self, log: &Versions, is_allowed: impl Fn(&str, u32) -> bool) -> Option<(&'static str, u32)> {
-        let steps = self.0.iter().filter(|(name, versions)| log.get(name) < *versions.end());
-        steps.map(|(name, _)| (*name, log.get(name) + 1)).find(|(name, to)| is_allowed(name, *to))
+    pub(crate) fn next(&self, log: &Versions, is_allowed: impl Fn(&str, u32) -> bool) -> Option<(&str, u32)> {
+        let steps = self.all().filter(|(name, versions)| log.get(name) < *versions.end());
+        steps.map(|(name, _)| (name, log.get(name) + 1)).find(|(name, to)| is_allowed(name, *to))
     }
 
     /// Checks that this program can work on a state with these versions.
@@ -77,7 +100,15 @@ impl Program {
 
     /// Checks that this program is not older than a version.
     pub(crate) fn knows(&self, name: &str, version: u32) -> Result<(), String> {
-        let newest = self.0.iter().find(|(known, _)| *known == name).map_or(1, |(_, versions)| *versions.end());
+        if self.1.get(name) == Some(&false) {
+            return Err(format!(
+                "the data has `{name}` on disk, and this program has another type there. Start a program in which it \
+                 is a `Table` or a `TableSet`: only a field with a new name can take the rows back into memory"
+            ));
+        }
+        // A table may be dropped like any other field.
+        let unlisted = if name.starts_with(TABLE) { *TABLE_VERSIONS.end() } else { 1 };
+        let newest = self.0.iter().find(|(known, _)| *known == name).map_or(unlisted, |(_, versions)| *versions.end());
         if version <= newest {
             return Ok(());
         }
@@ -90,13 +121,13 @@ impl Program {
 
     /// The versions of this program beside those of a log.
     pub(crate) fn beside(&self, log: &Versions) -> Vec<VersionInfo> {
-        let info = |(name, versions): &(&str, RangeInclusive<u32>)| VersionInfo {
-            name: (*name).to_owned(),
+        let info = |(name, versions): (&str, RangeInclusive<u32>)| VersionInfo {
+            name: name.to_owned(),
             version: log.get(name),
             oldest: *versions.start(),
             newest: *versions.end(),
         };
-        self.0.iter().map(info).collect()
+        self.all().map(info).collect()
     }
 }
 
@@ -115,7 +146,7 @@ mod tests {
     }
 
     fn program() -> Program {
-        Program(vec![(MACHINERY, 1..=2), ("seats", 2..=4), ("names", 1..=2)])
+        Program(vec![(MACHINERY, 1..=2), ("seats", 2..=4), ("names", 1..=2)], Fields::new())
     }
 
     #[test]
@@ -144,7 +175,7 @@ mod tests {
     #[test]
     fn a_name_has_one_range_of_versions() {
         assert_eq!(program().check(), Ok(()));
-        assert!(Program(vec![("a", 1..=2), ("a", 1..=1)]).check().unwrap_err().contains("two services"));
-        assert!(Program(vec![("a", 0..=2)]).check().is_err());
+        assert!(Program::new(vec![("a", 1..=2), ("a", 1..=1)]).check().unwrap_err().contains("two services"));
+        assert!(Program::new(vec![("a", 0..=2)]).check().is_err());
     }
 }

@@ -18,6 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::write::Written;
+use crate::rows::scope;
 use crate::rsm::Digest;
 
 /// The deepest nesting in a state: four times what a caller can send. Reading it fits the stack of any thread.
@@ -91,12 +92,29 @@ impl From<Error> for io::Error {
 /// The snapshot of a state. Only writing the CBOR happens now. The rest is left to the first read, so that commands
 /// need not wait for it. A read fails if the state would not come back.
 pub(in crate::rsm) fn save<T: Serialize + DeserializeOwned + 'static>(state: &T) -> impl Read + Send + 'static {
-    Saved::<T> { written: Some(write::write(state)), bytes: None, state: PhantomData }
+    let (written, bytes) = match write::write(state) {
+        // Only the node can read its references to tables.
+        Ok(Written { cbor, .. }) if scope::has_frozen_tables() => (None, Some(io::Cursor::new(cbor))),
+        written => (Some(written), None),
+    };
+    Saved::<T> { written, bytes, state: PhantomData }
 }
 
 /// The snapshot of a state as CBOR. It is the only copy, and its memory is freed while it is read.
 pub(in crate::rsm) fn save_cbor<T: Serialize>(state: &T) -> impl Read + Send + 'static {
     Draining::new(write::write(state))
+}
+
+/// The value of a row, as CBOR without [`MAGIC`].
+#[cfg(feature = "tables")]
+pub(crate) fn save_row<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
+    const USUAL_BYTES: usize = 256;
+    Ok(write::write_after(Vec::with_capacity(USUAL_BYTES), value)?.cbor)
+}
+
+#[cfg(feature = "tables")]
+pub(crate) fn load_row<T: DeserializeOwned>(cbor: &[u8]) -> io::Result<T> {
+    Ok(read::read(cbor)?)
 }
 
 /// Bytes that are taken from the end of their vector, because only that end can be freed.

@@ -2,6 +2,8 @@
 
 use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,7 +17,8 @@ use crate::rsm::Digest;
 /// commands wait. [`Snapshot::snapshot`] gives JSON if that holds the state exactly, and CBOR otherwise. Nodes always
 /// write CBOR, and [`Snapshot::restore`] reads both.
 ///
-/// A large state implements this trait itself instead, so that commands continue while its snapshot is read.
+/// A large state keeps its data in tables (the feature `tables`), or implements this trait itself, so that commands
+/// continue while its snapshot is read.
 pub trait Snapshot: Send + 'static {
     /// The whole state as it is now. It is read while commands continue to change the state.
     fn snapshot(&self) -> Box<dyn Read + Send>;
@@ -111,4 +114,26 @@ pub(crate) fn read_now<R: Read>(snapshot: impl FnOnce() -> R) -> io::Result<Vec<
     let mut bytes = Vec::new();
     let read = catch_unwind(AssertUnwindSafe(|| snapshot().read_to_end(&mut bytes)));
     read.unwrap_or_else(|_| Err(io::Error::other("the snapshot has panicked"))).map(|_| bytes)
+}
+
+/// Sets `bytes` to the size of a snapshot once that was read to its end.
+pub(crate) fn measured<R: Read>(snapshot: R, bytes: Arc<AtomicUsize>) -> impl Read {
+    Counted { snapshot, read: 0, bytes }
+}
+
+struct Counted<R> {
+    snapshot: R,
+    read: usize,
+    bytes: Arc<AtomicUsize>,
+}
+
+impl<R: Read> Read for Counted<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.snapshot.read(buffer)?;
+        self.read += count;
+        if count == 0 && !buffer.is_empty() {
+            self.bytes.store(self.read, Ordering::Relaxed);
+        }
+        Ok(count)
+    }
 }

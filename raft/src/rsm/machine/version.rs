@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 /// The name of the version of everything below the services: entries, snapshots, sessions, limits and memberships.
 pub const MACHINERY: &str = "rsm";
 
+/// Each table of an initial state has a version too, such as `table:jobs.open`: 1 as a map, and 2 on disk.
+pub(crate) const TABLE: &str = "table:";
+
 /// The version of each service, by its name. It is a part of the replicated state, and 1 for a name that is absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<String, u32>", into = "BTreeMap<String, u32>")]
@@ -56,7 +59,7 @@ impl Versions {
     }
 
     /// Whether snapshots name their parts, replies expire, panics count by caller, and timers hold back the time of
-    /// commands, may have dates, and are kept if they fail.
+    /// commands, may have dates, and are kept if they fail. Snapshots may have tables.
     pub(crate) fn has_format_4(&self) -> bool {
         self.get(MACHINERY) >= 4
     }

@@ -3,6 +3,7 @@
 mod applied;
 pub(super) mod budget;
 pub(super) mod freezes;
+pub(super) mod tables;
 pub(super) mod waiters;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use traitwire::sync::Mutex;
 use self::applied::Applied;
 use self::budget::{Budget, Measured};
 use self::freezes::Freezes;
+use self::tables::Tables;
 use super::effects::Effects;
 use super::log::calendar::Calendar;
 use super::machine::program::Program;
@@ -26,6 +28,7 @@ pub(super) struct Progress {
     pub(super) effects: Effects,
     pub(super) calendar: Calendar,
     pub(super) freezes: Freezes,
+    pub(super) tables: Arc<Tables>,
     /// See [`Versions::has_effects`].
     has_effects: AtomicBool,
     pub(super) applied: Applied,
@@ -85,6 +88,7 @@ impl Progress {
         effects: Effects,
         calendar: Calendar,
         freezes: Freezes,
+        tables: Arc<Tables>,
         started_with: Index,
     ) -> Self {
         Self {
@@ -94,6 +98,7 @@ impl Progress {
             effects,
             calendar,
             freezes,
+            tables,
             has_effects: AtomicBool::new(false),
             applied: Applied::default(),
             seen: Applied::default(),

@@ -48,6 +48,14 @@ impl Quota {
         Self::Memory(MemoryQuota { memory, most, allowed: most, held: 0 })
     }
 
+    /// The quota of a state with tables. By default there is none, until what is not in tables fills the memory.
+    pub(super) fn with_tables(&self, rest_bytes: u64) -> Option<u64> {
+        match self {
+            Self::Fixed(bytes) => *bytes,
+            Self::Memory(MemoryQuota { most, .. }) => Some(*most).filter(|most| rest_bytes >= *most),
+        }
+    }
+
     /// The quota now, for a state whose size is within this range. That is unknown while it is restored.
     pub(super) fn bytes(&mut self, state: Option<RangeInclusive<u64>>) -> Option<u64> {
         match self {

@@ -1,7 +1,7 @@
 //! Reads the files of a running node now and then, and replaces damaged ones.
 //!
-//! The node has its whole state in memory. So it needs no data of others: a new snapshot replaces the old one and all
-//! of the log. It does need a leader, for an entry that begins another segment and for the verdict on its state.
+//! The node has its state in memory or in tables. So it needs no data of others: a new snapshot replaces the old one
+//! and the log. It does need a leader, for an entry that begins another segment and for the verdict on its state.
 
 use std::io::ErrorKind::NotFound;
 use std::path::PathBuf;
@@ -45,7 +45,11 @@ pub(in crate::rsm) struct Scrub {
 impl Scrub {
     /// Never returns.
     pub(in crate::rsm) async fn run(self) {
-        tokio::join!(self.watch_contents(), self.watch_names());
+        tokio::join!(
+            self.watch_contents(),
+            self.watch_names(),
+            super::rows::watch(&self.rsm, [PAUSE_FIRST, PAUSE_MAX], MEGABYTE_PAUSE)
+        );
     }
 
     async fn watch_contents(&self) {

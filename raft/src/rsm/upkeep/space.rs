@@ -17,7 +17,7 @@ use crate::rsm::DynRsm;
 use crate::rsm::progress::View;
 use crate::rsm::progress::budget::{COMMAND_OVERHEAD_BYTES, Measured};
 use crate::services::raft::{Index, NodeId};
-use crate::services::rsm::SpaceReply;
+use crate::services::rsm::{SpaceReply, TableSpace};
 use crate::shared::problems::Trouble;
 use crate::storage::Disk;
 use crate::storage::usage::{Usage, make_reserve};
@@ -99,15 +99,26 @@ impl SpaceKeeper {
         let estimate = rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
         self.estimate = estimate.map_or(self.estimate, |bytes| Some(bytes? + rsm.effects().timer_bytes()));
         // A snapshot holds replies and events too. They count for the disk, and not for the quota.
-        let View { reply_bytes, saved_extra_bytes, .. } = rsm.progress.view();
+        let View { reply_bytes, saved_extra_bytes, is_used, .. } = rsm.progress.view();
         let extra_bytes = reply_bytes + rsm.effects().event_bytes();
-        let state_bytes = self.estimate.unwrap_or(usage.snapshot_bytes.saturating_sub(saved_extra_bytes));
+        let tables = &rsm.progress.tables;
+        let rest = tables.rest_bytes().map(|bytes| bytes + rsm.effects().timer_bytes());
+        self.estimate = self.estimate.filter(|_| rest.is_none());
+        // What each snapshot writes anew.
+        let written = rest.or(self.estimate).unwrap_or(usage.snapshot_bytes.saturating_sub(saved_extra_bytes));
+        let state_bytes = written + tables.row_bytes();
         // Without an estimate, all of the log may have become state.
         let state_max = self.estimate.unwrap_or(state_bytes + unsaved);
-        // A snapshot, a segment, and a quarter more for growth and for the small files.
+        // A snapshot or a compaction, a segment, and a quarter more for growth and for the small files.
         let kept_free = (state_max + extra_bytes + self.disk.segment_bytes()) / 4 * 5;
         let own_room = usage.free_bytes.map(|free| free.saturating_sub(kept_free));
-        let own_quota = self.quota.bytes(estimate.map(|_| state_bytes..=state_max));
+        let own_quota = match rest {
+            Some(rest) => self.quota.with_tables(rest),
+            // A new member cannot tell yet how much of the state is in tables.
+            None if !is_used && !rsm.raft.get_state().1 => self.quota.with_tables(0),
+            None => self.quota.bytes(estimate.map(|_| state_bytes..=state_max)),
+        };
+
         let quota = self.quotas.values().filter_map(|[current, _]| *current).chain(own_quota).min();
         let in_quota = quota.map_or(u64::MAX, |quota| quota.saturating_sub(state_max));
         // A command takes space in the log, and then in a snapshot.
@@ -119,13 +130,13 @@ impl SpaceKeeper {
 
         let is_short = own_room.is_some_and(|room| usage.old_log_bytes >= room);
         self.signals.is_short.store(is_short, Ordering::Relaxed);
-        let frees_log = is_short && usage.old_log_bytes > state_bytes / 16;
-        let pause = Duration::from_secs(state_bytes / MEASURED_BYTES_PER_S) + INTERVAL;
+        let frees_log = is_short && usage.old_log_bytes > written / 16;
+        let pause = Duration::from_secs(written / MEASURED_BYTES_PER_S) + INTERVAL;
         let is_rested = self.wanted.is_none_or(|(_, at)| at.elapsed() >= pause);
         let measures = self.estimate.is_none() && unsaved > 0 && budget < needed && self.asked.is_some();
         let has_shrunk =
             is_rested && own_room.is_some_and(|room| usage.snapshot_bytes > (state_max + extra_bytes) / 4 * 5 + room);
-        let helps = frees_log || has_shrunk || (measures && (is_rested || unsaved > state_bytes / 16));
+        let helps = frees_log || has_shrunk || (measures && (is_rested || unsaved > written / 16));
         let is_relieved = self.want_snapshot(helps, is_rested);
         let has_room = budget >= COMMAND_OVERHEAD_BYTES.max(state_max / LAST_PART);
 
@@ -143,7 +154,13 @@ impl SpaceKeeper {
         let refuses_growth = is_full || rsm.raft.status().disk == DiskSpace::Full;
         rsm.raft.problems().set(rsm.raft.id(), Trouble::Space, is_full.then(|| limit.clone()));
         let state_bytes = if usage.snapshot_bytes == 0 { state_max } else { state_bytes };
-        let space = SpaceReply { state_bytes, quota_bytes: quota, disk_free_bytes: usage.free_bytes, refuses_growth };
+        let tables = tables.totals().map(|it| TableSpace {
+            rows: it.rows,
+            row_bytes: it.bytes,
+            file_bytes: tables.store.file_bytes(),
+        });
+        let space =
+            SpaceReply { state_bytes, quota_bytes: quota, disk_free_bytes: usage.free_bytes, refuses_growth, tables };
         let is_filled_by_replies = reply_bytes > budget.max(self.disk.segment_bytes() / 8);
         Measured { space, own_quota, own_room, budget, withheld, limit, is_relieved, is_filled_by_replies }
     }
@@ -151,11 +168,15 @@ impl SpaceKeeper {
     /// The only voter could not start from damaged files, and would lose what it accepts before the repair.
     fn unless_only_copy_is_damaged(&self, measured: Measured) -> Measured {
         let raft = &self.rsm.raft;
-        if !raft.problems().has(Trouble::Damage) || raft.membership().borrow().membership.voters.len() > 1 {
+        let is_lasting = raft.problems().has(Trouble::Rows);
+        if !(is_lasting || raft.problems().has(Trouble::Damage))
+            || raft.membership().borrow().membership.voters.len() > 1
+        {
             return measured;
         }
-        let limit = "the only voter is repairing its files: try again".to_owned();
-        Measured { budget: 0, withheld: 0, limit, is_relieved: true, ..measured }
+        let limit = if is_lasting { "has damaged tables: see `status`" } else { "is repairing its files: try again" };
+        let limit = format!("the only voter {limit}");
+        Measured { budget: 0, withheld: 0, limit, is_relieved: !is_lasting, ..measured }
     }
 
     /// Members that do not answer count with their highest quota, since a low one may have been due to a peak of

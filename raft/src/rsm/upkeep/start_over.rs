@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use traitwire::RpcClient;
 
 use crate::outbound::node_client;
+use crate::rows::Place;
 use crate::rsm::config::NodeConfig;
 use crate::services::member::{Members as _, MembersStub};
 use crate::services::raft::{ClusterId, NodeId};
@@ -69,6 +70,7 @@ pub async fn start_over(
     // First, so that no part of the old log is ever taken for all that the old incarnation has promised.
     IdentityFile::create(disk.clone(), new)?;
     remove_data(&**disk)?;
+    let _left_to_the_next_snapshot = Place::new(Some(disk.clone()), 0).clear();
     tracing::warn!(id = config.id, "removed the damaged data: the node fetches it, and votes again once it has it");
     Ok(urls)
 }

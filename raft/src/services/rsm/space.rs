@@ -17,4 +17,19 @@ pub struct SpaceReply {
     pub disk_free_bytes: Option<u64>,
     /// Whether the node, as a leader, accepts only commands that free space.
     pub refuses_growth: bool,
+    /// Absent if the state has no tables on disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tables: Option<TableSpace>,
+}
+
+/// The size of all tables of a state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct TableSpace {
+    /// The number of rows.
+    pub rows: u64,
+    /// Their size, which is a part of that of the state.
+    pub row_bytes: u64,
+    /// The size of their files, which lack the latest changes and may hold old rows.
+    pub file_bytes: u64,
 }

@@ -4,6 +4,7 @@
 
 mod effects;
 mod simulate;
+mod tables;
 mod upgrades;
 mod versions;
 

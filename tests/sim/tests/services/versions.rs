@@ -7,7 +7,7 @@ use traitwire_sim::counters::{panics, upgrade};
 use traitwire_sim::violation::Rule;
 
 /// `TRAITWIRE_TEST_SEEDS` sets how many seeds run.
-fn seeds() -> std::ops::Range<u64> {
+pub(crate) fn seeds() -> std::ops::Range<u64> {
     0..std::env::var("TRAITWIRE_TEST_SEEDS").map_or(40, |seeds| seeds.parse().unwrap())
 }
 

@@ -74,7 +74,7 @@ async fn start(program: std::path::PathBuf) -> Machines {
     machines
 }
 
-/// Takes a backup, kills the node, and returns the reply to a command that frees space.
+/// Takes a backup, kills the node, and returns the reply to a call after its restart.
 async fn outlive(mut machines: Machines, method: &str, arguments: Value) -> Value {
     let (url, mut backup) = (machines.url(1), new_command(traitwire()));
     backup.args(["backup", "--endpoints", &url, "--out"]).arg(machines.data(1).with_extension("backup"));
@@ -104,10 +104,11 @@ async fn a_full_store_outlives_watchers_a_backup_and_a_crash() {
 #[ignore = "slow: fills the memory"]
 async fn a_full_state_that_serde_saves_outlives_a_backup_and_a_crash() {
     for (count, bytes) in [(1, 300_000), (200, 5)] {
-        let machines = start(example("jobs")).await;
-        let (url, job) = (machines.url(1), json!({ "task": "x".repeat(bytes) }));
-        fill(async |_| !calls(&url, "jobs.add", vec![job.clone(); count]).await.is_empty()).await;
-        assert_eq!(outlive(machines, "jobs.take", json!({ "seconds": 9 })).await["attempt"], 1);
+        let machines = start(example("counter")).await;
+        let add = |round, number| json!({ "name": format!("{round}.{number}") + &"x".repeat(bytes), "by": 7 });
+        let url = machines.url(1);
+        fill(async |round| !calls(&url, "counter.add", (0..count).map(|it| add(round, it))).await.is_empty()).await;
+        assert_eq!(outlive(machines, "counter.value", json!({ "name": add(9, 0)["name"] })).await, 7);
     }
 }
 

@@ -140,6 +140,16 @@ async fn a_release_that_cannot_run_a_pending_timer_neither_starts_nor_restores()
 }
 
 #[tokio::test]
+async fn a_release_that_would_set_another_timer_for_a_logged_command_does_not_start() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, _) = open::<First>(&config(folder.path()));
+    soon(lots(&node).open(0, DAY_MS)).await.unwrap();
+    node.stop().await;
+    let said = refusal::<Renamed>(folder.path());
+    assert!(said.contains("the method of a timer"), "{said}");
+}
+
+#[tokio::test]
 async fn a_skipped_timer_entry_takes_its_timer_along() {
     let folder = tempfile::tempdir().unwrap();
     let (node, _) = open::<First>(&config(folder.path()));

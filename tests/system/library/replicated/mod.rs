@@ -9,6 +9,7 @@ mod processes;
 mod queries;
 mod queue;
 mod releases;
+mod tables;
 mod upgrade;
 mod versions;
 

@@ -230,8 +230,9 @@ async function followCluster() {
 async function showSpace() {
   if (cluster === null) return;
   const [space, { release }] = await Promise.all([call("rsm.space", {}), call("rsm.versions", {})]);
-  const { state_bytes: state, quota_bytes: quota, disk_free_bytes: free } = space;
+  const { state_bytes: state, quota_bytes: quota, disk_free_bytes: free, tables } = space;
   $("#space").textContent = `Release ${release}. The state has ${size(state)}${quota ? `, and a quota of ${size(quota)}` : ""}.`
+    + (tables ? ` Its tables have ${tables.rows} rows in ${size(tables.file_bytes)} of files.` : "")
     + (typeof free === "number" ? ` The disk has ${size(free)} free.` : "");
   Object.assign($("#quota"), { hidden: !quota, value: quota ? state / quota : 0 });
 }

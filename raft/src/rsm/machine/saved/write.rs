@@ -14,7 +14,11 @@ pub(super) struct Written {
 }
 
 pub(super) fn write<T: Serialize>(state: &T) -> Result<Written, Error> {
-    let mut writer = Writer { cbor: MAGIC.to_vec(), depth: 0, fits_json: true };
+    write_after(MAGIC.to_vec(), state)
+}
+
+pub(super) fn write_after<T: Serialize>(cbor: Vec<u8>, state: &T) -> Result<Written, Error> {
+    let mut writer = Writer { cbor, depth: 0, fits_json: true };
     state.serialize(&mut writer)?;
     Ok(Written { cbor: writer.cbor, fits_json: writer.fits_json })
 }

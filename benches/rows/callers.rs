@@ -1,0 +1,45 @@
+//! Callers that each wait for their reply.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+
+pub(crate) const CALLERS: usize = 256;
+pub(crate) const TASK_BYTES: usize = 100;
+
+/// Makes this many calls.
+pub(crate) async fn repeat(count: u64, call: impl AsyncFn()) {
+    let begun = Cell::new(0);
+    join_all((0..CALLERS).map(async |_| {
+        while begun.replace(begun.get() + 1) < count {
+            call().await;
+        }
+    }))
+    .await;
+}
+
+/// Makes calls until some work is done, and returns their number in a second.
+pub(crate) async fn rate_during(callers: usize, call: impl AsyncFn(), work: impl Future<Output = ()>) -> f64 {
+    let (count, began) = (Cell::new(0_u32), Instant::now());
+    let calls = join_all((0..callers).map(async |_| {
+        loop {
+            call().await;
+            count.set(count.get() + 1);
+        }
+    }));
+    tokio::select! {
+        () = work => f64::from(count.get()) / began.elapsed().as_secs_f64(),
+        _ = calls => unreachable!("callers do not end"),
+    }
+}
+
+pub(crate) async fn rate(time: Duration, call: impl AsyncFn()) -> f64 {
+    rate_during(CALLERS, call, tokio::time::sleep(time)).await
+}
+
+/// Prints the median of some runs, with the lowest and the highest.
+pub(crate) fn print(what: &str, mut runs: Vec<f64>) {
+    runs.sort_by(f64::total_cmp);
+    println!("| {what} | {:.0} ({:.0}–{:.0}) |", runs[runs.len() / 2], runs[0], runs[runs.len() - 1]);
+}

@@ -1,0 +1,32 @@
+//! Tables on three nodes. Arguments select the parts: `updates`, `queue` and `large`. `benches/README.md` has the method.
+#![allow(clippy::unwrap_used)]
+
+mod callers;
+#[path = "../../tests/common/mod.rs"]
+mod common;
+mod etcd;
+#[path = "../../tests/common/jobs.rs"]
+mod jobs;
+mod queue;
+mod updates;
+
+fn main() -> std::process::ExitCode {
+    let has = |word: &str| std::env::args().any(|argument| argument == word);
+    if has("serve") {
+        return updates::serve(has(updates::IN_MAP));
+    }
+    let runs = |part| has(part) || !["updates", "queue", "large"].into_iter().any(has);
+    let rows = std::env::var("ROWS").map_or(10_000_000, |rows| rows.parse().expect("ROWS is a number"));
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        if runs("updates") {
+            updates::compare(rows).await;
+        }
+        if runs("queue") {
+            queue::many_jobs(rows).await;
+        }
+        if runs("large") {
+            queue::beyond_memory(rows).await;
+        }
+    });
+    std::process::ExitCode::SUCCESS
+}

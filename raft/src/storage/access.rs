@@ -1,0 +1,88 @@
+//! How the tasks of a node save and send snapshots.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use tokio::task::JoinError;
+
+use super::paced::Paced;
+use super::{Check, Snapshots, Storage, StorageError};
+use crate::services::raft::{NodeId, SnapshotBytes, SnapshotMeta};
+
+/// How a node saves its own state.
+#[derive(Clone, Copy)]
+pub(crate) struct Saving {
+    /// Must accept the state before it counts.
+    pub(crate) check: Option<Check>,
+    /// Whether to leave time for everything else.
+    pub(crate) is_paced: bool,
+    /// How much of the log a leader keeps for nodes that are behind, because sending the state would cost more.
+    pub(crate) kept_log_bytes: usize,
+}
+
+/// See [`Snapshots::read`].
+pub(crate) type Piece = Result<Option<(SnapshotBytes, bool)>, StorageError>;
+
+/// Reads snapshots for other nodes, if their files are not the whole state.
+pub(crate) trait SnapshotSender: Send + Sync {
+    fn read(&self, to: NodeId, meta: &SnapshotMeta, offset: u64, bytes_max: usize) -> Piece;
+
+    /// Ends all transfers.
+    fn release(&self);
+}
+
+/// Gives the tasks of a node access to its snapshots.
+#[derive(Clone)]
+pub(crate) struct SnapshotAccess {
+    pub(crate) snapshots: Arc<dyn Snapshots>,
+    pub(crate) sender: Arc<OnceLock<Box<dyn SnapshotSender>>>,
+    is_immediate: bool,
+}
+
+impl SnapshotAccess {
+    pub(crate) fn new(storage: &dyn Storage) -> Self {
+        Self { snapshots: storage.snapshots(), sender: Arc::default(), is_immediate: storage.is_immediate() }
+    }
+
+    /// Saves a state. `log_growth` returns how many bytes were added to the log since this call.
+    ///
+    /// # Errors
+    /// As [`SnapshotAccess::run`] and [`Snapshots::save`].
+    pub(crate) async fn save(
+        &self,
+        meta: SnapshotMeta,
+        mut state: impl io::Read + Send + 'static,
+        Saving { check, is_paced, .. }: Saving,
+        log_growth: impl Fn() -> u64 + Send + 'static,
+    ) -> Result<Result<SnapshotMeta, StorageError>, JoinError> {
+        let is_paced = is_paced && !self.is_immediate;
+        self.run(move |snapshots| {
+            let state: &mut dyn io::Read = if is_paced { &mut Paced::new(state, &log_growth) } else { &mut state };
+            let saved = match check {
+                None => snapshots.save(&meta, state),
+                Some(check) if is_paced => {
+                    snapshots.save_checked(&meta, state, &|written| check(&mut Paced::new(written, &log_growth)))
+                }
+                Some(check) => snapshots.save_checked(&meta, state, &check),
+            };
+            saved.map(|()| meta)
+        })
+        .await
+    }
+
+    /// Runs work that may block on the disk in a thread for that. If the storage never blocks, runs it in place.
+    ///
+    /// # Errors
+    /// If the work has panicked, or the runtime is shutting down.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Arc<dyn Snapshots>) -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        let snapshots = self.snapshots.clone();
+        if self.is_immediate {
+            Ok(work(&snapshots))
+        } else {
+            tokio::task::spawn_blocking(move || work(&snapshots)).await
+        }
+    }
+}

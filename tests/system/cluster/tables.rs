@@ -1,0 +1,159 @@
+//! The tables of the example `jobs` on real nodes: kills, transfers and damage.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use traitwire_raft::services::rsm::NodeRole;
+
+use super::jobs::{Load, connect, tables};
+use crate::common::machines::{Machines, PATIENCE, Program};
+use crate::common::process::{example, new_command};
+use crate::common::wait::{soon, until};
+
+/// A checkpoint for about a hundred jobs.
+const OPTIONS: [&str; 2] = ["--snapshot-log-bytes=50000", "--snapshot-ratio=0"];
+
+async fn cluster(count: u64) -> Machines {
+    let mut machines = Machines::with_program(count, Program::Example("jobs")).await.with_default_election_timeout();
+    machines.start_all(&OPTIONS).await;
+    machines.settled().await;
+    machines
+}
+
+/// Starts a node, and waits until it votes and has the rows.
+async fn bring_back(machines: &mut Machines, id: u64) {
+    machines.start_together(&[id], |_| OPTIONS.map(Into::into).into()).await;
+    tables(machines, id).await;
+    machines.status_when(id, "a voter", |it| it.role != NodeRole::Learner && it.problem.is_none()).await;
+}
+
+/// The paths whose names begin with each of these parts in turn.
+fn find(folder: &Path, parts: &[&str]) -> Vec<PathBuf> {
+    let [first, rest @ ..] = parts else { return vec![folder.to_owned()] };
+    let entries = std::fs::read_dir(folder).unwrap().map(Result::unwrap);
+    let named = entries.filter(|entry| entry.file_name().to_str().unwrap().starts_with(first));
+    named.flat_map(|entry| find(&entry.path(), rest)).collect()
+}
+
+const ROWS: &[&str] = &["tables-", "tables", ""];
+
+fn flip(folder: &Path, parts: &[&str]) {
+    use std::os::unix::fs::FileExt;
+    let files = find(folder, parts);
+    assert!(!files.is_empty(), "{parts:?}");
+    // A running node may have replaced one, or be about to write it.
+    for file in files.iter().filter_map(|path| std::fs::File::options().read(true).write(true).open(path).ok()) {
+        let (offset, mut byte) = (file.metadata().unwrap().len() / 3, [0]);
+        if file.read_exact_at(&mut byte, offset).is_ok() {
+            file.write_all_at(&[byte[0] ^ 1], offset).unwrap();
+        }
+    }
+}
+
+async fn is_sound(folder: &Path) -> bool {
+    soon(new_command(example("jobs")).args(["debug", "wal"]).arg(folder).output()).await.unwrap().status.success()
+}
+
+async fn outlive_kills(count: usize) {
+    let (mut machines, mut random) = (cluster(3).await, crate::common::random());
+    let load = Load::begin(&machines);
+    for kill in 0..count {
+        load.advance(random.usize(1..200)).await;
+        tokio::time::sleep(Duration::from_millis(random.u64(..50))).await;
+        machines.crash_and_restart(random.u64(1..=3)).await;
+        if kill % 10 == 3 {
+            machines.kill_all().await;
+            machines.start_all(&OPTIONS).await;
+        }
+    }
+    load.advance(800).await;
+    machines.kill(2).await;
+    assert!(is_sound(&machines.data(2)).await);
+    machines.wipe(2);
+    bring_back(&mut machines, 2).await;
+    machines.kill(1).await;
+    load.check(&machines).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kills_and_a_wiped_node_lose_no_row() {
+    outlive_kills(4).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: 200 kills"]
+async fn many_kills_lose_no_row() {
+    outlive_kills(200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: damages each kind of file in turn"]
+async fn a_flipped_bit_in_each_kind_of_file_is_repaired() {
+    let mut machines = cluster(3).await;
+    let load = Load::begin(&machines);
+    for parts in [&["tables-", "current"][..], &["tables-", "v"], &["snapshot-0"]] {
+        load.advance(800).await;
+        machines.kill(1).await;
+        flip(&machines.data(1), parts);
+        assert!(!is_sound(&machines.data(1)).await, "{parts:?}");
+        bring_back(&mut machines, 1).await;
+    }
+    for is_removed in [false, true] {
+        load.advance(800).await;
+        let id = machines.leader().await;
+        machines.process(id).signal("STOP").await;
+        match is_removed {
+            true => find(&machines.data(id), &["tables-"]).iter().for_each(|it| std::fs::remove_dir_all(it).unwrap()),
+            false => flip(&machines.data(id), ROWS),
+        }
+        machines.process(id).signal("CONT").await;
+        let (code, said) = machines.ended(id).await;
+        assert!(code == Some(1) && said.contains("rows cannot be read") && !said.contains("panicked"), "{said}");
+        bring_back(&mut machines, id).await;
+    }
+    load.check(&machines).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_node_reports_damaged_rows_and_never_takes_them_for_a_panic() {
+    let mut machines = cluster(1).await;
+    let jobs = connect(&machines);
+    jobs.add("v".repeat(1 << 20)).await.unwrap();
+    until(PATIENCE, "the row in a file", async || (tables(&machines, 1).await.file_bytes > 1 << 20).then_some(()))
+        .await;
+    machines.kill(1).await;
+    let largest = find(&machines.data(1), ROWS).into_iter().max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+    flip(&largest, &[]);
+    machines.start(1, &[]).await;
+    machines.problem(1, &["is damaged", "take a backup"]).await;
+    let taking = tokio::spawn(async move { jobs.take(60).await });
+    let (code, said) = machines.ended(1).await;
+    assert!(code == Some(1) && !said.contains("panicked"), "{said}");
+    assert!(machines.fails_to_start(1, &[]).await.1.contains("rows cannot be read"));
+    flip(&largest, &[]);
+    machines.start(1, &[]).await;
+    assert_eq!(soon(taking).await.unwrap().unwrap().unwrap().task.len(), 1 << 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces, to mount small file systems"]
+async fn a_queue_that_has_filled_its_disk_can_be_drained_and_filled_again() {
+    let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
+    machines.mount_disks(160 << 20).await;
+    machines.start(1, &[]).await;
+    let jobs = connect(&machines);
+    let brief = super::jobs::JobsStub::new(jobs.client().with(traitwire::CallOptions::new().timeout(PATIENCE / 6)));
+    for _ in 0..2 {
+        let mut count = 0;
+        while (if count < 100 { &jobs } else { &brief }).add("v".repeat(200_000)).await.is_ok() {
+            count += 1;
+        }
+        machines.problem(1, &["the disk is full"]).await;
+        machines.crash_and_restart(1).await;
+        while let Some(job) = jobs.take(600).await.unwrap() {
+            jobs.finish(job.number, job.attempt, String::new()).await.unwrap();
+            count -= 1;
+        }
+        assert!(count <= 0, "{count} jobs are lost");
+    }
+}
