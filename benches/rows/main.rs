@@ -1,4 +1,5 @@
-//! Tables on three nodes. Arguments select the parts: `updates`, `queue` and `large`. `benches/README.md` has the method.
+//! Tables on three nodes. Arguments select the parts: `updates`, `queue` and `large`.
+//! `benches/README.md` has the method.
 #![allow(clippy::unwrap_used)]
 
 mod callers;

@@ -35,7 +35,7 @@ pub struct Contents<T> {
 
 impl<T> Contents<T> {
     /// Reads a file and checks all of it. `inspect` gets the state as
-    /// [`Snapshot::restore`](crate::rsm::Snapshot::restore) reads it. The rows of a backup's tables are loaded into memory.
+    /// [`Snapshot::restore`](crate::rsm::Snapshot::restore) reads it. Tables are loaded into memory.
     ///
     /// # Errors
     /// If the file cannot be read, is of another kind or is damaged, or if `inspect` fails.

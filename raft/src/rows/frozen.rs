@@ -12,7 +12,6 @@ use crate::rules;
 use crate::services::raft::Index;
 
 /// Keeps its changes in memory, and its files on the disk, until it is dropped.
-#[derive(Clone)]
 pub(crate) struct FrozenRows {
     store: Arc<RowStore>,
     /// That of a whole snapshot.
@@ -73,7 +72,7 @@ impl FrozenRows {
     }
 
     /// Moves the changes into the base. Their checkpoint, at this index, must be on the disk.
-    pub(crate) fn flush(self, index: Index) -> io::Result<()> {
+    pub(crate) fn flush(&self, index: Index) -> io::Result<()> {
         let _writing = self.store.begin_writing()?;
         match self.below.base.as_ref().filter(|_| !self.outline.tables.is_empty()) {
             Some(opened) => {

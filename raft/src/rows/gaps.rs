@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::merge::{Bytes, Direction, Span};
 
-/// With more gaps than this, all are forgotten.
+/// With more gaps than this, only the first and the last stay.
 const GAPS_MAX: usize = 4_096;
 
 /// The ends of spans by their starts. No span has a row, is empty, or touches another.
@@ -50,7 +50,7 @@ impl Gaps {
 
     fn keep(&mut self, start: Bytes, end: Bytes) {
         if self.0.len() >= GAPS_MAX {
-            self.0.clear();
+            self.0 = [self.0.pop_first(), self.0.pop_last()].into_iter().flatten().collect();
         }
         if start < end {
             self.0.insert(start, end);

@@ -85,7 +85,7 @@ pub(super) fn note_read() {
     }
 }
 
-/// This depends only on the command, so it panics on all nodes or on none.
+/// This does not depend on checkpoints, so nodes with the same program agree on the panic.
 pub(super) fn note_write(bytes: u64) {
     let fits = METER.with_borrow_mut(|meter| {
         meter.written_bytes += bytes;

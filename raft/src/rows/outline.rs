@@ -129,8 +129,12 @@ impl<'a> Walk<'a> {
             0xbf => {
                 while !self.ends() {
                     let name = self.item(seed);
-                    self.fields = self.fields.wrapping_add(name);
-                    sum = sum.wrapping_add(self.item(name));
+                    // A new field with its usual default makes no difference: zero, false, null or something empty.
+                    let is_default = matches!(self.rest, [0 | 0x40 | 0x60 | 0xf4 | 0xf6, ..] | [0x9f | 0xbf, 0xff, ..]);
+                    let value = self.item(name);
+                    if !is_default {
+                        (self.fields, sum) = (self.fields.wrapping_add(name), sum.wrapping_add(value));
+                    }
                 }
                 return hash(&sum.to_le_bytes(), seed);
             }

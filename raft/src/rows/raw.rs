@@ -22,7 +22,7 @@ pub(crate) struct RawTable(Mutex<Inner>);
 struct Inner {
     current: Arc<Changes>,
     stored: Option<Stored>,
-    /// Whether it was stored before it was cleared.
+    /// Whether it was stored before it became empty.
     was_stored: bool,
     totals: Totals,
     gaps: Gaps,
@@ -54,7 +54,12 @@ impl Stored {
 
 impl RawTable {
     pub(super) fn stored(store: Arc<RowStore>, id: TableId, totals: Totals) -> Self {
-        Self(Mutex::new(Inner { stored: Some(Stored { store, id, last: None }), totals, ..Inner::default() }))
+        let stored = Some(Stored { store, id, last: None });
+        let table = Self(Mutex::new(Inner { stored, totals, ..Inner::default() }));
+        // A queue may begin with millions of tombstones. Finding its ends now spares the node's thread that.
+        let find_ends = || [Direction::Up, Direction::Down].map(|direction| table.scan(Span::all()).next(direction));
+        let _has_noted_any_damage = meter::run(meter::Limit::None, find_ends);
+        table
     }
 
     pub(crate) fn totals(&self) -> Totals {
@@ -77,7 +82,8 @@ impl RawTable {
         let size = |value: &Option<Bytes>| key_bytes + value.as_ref().map_or(0, |value| value.len() as u64);
         let bytes = size(&new);
         meter::note_write(bytes);
-        let Inner { current, stored, totals, gaps, .. } = &mut *self.0.lock();
+        let mut inner = self.0.lock();
+        let Inner { current, stored, totals, gaps, .. } = &mut *inner;
         let is_kept = new.is_some() || stored.as_mut().is_some_and(|stored| stored.may_have(&key));
         let [before, after] =
             [old, new.as_deref()].map(|it| it.map(|it| Totals::for_row(&key, it)).unwrap_or_default());
@@ -91,6 +97,11 @@ impl RawTable {
             bytes.saturating_sub(replaced.as_ref().map_or(0, size)),
             before.bytes.saturating_sub(after.bytes),
         );
+        // serde may skip an empty table, and the base then drops it without its tombstones.
+        if totals.rows == 0 && stored.is_some() {
+            drop(inner);
+            self.clear();
+        }
     }
 
     pub(crate) fn clear(&mut self) {

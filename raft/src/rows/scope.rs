@@ -84,7 +84,7 @@ impl Found {
         self.0.get(&table).map_or(Ok(()), |check| check(key, value))
     }
 
-    /// Checks about this many bytes of rows, at both ends of the tables. Rows that cannot be read are left to the scrub.
+    /// Checks about this many bytes of rows, at both ends of the tables. Read errors are left to the scrub.
     pub(crate) fn check_ends(&self, store: &RowStore, bytes_max: u64) -> Result<(), String> {
         let bytes_max = bytes_max / (2 * self.0.len().max(1)) as u64;
         for (table, direction) in self.0.keys().flat_map(|table| [(*table, Direction::Up), (*table, Direction::Down)]) {

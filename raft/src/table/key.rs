@@ -16,7 +16,7 @@ const TEXT: u8 = 0x02;
 /// For a type of your own, implement [`CustomKey`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the key of a table, which needs to know its order",
-    note = "use an integer, `bool`, `String`, bytes or a tuple of those, or implement `traitwire_raft::table::CustomKey`"
+    note = "use an integer, `bool`, `String`, bytes or a tuple of those, or implement `table::CustomKey` for it"
 )]
 pub trait Key {
     #[doc(hidden)]

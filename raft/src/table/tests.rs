@@ -107,7 +107,7 @@ fn live(place: &Place, mut random: fastrand::Rng) {
         }
         // Commands have gone on since the freeze. Some flushes fail.
         if let Some(frozen) = unflushed.take().filter(|_| random.u8(..5) > 0) {
-            FrozenRows::flush(frozen, newest.0.0).unwrap();
+            FrozenRows::flush(&frozen, newest.0.0).unwrap();
         }
         match random.u8(..16) {
             0..9 => {
@@ -181,6 +181,7 @@ fn nodes_notice_other_rows_but_not_other_releases() {
     assert!(differ(seats(), row(serde_json::json!({ "seats": 2, "price": 1 }))));
     assert!(differ(TableSet::from([1_u8]), TableSet::from([2_u8])));
     assert!(!differ(seats(), row(serde_json::json!({ "seats": 1, "price": 2, "new": 3 }))));
+    assert!(differ(seats(), row(serde_json::json!({ "seats": 1, "price": 3, "new": null }))));
     assert!(!differ(seats(), seats().iter().collect::<BTreeMap<_, _>>()));
     let unordered =
         || Table::from([(1_u8, (0..9_u8).map(|it| (it, (0..it).collect())).collect::<HashMap<_, HashSet<_>>>())]);
@@ -274,4 +275,23 @@ fn no_flipped_bit_in_the_files_gives_a_wrong_row() {
             write(offset, *byte);
         }
     }
+}
+
+#[test]
+fn a_table_that_serde_skips_while_it_is_empty_stays_empty() {
+    #[derive(Default, serde::Serialize, serde::Deserialize)]
+    struct Sets {
+        other: TableSet<u8>,
+        #[serde(default, skip_serializing_if = "TableSet::is_empty")]
+        skipped: TableSet<u8>,
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = Node::<Sets>::new(folder(directory.path()));
+    node.state.skipped.extend([1, 2]);
+    node.checkpoint(1);
+    node.state.skipped.remove(&1);
+    node.freeze(2);
+    node.state.skipped.remove(&2);
+    node.checkpoint(3);
+    assert_eq!(node.state.skipped.first(), None);
 }

@@ -125,7 +125,7 @@ async fn the_only_node_reports_damaged_rows_and_never_takes_them_for_a_panic() {
     let largest = find(&machines.data(1), ROWS).into_iter().max_by_key(|path| path.metadata().unwrap().len()).unwrap();
     flip(&largest, &[]);
     machines.start(1, &[]).await;
-    machines.problem(1, &["is damaged", "take a backup"]).await;
+    machines.problem(1, &["is damaged", "restore a backup"]).await;
     let taking = tokio::spawn(async move { jobs.take(60).await });
     let (code, said) = machines.ended(1).await;
     assert!(code == Some(1) && !said.contains("panicked"), "{said}");

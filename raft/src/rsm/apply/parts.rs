@@ -38,13 +38,14 @@ impl Parts {
             Some(types) => types.leaves().iter().map(|it| it.name()).zip(machine.state_parts()).collect(),
             None => vec![("state".to_owned(), machine)],
         };
-        let mut fields = Fields::new();
+        let mut fields = Fields::default();
         for (service, part) in parts {
             let walk = || Digest::without_rows(|digest| part.add_to_digest(digest)).0.sums();
             for path in catch_unwind(AssertUnwindSafe(walk)).unwrap_or_default().keys() {
                 let Some(path) = path.strip_prefix("state") else { continue };
                 let name = path.trim_end_matches(TABLE_FIELD).trim_end_matches('/').replace('/', ".");
-                *fields.entry(format!("{TABLE}{service}{name}")).or_default() |= path.ends_with(TABLE_FIELD);
+                let kind = if path.ends_with(TABLE_FIELD) { &mut fields.tables } else { &mut fields.others };
+                kind.insert(format!("{TABLE}{service}{name}"));
             }
         }
         fields

@@ -96,12 +96,13 @@ impl Replica {
             return Ok(format!("{NOT_RUN}{message}"));
         }
         let _silent = self.is_replayed(index).then(silence_tracing);
+        let limit = if self.program.may_meet_maps(&self.versions) { Limit::None } else { Limit::Command };
         let Self { machine, ledger, versions, .. } = self;
         let run = || match versions.has_checks() {
             true => cx.digesting(&mut ledger.recent, || machine.apply_raw(cx, command)),
             false => machine.apply_raw(cx, command),
         };
-        let (reply, meter) = meter::run(Limit::Command, run);
+        let (reply, meter) = meter::run(limit, run);
         self.note_rows(&meter)?;
         let reply = reply.map_err(|_| Halt::Panicked { index, command: Excerpt(command).to_string() })?;
         let reply = reply.map_err(|error| Halt::Unknown { index, reason: error.0 })?;

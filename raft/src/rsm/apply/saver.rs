@@ -272,13 +272,11 @@ impl Saver {
         let saving = Saving { check: Some(self.check), is_paced: !self.is_stopping && !self.flushes, kept_log_bytes };
         let (raft, bytes) = (self.raft.clone(), self.snapshot_bytes.clone());
         self.saving = Some(tokio::spawn(async move {
-            let failed = |what: &str, error: &dyn std::fmt::Display| format!("{what}: {}", Excerpt(&error.to_string()));
             let saved = raft.save_as(index, state, saving, obsolete).await;
             let mut saved = saved.map_err(|it| failed("a snapshot could not be saved, so the log keeps growing", &it));
             let is_newest = saved.is_ok() && raft.newest_snapshot().is_some_and(|meta| meta.last_index == index);
             if let Some(flush) = flush.filter(|_| is_newest) {
-                let flushed = raft.with_disk(move || flush.run(index)).await.map_err(std::io::Error::other).flatten();
-                saved = flushed.map_err(|it| failed("changed rows could not be written, so they stay in memory", &it));
+                saved = write_rows(&raft, flush, index).await;
             }
             if saved.is_ok() {
                 let (bytes, took) = (bytes.load(Ordering::Relaxed), began.elapsed());
@@ -307,6 +305,25 @@ impl Saver {
             saving.abort();
         }
     }
+}
+
+/// Moves the changes of a saved checkpoint into the base.
+async fn write_rows(raft: &RaftHandle, mut flush: Flush, index: Index) -> Result<(), String> {
+    loop {
+        let written = raft.with_disk(move || flush.run(index).err().map(|error| (error, flush))).await;
+        let Some((error, again)) = written.map_err(|error| error.to_string())? else { return Ok(()) };
+        let trouble = failed("changed rows could not be written, so they stay in memory", &error);
+        if !again.is_needed() {
+            return Err(trouble);
+        }
+        raft.problems().set(raft.id(), Trouble::Snapshot, Some(trouble));
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        flush = again;
+    }
+}
+
+fn failed(what: &str, error: &dyn std::fmt::Display) -> String {
+    format!("{what}: {}", Excerpt(&error.to_string()))
 }
 
 /// The size of the log at which the next snapshot is due, if that one will have `expected` bytes. Up to a quarter is

@@ -17,10 +17,16 @@ use crate::storage::{Piece, SnapshotSender, Snapshots, StorageError};
 /// How long a transfer may keep old files of the base.
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// Transfers to other nodes end after this time without a read.
+const IDLE_MAX: Duration = Duration::from_secs(120);
+
+/// When a node has last read, and its transfer.
+type Place = (Instant, Arc<Mutex<Option<Transfer>>>);
+
 pub(in crate::rsm) struct Transfers {
     files: Arc<dyn Snapshots>,
     store: Arc<RowStore>,
-    running: Mutex<BTreeMap<NodeId, Arc<Mutex<Option<Transfer>>>>>,
+    running: Mutex<BTreeMap<NodeId, Place>>,
 }
 
 struct Transfer {
@@ -35,6 +41,14 @@ struct Transfer {
 impl Transfers {
     pub(in crate::rsm) fn new(files: Arc<dyn Snapshots>, store: Arc<RowStore>) -> Self {
         Self { files, store, running: Mutex::default() }
+    }
+
+    fn place(&self, to: NodeId) -> Arc<Mutex<Option<Transfer>>> {
+        let mut running = self.running.lock();
+        let place = running.remove(&to).map(|(_, place)| place).unwrap_or_default();
+        running.retain(|_, (read_at, _)| read_at.elapsed() < IDLE_MAX);
+        running.insert(to, (Instant::now(), place.clone()));
+        place
     }
 
     fn begin(&self, meta: &SnapshotMeta) -> io::Result<Transfer> {
@@ -80,7 +94,7 @@ impl SnapshotSender for Transfers {
         if self.store.damage().is_some() {
             return Ok(None);
         }
-        let place = self.running.lock().entry(to).or_default().clone();
+        let place = self.place(to);
         let mut place = place.lock();
         place.take_if(|it| it.meta != *meta || it.began.elapsed() >= TRANSFER_TIME_MAX);
         // A late request for an earlier piece leaves the transfer as it is, unless that can begin again.

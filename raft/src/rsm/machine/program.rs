@@ -1,6 +1,6 @@
 //! The versions that a program can run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use super::version::{MACHINERY, TABLE, Versions};
@@ -21,8 +21,12 @@ const MACHINERY_VERSIONS: RangeInclusive<u32> = 1..=4;
 #[derive(Clone, Debug)]
 pub(crate) struct Program(Vec<(&'static str, RangeInclusive<u32>)>, Fields);
 
-/// The fields of an initial state by the names that they have as tables, and whether they are.
-pub(crate) type Fields = BTreeMap<String, bool>;
+/// The fields of an initial state by the names that they have as tables.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Fields {
+    pub(crate) tables: BTreeSet<String>,
+    pub(crate) others: BTreeSet<String>,
+}
 
 const TABLE_VERSIONS: RangeInclusive<u32> = 1..=2;
 
@@ -35,7 +39,7 @@ impl Program {
                 all.push(service);
             }
         }
-        Self(all, Fields::new())
+        Self(all, Fields::default())
     }
 
     pub(crate) fn with_fields(self, fields: Fields) -> Self {
@@ -43,7 +47,12 @@ impl Program {
     }
 
     pub(crate) fn has_tables(&self) -> bool {
-        self.all().count() > self.0.len()
+        !self.1.tables.is_empty()
+    }
+
+    /// Whether other members may have maps in place of all tables.
+    pub(crate) fn may_meet_maps(&self, log: &Versions) -> bool {
+        self.has_tables() && !log.iter().any(|(name, _)| name.starts_with(TABLE))
     }
 
     /// Whether all members know every table of this program, so that new ones may go to the disk.
@@ -52,7 +61,7 @@ impl Program {
     }
 
     fn all(&self) -> impl Iterator<Item = (&str, RangeInclusive<u32>)> {
-        let tables = self.1.iter().filter(|(_, is_table)| **is_table).map(|(name, _)| (name.as_str(), TABLE_VERSIONS));
+        let tables = self.1.tables.iter().map(|name| (name.as_str(), TABLE_VERSIONS));
         self.0.iter().cloned().chain(tables)
     }
 
@@ -100,7 +109,7 @@ impl Program {
 
     /// Checks that this program is not older than a version.
     pub(crate) fn knows(&self, name: &str, version: u32) -> Result<(), String> {
-        if self.1.get(name) == Some(&false) {
+        if self.1.others.contains(name) && !self.1.tables.contains(name) {
             return Err(format!(
                 "the data has `{name}` on disk, and this program has another type there. Start a program in which it \
                  is a `Table` or a `TableSet`: only a field with a new name can take the rows back into memory"
@@ -146,7 +155,7 @@ mod tests {
     }
 
     fn program() -> Program {
-        Program(vec![(MACHINERY, 1..=2), ("seats", 2..=4), ("names", 1..=2)], Fields::new())
+        Program(vec![(MACHINERY, 1..=2), ("seats", 2..=4), ("names", 1..=2)], Fields::default())
     }
 
     #[test]

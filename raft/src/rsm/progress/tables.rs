@@ -137,8 +137,13 @@ impl Flush {
         self.rows.needs_flush().then_some(self)
     }
 
-    /// This blocks.
-    pub(in crate::rsm) fn run(self, index: Index) -> io::Result<()> {
+    /// Whether to insist after a failure. The node applies nothing meanwhile, which bounds its memory.
+    pub(in crate::rsm) fn is_needed(&self) -> bool {
+        self.tables.stops_applying() && self.tables.store.damage().is_none() && !self.tables.store.is_closed()
+    }
+
+    /// This blocks, and so does dropping it afterwards.
+    pub(in crate::rsm) fn run(&self, index: Index) -> io::Result<()> {
         let Self { tables, rows, changed, .. } = self;
         let had_files = tables.store.has_files();
         rows.flush(index)?;
@@ -146,7 +151,7 @@ impl Flush {
             // The first checkpoint holds all rows, and the next one frees that space.
             tables.urge.fetch_add(tables.row_bytes(), Relaxed);
         }
-        tables.note_flushed(changed);
+        tables.note_flushed(*changed);
         Ok(())
     }
 }

@@ -50,7 +50,7 @@ async fn act_on_damage(rsm: &DynRsm) {
     };
     let text = format!(
         "{} is damaged ({what}). This node ends once the others have a quorum without it, and fetches their data at \
-         its next start. If it is the only one, take a backup now, or restore the last",
+         its next start. If it is the only one, save what queries still return, and restore a backup",
         path.display()
     );
     raft.problems().set(raft.id(), Trouble::Rows, Some(text));
