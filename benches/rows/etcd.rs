@@ -36,7 +36,8 @@ impl Etcd {
         });
         let socket = tokio::net::TcpStream::connect(("127.0.0.1", first + place.await)).await.unwrap();
         socket.set_nodelay(true).unwrap();
-        let (leader, connection) = h2::client::handshake(socket).await.unwrap();
+        let (leader, connection) =
+            h2::client::Builder::new().initial_connection_window_size(5 << 20).handshake(socket).await.unwrap();
         tokio::spawn(connection);
         Some(Self { leader, _members, _folder: folder })
     }

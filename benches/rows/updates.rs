@@ -8,6 +8,7 @@ use traitwire_raft::table::Table;
 
 use crate::callers::{TASK_BYTES, print, rate};
 use crate::common::machines::{Machines, Program};
+use crate::common::process::new_command;
 use crate::etcd::Etcd;
 use crate::jobs::Job;
 
@@ -61,6 +62,13 @@ async fn filled(rows: u64, options: &[&str]) -> (Machines, RowsStub) {
     (machines, stub)
 }
 
+/// Runs `dd` on the files of rows, to move them into the system's cache or out of it.
+async fn for_each_file(machines: &Machines, operands: &str) {
+    let mut find = new_command("find");
+    find.args(machines.ids().into_iter().map(|id| machines.data(id)));
+    find.args(format!("-path */tables/* -exec dd if={{}} status=none {operands} ;").split(' ')).output().await.unwrap();
+}
+
 pub(crate) async fn compare(rows: u64) {
     let ((tables, table), (_maps, map)) = (filled(rows, &[]).await, filled(MAP_ROWS, &[IN_MAP]).await);
     let (etcd, [mut on_disk, mut in_memory, mut puts]) = (Etcd::start().await, [const { Vec::new() }; 3]);
@@ -69,6 +77,7 @@ pub(crate) async fn compare(rows: u64) {
         async |name| drop(futures_util::future::join_all(tables.running.values().map(|it| it.signal(name))).await);
     for _ in 0..ROUNDS {
         update(&table, rows).await;
+        for_each_file(&tables, "of=/dev/null bs=1M").await;
         on_disk.push(rate(RUN, async || update(&table, rows).await).await);
         // Their compactions must not go on at the cost of the others.
         signal("STOP").await;
@@ -78,7 +87,13 @@ pub(crate) async fn compare(rows: u64) {
         }
         signal("CONT").await;
     }
-    print(&format!("updates a second, `Table` of {rows} rows"), on_disk);
+    print(&format!("updates a second, `Table` of {rows} rows in the system's cache"), on_disk);
+    update(&table, rows).await;
+    for_each_file(&tables, "iflag=nocache count=0").await;
+    println!(
+        "| the same once the cache is emptied | {:.0} |",
+        rate(RUN / 3, async || update(&table, rows).await).await
+    );
     print(&format!("updates a second, `BTreeMap` of {MAP_ROWS} rows"), in_memory);
     etcd.iter().for_each(|_| print(&format!("puts a second, etcd with up to {MAP_ROWS} keys"), puts.clone()));
     crate::queue::print_disk(&tables).await;

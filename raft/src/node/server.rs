@@ -92,6 +92,9 @@ impl DynNode {
     fn check_log(&self) -> Result<(), String> {
         let (status, applied) = (self.rsm.raft().status(), self.rsm.applied_index());
         let left = self.currency.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
+        if left > 0 && applied < status.snapshot_index {
+            return Err("the node is starting, and loads its snapshot".to_owned());
+        }
         if left > 0 {
             return Err(format!("the node is starting, and has {left} entries left to apply"));
         }

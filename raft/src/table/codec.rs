@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use traitwire::log::Excerpt;
 
-use super::key::Key;
+use super::key::{Key, describe};
 use crate::rows::{Bytes, Span, scope};
 use crate::rsm::machine::saved;
 
@@ -55,16 +55,19 @@ pub(super) fn encode<V: Serialize>(key: &[u8], value: &V) -> Result<Bytes, Strin
     }
 }
 
-pub(super) fn decode_key<K: Key>(mut bytes: &[u8]) -> Result<K, String> {
+pub(super) fn decode_key<K: Key>(stored: &[u8]) -> Result<K, String> {
+    let mut bytes = stored;
     let key = K::read_key(&mut bytes).filter(|_| bytes.is_empty());
-    key.ok_or_else(|| format!("a stored key does not fit into `{}`: keep the type of the key", type_name::<K>()))
+    key.ok_or_else(|| {
+        format!("the stored key {} is not a `{}`: keep the type of the key", describe(stored), type_name::<K>())
+    })
 }
 
-pub(super) fn decode<V: DeserializeOwned>(bytes: &[u8]) -> Result<V, String> {
+pub(super) fn decode<V: DeserializeOwned>(key: &[u8], bytes: &[u8]) -> Result<V, String> {
     saved::load_row(bytes).map_err(|error| {
-        let (name, error) = (type_name::<V>(), error.to_string());
+        let (key, name, error) = (describe(key), type_name::<V>(), error.to_string());
         format!(
-            "a stored row is not a `{name}`: {}. Rows stay as they were written: give new fields \
+            "the stored row {key} is not a `{name}`: {}. Rows stay as they were written: give new fields \
              `#[serde(default)]`, and keep old variants",
             Excerpt(&error)
         )

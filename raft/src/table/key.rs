@@ -157,6 +157,15 @@ fn read_text(bytes: &mut &[u8]) -> Option<Vec<u8>> {
     }
 }
 
+/// A key for a message, without its type. A reversed number shows as its complement.
+pub(super) fn describe(mut bytes: &[u8]) -> String {
+    let parts = std::iter::from_fn(|| match *bytes.first()? {
+        TEXT => read_text(&mut bytes).map(|text| format!("{:?}", String::from_utf8_lossy(&text))),
+        _ => Some(read_integer(&mut bytes)?.map_or_else(|negative| negative.to_string(), |number| number.to_string())),
+    });
+    format!("({})", traitwire::log::Excerpt(&parts.collect::<Vec<_>>().join(", ")))
+}
+
 impl Key for [u8] {
     fn write_key(&self, bytes: &mut Vec<u8>) {
         begin_text(self, bytes);

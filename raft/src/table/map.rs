@@ -51,7 +51,8 @@ impl<K: Key, V: Value> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.raw.get(&codec::key(key)).map(|value| or_panic(decode(&value)))
+        let key = codec::key(key);
+        self.raw.get(&key).map(|value| or_panic(decode(&key, &value)))
     }
 
     /// The value of a key, to change it.
@@ -84,7 +85,7 @@ impl<K: Key, V: Value> Table<K, V> {
     pub(super) fn try_insert(&mut self, key: &K, value: &V) -> Result<Option<V>, String> {
         let key = codec::key(key);
         let (new, old) = (encode(&key, value)?, self.raw.get(&key));
-        let replaced = old.as_deref().map(decode).transpose()?;
+        let replaced = old.as_deref().map(|old| decode(&key, old)).transpose()?;
         self.raw.set(key, old.as_deref(), Some(new));
         Ok(replaced)
     }
@@ -96,7 +97,7 @@ impl<K: Key, V: Value> Table<K, V> {
     {
         let key = codec::key(key);
         let old = self.raw.get(&key)?;
-        let removed = or_panic(decode(&old));
+        let removed = or_panic(decode(&key, &old));
         self.raw.set(key, Some(&old), None);
         Some(removed)
     }
@@ -125,7 +126,7 @@ impl<K: Key, V: Value> Table<K, V> {
 
     fn pop(&mut self, direction: Direction) -> Option<(K, V)> {
         let (key, old) = self.raw.scan(Span::all()).next(direction)?;
-        let row = (or_panic(decode_key(&key)), or_panic(decode(&old)));
+        let row = (or_panic(decode_key(&key)), or_panic(decode(&key, &old)));
         self.raw.set(key, Some(&old), None);
         Some(row)
     }

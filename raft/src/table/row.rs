@@ -62,7 +62,7 @@ impl<'a, V: Value> Entry<'a, V> {
 
     pub(super) fn open(self, absent: impl FnOnce() -> Option<V>) -> Option<RowMut<'a, V>> {
         let (old, Self { table, key, .. }) = (self.table.get(&self.key), self);
-        let value = old.as_ref().map(|old| or_panic(decode(old))).or_else(absent)?;
+        let value = old.as_ref().map(|old| or_panic(decode(&key, old))).or_else(absent)?;
         Some(RowMut { table, key, is_changed: old.is_none(), old, value })
     }
 
@@ -100,7 +100,7 @@ pub struct Iter<'a, T> {
 
 impl<'a, K: Key, V: Value> Iter<'a, (K, V)> {
     pub(super) fn rows(scan: RawScan<'a>) -> Self {
-        Self { scan, decode: |key, value| Ok((decode_key(key)?, decode(value)?)) }
+        Self { scan, decode: |key, value| Ok((decode_key(key)?, decode(key, value)?)) }
     }
 
     pub(super) fn keys(self) -> Iter<'a, K> {
@@ -108,7 +108,7 @@ impl<'a, K: Key, V: Value> Iter<'a, (K, V)> {
     }
 
     pub(super) fn values(self) -> Iter<'a, V> {
-        Iter { scan: self.scan, decode: |_, value| decode(value) }
+        Iter { scan: self.scan, decode }
     }
 }
 

@@ -91,8 +91,9 @@ impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for Reader<K, V> {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
-        let table =
-            scope::resolve(text, &K::key_kind(), |key, value| decode_key::<K>(key).and(decode::<V>(value)).map(drop));
+        let table = scope::resolve(text, &K::key_kind(), |key, value| {
+            decode_key::<K>(key).and(decode::<V>(key, value)).map(drop)
+        });
         table.ok_or_else(|| E::invalid_type(de::Unexpected::Str(text), &self))?.map(Table::from_raw).map_err(E::custom)
     }
 

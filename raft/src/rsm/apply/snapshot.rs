@@ -63,6 +63,8 @@ impl Replica {
         }
         let (outline, [mut rest, mut rows]) = (head.outline(), head.split(&mut snapshot)?);
         let is_in_base = self.tables.store.restore(index, &outline, &mut rows)?;
+        // A snapshot is measured once it was read to its end.
+        io::copy(&mut rows, &mut io::sink())?;
         let effects = head.effects.read(&mut rest)?;
         let (began, mut state) = (Instant::now(), measured(rest, self.tables.rest_bytes.clone()));
         let restore = || self.parts.restore(&mut *self.machine, head.described(), &mut state);

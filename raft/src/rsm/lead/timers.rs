@@ -37,6 +37,7 @@ impl Lead {
                 ready.advance(term);
             }
             let Ok(Some(due_ms)) = next_due.wait_for(Option::is_some).await.map(|due| *due) else { return };
+            self.progress.tables.room().await;
             let (noted_ms, now_ms) = (self.clock.applied_ms(), self.clock.stamp(term));
             let unnoted_max_ms = (due_ms.saturating_sub(noted_ms) / UNNOTED_PART).max(UNNOTED_MIN_MS);
             let wait_ms = due_ms.min(noted_ms.saturating_add(unnoted_max_ms)).saturating_sub(now_ms);

@@ -62,7 +62,9 @@ impl Program {
 
     fn all(&self) -> impl Iterator<Item = (&str, RangeInclusive<u32>)> {
         let tables = self.1.tables.iter().map(|name| (name.as_str(), TABLE_VERSIONS));
-        self.0.iter().cloned().chain(tables)
+        // Tables rise before services, whose upgrade methods may fill them.
+        let (machinery, services) = self.0.split_at(1);
+        machinery.iter().cloned().chain(tables).chain(services.iter().cloned())
     }
 
     /// Checks that each name has one range of versions, which begins at 1 or later.

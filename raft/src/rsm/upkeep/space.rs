@@ -114,8 +114,8 @@ impl SpaceKeeper {
         let own_room = usage.free_bytes.map(|free| free.saturating_sub(kept_free));
         let own_quota = match rest {
             Some(rest) => self.quota.with_tables(rest),
-            // A new member cannot tell yet how much of the state is in tables.
-            None if !is_used && !rsm.raft.get_state().1 => self.quota.with_tables(0),
+            // A node cannot tell how much of the state is in tables before it has loaded it.
+            None if !is_used && (usage.snapshot_bytes > 0 || !rsm.raft.get_state().1) => self.quota.with_tables(0),
             None => self.quota.bytes(estimate.map(|_| state_bytes..=state_max)),
         };
 

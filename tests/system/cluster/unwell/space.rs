@@ -217,11 +217,12 @@ async fn a_leader_outlives_a_disk_that_fills_during_a_burst() {
     machines.mount_disks(2 << 30).await;
     machines.start(1, &[]).await;
     create(&machines, "old", 1).await.unwrap();
-    let _slow = delay_syncs(&machines.process(1).pid().to_string(), std::time::Duration::from_millis(200)).await;
+    let mut stalled = delay_syncs(&machines.process(1).pid().to_string(), PATIENCE).await;
     let (kv, value) = (KvStub::new(RpcClient::new(machines.url(1), 0)), "v".repeat(2_000_000));
-    machines.shrink_disk(1).await;
     let puts = (0..14).map(async |key| kv.put(&key.to_string(), &value, 0, None, None).await);
-    assert!(futures_util::future::join_all(puts).await.iter().any(Result::is_err));
+    assert!(futures_util::future::join_all(puts).await.iter().all(Result::is_err));
+    machines.shrink_disk(1).await;
+    stalled.kill().await.unwrap();
     delete(&machines.client([1]).with_timeout(PATIENCE), "old").await;
 }
 

@@ -94,13 +94,13 @@ async fn a_map_becomes_a_table_and_can_return_until_the_hold_ends() {
     stop_with(open::<InMemory>(&config).0, (3, 11)).await;
 
     let (node, _) = open::<OnDisk>(&config);
-    reaches(&node, "rsm 4, notes 1, table:notes.pages 2").await;
+    reaches(&node, "rsm 4, table:notes.pages 2, notes 1").await;
     until(PATIENCE, "files", async || node.node().rsm().space().tables.filter(|it| it.file_bytes > 0)).await;
     stop_with(node, (3, 11)).await;
     let said = Replica::<InMemory>::open(&config, Book::default()).unwrap_err().to_string();
     assert!(said.contains("`table:notes.pages` on disk"), "{said}");
     let said = Replica::<Retyped>::open(&config, Book::default()).unwrap_err().to_string();
-    assert!(said.contains("a stored row is not") && said.contains("previous program"), "{said}");
+    assert!(said.contains("the stored row (0) is not") && said.contains("previous program"), "{said}");
 
     let counts = async |expected| {
         let (node, client) = open::<(VisitsCalls<BTreeMap<String, Table<u8, u64>>>, OnDisk)>(&config);
@@ -146,7 +146,7 @@ async fn a_backup_and_a_recovery_have_all_rows() {
     stop_with(node, sizes).await;
     let (reader, new) = (|| Reader::open(&bytes[..]).unwrap(), NewNode { id: 1, cluster: "notes".to_owned() });
     let said = restore::<Machine<Retyped>>(restored.path(), &mut reader(), &new).unwrap_err().to_string();
-    assert!(said.contains("a stored row is not"), "{said}");
+    assert!(said.contains("the stored row (0) is not"), "{said}");
     restore::<Machine<OnDisk>>(restored.path(), &mut reader(), &new).unwrap();
     recover(folder.path(), Machine::<OnDisk>::default()).unwrap();
     for path in [restored.path(), folder.path(), restored.path()] {
