@@ -60,6 +60,8 @@ async fn is_back(machines: &Machines, id: u64, index: u64) {
 
 /// Each kill comes at another distance from the last checkpoint.
 async fn print_restarts(machines: &mut Machines, jobs: &JobsStub, rows: u64) {
+    // The log that is replayed must have the same commands for each number of jobs.
+    repeat(40_000, async || turn_over(jobs).await).await;
     let mut times = Vec::new();
     for _ in 0..KILLS {
         repeat(5_000, async || turn_over(jobs).await).await;

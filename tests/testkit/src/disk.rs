@@ -69,6 +69,8 @@ struct Inner {
     random: fastrand::Rng,
     /// How many changes still happen before the power is gone.
     changes_left: Option<u32>,
+    /// The same from the next snapshot on.
+    changes_in_snapshot: Option<u32>,
 }
 
 /// A change of the names that is not durable.
@@ -115,6 +117,7 @@ impl FaultyDisk {
             fail_sync: false,
             random: fastrand::Rng::with_seed(seed),
             changes_left: None,
+            changes_in_snapshot: None,
         })))
     }
 
@@ -131,6 +134,11 @@ impl FaultyDisk {
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.inner().counts
+    }
+
+    /// Cuts the power this many changes after the next snapshot has begun, whether it is saved or received.
+    pub fn cut_power_in_snapshot(&self, changes: u32) {
+        self.inner().changes_in_snapshot = Some(changes);
     }
 
     /// Decides whether files may grow from now on.
@@ -195,7 +203,7 @@ impl FaultyDisk {
     pub fn kill(&self) {
         let mut inner = self.inner();
         inner.fail_sync = false;
-        inner.changes_left = None;
+        (inner.changes_left, inner.changes_in_snapshot) = (None, None);
         inner.locked = false;
     }
 
@@ -389,6 +397,8 @@ impl Disk for FaultyDisk {
         if inner.is_planned_full() {
             return Err(io::ErrorKind::StorageFull.into());
         }
+        inner.changes_left =
+            inner.changes_in_snapshot.take_if(|_| name.starts_with("snapshot-")).or(inner.changes_left);
         inner.files_made += 1;
         let id = inner.files_made;
         inner.files.insert(id, File::default());

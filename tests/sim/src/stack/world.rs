@@ -261,8 +261,12 @@ impl World {
                 self.add_next_fault();
                 let fault = self.plan.faults[self.random.usize(0..self.plan.faults.len())];
                 self.inflict(fault).await?;
+                (1..=self.plan.nodes).for_each(|id| self.aim_at_checkpoint(id));
             }
-            Event::Start(id) => self.start(id)?,
+            Event::Start(id) => {
+                self.start(id)?;
+                self.aim_at_checkpoint(id);
+            }
             Event::Restart(id) => {
                 if self.host(id).lives == 1 {
                     self.stop(id).await?;
@@ -361,6 +365,16 @@ impl World {
         host.may_fail = true;
         let after_us = self.random.u64(0..300_000);
         self.add(after_us, Event::PowerIsGone(id));
+    }
+
+    /// Now and then, a node with tables loses its power between a snapshot's first byte and the rows' arrival in the
+    /// base. Faults at random times hardly ever fall there.
+    fn aim_at_checkpoint(&mut self, id: NodeId) {
+        let names = traitwire_raft::storage::Disk::list(&self.host(id).disk).unwrap_or_default();
+        if names.iter().any(|name| name.starts_with("tables-")) && self.random.u8(..4) == 0 {
+            let changes = self.random.u32(..16);
+            self.let_fail(id, |disk| disk.cut_power_in_snapshot(changes));
+        }
     }
 
     pub(super) async fn stop(&mut self, id: NodeId) -> Result<(), Violation> {
