@@ -347,7 +347,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(folder.path()).unwrap();
         let lock = disk.lock().unwrap();
-        let copy = lock.downcast_ref::<Locked>().unwrap().0.try_clone().unwrap();
+        let copy = lock.downcast_ref::<[Locked; 2]>().unwrap().each_ref().map(|it| it.0.try_clone().unwrap());
         assert!(disk.lock().is_err(), "it is in use");
         drop(lock);
         assert!(disk.lock().is_ok());

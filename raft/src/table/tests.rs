@@ -181,7 +181,7 @@ fn nodes_notice_other_rows_but_not_other_releases() {
     assert!(differ(seats(), row(serde_json::json!({ "seats": 2, "price": 1 }))));
     assert!(differ(TableSet::from([1_u8]), TableSet::from([2_u8])));
     assert!(!differ(seats(), row(serde_json::json!({ "seats": 1, "price": 2, "new": 3 }))));
-    assert!(differ(seats(), row(serde_json::json!({ "seats": 1, "price": 3, "new": null }))));
+    assert!(differ(seats(), row(serde_json::json!({ "seats": 1, "price": 3, "new": false }))));
     assert!(!differ(seats(), seats().iter().collect::<BTreeMap<_, _>>()));
     let unordered =
         || Table::from([(1_u8, (0..9_u8).map(|it| (it, (0..it).collect())).collect::<HashMap<_, HashSet<_>>>())]);
