@@ -23,6 +23,9 @@ const KEYS: u64 = 16;
 /// Several snapshots and comparisons fall into each stage.
 const OPTIONS: [&str; 1] = ["--snapshot-log-bytes=100000"];
 
+/// The same for a state that keeps growing.
+const QUEUE_OPTIONS: [&str; 2] = ["--snapshot-log-bytes=200000", "--snapshot-ratio=0"];
+
 /// How many entries a leader must replicate in a stage.
 const STAGE_ENTRIES: u64 = 2_000;
 const STAGE_TIME_MAX: Duration = Duration::from_secs(300);
@@ -45,13 +48,13 @@ async fn the_maps_of_a_queue_under_load_become_tables() {
     let old = old.expect("set TRAITWIRE_RELEASE_JOBS to the path that `.ci/release d3403db9 jobs` prints");
     let (old, new) = (Path::new(&old), &*crate::common::process::example("jobs"));
     let mut machines = Machines::with_program(3, Program::Store(old.to_owned())).await;
-    machines.start_all(&OPTIONS).await;
+    machines.start_all(&QUEUE_OPTIONS).await;
     machines.settled().await;
     let load = crate::jobs::Load::begin(&machines);
     // The old program returns once, and reads what the new one has saved.
     for (id, program) in [(1, new), (2, new), (1, old), (3, new), (1, new)] {
-        load.advance(500).await;
-        upgrade(&mut machines, id, program).await;
+        load.advance(200).await;
+        upgrade_with(&mut machines, id, program, &QUEUE_OPTIONS).await;
         crate::jobs::agree(&machines).await;
     }
     for id in machines.ids() {
@@ -168,6 +171,10 @@ async fn is_refused(machines: &mut Machines, old: &Path, old_versions: Option<&[
 
 /// Stops a node, and starts a program on its folder once the others have taken a snapshot without it.
 async fn upgrade(machines: &mut Machines, id: u64, program: &Path) {
+    upgrade_with(machines, id, program, &OPTIONS).await;
+}
+
+async fn upgrade_with(machines: &mut Machines, id: u64, program: &Path, options: &[&str]) {
     stop_node(machines, id).await;
     let leader = machines.leader().await;
     let missed = machines.status_when(leader, "running", |_| true).await.last_log_index;
@@ -178,7 +185,7 @@ async fn upgrade(machines: &mut Machines, id: u64, program: &Path) {
     };
     within(STAGE_TIME_MAX, format!("a snapshot while node {id} is down"), has_snapshot).await;
     machines.program = Program::Store(program.to_owned());
-    machines.start_together(&[id], |_| OPTIONS.map(Into::into).into()).await;
+    machines.start_together(&[id], |_| options.iter().map(Into::into).collect()).await;
 }
 
 async fn stop_node(machines: &mut Machines, id: u64) {
