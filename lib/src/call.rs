@@ -1,5 +1,7 @@
 //! One call on its way: what a transport carries, what a layer sees, and what a handler can ask about its caller.
 
+mod reply_headers;
+
 use std::any::Any;
 use std::borrow::Cow;
 use std::pin::pin;
@@ -12,8 +14,10 @@ use http::{Extensions, HeaderMap, HeaderName, HeaderValue, header};
 use tokio::time::Instant;
 use traitwire_schema::MethodDescriptor;
 
+#[cfg(feature = "grpc")]
+pub(crate) use self::reply_headers::EarlyHeaders;
+pub(crate) use self::reply_headers::ReplyHeaders;
 use crate::stream::StreamSlot;
-use crate::sync::Mutex;
 
 /// The header with the id of the client, a decimal number.
 pub static CLIENT_ID: HeaderName = HeaderName::from_static("x-client-id");
@@ -68,6 +72,8 @@ pub struct Call {
     pub extensions: Arc<Extensions>,
     /// Where the handler puts headers for the response. `None` if the call has no response of its own.
     pub(crate) reply_headers: Option<ReplyHeaders>,
+    /// Whether the call has arrived in a batch of several calls, or on a WebSocket.
+    pub(crate) shares_headers: bool,
     /// Where the handler puts its stream. `None` if the caller wants a single reply.
     pub(crate) stream: Option<StreamSlot>,
     /// Where the handler finds the stream of the caller. `None` if it sends a single message.
@@ -115,6 +121,7 @@ impl Call {
             headers: Arc::default(),
             extensions: Arc::default(),
             reply_headers: None,
+            shares_headers: false,
             stream: None,
             input: None,
         }
@@ -150,8 +157,10 @@ impl Call {
 
     /// What the handler needs: its context, and the method and arguments to dispatch.
     pub(crate) fn into_context(self) -> (CallContext, Cow<'static, str>, Bytes) {
-        let Self { method, arguments, deadline, headers, extensions, reply_headers, stream, input, .. } = self;
-        (CallContext { deadline, headers, extensions, reply_headers, stream, input, wrapped: None }, method, arguments)
+        let Self { deadline, headers, extensions, reply_headers, shares_headers, stream, input, .. } = self;
+        let context =
+            CallContext { deadline, headers, extensions, reply_headers, shares_headers, stream, input, wrapped: None };
+        (context, self.method, self.arguments)
     }
 
     /// Whether the caller wants a stream. A transport passes such a call on, as [`RpcClient::forward`] does, and
@@ -233,6 +242,7 @@ pub struct CallContext {
     /// The extensions of the call as it left the innermost layer; see [`Call::extensions`].
     pub extensions: Arc<Extensions>,
     pub(crate) reply_headers: Option<ReplyHeaders>,
+    pub(crate) shares_headers: bool,
     pub(crate) stream: Option<StreamSlot>,
     pub(crate) input: Option<StreamSlot>,
     /// The layers for calls inside this one. Their type depends on this module.
@@ -307,8 +317,8 @@ impl CallContext {
     /// The calls of a JSON-RPC batch or of a WebSocket have no responses of their own, so for them this has no effect.
     /// Headers that describe the body or the connection belong to the server and are left out.
     pub fn add_reply_header(&self, name: HeaderName, value: HeaderValue) {
-        if let Some(ReplyHeaders(added)) = &self.reply_headers {
-            added.lock().headers.append(name, value);
+        if let Some(added) = &self.reply_headers {
+            added.add(name, value);
         }
     }
 
@@ -316,8 +326,8 @@ impl CallContext {
     ///
     /// A response without trailers and with a single reply has it as a header, with `trailer-` before its name.
     pub fn add_reply_trailer(&self, name: HeaderName, value: HeaderValue) {
-        if let Some(ReplyHeaders(added)) = &self.reply_headers {
-            added.lock().trailers.append(name, value);
+        if let Some(added) = &self.reply_headers {
+            added.add_trailer(name, value);
         }
     }
 
@@ -360,36 +370,10 @@ impl From<&Call> for CallContext {
             headers: Arc::clone(&call.headers),
             extensions: Arc::clone(&call.extensions),
             reply_headers: call.reply_headers.clone(),
+            shares_headers: call.shares_headers,
             stream: call.stream.clone(),
             input: call.input.clone(),
             wrapped: None,
         }
-    }
-}
-
-/// The headers that a handler adds to the response to its call.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ReplyHeaders(Arc<Mutex<Added>>);
-
-#[derive(Debug, Default)]
-struct Added {
-    headers: HeaderMap,
-    trailers: HeaderMap,
-}
-
-impl ReplyHeaders {
-    /// Takes the headers that have been added so far.
-    pub(crate) fn take(&self) -> HeaderMap {
-        std::mem::take(&mut self.0.lock().headers)
-    }
-
-    /// Takes the trailers that have been added so far.
-    pub(crate) fn take_trailers(&self) -> HeaderMap {
-        std::mem::take(&mut self.0.lock().trailers)
-    }
-
-    #[cfg(feature = "grpc")]
-    pub(crate) fn has_headers(&self) -> bool {
-        !self.0.lock().headers.is_empty()
     }
 }

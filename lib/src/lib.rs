@@ -120,6 +120,7 @@ mod error;
 #[cfg(feature = "grpc")]
 pub mod grpc;
 mod handler;
+mod idempotency;
 mod json;
 #[cfg(any(feature = "client", feature = "server"))]
 mod jsonrpc;
@@ -160,6 +161,7 @@ pub use client::{KVError, KvClient, Version};
 pub use deprecated::InProcess;
 pub use error::{Code, Executed, OrInternal, RpcError, RpcResult, ServiceError};
 pub use http;
+pub use idempotency::{IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME, IDEMPOTENT_REPLAYED};
 pub use layer::{Layer, Next};
 pub use mount::Services;
 #[cfg(all(any(test, feature = "testing"), feature = "client", feature = "server"))]

@@ -5,6 +5,8 @@ use std::time::Duration;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 
 use crate::call::{CLIENT_ID, Call, is_forwarded};
+use crate::error::RpcError;
+use crate::idempotency::{self, IDEMPOTENCY_KEY, IDEMPOTENCY_LIFETIME};
 use crate::retry::Retry;
 
 /// Per-call options. They take precedence over the settings of the client and the method.
@@ -41,6 +43,8 @@ pub struct CallOptions {
     pub(crate) retry: Option<Retry>,
     pub(crate) headers: HeaderMap,
     pub(crate) extensions: Extensions,
+    /// The error of all calls, if the idempotency key cannot be sent.
+    pub(crate) invalid_key: Option<RpcError>,
 }
 
 impl CallOptions {
@@ -82,6 +86,32 @@ impl CallOptions {
     pub fn header(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
         self
+    }
+
+    /// Sets an idempotency key of 1 to 255 bytes. A replicated service runs a command only once for each key, and
+    /// answers repetitions with the first reply, even those of another process. Queries and plain services ignore it.
+    ///
+    /// Use a new key for each operation. A call with a key has an HTTP request of its own. If the key is not a valid
+    /// header value, the call fails with `invalid_argument`.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use traitwire::CallOptions;
+    ///
+    /// let once = CallOptions::new().idempotency_key("invoice-204").idempotency_lifetime(Duration::from_secs(600));
+    /// ```
+    pub fn idempotency_key(mut self, key: impl AsRef<str>) -> Self {
+        let value = idempotency::header_value(key.as_ref());
+        self.invalid_key = value.map(|value| self.headers.insert(IDEMPOTENCY_KEY.clone(), value)).err();
+        self
+    }
+
+    /// Sets how long the idempotency key is kept, rounded up to whole seconds and at least one. This can shorten the
+    /// time that the service declares, but not extend it.
+    pub fn idempotency_lifetime(self, lifetime: Duration) -> Self {
+        let seconds = lifetime.as_secs().saturating_add(u64::from(lifetime.subsec_nanos() > 0));
+        self.header(IDEMPOTENCY_LIFETIME.clone(), seconds.max(1).into())
     }
 
     /// Adds a value for the layers of the client; see [`Call::extensions`](crate::Call::extensions).

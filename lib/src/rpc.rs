@@ -20,6 +20,7 @@ use traitwire_schema::MethodDescriptor;
 use self::pipeline::Pipeline;
 use crate::call::{Call, CallContext, deadline_after};
 use crate::error::{Executed, RpcError, RpcResult};
+use crate::idempotency::IDEMPOTENCY_KEY;
 use crate::json::decode;
 use crate::json::encode::{self, Unencodable};
 use crate::log::brief;
@@ -65,6 +66,8 @@ struct Shared {
     /// Set by [`CallOptions`]; overrides what the method declares.
     timeout: Option<Duration>,
     retry: Option<Retry>,
+    /// The error of all calls, if the idempotency key cannot be sent.
+    invalid_key: Option<RpcError>,
     pipeline: Arc<Pipeline>,
 }
 
@@ -121,6 +124,7 @@ impl RpcClient {
 
     fn adapted(&self, options: CallOptions) -> Shared {
         let Shared { client_id, default_timeout, pipeline, .. } = &*self.shared;
+        let inherited = self.shared.invalid_key.clone().filter(|_| !options.headers.contains_key(&IDEMPOTENCY_KEY));
         let mut headers = Arc::clone(&self.shared.headers);
         if !options.headers.is_empty() {
             Arc::make_mut(&mut headers).extend(options.headers);
@@ -136,6 +140,7 @@ impl RpcClient {
             default_timeout: *default_timeout,
             timeout: options.timeout.or(self.shared.timeout),
             retry: options.retry.or_else(|| self.shared.retry.clone()),
+            invalid_key: options.invalid_key.or(inherited),
             pipeline: Arc::clone(pipeline),
         }
     }
@@ -242,6 +247,9 @@ impl RpcClient {
         descriptor: Option<&'static MethodDescriptor>,
         arguments: Result<impl Into<Bytes>, Unencodable>,
     ) -> RpcResult<Call> {
+        if let Some(error) = &self.shared.invalid_key {
+            return Err(error.clone());
+        }
         let arguments = arguments.map_err(|error| {
             let error = brief(error);
             RpcError::invalid_argument(format!("the arguments of `{method}` cannot be sent as JSON: {error}"))
@@ -256,6 +264,7 @@ impl RpcClient {
             headers: Arc::clone(&self.shared.headers),
             extensions: Arc::clone(&self.shared.extensions),
             reply_headers: None,
+            shares_headers: false,
             stream: None,
             input: None,
         };

@@ -50,9 +50,10 @@ impl WrappedLayers {
         describe: Describe,
         finish: impl Fn(Call) -> F + Send + Sync,
     ) -> RpcResult<Bytes> {
-        let CallContext { deadline, extensions, reply_headers, .. } = CallContext::current().unwrap_or_default();
+        let CallContext { deadline, extensions, reply_headers, shares_headers, .. } =
+            CallContext::current().unwrap_or_default();
         (call.deadline, call.extensions, call.reply_headers) = (deadline, extensions, reply_headers);
-        call.headers = Arc::clone(&self.headers);
+        (call.headers, call.shares_headers) = (Arc::clone(&self.headers), shares_headers);
         Next::new(&self.layers, &Inner { describe, finish }).run(call).await
     }
 }

@@ -183,6 +183,7 @@ impl RpcClientBuilder {
                 default_timeout: self.timeout,
                 timeout: None,
                 retry: None,
+                invalid_key: None,
                 pipeline: Arc::new(Pipeline::new(self.retry, self.layers, transport)),
             }),
         }

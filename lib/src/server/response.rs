@@ -101,6 +101,18 @@ pub(super) fn add_headers(response: &mut Response<Body>, added: &ReplyHeaders, i
     }
 }
 
+/// Adds to the trailers of a gRPC call what its handler has added after the headers left.
+#[cfg(feature = "grpc")]
+pub(super) fn add_late_headers(trailers: &mut http::HeaderMap, added: &ReplyHeaders) {
+    // HTTP/2 forbids these, and hyper removes them only from headers.
+    let is_forbidden = |name: &str| matches!(name, "keep-alive" | "proxy-connection" | "te" | "upgrade");
+    for (name, value) in &added.take() {
+        if !SERVER_HEADERS.contains(name) && !is_forbidden(name.as_str()) && !name.as_str().starts_with("grpc-") {
+            trailers.append(name, value.clone());
+        }
+    }
+}
+
 /// The JSON of an error.
 pub(super) fn error_json(error: &RpcError) -> Vec<u8> {
     serde_json::to_vec(error).expect("an error has string keys, and writing to a Vec cannot fail")

@@ -1,6 +1,8 @@
 //! The sockets of a server: its listener, the table of open connections, and the file descriptors that they need.
 
 pub(crate) mod descriptors;
+#[cfg(feature = "grpc")]
+mod flush;
 pub(super) mod listener;
 pub(super) mod socket;
 pub(super) mod table;

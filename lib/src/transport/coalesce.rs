@@ -34,6 +34,7 @@ use super::receive::{check_reply_bytes, next_chunk};
 use super::table::{CallTable, HasCalls, PendingReply};
 use crate::call::Call;
 use crate::error::{RpcError, RpcResult};
+use crate::idempotency::IDEMPOTENCY_KEY;
 use crate::jsonrpc::splitter::Splitter;
 use crate::log::Excerpt;
 use crate::sync::Mutex;
@@ -197,7 +198,9 @@ impl Batcher {
             let fits = batch.len() < max_calls && bytes + next.call.arguments.len() <= self.limits.max_batch_bytes;
             let is_compatible =
                 batch.first().is_none_or(|first: &QueuedCall| can_share_request(&first.call, &next.call));
-            if !batch.is_empty() && (!fits || !is_compatible) {
+            // A key stands for one call. Compatible calls have equal headers, so one look for each batch is enough.
+            let has_key = batch.len() == 1 && next.call.headers.contains_key(&IDEMPOTENCY_KEY);
+            if !batch.is_empty() && (!fits || !is_compatible || has_key) {
                 break;
             }
             let queued = state.queue.pop_front().expect("the queue has a front");

@@ -29,6 +29,7 @@ use super::interface::Transport;
 use super::table::PendingReply;
 use crate::call::Call;
 use crate::error::{Code, RpcResult};
+use crate::idempotency::IDEMPOTENCY_KEY;
 use crate::sync::Mutex;
 
 /// How long calls go over HTTP after the server was not reached, and after it has refused a WebSocket.
@@ -57,6 +58,8 @@ enum SocketState {
 impl WebSocketTransport {
     /// A transport with `connections` to the server of `http`, for calls with these headers.
     pub(crate) fn new(http: HttpTransport, headers: Arc<HeaderMap>, connections: usize) -> Self {
+        // A key stands for one call, and the headers of a WebSocket cover all.
+        let connections = if headers.contains_key(&IDEMPOTENCY_KEY) { 0 } else { connections };
         let links = (0..connections).map(|_| Arc::new(Mutex::new(SocketState::Down(None)))).collect();
         Self { http, usual: Call { headers, ..Call::new("", "") }, links, turn: AtomicUsize::new(0) }
     }

@@ -163,9 +163,17 @@ impl CorsHeaders {
         if self.varies {
             response.headers_mut().append(header::VARY, HeaderValue::from_static("origin"));
         }
-        if let Some(origin) = self.allow_origin {
-            response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        let Some(origin) = self.allow_origin else { return };
+        let headers = response.headers_mut();
+        // By name, because `*` means nothing to a request with credentials.
+        let names = headers.keys().map(HeaderName::as_str).filter(|name| !name.starts_with("access-control-"));
+        let names = HeaderValue::try_from(names.collect::<Vec<_>>().join(", ")).expect("names are visible ASCII");
+        headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, names);
+        // Any page can take the origin `null`, with a sandboxed frame.
+        if origin != "null" {
+            headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
         }
+        headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     }
 }
 

@@ -1,6 +1,7 @@
 //! HTTP/2 on a connection. hyper speaks the protocol; the bounds that it lacks are here, in `turns.rs` and in
 //! `unsent.rs`.
 
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -63,7 +64,9 @@ pub(super) async fn serve(socket: impl AsyncRead + AsyncWrite + Send + Unpin + '
                 CloseRequest::Graceful => is_shutting_down = true,
             },
             _ = checks.tick() => {}
-            ended = &mut serving => return ended.unwrap_or_else(|error| tracing::debug!(%error, "a connection ended")),
+            ended = poll_fn(|task| connection.queued_headers.flush(task, |task| serving.as_mut().poll(task))) => {
+                return ended.unwrap_or_else(|error| tracing::debug!(%error, "a connection ended"));
+            }
         }
         let idle = connection.idle_for();
         if closing_since.is_none() && (is_shutting_down || idle >= limits.header_timeout) {

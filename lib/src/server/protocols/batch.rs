@@ -179,7 +179,8 @@ struct Batch {
 }
 
 impl Batch {
-    fn new(state: &ServerState, envelope: Envelope, calls: usize) -> Self {
+    fn new(state: &ServerState, mut envelope: Envelope, calls: usize) -> Self {
+        envelope.shares_headers |= calls > 1;
         Self {
             state: state.clone(),
             envelope,

@@ -91,7 +91,10 @@ impl<'a> GrpcRequest<'a> {
             None => state.call(call),
         };
         match route.method.descriptor().stream {
-            None => replies.single(state, run(call).await).await,
+            None => {
+                let early = (wire.protocol == Protocol::Grpc).then(|| replies.metadata.offer_early());
+                replies.single(state, source, run(call), early).await
+            }
             Some(stream) => match Box::pin(streams::open(state, stream, call, Box::new(replies.clone()), run)).await {
                 Ok(body) => replies.response(body),
                 Err(error) => replies.fail(&error),
@@ -192,6 +195,7 @@ async fn read_call(
         headers: Arc::new(head.headers),
         extensions: source.extensions(head.extensions),
         reply_headers: None,
+        shares_headers: false,
         stream: None,
         input,
     })

@@ -141,6 +141,7 @@ async fn json_rpc(
         arrived: Instant::now(),
         is_peer,
         reply_headers: reply_headers.clone(),
+        shares_headers: false,
         busy: state.busy(is_peer),
         input: None,
     };
@@ -178,6 +179,7 @@ async fn call(
         headers: Arc::new(head.headers),
         extensions: source.extensions(head.extensions),
         reply_headers: Some(reply_headers.clone()),
+        shares_headers: false,
         stream: None,
         input,
     };

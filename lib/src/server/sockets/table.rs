@@ -55,6 +55,8 @@ pub(in crate::server) struct Connection {
     stalled_us: AtomicU64,
     /// The size of the write that waits for the caller.
     pub(super) unwritten_bytes: AtomicU64,
+    #[cfg(feature = "grpc")]
+    pub(in crate::server) queued_headers: super::flush::QueuedHeaders,
     /// Whether the caller has gone on reading after a stall.
     is_slow_reader: AtomicBool,
     /// The requests whose responses have not been sent completely.
@@ -226,6 +228,8 @@ impl Connection {
             active_us: AtomicU64::new(0),
             stalled_us: AtomicU64::new(0),
             unwritten_bytes: AtomicU64::new(0),
+            #[cfg(feature = "grpc")]
+            queued_headers: super::flush::QueuedHeaders::default(),
             is_slow_reader: AtomicBool::new(false),
             requests: AtomicUsize::new(0),
             arriving_bodies: AtomicUsize::new(0),

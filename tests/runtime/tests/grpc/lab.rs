@@ -128,11 +128,15 @@ pub(super) struct Running {
 
 impl Running {
     pub(super) async fn start(limits: Limits) -> Self {
+        Self::start_with(|server| server.limits(limits)).await
+    }
+
+    pub(super) async fn start_with(configure: impl FnOnce(HttpServer) -> HttpServer) -> Self {
         let (sender, seen) = mpsc::unbounded_channel();
         let bench = Bench { records: Arc::default(), seen: sender, go: Arc::default() };
         let (records, go, stop) = (bench.records.clone(), bench.go.clone(), Arc::new(Notify::new()));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, server) = (listener.local_addr().unwrap(), HttpServer::new(LabServer::new(bench)).limits(limits));
+        let (address, server) = (listener.local_addr().unwrap(), configure(HttpServer::new(LabServer::new(bench))));
         let serving = tokio::spawn(server.serve(listener, stop.clone().notified_owned()));
         Self { address, url: format!("http://{address}"), records, go, stop, serving, seen }
     }
@@ -143,10 +147,7 @@ impl Running {
     }
 
     pub(super) async fn connect(&self) -> Raw {
-        let socket = TcpStream::connect(self.address).await.unwrap();
-        let mut settings = h2::client::Builder::new();
-        let (sender, connection) = settings.initial_connection_window_size(16 << 20).handshake(socket).await.unwrap();
-        Raw { url: self.url.clone(), sender, connection: tokio::spawn(connection) }
+        Raw::connect(self.address).await
     }
 }
 
@@ -164,6 +165,14 @@ pub(super) struct Answer {
 }
 
 impl Raw {
+    pub(super) async fn connect(address: SocketAddr) -> Self {
+        let socket = TcpStream::connect(address).await.unwrap();
+        socket.set_nodelay(true).unwrap();
+        let mut settings = h2::client::Builder::new();
+        let (sender, connection) = settings.initial_connection_window_size(16 << 20).handshake(socket).await.unwrap();
+        Self { url: format!("http://{address}"), sender, connection: tokio::spawn(connection) }
+    }
+
     /// Begins a gRPC call of a method of `Lab`, or at a path.
     pub(super) fn open(&mut self, method: &str, headers: &[(&str, &str)]) -> (ResponseFuture, h2::SendStream<Bytes>) {
         let service = if method.contains('/') { "" } else { "lab.v1.Lab/" };

@@ -4,6 +4,7 @@ mod calls;
 mod client_streams;
 mod codec;
 mod http2;
+mod idempotency;
 mod lab;
 mod numbers;
 mod oracle;

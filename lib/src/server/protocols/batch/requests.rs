@@ -46,6 +46,8 @@ pub(in crate::server) struct Envelope {
     pub(in crate::server) is_peer: bool,
     /// The headers of the response, if it belongs to a single call.
     pub(in crate::server) reply_headers: Option<ReplyHeaders>,
+    /// Whether the headers cover more than one call.
+    pub(in crate::server) shares_headers: bool,
     /// Set if calls that share a task may get their own.
     pub(in crate::server) busy: Option<Arc<BusyCalls>>,
     /// The stream that the caller sends, while a WebSocket starts its call.
@@ -274,6 +276,7 @@ fn new_call(
         headers: Arc::clone(&envelope.headers),
         extensions: Arc::clone(&envelope.extensions),
         reply_headers: envelope.reply_headers.clone(),
+        shares_headers: envelope.shares_headers,
         stream: None,
         input: envelope.input.clone(),
     };

@@ -1,29 +1,32 @@
 //! Replies, errors and metadata, each in the form of its protocol.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 
 use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{FutureExt, stream};
 use http::{HeaderMap, HeaderValue, Response, header};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use serde_json::{Value, json};
 
 use super::wire::{CONNECT_ENCODING, Protocol, Wire};
-use crate::call::ReplyHeaders;
+use crate::call::{EarlyHeaders, ReplyHeaders};
 use crate::envelope;
 use crate::error::{RpcError, RpcResult};
 use crate::grpc::method::GrpcMethod;
 use crate::grpc::{Mistake, Role, frame, status};
 use crate::log::brief;
 use crate::server::admission::budget::without_spare_room;
+use crate::server::admission::source::RequestSource;
 use crate::server::protocols::streams::Framing;
 use crate::server::response::{self, Rejection};
-use crate::server::state::{LARGE_ARGUMENTS_BYTES, ServerState};
+use crate::server::state::{LARGE_ARGUMENTS_BYTES, ServerCall, ServerState};
 use crate::stream::StreamItem;
 
 /// The flags of the envelope in which gRPC-Web sends its trailers.
@@ -41,8 +44,63 @@ pub(super) struct Replies {
 }
 
 impl Replies {
-    /// The response to a call with one reply.
-    pub(super) async fn single(mut self, state: &ServerState, result: RpcResult<Bytes>) -> Response<Body> {
+    /// The response to a call with one reply. If its handler asks for `early` headers, it goes on in the body.
+    pub(super) async fn single(
+        mut self,
+        state: &ServerState,
+        source: RequestSource<'_>,
+        mut call: ServerCall,
+        early: Option<EarlyHeaders>,
+    ) -> Response<Body> {
+        let ended = poll_fn(|task| match (call.poll_unpin(task), &early) {
+            (Poll::Pending, Some(early)) => early.poll_requested(task).map(|()| None),
+            (polled, _) => polled.map(Some),
+        });
+        let Some(result) = ended.await else {
+            let early = early.expect("the handler has asked for them");
+            return self.response(Body::empty()).map(|_| self.after_headers(state, source, call, early));
+        };
+        drop((call, early));
+        match self.encode(state, result).await {
+            Ok((data, None)) => self.response(data.into()),
+            Ok((data, Some(trailers))) => self.response(body([Frame::data(data), Frame::trailers(trailers)])),
+            Err(error) => self.fail(&error),
+        }
+    }
+
+    /// The body of a response in gRPC whose headers leave while its call is under way.
+    fn after_headers(
+        mut self,
+        state: &ServerState,
+        source: RequestSource<'_>,
+        call: ServerCall,
+        early: EarlyHeaders,
+    ) -> Body {
+        let (state, connection) = (state.clone(), source.connection.cloned());
+        // hyper has queued the headers when it first polls the body.
+        let frames = async move {
+            if let Some(connection) = connection {
+                connection.queued_headers.push(early.clone());
+            } else {
+                // An application owns the connection, whose task can only be given a turn.
+                tokio::task::yield_now().await;
+                drop(early);
+            }
+            let result = call.await;
+            let (data, mut trailers) = match self.encode(&state, result).await {
+                Ok((data, trailers)) => (Some(data), trailers.unwrap_or_default()),
+                Err(error) => (None, self.write_end(&mut Vec::new(), Some(&error)).unwrap_or_default()),
+            };
+            if self.metadata.has_headers() {
+                response::add_late_headers(&mut trailers, &self.metadata);
+            }
+            stream::iter(data.map(Frame::data).into_iter().chain([Frame::trailers(trailers)]).map(Ok::<_, Infallible>))
+        };
+        Body::new(StreamBody::new(frames.flatten_stream()))
+    }
+
+    /// The body and the trailers of a single reply.
+    async fn encode(&mut self, state: &ServerState, result: RpcResult<Bytes>) -> RpcResult<(Bytes, Option<HeaderMap>)> {
         let descriptor = self.method.as_ref().map(|method| method.descriptor());
         let encoded = match result {
             Ok(json) if json.len() >= LARGE_ARGUMENTS_BYTES => {
@@ -56,11 +114,7 @@ impl Replies {
             let trailers = self.write_end(&mut out, None);
             Ok((state.count_reply(out.into())?, trailers))
         });
-        match counted {
-            Ok((data, None)) => self.response(data.into()),
-            Ok((data, Some(trailers))) => self.response(body([Frame::data(data), Frame::trailers(trailers)])),
-            Err(error) => self.fail(&error.for_method(descriptor)),
-        }
+        counted.map_err(|error| error.for_method(descriptor))
     }
 
     /// The response to a request that has reached no method.
@@ -83,7 +137,9 @@ impl Replies {
         let mut out = Vec::new();
         match self.write_end(&mut out, Some(error)) {
             None => self.response(out.into()),
-            Some(trailers) if self.metadata.has_headers() => self.response(body([Frame::trailers(trailers)])),
+            Some(trailers) if self.metadata.has_headers() && !self.metadata.allows_retries() => {
+                self.response(body([Frame::trailers(trailers)]))
+            }
             // Only after a response that is its trailers alone may a client try again.
             Some(trailers) => {
                 let mut response = self.response(Body::empty());
@@ -186,6 +242,9 @@ impl Framing for Replies {
             return None;
         }
         status::write(&mut trailers, error, method);
+        if error.is_some() && self.metadata.allows_retries() {
+            trailers.remove(&status::RETRY_PUSHBACK);
+        }
         if self.wire.protocol == Protocol::Grpc {
             return Some(trailers);
         }

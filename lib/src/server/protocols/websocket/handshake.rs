@@ -64,6 +64,7 @@ pub(in crate::server) fn upgrade(
         arrived: Instant::now(),
         is_peer,
         reply_headers: None,
+        shares_headers: true,
         busy: state.busy(is_peer),
         input: None,
     };
