@@ -59,9 +59,16 @@ pub fn encode_binary(bytes: &[u8]) -> HeaderValue {
     HeaderValue::try_from(STANDARD_NO_PAD.encode(bytes)).expect("base64 can be sent in a header")
 }
 
-/// The bytes in metadata whose name ends in `-bin`; `None` if it is not base64.
+/// The bytes in metadata whose name ends in `-bin`; `None` if it is not base64. Of several values that are joined by
+/// commas, this is the first.
 pub fn decode_binary(value: &HeaderValue) -> Option<Vec<u8>> {
-    STANDARD_PAD_INDIFFERENT.decode(value).ok()
+    decode_binary_values(value)?.into_iter().next()
+}
+
+/// All values in metadata whose name ends in `-bin`, which proxies may have joined by commas; `None` if one of them is
+/// not base64.
+pub fn decode_binary_values(value: &HeaderValue) -> Option<Vec<Vec<u8>>> {
+    value.to_str().ok()?.split(',').map(|one| STANDARD_PAD_INDIFFERENT.decode(one.trim()).ok()).collect()
 }
 
 /// Receives the metadata that a gRPC server sends with its reply. Pass a clone to

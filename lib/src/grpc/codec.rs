@@ -6,7 +6,7 @@ mod to_json;
 use std::fmt;
 
 use prost::encoding::WireType;
-use traitwire_schema::grpc::{Element, Integer, Type};
+use traitwire_schema::grpc::{Element, Field, Integer, Label, Type};
 
 /// How deep messages may be nested, as in Protobuf's own libraries.
 const DEPTH_MAX: usize = 100;
@@ -36,6 +36,8 @@ pub enum Mistake {
         path: String,
         /// What is wrong there.
         why: String,
+        /// Whether it breaks the rules of Protobuf or gzip, and not only those of its Rust type.
+        is_damaged: bool,
     },
     /// It expands beyond the limit.
     TooLarge,
@@ -67,30 +69,43 @@ impl Codec {
 impl Mistake {
     #[cold]
     pub(crate) fn invalid(why: impl fmt::Display) -> Self {
-        Self::Invalid { path: String::new(), why: why.to_string() }
+        Self::Invalid { path: String::new(), why: why.to_string(), is_damaged: false }
+    }
+
+    #[cold]
+    pub(crate) fn damaged(why: impl fmt::Display) -> Self {
+        Self::Invalid { path: String::new(), why: why.to_string(), is_damaged: true }
     }
 
     /// The same mistake, seen from the message that has the field `name`.
     #[cold]
-    fn within(self, name: &str) -> Self {
-        match self {
-            Self::Invalid { path, why } if path.is_empty() => Self::Invalid { path: name.to_owned(), why },
-            Self::Invalid { path, why } if path.len() < PATH_BYTES => {
-                Self::Invalid { path: format!("{name}.{path}"), why }
-            }
-            Self::Invalid { path, why } if !path.starts_with('.') => Self::Invalid { path: format!("...{path}"), why },
-            other => other,
+    fn within(mut self, name: &str) -> Self {
+        match &mut self {
+            Self::Invalid { path, .. } if path.is_empty() => path.push_str(name),
+            Self::Invalid { path, .. } if path.len() < PATH_BYTES => *path = format!("{name}.{path}"),
+            Self::Invalid { path, .. } if !path.starts_with('.') => path.insert_str(0, "..."),
+            Self::Invalid { .. } | Self::TooLarge => {}
         }
+        self
     }
 }
 
 impl fmt::Display for Mistake {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Invalid { path, why } if path.is_empty() => f.write_str(why),
-            Self::Invalid { path, why } => write!(f, "`{path}`: {why}"),
+            Self::Invalid { path, why, .. } if path.is_empty() => f.write_str(why),
+            Self::Invalid { path, why, .. } => write!(f, "`{path}`: {why}"),
             Self::TooLarge => f.write_str("it is too large"),
         }
+    }
+}
+
+/// Whether a field can have this wire type. With any other, Protobuf takes it for an unknown field.
+fn accepts(field: &Field, found: WireType) -> bool {
+    match field.label {
+        Label::Map(_) => found == WireType::LengthDelimited,
+        Label::Repeated if found == WireType::LengthDelimited => true,
+        Label::Repeated | Label::Single | Label::Optional => found == wire_type(field.element),
     }
 }
 

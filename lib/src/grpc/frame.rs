@@ -30,13 +30,17 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
 
 pub(crate) fn decompress(bytes: &[u8], max_bytes: usize) -> Result<Vec<u8>, Mistake> {
     let mut out = Vec::new();
+    // Connect forbids decompressing an empty message.
+    if bytes.is_empty() {
+        return Ok(out);
+    }
     // Only one member is read. Each further one, however small, would cost the setup of a decoder.
     let mut decoder = GzDecoder::new(bytes).take((max_bytes as u64).saturating_add(1));
-    decoder.read_to_end(&mut out).map_err(|error| Mistake::invalid(format_args!("it is not valid gzip: {error}")))?;
+    decoder.read_to_end(&mut out).map_err(|error| Mistake::damaged(format_args!("it is not valid gzip: {error}")))?;
     if out.len() > max_bytes {
         return Err(Mistake::TooLarge);
     }
-    if decoder.get_ref().get_ref().is_empty() { Ok(out) } else { Err(Mistake::invalid("bytes follow its gzip")) }
+    if decoder.get_ref().get_ref().is_empty() { Ok(out) } else { Err(Mistake::damaged("bytes follow its gzip")) }
 }
 
 /// The value of `grpc-timeout`, rounded up to the finest unit that fits.

@@ -4,6 +4,12 @@ mod farewell;
 #[cfg(feature = "grpc")]
 mod http2;
 #[cfg(feature = "grpc")]
+mod inbox;
+#[cfg(feature = "grpc")]
+mod malformed;
+#[cfg(feature = "grpc")]
+mod responder;
+#[cfg(feature = "grpc")]
 mod turns;
 #[cfg(feature = "grpc")]
 mod unsent;

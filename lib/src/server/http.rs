@@ -224,7 +224,7 @@ impl HttpServer {
     }
 
     /// Allows web pages of another origin to use the server, such as `"https://example.com".parse()?`. By default, only
-    /// pages of the server itself may.
+    /// pages of the server itself may. Except for the origin `null`, they may also send credentials such as cookies.
     #[must_use]
     pub fn allow_origin(mut self, origin: AllowedOrigin) -> Self {
         self.parts.access.allow_origin(origin);
@@ -250,7 +250,8 @@ impl HttpServer {
     }
 
     /// Refuses requests for which `check` returns an error, before their bodies are read. A WebSocket is checked once,
-    /// when it is opened. A [`Layer`] sees each call.
+    /// when it is opened. CORS preflight requests, which have no credentials, are not checked. A [`Layer`]
+    /// sees each call.
     #[must_use]
     pub fn check_requests(mut self, check: impl Fn(&HeaderMap) -> RpcResult<()> + Send + Sync + 'static) -> Self {
         self.parts.request_checks.push(Box::new(check));

@@ -14,6 +14,17 @@ pub(super) static ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel
 const SERVER_HEADERS: [HeaderName; 4] =
     [header::CONNECTION, header::CONTENT_LENGTH, header::CONTENT_TYPE, header::TRANSFER_ENCODING];
 
+/// The headers that HTTP/2 forbids in a response (RFC 9113, 8.2.2).
+#[cfg(feature = "grpc")]
+pub(super) static HTTP1_HEADERS: [HeaderName; 6] = [
+    header::CONNECTION,
+    header::TE,
+    header::TRANSFER_ENCODING,
+    header::UPGRADE,
+    HeaderName::from_static("keep-alive"),
+    HeaderName::from_static("proxy-connection"),
+];
+
 /// Why a request is rejected before any method is called.
 #[derive(Debug)]
 pub(super) struct Rejection {
@@ -52,7 +63,12 @@ impl Rejection {
     }
 
     pub(super) fn into_response(self) -> Response<Body> {
-        let mut response = json(self.status, error_json(&self.error));
+        self.into_response_with(error_json)
+    }
+
+    /// The response with the JSON that `write` makes of the error.
+    pub(super) fn into_response_with(self, write: impl FnOnce(&RpcError) -> Vec<u8>) -> Response<Body> {
+        let mut response = json(self.status, write(&self.error));
         if let Some((name, value)) = self.accepts {
             response.headers_mut().insert(name, value);
         }
@@ -104,10 +120,8 @@ pub(super) fn add_headers(response: &mut Response<Body>, added: &ReplyHeaders, i
 /// Adds to the trailers of a gRPC call what its handler has added after the headers left.
 #[cfg(feature = "grpc")]
 pub(super) fn add_late_headers(trailers: &mut http::HeaderMap, added: &ReplyHeaders) {
-    // HTTP/2 forbids these, and hyper removes them only from headers.
-    let is_forbidden = |name: &str| matches!(name, "keep-alive" | "proxy-connection" | "te" | "upgrade");
     for (name, value) in &added.take() {
-        if !SERVER_HEADERS.contains(name) && !is_forbidden(name.as_str()) && !name.as_str().starts_with("grpc-") {
+        if !SERVER_HEADERS.contains(name) && !HTTP1_HEADERS.contains(name) && !name.as_str().starts_with("grpc-") {
             trailers.append(name, value.clone());
         }
     }

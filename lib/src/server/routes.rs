@@ -6,8 +6,8 @@ mod reflection;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use traitwire_schema::ServiceDescriptor;
 use traitwire_schema::grpc::Package;
+use traitwire_schema::{MethodDescriptor, ServiceDescriptor};
 
 use self::health::{HEALTH_SERVICE, HealthServer, Readiness};
 use self::reflection::{
@@ -52,6 +52,11 @@ impl Routes {
     /// The paths of the server's own services.
     pub(super) fn paths(&self) -> impl Iterator<Item = &str> + Clone {
         self.own.keys().map(String::as_str)
+    }
+
+    /// The path of a method, if its service has the option `grpc`.
+    pub(super) fn path_of(&self, method: &MethodDescriptor) -> Option<String> {
+        self.own.values().find(|route| route.method.descriptor().name == method.name)?.method.paths().next()
     }
 
     fn standard(&self) -> HashMap<String, Route> {

@@ -198,7 +198,7 @@ async fn send(request: RequestBuilder) -> Option<Reply> {
 }
 
 fn is_unknown(status: u16, body: &str) -> bool {
-    status == 501 || status == 404 && body.contains("nothing at")
+    status == 501 || status == 404 && (body.contains("nothing at") || body.contains("unimplemented"))
 }
 
 fn add_shape(path: &str, value: &Value, facts: &mut Vec<String>) {

@@ -306,7 +306,7 @@ async fn the_connect_protocol_has_its_own_paths_and_json() {
     let failed = stream("Fail", "{}").await;
     assert!(failed.contains(r#"{"error":"#) && !failed.contains("missing field"), "{failed}");
     let nowhere = raw(&url, post(&path("Older"), "", "{}"), "}").await;
-    assert!(nowhere.starts_with("HTTP/1.1 501"), "{nowhere}");
+    assert!(nowhere.starts_with("HTTP/1.1 404"), "{nowhere}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

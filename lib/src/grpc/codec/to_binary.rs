@@ -24,6 +24,8 @@ struct Writer<'a> {
     key: &'a str,
     /// How many unknown fields were compared with the known ones.
     compared: usize,
+    /// The places of the fields that the open objects of a request have had.
+    seen: Vec<usize>,
 }
 
 pub(super) fn transcode(
@@ -35,7 +37,7 @@ pub(super) fn transcode(
 ) -> Result<(), Mistake> {
     let text = std::str::from_utf8(json).map_err(Mistake::invalid)?;
     let begin = out.len();
-    let mut writer = Writer { types, out, role, depth: 0, key: "", compared: 0 };
+    let mut writer = Writer { types, out, role, depth: 0, key: "", compared: 0, seen: Vec::new() };
     if role == Role::Reply && direct::transcode(&mut writer, &types[message], text).is_some() {
         return Ok(());
     }
@@ -44,7 +46,7 @@ pub(super) fn transcode(
     let mut deserializer = serde_json::Deserializer::from_str(text);
     let written = Message(&mut writer, &types[message]).deserialize(&mut deserializer);
     let ended = written.and_then(|()| deserializer.end());
-    ended.map_err(|error| Mistake::Invalid { path: writer.key.to_owned(), why: error.to_string() })
+    ended.map_err(|error| Mistake::Invalid { path: writer.key.to_owned(), why: error.to_string(), is_damaged: false })
 }
 
 /// prost's function writes to any buffer, and takes longer.
@@ -86,7 +88,7 @@ impl<'a> Writer<'a> {
 
     /// Writes the remaining members of an object.
     fn members<'de, A: MapAccess<'de>>(&mut self, it: &'a Type, mut map: A) -> Result<(), A::Error> {
-        let (mut next, mut has_variant) = (0, false);
+        let (mut next, mut has_variant, outer) = (0, false, self.seen.len());
         let denies_unknown = it.form == Form::Keyed || (it.denies_unknown && self.role == Role::Request);
         let is_screened = it.refuses_typos && self.role == Role::Request;
         let known: Option<Vec<_>> = is_screened.then(|| it.fields.iter().map(|field| &*field.key).collect());
@@ -96,6 +98,12 @@ impl<'a> Writer<'a> {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
+            if self.role == Role::Request {
+                if self.seen[outer..].contains(&place) {
+                    return Err(A::Error::custom(format_args!("duplicate field `{}`", it.fields[place].key)));
+                }
+                self.seen.push(place);
+            }
             let before = self.out.len();
             map.next_value_seed(Whole(self, &it.fields[place]))?;
             if it.is_oneof && self.out.len() > before && std::mem::replace(&mut has_variant, true) {
@@ -103,6 +111,7 @@ impl<'a> Writer<'a> {
             }
             next = place + 1;
         }
+        self.seen.truncate(outer);
         let items_have = |list: &str, name: &str| {
             let has_name = |at: usize| self.types[at].fields.iter().any(|field| field.key == name);
             let mut lists = it.fields.iter().filter(|field| field.key == list && field.label == Label::Repeated);

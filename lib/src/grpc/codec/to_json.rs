@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use traitwire_schema::grpc::{Element, Field, Form, Integer, Label, Type};
 
-use super::{DEPTH_MAX, Mistake, Role, wire_type};
+use super::{DEPTH_MAX, Mistake, Role, accepts, wire_type};
 
 /// One occurrence of a field.
 #[derive(Clone, Copy)]
@@ -58,7 +58,7 @@ pub(super) fn transcode(
 #[cold]
 fn malformed(error: DecodeError) -> Mistake {
     let text = error.to_string();
-    Mistake::invalid(format_args!("it is cut off or damaged ({})", text.rsplit(": ").next().unwrap_or(&text)))
+    Mistake::damaged(format_args!("it is cut off or damaged ({})", text.rsplit(": ").next().unwrap_or(&text)))
 }
 
 impl<'a> Reader<'a> {
@@ -70,13 +70,8 @@ impl<'a> Reader<'a> {
         serde_json::to_writer(&mut self.out, value).expect("texts and numbers can be written to a Vec");
     }
 
-    /// The bytes of an entry, which must be of this type.
-    fn bytes(&self, entry: Entry, expected: WireType) -> Result<&'a [u8], Mistake> {
-        if entry.wire_type != expected {
-            let [found, expected] = [entry.wire_type, expected].map(|it| it as u8);
-            return Err(Mistake::invalid(format_args!("it has wire type {found} instead of {expected}")));
-        }
-        Ok(&self.input[entry.start as usize..entry.end as usize])
+    fn bytes(&self, entry: Entry) -> &'a [u8] {
+        &self.input[entry.start as usize..entry.end as usize]
     }
 
     /// Adds the entries inside the entries `parts`, which together are one message. Returns their places.
@@ -84,12 +79,12 @@ impl<'a> Reader<'a> {
         &mut self,
         parts: Range<usize>,
         denies_unknown: bool,
-        find: impl Fn(u32) -> Option<usize>,
+        find: impl Fn(u32, WireType) -> Option<usize>,
     ) -> Result<Range<usize>, Mistake> {
         let first = self.entries.len();
         for part in parts {
             let part = self.entries[part];
-            let mut rest = self.bytes(part, WireType::LengthDelimited)?;
+            let mut rest = self.bytes(part);
             let place = |rest: &[u8]| part.end - rest.len() as u32;
             while !rest.is_empty() {
                 let (number, wire_type) = decode_key(&mut rest).map_err(malformed)?;
@@ -98,11 +93,11 @@ impl<'a> Reader<'a> {
                     let length = decode_varint(&mut rest).map_err(malformed)?;
                     start = place(rest);
                     let after = usize::try_from(length).ok().and_then(|length| rest.get(length..));
-                    rest = after.ok_or_else(|| Mistake::invalid(format_args!("field {number} is cut off")))?;
+                    rest = after.ok_or_else(|| Mistake::damaged(format_args!("field {number} is cut off")))?;
                 } else {
                     skip_field(wire_type, number, &mut rest, DecodeContext::default()).map_err(malformed)?;
                 }
-                match find(number).and_then(|field| u16::try_from(field).ok()) {
+                match find(number, wire_type).and_then(|field| u16::try_from(field).ok()) {
                     Some(field) => self.entries.push(Entry { field, wire_type, start, end: place(rest) }),
                     None if denies_unknown => {
                         return Err(Mistake::invalid(format_args!("field {number} is unknown, and cannot be skipped")));
@@ -120,7 +115,8 @@ impl<'a> Reader<'a> {
             return Err(Mistake::invalid(format_args!("messages are nested more than {DEPTH_MAX} deep")));
         }
         self.depth += 1;
-        let own = self.scan(parts, it.denies_unknown && self.role == Role::Request, |number| find(it, number))?;
+        let known = |number, found| find(it, number).filter(|place| accepts(&it.fields[*place], found));
+        let own = self.scan(parts, it.denies_unknown && self.role == Role::Request, known)?;
         if it.is_oneof {
             self.variant(it, own.clone())?;
         } else {
@@ -236,7 +232,7 @@ impl<'a> Reader<'a> {
             return self.message(&self.types[at], entries);
         }
         let expected = wire_type(element);
-        let last = entries.last().map(|last| self.bytes(self.entries[last], expected)).transpose()?;
+        let last = entries.last().map(|last| self.bytes(self.entries[last]));
         match (expected, last) {
             (WireType::LengthDelimited, bytes) => self.text(element, bytes.unwrap_or_default()),
             (_, None) => self.number(element, 0),
@@ -249,12 +245,12 @@ impl<'a> Reader<'a> {
         self.out.push(b'[');
         for at in entries {
             let entry = self.entries[at];
-            if entry.wire_type == expected || entry.wire_type != WireType::LengthDelimited {
+            if entry.wire_type == expected {
                 self.element(element, at..at + 1)?;
                 self.separate()?;
                 continue;
             }
-            let mut packed = self.bytes(entry, WireType::LengthDelimited)?;
+            let mut packed = self.bytes(entry);
             while !packed.is_empty() {
                 self.number(element, next_bits(expected, &mut packed)?)?;
                 self.separate()?;
@@ -267,9 +263,11 @@ impl<'a> Reader<'a> {
     /// Writes every pair. Of two with the same key, readers of JSON take the last one too.
     fn map(&mut self, key: Element, element: Element, entries: Range<usize>) -> Written {
         let key = if let Element::Integer(integer) = key { Element::Quoted(integer) } else { key };
+        let known = [(1, wire_type(key)), (2, wire_type(element))];
         self.out.push(b'{');
         for at in entries {
-            let pair = self.scan(at..at + 1, false, |number| (number <= 2).then(|| number as usize - 1))?;
+            let pair =
+                self.scan(at..at + 1, false, |number, found| known.iter().position(|it| *it == (number, found)))?;
             self.entries[pair.clone()].sort_by_key(|entry| entry.field);
             let middle = pair.start + self.entries[pair.clone()].partition_point(|entry| entry.field == 0);
             self.element(key, pair.start..middle)?;
@@ -293,7 +291,7 @@ impl<'a> Reader<'a> {
     }
 
     fn text(&mut self, element: Element, bytes: &[u8]) -> Written {
-        let text = || std::str::from_utf8(bytes).map_err(|_| Mistake::invalid("it is not valid UTF-8"));
+        let text = || std::str::from_utf8(bytes).map_err(|_| Mistake::damaged("it is not valid UTF-8"));
         if element != Element::Decimal && self.out.len() + bytes.len() > self.max_bytes {
             return Err(Mistake::TooLarge);
         }
@@ -383,6 +381,6 @@ fn next_bits(wire_type: WireType, bytes: &mut &[u8]) -> Result<u64, Mistake> {
         _ => return decode_varint(bytes).map_err(malformed),
     };
     let mut bits = [0; 8];
-    bits[..width].copy_from_slice(bytes.split_off(..width).ok_or_else(|| Mistake::invalid("a number is cut off"))?);
+    bits[..width].copy_from_slice(bytes.split_off(..width).ok_or_else(|| Mistake::damaged("a number is cut off"))?);
     Ok(u64::from_le_bytes(bits))
 }

@@ -120,6 +120,23 @@ impl Access {
         self.check_origin(head, hosts.first().filter(|_| foreign_host.is_none()))
     }
 
+    /// Like [`Access::check`], for a call in native gRPC, whose host and metadata can be anything.
+    ///
+    /// A page can imitate such a call, and a proxy can make one of gRPC-Web. But a browser names the page in each
+    /// `POST`, so the rules apply to every call with a header that a browser may have written.
+    pub(in crate::server) fn check_grpc(&self, address: LocalAddress, head: &Parts) -> Result<CorsHeaders, Rejection> {
+        let is_page = |origin: &HeaderValue| origin.is_empty() || origin == "null" || origin.as_bytes().contains(&b':');
+        if head.method != Method::POST
+            || head.version != Version::HTTP_2
+            || head.headers.get_all(header::ORIGIN).iter().any(is_page)
+            || head.headers.contains_key(header::REFERER)
+            || head.headers.contains_key(&SEC_FETCH_SITE)
+        {
+            return self.check(address, head);
+        }
+        Ok(CorsHeaders { allow_origin: None, varies: false })
+    }
+
     /// Accepts requests of allowed origins, of pages from `own_host`, and of programs that are not browsers.
     fn check_origin(&self, head: &Parts, own_host: Option<&&str>) -> Result<CorsHeaders, Rejection> {
         let varies = !self.origins.is_empty();

@@ -15,7 +15,7 @@ use crate::error::{RpcError, RpcResult};
 use crate::log::Excerpt;
 use crate::server::response::Rejection;
 
-static ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
+pub(in crate::server) static ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
 
 /// The media type of a body with messages in envelopes, which methods with streams accept.
 pub(in crate::server) const CONNECT_JSON: &str = "application/connect+json";

@@ -32,8 +32,8 @@ settings! {
         /// Like `total_body_bytes`, for requests of peers, which have their own budget: see
         /// [`HttpServer::reserve_for_peers`](crate::HttpServer::reserve_for_peers). 32 MiB.
         total_peer_body_bytes: usize = 32 << 20,
-        /// Bytes of a body over its limit that are read and discarded. Many clients only read a response after they
-        /// have sent the whole request, and would see a broken connection instead of the error. 64 MiB.
+        /// Bytes of a refused body that are read and discarded. Many clients only read a response after they have sent
+        /// the whole request, and would see a broken connection instead of the error. 64 MiB.
         discarded_body_bytes: usize = 64 << 20,
         /// Calls in one JSON-RPC batch. 4,096.
         batch_calls: usize = 4_096,
@@ -83,7 +83,7 @@ settings! {
         compressed_reply_bytes: usize = 16 << 10,
         /// Requests that are open at the same time on one connection of HTTP/2. 1,024.
         http2_streams: usize = 1_024,
-        /// The memory of all open requests of HTTP/2, without their bodies. Each takes 4 KiB and its headers. Beyond
+        /// The memory of all open requests of HTTP/2, without their bodies. Each takes 5 KiB and its headers. Beyond
         /// that, a connection has room for four, and the one that waits most for its caller is closed. 96 MiB.
         http2_request_bytes: usize = 96 << 20,
         /// Bytes of one request that a caller may send before the server has read them. 128 KiB.

@@ -1,77 +1,88 @@
-//! HTTP/2 on a connection. hyper speaks the protocol; the bounds that it lacks are here, in `turns.rs` and in
-//! `unsent.rs`.
+//! HTTP/2 on a connection. h2 speaks the protocol; the bounds that it lacks are here and in the modules beside this.
+//!
+//! hyper is not in between, because it opens the window for whatever it takes from h2: see `inbox.rs`.
 
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use axum::BoxError;
 use axum::body::Body;
-use bytes::Bytes;
-use http::{HeaderMap, Request};
-use hyper::body::{Frame, Incoming, SizeHint};
-use hyper::server::conn::http2;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use h2::server::{Builder, Connection, SendResponse};
+use h2::{Ping, PingPong, Reason, RecvStream};
+use http::{Method, Request, StatusCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
+use super::inbox::RequestBody;
+use super::responder::Responder;
 use super::turns::InTurns;
-use super::unsent::{Executor, Unsent, WatchedBody};
+use super::unsent::{self, Piece, Unsent, WatchedBody};
 use super::{HEADER_BYTES_MIN, HTTP2_PREFACE, SHUTDOWN_STALL_MAX, Served};
+use crate::error::RpcError;
 use crate::server::admission::limits::Limits;
+use crate::server::protocols::router;
+use crate::server::response::Rejection;
 use crate::server::sockets::table::CloseRequest;
 
 /// The longest time between two looks at the bounds of a connection.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// About how much memory a request takes beside its headers, and each header beside its text.
-const REQUEST_BYTES: usize = 4 << 10;
+const REQUEST_BYTES: usize = 5 << 10;
 const HEADER_BYTES: usize = 128;
+
+/// What each header counts toward their limit beside its text (RFC 9113, 6.5.2).
+const LISTED_HEADER_BYTES: usize = 32;
+
+/// Headers of up to this many times their limit get an error in the caller's protocol. Beyond that, h2 answers.
+const EXPLAINED_HEADERS_FACTOR: usize = 2;
+
+/// The memory that h2 may spend on small frames of data. They are taken from it after each turn of reading.
+const SMALL_FRAMES_BYTES: usize = 4 << 20;
 
 /// How many requests of a connection are admitted although others have used up the room for them.
 const OWN_REQUESTS: usize = 4;
 
 /// Serves a connection until it closes.
 pub(super) async fn serve(socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, served: Arc<Served>) {
-    let (connection, limits, unsent) = (&served.connection, served.state.limits(), Arc::new(Unsent::default()));
-    let respond = service_fn(|request: Request<Incoming>| {
-        let room = served.state.reserve_request(memory(request.headers()));
-        let active = (room.is_some() || connection.requests() < OWN_REQUESTS).then(|| connection.begin_request());
-        let (served, unsent) = (Arc::clone(&served), Arc::clone(&unsent));
-        let request = request.map(|body| Body::new(RequestBody(body)));
-        async move {
-            // Clients know from this that the request was not executed.
-            let active = active.ok_or_else(|| h2::Error::from(h2::Reason::REFUSED_STREAM))?;
-            // The future is large, and hyper and tokio move this one several times.
-            let response = Box::pin(served.respond(request)).await;
-            Ok::<_, h2::Error>(response.map(|body| WatchedBody::new(body, unsent, (active, room))))
-        }
-    });
-    let socket = TokioIo::new(InTurns::new(socket, HTTP2_PREFACE.len()));
-    let mut serving = pin!(settings(limits).serve_connection(socket, respond));
-    let period = CHECK_INTERVAL.min(limits.write_timeout.min(limits.header_timeout) / 2).max(Duration::from_millis(1));
+    if let Err(error) = try_serve(InTurns::new(socket, HTTP2_PREFACE.len()), served).await {
+        tracing::debug!(%error, "a connection ended");
+    }
+}
+
+async fn try_serve(socket: InTurns<impl AsyncRead + AsyncWrite + Unpin>, served: Arc<Served>) -> Result<(), h2::Error> {
+    let (connection, limits, has_read) = (&served.connection, served.state.limits(), socket.has_read());
+    // The preface has arrived, so this does not wait for the caller.
+    let mut http = settings(limits).handshake(socket).await?;
+    let pings = http.ping_pong().expect("nothing else has taken it");
+    let mut keep_alive = KeepAlive { pings, has_read, since: Instant::now(), has_pinged: false };
+    let mut requests =
+        Requests { served: Arc::clone(&served), unsent: Arc::default(), arriving: FuturesUnordered::new() };
+    let shortest = limits.write_timeout.min(limits.header_timeout).min(limits.http2_ping_interval);
+    let period = (shortest / 2).clamp(Duration::from_millis(1), CHECK_INTERVAL);
     let mut checks = interval_at(Instant::now() + period, period);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut closing_since, mut is_shutting_down) = (None, false);
     loop {
+        let serving = poll_fn(|task| connection.queued_headers.flush(task, |task| requests.poll(&mut http, task)));
         tokio::select! {
             biased;
             request = connection.close_requested() => match request {
-                CloseRequest::Abort => return,
+                CloseRequest::Abort => return Ok(()),
                 CloseRequest::Graceful => is_shutting_down = true,
             },
             _ = checks.tick() => {}
-            ended = poll_fn(|task| connection.queued_headers.flush(task, |task| serving.as_mut().poll(task))) => {
-                return ended.unwrap_or_else(|error| tracing::debug!(%error, "a connection ended"));
-            }
+            ended = serving => return ended,
         }
         let idle = connection.idle_for();
         if closing_since.is_none() && (is_shutting_down || idle >= limits.header_timeout) {
             closing_since = Some(Instant::now());
-            serving.as_mut().graceful_shutdown();
+            http.graceful_shutdown();
         }
         let stalled = connection.stalled_for();
         // A caller that does not answer GOAWAY is not waited for.
@@ -79,58 +90,119 @@ pub(super) async fn serve(socket: impl AsyncRead + AsyncWrite + Send + Unpin + '
         let gives_up = is_shutting_down && stalled >= SHUTDOWN_STALL_MAX;
         if gives_up {
             // The other calls of the connection still get their replies.
-            unsent.reset_after(SHUTDOWN_STALL_MAX);
+            requests.unsent.reset_after(SHUTDOWN_STALL_MAX);
         }
-        if (is_done && (stalled.is_zero() || gives_up)) || !unsent.check(connection, limits.write_timeout) {
-            return;
+        if (is_done && (stalled.is_zero() || gives_up))
+            || !requests.unsent.check(connection, limits.write_timeout)
+            || !keep_alive.check(limits.http2_ping_interval)
+        {
+            return Ok(());
         }
     }
 }
 
-fn settings(limits: &Limits) -> http2::Builder<Executor> {
+/// The requests of a connection.
+struct Requests {
+    served: Arc<Served>,
+    unsent: Arc<Unsent>,
+    /// One future for each body that has not ended.
+    arriving: FuturesUnordered<BoxFuture<'static, ()>>,
+}
+
+impl Requests {
+    /// Reads and writes frames until the connection ends.
+    fn poll(
+        &mut self,
+        http: &mut Connection<impl AsyncRead + AsyncWrite + Unpin, Piece>,
+        task: &mut Context<'_>,
+    ) -> Poll<Result<(), h2::Error>> {
+        loop {
+            let accepted = http.poll_accept(task)?;
+            while !self.arriving.is_empty() && self.arriving.poll_next_unpin(task).is_ready() {}
+            let Some((request, sender)) = ready!(accepted) else { return Poll::Ready(Ok(())) };
+            self.begin(request, sender);
+        }
+    }
+
+    /// Answers a request on a task of its own.
+    fn begin(&mut self, request: Request<RecvStream>, mut sender: SendResponse<Piece>) {
+        let (served, unsent, (head, body)) = (Arc::clone(&self.served), Arc::clone(&self.unsent), request.into_parts());
+        let target = head.uri.path_and_query().map_or("", |target| target.as_str());
+        let text = target.len() + head.headers.iter().map(|(name, it)| name.as_str().len() + it.len()).sum::<usize>();
+        let room = served.state.reserve_request(REQUEST_BYTES + text + HEADER_BYTES * head.headers.len());
+        if room.is_none() && served.connection.requests() >= OWN_REQUESTS {
+            // Clients know from this that the request was not executed.
+            return sender.send_reset(Reason::REFUSED_STREAM);
+        }
+        let held = (served.connection.begin_request(), room);
+        let mut body = RequestBody::new(body, &head.headers);
+        let answering = body.rest(&served.state).map(|(rest, answering)| {
+            self.arriving.push(rest);
+            answering
+        });
+        let (limit, is_head) = (header_bytes(served.state.limits()), head.method == Method::HEAD);
+        // The future is large, and tokio moves that of a task several times.
+        let response = Box::pin(async move {
+            if text + LISTED_HEADER_BYTES * head.headers.len() > limit {
+                return router::refuse(&served.state, &head, large_headers(limit));
+            }
+            served.respond(Request::from_parts(head, Body::new(body))).await
+        });
+        unsent::spawn(async move {
+            let (_answering, mut responder) = (answering, Responder::new(sender, is_head));
+            if let Err(error) = responder.send(response, |body| WatchedBody::new(body, unsent, held)).await {
+                tracing::debug!(%error, "a response was not sent");
+            }
+        });
+    }
+}
+
+/// Finds out whether a silent caller is still there.
+struct KeepAlive {
+    pings: PingPong,
+    has_read: Arc<AtomicBool>,
+    /// When the caller was last heard, or got its ping.
+    since: Instant,
+    has_pinged: bool,
+}
+
+impl KeepAlive {
+    /// Sends a ping after `interval` of silence. Returns `false` after as much silence again.
+    fn check(&mut self, interval: Duration) -> bool {
+        if self.has_read.swap(false, Ordering::Relaxed) {
+            (self.since, self.has_pinged) = (Instant::now(), false);
+        } else if self.since.elapsed() >= interval {
+            // h2 sends no ping until the answer to the last one has been taken.
+            let _answer = self.pings.poll_pong(&mut Context::from_waker(Waker::noop()));
+            let _unanswered = self.pings.send_ping(Ping::opaque());
+            self.since = Instant::now();
+            return !std::mem::replace(&mut self.has_pinged, true);
+        }
+        true
+    }
+}
+
+fn settings(limits: &Limits) -> Builder {
     let clamped = |limit: usize| i32::try_from(limit).unwrap_or(i32::MAX).cast_unsigned().max(1);
-    // hyper adds it to the time without a check.
-    let ping_interval = limits.http2_ping_interval.min(Duration::from_secs(u32::MAX.into()));
-    let mut settings = http2::Builder::new(Executor);
+    let mut settings = Builder::new();
     settings
-        .timer(TokioTimer::new())
-        .auto_date_header(false)
         .max_concurrent_streams(clamped(limits.http2_streams))
-        // A caller may give up all its calls at once.
+        // Either side may give up all calls at once.
         .max_pending_accept_reset_streams(limits.http2_streams)
-        .max_header_list_size(clamped(limits.header_bytes.max(HEADER_BYTES_MIN)))
-        .initial_stream_window_size(clamped(limits.http2_stream_window_bytes))
+        .max_concurrent_reset_streams(limits.http2_streams)
+        .max_header_list_size(clamped(header_bytes(limits).saturating_mul(EXPLAINED_HEADERS_FACTOR)))
+        .initial_window_size(clamped(limits.http2_stream_window_bytes))
         .initial_connection_window_size(clamped(limits.http2_window_bytes))
-        .max_send_buf_size(clamped(limits.http2_send_buffer_bytes) as usize)
-        .keep_alive_interval(ping_interval)
-        .keep_alive_timeout(ping_interval);
+        .data_frame_budget(SMALL_FRAMES_BYTES)
+        .max_send_buffer_size(clamped(limits.http2_send_buffer_bytes) as usize);
     settings
 }
 
-/// About how much memory a request with these headers holds.
-fn memory(headers: &HeaderMap) -> usize {
-    REQUEST_BYTES + headers.iter().map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len()).sum::<usize>()
+fn header_bytes(limits: &Limits) -> usize {
+    limits.header_bytes.max(HEADER_BYTES_MIN)
 }
 
-/// The body of a request. hyper takes a reset without an error code for its end, although the rest is missing.
-struct RequestBody(Incoming);
-
-impl hyper::body::Body for RequestBody {
-    type Data = Bytes;
-    type Error = BoxError;
-
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        Poll::Ready(match ready!(Pin::new(&mut self.0).poll_frame(context)) {
-            None if !self.0.is_end_stream() => Some(Err("the caller has reset the stream".into())),
-            frame => frame.map(|frame| frame.map_err(Into::into)),
-        })
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.0.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.0.size_hint()
-    }
+fn large_headers(limit: usize) -> Rejection {
+    let message = format!("the headers are larger than {limit} bytes, the limit of this server");
+    Rejection::new(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, RpcError::resource_exhausted(message))
 }

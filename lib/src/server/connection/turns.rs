@@ -1,12 +1,16 @@
-//! Bounds the work that the frames of one connection of HTTP/2 cause, before hyper sees them.
+//! Bounds the work that the frames of one connection of HTTP/2 cause, before h2 sees them.
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
+
+use super::malformed;
 
 /// A connection that has read this much lets the others have their turn. Tiny frames cost much for their size.
 const TURN_BYTES: usize = 16 << 10;
@@ -23,6 +27,10 @@ pub(super) struct InTurns<S> {
     socket: S,
     /// What was read since the last pause.
     turn_bytes: usize,
+    pause: Option<Arc<Pause>>,
+    has_read: Arc<AtomicBool>,
+    /// Whether any request has been answered.
+    has_answered: bool,
     /// The bytes before the next frame, and what has arrived of its head.
     skipped: usize,
     head: Vec<u8>,
@@ -30,9 +38,48 @@ pub(super) struct InTurns<S> {
     settings: (u32, Instant),
 }
 
+/// Lasts until the runtime has looked at the other sockets, however often the connection is polled meanwhile.
+struct Pause {
+    is_over: AtomicBool,
+    connection: Waker,
+}
+
+impl Pause {
+    fn begin(context: &Context<'_>) -> Option<Arc<Self>> {
+        let pause = Arc::new(Self { is_over: AtomicBool::new(false), connection: context.waker().clone() });
+        let waker = Waker::from(Arc::clone(&pause));
+        pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&waker)).is_pending().then_some(pause)
+    }
+}
+
+impl Wake for Pause {
+    fn wake(self: Arc<Self>) {
+        self.is_over.store(true, Ordering::Release);
+        self.connection.wake_by_ref();
+    }
+}
+
 impl<S> InTurns<S> {
     pub(super) fn new(socket: S, preface_bytes: usize) -> Self {
-        Self { socket, turn_bytes: 0, skipped: preface_bytes, head: Vec::new(), settings: (0, Instant::now()) }
+        Self {
+            socket,
+            turn_bytes: 0,
+            pause: None,
+            has_read: Arc::default(),
+            has_answered: false,
+            skipped: preface_bytes,
+            head: Vec::new(),
+            settings: (0, Instant::now()),
+        }
+    }
+
+    /// A flag that each read sets.
+    pub(super) fn has_read(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.has_read)
+    }
+
+    fn note_write(&mut self, frames: &[u8]) {
+        self.has_answered = self.has_answered || malformed::check_first_answer(frames);
     }
 
     fn count_frames(&mut self, mut bytes: &[u8]) -> io::Result<()> {
@@ -69,20 +116,25 @@ impl<S: AsyncRead + Unpin> AsyncRead for InTurns<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.turn_bytes >= TURN_BYTES {
-            self.turn_bytes = 0;
-            // This wakes the task once the runtime has looked at the other sockets.
-            ready!(pin!(tokio::task::yield_now()).poll(context));
+            (self.turn_bytes, self.pause) = (0, Pause::begin(context));
+        }
+        if self.pause.as_ref().is_some_and(|pause| !pause.is_over.load(Ordering::Acquire)) {
+            return Poll::Pending;
         }
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.socket).poll_read(context, buffer)?;
         let bytes = &buffer.filled()[before..];
         self.turn_bytes = if read.is_ready() { self.turn_bytes + bytes.len() } else { 0 };
-        read.map(|()| self.count_frames(bytes))
+        read.map(|()| {
+            self.has_read.store(true, Ordering::Relaxed);
+            self.count_frames(bytes)
+        })
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for InTurns<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.note_write(bytes);
         Pin::new(&mut self.socket).poll_write(context, bytes)
     }
 
@@ -91,6 +143,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for InTurns<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.note_write(slices.first().map_or(&[], |first| first));
         Pin::new(&mut self.socket).poll_write_vectored(context, slices)
     }
 

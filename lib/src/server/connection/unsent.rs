@@ -1,7 +1,7 @@
 //! The time limit for each stream of HTTP/2 whose caller does not read.
 //!
-//! Such a caller keeps its window closed while its socket stays healthy, and hyper waits without a bound. So a response
-//! leaves in pieces that are registered until hyper drops them, and the stream of a piece that waits too long is reset.
+//! Such a caller keeps its window closed while its socket stays healthy, and h2 waits without a bound. So a response
+//! leaves in pieces that are registered until h2 drops them, and the stream of a piece that waits too long is reset.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use axum::body::Body;
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, abortable};
-use hyper::body::{Frame, SizeHint};
+use hyper::body::Frame;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -29,19 +29,14 @@ const PIECE_BYTES: usize = 64 << 10;
 const SMALL_BYTES: usize = 16 << 10;
 
 tokio::task_local! {
-    /// Ends the task of a stream, whereupon hyper resets the stream.
+    /// Ends the task of a stream, which resets the stream.
     static TASK: AbortHandle;
 }
 
-/// Runs each stream on a task that can be ended.
-#[derive(Clone, Copy)]
-pub(super) struct Executor;
-
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
-    fn execute(&self, stream: F) {
-        let (stream, handle) = abortable(stream);
-        tokio::spawn(TASK.scope(handle, stream));
-    }
+/// Runs a stream on a task that can be ended.
+pub(super) fn spawn(stream: impl Future<Output = ()> + Send + 'static) {
+    let (stream, handle) = abortable(stream);
+    tokio::spawn(TASK.scope(handle, stream));
 }
 
 /// The pieces of one connection that have not left yet.
@@ -127,7 +122,8 @@ impl WatchedBody {
         Self { body, unsent, rest: Bytes::new(), total_bytes: 0, sent: None, end: None, _held: held }
     }
 
-    fn next_piece(&mut self) -> Piece {
+    /// It is empty after the end of the body.
+    pub(super) fn next_piece(&mut self) -> Piece {
         let bytes = self.rest.split_to(self.rest.len().min(PIECE_BYTES));
         self.total_bytes = self.total_bytes.saturating_add(bytes.len());
         let (sender, receiver) = (self.total_bytes > SMALL_BYTES).then(oneshot::channel).unzip();
@@ -167,10 +163,5 @@ impl hyper::body::Body for WatchedBody {
 
     fn is_end_stream(&self) -> bool {
         self.rest.is_empty() && self.sent.is_none() && self.end.is_none() && self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        // hyper asks before it takes the first frame.
-        self.body.size_hint()
     }
 }

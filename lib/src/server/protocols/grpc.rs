@@ -35,6 +35,8 @@ use crate::stream::StreamSlot;
 pub(super) struct GrpcRequest<'a> {
     /// `None` if its content type is not known.
     wire: Option<Wire>,
+    /// The form of the response.
+    reply: Wire,
     /// The method at the path of the request, or `None` if there is none.
     route: Option<&'a Route>,
 }
@@ -48,24 +50,34 @@ impl<'a> GrpcRequest<'a> {
         }
         let is_served = !state.is_only_monitoring() || path.starts_with("/grpc.health.");
         let (route, wire) = (state.routes().find(path).filter(|_| is_served), Wire::new(head));
-        // The paths of the `.proto` files for JSON refuse binary messages themselves.
-        let expects_us = |wire: Wire| {
-            wire.protocol.has_status() || (!wire.is_json && state.documents().connect_method(&path[1..]).is_none())
+        // JSON can also be meant for a service without the option `grpc`.
+        let is_unknown = || {
+            state.documents().connect_method(&path[1..]).is_none()
+                && state.method(path.trim_start_matches('/')).is_none()
         };
-        (route.is_some() || (head.method == Method::POST && wire.is_some_and(expects_us)))
-            .then_some(Self { wire, route })
+        let expects_us = |wire: Wire| {
+            wire.protocol.has_status() || !wire.is_json || (wire.protocol == Protocol::ConnectStream && is_unknown())
+        };
+        (route.is_some() || (head.method == Method::POST && wire.is_some_and(expects_us))).then(|| Self {
+            wire,
+            reply: Wire::for_reply(wire, &head.headers),
+            route,
+        })
+    }
+
+    /// Whether it is in gRPC itself.
+    pub(super) fn is_native(&self) -> bool {
+        self.reply.protocol == Protocol::Grpc
     }
 
     /// The response to a request that reaches no method.
     pub(super) fn refuse(&self, rejection: Rejection) -> Response<Body> {
-        match self.wire {
-            Some(wire) => self.replies(wire, ReplyHeaders::default()).refuse(rejection),
-            None => rejection.into_response(),
-        }
+        self.replies().refuse(rejection)
     }
 
-    fn replies(&self, wire: Wire, metadata: ReplyHeaders) -> Replies {
-        Replies { wire, method: self.route.map(|route| Arc::clone(&route.method)), metadata, compressed_bytes: None }
+    fn replies(&self) -> Replies {
+        let method = self.route.map(|route| Arc::clone(&route.method));
+        Replies { wire: self.reply, method, metadata: ReplyHeaders::default(), compressed_bytes: None }
     }
 
     pub(super) async fn answer(
@@ -79,7 +91,7 @@ impl<'a> GrpcRequest<'a> {
             Ok(admitted) => admitted,
             Err(rejection) => return source.leave_unread(&body, self.refuse(rejection)),
         };
-        let mut replies = self.replies(wire, ReplyHeaders::default());
+        let mut replies = self.replies();
         replies.compressed_bytes = wire.accepts_gzip(&head.headers).then(|| state.limits().compressed_reply_bytes);
         let mut call = match read_call(state, source, (wire, route), head, body).await {
             Ok(call) => call,
@@ -134,16 +146,34 @@ impl<'a> GrpcRequest<'a> {
 }
 
 #[cold]
-fn unknown_method(state: &ServerState, path: &str) -> RpcError {
-    let elsewhere = || state.routes().paths().filter(|known| known.rsplit('/').next() == path.rsplit('/').next());
-    let near =
-        nearest(path, elsewhere()).or_else(|| elsewhere().min()).or_else(|| nearest(path, state.routes().paths()));
+fn unknown_method(state: &ServerState, path: &str) -> Rejection {
+    let error = |hint| RpcError::unimplemented(format!("there is no gRPC method `{}`; {hint}", Excerpt(path)));
+    if let Some(method) = state.documents().connect_method(&path[1..]) {
+        let hint = match state.routes().path_of(method.descriptor) {
+            Some(own) => format!("this path only accepts `application/json`: did you mean `{own}`?"),
+            None => "this service has no option `grpc`, so it only accepts `application/json`".to_owned(),
+        };
+        let rejection = Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, error(hint));
+        return rejection.accepts(content::ACCEPT_POST.clone(), "application/json");
+    }
+    // A method of an unrelated service is a bad guess, even if it has the same name.
+    let [package, service, method] = path_parts(path);
+    let related = state.routes().paths().filter(|it| path_parts(it)[0] == package || path_parts(it)[1] == service);
+    let elsewhere = related.clone().filter(|known| path_parts(known)[2] == method);
+    let near = nearest(path, elsewhere.clone()).or_else(|| elsewhere.min()).or_else(|| nearest(path, related));
     let hint = match (near, state.routes().paths().next()) {
         (Some(near), _) => format!("did you mean `{near}`?"),
-        (None, Some(_)) => "reflection and /_schema/grpc list the methods".to_owned(),
+        (None, Some(_)) => "reflection and /_schema/grpc list the services that have the option `grpc`".to_owned(),
         (None, None) => "no service of this server has the option `grpc`".to_owned(),
     };
-    RpcError::unimplemented(format!("there is no gRPC method `{}`; {hint}", Excerpt(path)))
+    Rejection::new(StatusCode::NOT_FOUND, error(hint))
+}
+
+/// The package, the service and the method in a path.
+fn path_parts(path: &str) -> [&str; 3] {
+    let (service, method) = path[1..].rsplit_once('/').unwrap_or_default();
+    let (package, service) = service.rsplit_once('.').unwrap_or(("", service));
+    [package, service, method]
 }
 
 /// The call in a request, with its arguments or its stream as JSON.
@@ -165,7 +195,7 @@ async fn read_call(
             async move {
                 let Some((flags, message)) = input.envelope().await? else { return Ok(None) };
                 let is_compressed = is_compressed(flags, is_gzip)?;
-                let json = expand::request(input.state(), &method, wire.is_json, is_compressed, message).await?;
+                let json = expand::request(input.state(), &method, wire, is_compressed, message).await?;
                 Ok(Some((json, input)))
             }
         });
@@ -181,11 +211,11 @@ async fn read_call(
             Protocol::Connect => (is_gzip?, message),
             protocol => {
                 let is_text = protocol == Protocol::WebText;
-                let (flags, message) = envelope::only(&if is_text { from_text(&message)? } else { message })?;
+                let (flags, message) = only_message(&if is_text { from_text(&message)? } else { message })?;
                 (is_compressed(flags, is_gzip?)?, message)
             }
         };
-        arguments = expand::request(state, method, wire.is_json, is_compressed, message).await?;
+        arguments = expand::request(state, method, wire, is_compressed, message).await?;
     }
     Ok(Call {
         method: descriptor.name.into(),
@@ -201,12 +231,27 @@ async fn read_call(
     })
 }
 
+/// The flags and the message of a call that takes exactly one, with the codes that gRPC prescribes for other bodies.
+fn only_message(body: &Bytes) -> RpcResult<(u8, Bytes)> {
+    let wrong_count = |count| RpcError::unimplemented(format!("this method takes one message, but got {count}"));
+    envelope::only(body).map_err(|_| match envelope::head(body) {
+        None if body.is_empty() => wrong_count("none"),
+        Some((_, length)) if length < body.len() - envelope::HEAD_BYTES => wrong_count("more"),
+        _ => damaged("the body ends inside a message"),
+    })
+}
+
+/// The error of a request that no correct client sends.
+fn damaged(message: impl Into<String>) -> RpcError {
+    RpcError::internal(message).not_executed()
+}
+
 fn is_compressed(flags: u8, is_gzip: bool) -> RpcResult<bool> {
     match flags {
         envelope::MESSAGE => Ok(false),
         envelope::COMPRESSED if is_gzip => Ok(true),
-        envelope::COMPRESSED => Err(RpcError::invalid_argument("a message is compressed, but no header says how")),
-        _ => Err(RpcError::invalid_argument(format!("an envelope has the unknown flags {flags}"))),
+        envelope::COMPRESSED => Err(damaged("a message is compressed, but no header says how")),
+        _ => Err(damaged(format!("an envelope has the unknown flags {flags}"))),
     }
 }
 
@@ -215,7 +260,7 @@ fn from_text(text: &[u8]) -> RpcResult<Bytes> {
     let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
     for piece in text.trim_ascii().split(|byte| *byte == b'=').filter(|piece| !piece.is_empty()) {
         let decoded = STANDARD_PAD_INDIFFERENT.decode_vec(piece, &mut bytes);
-        decoded.map_err(|error| RpcError::invalid_argument(format!("the body is not base64: {error}")))?;
+        decoded.map_err(|error| damaged(format!("the body is not base64: {error}")))?;
     }
     Ok(bytes.into())
 }

@@ -85,7 +85,7 @@ impl Input {
         let mut exactly = async |length: usize| {
             let end = |chunk: &[u8], taken: usize| Some(length - taken).filter(|rest| *rest <= chunk.len());
             let (bytes, is_whole) = self.take(length, end).await?;
-            is_whole.then_some(bytes).ok_or_else(|| RpcError::invalid_argument("the stream ends inside a message"))
+            is_whole.then_some(bytes).ok_or_else(|| RpcError::internal("the stream ends inside a message"))
         };
         let (flags, length) = crate::envelope::head(&exactly(crate::envelope::HEAD_BYTES).await?).unwrap_or_default();
         Ok(Some((flags, exactly(length).await?)))

@@ -17,6 +17,10 @@ impl GrpcRequest {
         None
     }
 
+    pub(super) fn is_native(&self) -> bool {
+        match *self {}
+    }
+
     pub(super) fn refuse(&self, _: Rejection) -> Response<Body> {
         match *self {}
     }

@@ -37,17 +37,23 @@ pub(in crate::server) async fn respond(
 ) -> Response<Body> {
     state.on_request();
     let (head, body) = request.into_parts();
-    let admitted = state.access().check(source.address, &head).and_then(|cors| {
-        state.check_request(&head.headers)?;
-        Ok(cors)
-    });
-    let mut response = match (admitted, GrpcRequest::recognize(state, &head)) {
-        (Ok(cors), grpc) => {
+    let grpc = GrpcRequest::recognize(state, &head);
+    let access = match &grpc {
+        Some(grpc) if grpc.is_native() => state.access().check_grpc(source.address, &head),
+        Some(_) | None => state.access().check(source.address, &head),
+    };
+    let mut response = match access {
+        Ok(cors) => {
             let accepts_gzip = content::lists_gzip(&head.headers, &header::ACCEPT_ENCODING);
-            let mut response = match (access::preflight(&head), grpc) {
-                (Some(response), _) => response,
-                (None, Some(grpc)) => Box::pin(grpc.answer(state, source, head, body)).await,
-                (None, None) => route(state, source, head, body).await.unwrap_or_else(Rejection::into_response),
+            // A preflight request has no credentials to check.
+            let mut response = if let Some(response) = access::preflight(&head) {
+                response
+            } else if let Err(error) = state.check_request(&head.headers) {
+                source.leave_unread(&body, refuse(state, &head, error.into()))
+            } else if let Some(grpc) = grpc {
+                Box::pin(grpc.answer(state, source, head, body)).await
+            } else {
+                route(state, source, head, body).await.unwrap_or_else(Rejection::into_response)
             };
             if accepts_gzip && is_large(state, &response) {
                 response = Box::pin(grpc::compress_reply(state, response)).await;
@@ -55,13 +61,21 @@ pub(in crate::server) async fn respond(
             cors.apply(&mut response);
             response
         }
-        (Err(rejection), Some(grpc)) => source.leave_unread(&body, grpc.refuse(rejection)),
-        (Err(rejection), None) => source.leave_unread(&body, rejection.into_response()),
+        Err(rejection) => source.leave_unread(&body, refuse(state, &head, rejection)),
     };
     if state.is_shutting_down() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+/// The response to a rejected request, in its protocol.
+#[cold]
+pub(in crate::server) fn refuse(state: &ServerState, head: &Parts, rejection: Rejection) -> Response<Body> {
+    match GrpcRequest::recognize(state, head) {
+        Some(grpc) => grpc.refuse(rejection),
+        None => rejection.into_response(),
+    }
 }
 
 /// Whether a response is worth compressing.
@@ -193,6 +207,8 @@ async fn call(
 
 async fn single_reply(state: &ServerState, mut call: Call, connect: Option<ConnectCall>) -> Response<Body> {
     let descriptor = call.descriptor;
+    // A path such as `shop.v1.Shop/Order` belongs to Connect, in which an unknown one is not found.
+    let is_unknown_path = descriptor.is_none() && call.method.split_once('/').is_some_and(|(it, _)| it.contains('.'));
     let result = match connect {
         None => state.call(call).await,
         Some(connect) => {
@@ -205,6 +221,7 @@ async fn single_reply(state: &ServerState, mut call: Call, connect: Option<Conne
         Ok(reply) => json(StatusCode::OK, reply),
         // A typed error can be as large as a reply, so it counts like one.
         Err(error) => match state.count_reply(error_json(&error).into()) {
+            Ok(body) if is_unknown_path && error.code() == Code::Unimplemented => json(StatusCode::NOT_FOUND, body),
             Ok(body) => json(error.http_status(), body),
             Err(refused) => Rejection::from(refused.with_executed_of(&error)).into_response(),
         },

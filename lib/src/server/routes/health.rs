@@ -1,5 +1,6 @@
 //! gRPC's health service. It reports what `/readyz` reports.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,10 @@ pub(super) trait Health: Send + Sync {
     #[rpc(read_only)]
     async fn check(&self, request: HealthCheckRequest) -> RpcResult<HealthCheckResponse>;
 
+    /// Returns the status of each service.
+    #[rpc(read_only)]
+    async fn list(&self, request: HealthListRequest) -> RpcResult<HealthListResponse>;
+
     /// Reports the status now, and whenever it changes.
     #[rpc(read_only)]
     async fn watch(&self, request: HealthCheckRequest) -> RpcResult<RpcStream<HealthCheckResponse>>;
@@ -37,6 +42,16 @@ pub(super) struct HealthCheckRequest {
 pub(super) struct HealthCheckResponse {
     #[schemars(extend("x-field" = 1))]
     status: ServingStatus,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(super) struct HealthListRequest {}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(super) struct HealthListResponse {
+    /// By the full names of the services. The empty name stands for the whole server.
+    #[schemars(extend("x-field" = 1))]
+    statuses: BTreeMap<String, HealthCheckResponse>,
 }
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -75,6 +90,11 @@ impl Health for Readiness {
             return Err(RpcError::new(Code::NotFound, format!("there is no service `{}`", Excerpt(&request.service))));
         }
         Ok(HealthCheckResponse { status: status(&self.checks) })
+    }
+
+    async fn list(&self, _: HealthListRequest) -> RpcResult<HealthListResponse> {
+        let (status, names) = (status(&self.checks), self.services.iter().cloned().chain([String::new()]));
+        Ok(HealthListResponse { statuses: names.map(|name| (name, HealthCheckResponse { status })).collect() })
     }
 
     async fn watch(&self, request: HealthCheckRequest) -> RpcResult<RpcStream<HealthCheckResponse>> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use prost::Message as _;
-use prost_types::FileDescriptorProto;
+use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use traitwire_schema::grpc::Package;
@@ -142,12 +142,9 @@ impl Files {
         self.encoded.push([file.encode_to_vec().into()].into_iter().chain(imports).collect());
         self.by_path.insert(file.name().to_owned(), place);
         let full = |name: &str| format!("{}.{name}", file.package());
-        let services = file.service.iter().map(|it| (it.name(), it.method.iter().map(|it| it.name()).collect()));
-        let messages = file.message_type.iter().map(|it| (it.name(), it.field.iter().map(|it| it.name()).collect()));
-        for (name, members) in services.chain(messages).chain(file.enum_type.iter().map(|it| (it.name(), vec![]))) {
-            self.by_symbol.insert(full(name), place);
-            self.by_symbol.extend(members.into_iter().map(|it: &str| (full(&format!("{name}.{it}")), place)));
-        }
+        let services = file.service.iter().flat_map(|it| scoped(it.name(), it.method.iter().map(|it| it.name())));
+        let symbols = services.chain(type_symbols(&file.message_type, &file.enum_type));
+        self.by_symbol.extend(symbols.map(|name| (full(&name), place)));
         self.services.extend(file.service.iter().map(|service| full(service.name())));
     }
 
@@ -198,6 +195,27 @@ impl Files {
     ) -> RpcStream<ServerReflectionResponse> {
         requests.map(move |request| Ok(self.answer(request?))).boxed()
     }
+}
+
+/// The names of these types and of everything in them.
+fn type_symbols(messages: &[DescriptorProto], enums: &[EnumDescriptorProto]) -> Vec<String> {
+    let mut symbols = Vec::new();
+    for message in messages {
+        let nested = type_symbols(&message.nested_type, &message.enum_type);
+        let members = message.field.iter().map(|it| it.name()).chain(message.oneof_decl.iter().map(|it| it.name()));
+        symbols.extend(scoped(message.name(), members.chain(nested.iter().map(String::as_str))));
+    }
+    for it in enums {
+        // Protobuf puts the values beside their enum, and some tools look for them inside it.
+        let values = it.value.iter().map(|value| value.name());
+        symbols.extend(scoped(it.name(), values.clone()).chain(values.map(str::to_owned)));
+    }
+    symbols
+}
+
+/// A name, and those of the members below it.
+fn scoped<'a>(name: &str, members: impl Iterator<Item = &'a str>) -> impl Iterator<Item = String> {
+    members.map(move |member| format!("{name}.{member}")).chain([name.to_owned()])
 }
 
 /// Answers both versions.

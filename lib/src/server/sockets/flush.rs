@@ -1,11 +1,11 @@
-//! Tells handlers when a connection of HTTP/2 has written their response headers, which hyper does not report.
+//! Tells handlers when a connection of HTTP/2 has written their response headers, which h2 does not report.
 
 use std::task::{Context, Waker};
 
 use crate::call::EarlyHeaders;
 use crate::sync::Mutex;
 
-/// The headers that hyper has queued since their connection last ran; at most one entry for each open request.
+/// The headers that h2 has queued since their connection last ran; at most one entry for each open request.
 #[derive(Debug, Default)]
 pub(in crate::server) struct QueuedHeaders(Mutex<(Vec<EarlyHeaders>, Option<Waker>)>);
 

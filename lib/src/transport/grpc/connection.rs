@@ -32,6 +32,12 @@ const PING_INTERVAL: Duration = Duration::from_secs(330);
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const WINDOW_BYTES: u32 = 128 << 20;
 
+/// How many dropped streams are remembered for a second, so that the frames that are still on their way are ignored.
+const DROPPED_STREAMS_MAX: usize = 8 << 10;
+
+/// A connection ends after this many frames that came even later, or that were invalid.
+const STRAY_FRAMES_MAX: usize = 128 << 10;
+
 /// Opens connections to one server, and keeps the current one.
 pub(super) struct Connector {
     base: Uri,
@@ -140,6 +146,8 @@ async fn shake_hands(
     settings
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
+        .max_concurrent_reset_streams(DROPPED_STREAMS_MAX)
+        .max_local_error_reset_streams(STRAY_FRAMES_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES);
     let (sender, connection) = settings.handshake(TokioIo::new(socket)).await?;
@@ -159,6 +167,8 @@ pub(super) fn stream_error(error: &hyper::Error) -> RpcError {
             RpcError::unavailable(text).not_executed()
         }
         Some((false, h2::Reason::CANCEL)) => RpcError::new(Code::Canceled, text),
+        Some((false, h2::Reason::ENHANCE_YOUR_CALM)) => RpcError::new(Code::ResourceExhausted, text),
+        Some((false, h2::Reason::INADEQUATE_SECURITY)) => RpcError::new(Code::PermissionDenied, text),
         Some((false, _)) => RpcError::internal(text),
         _ => RpcError::unavailable(text),
     }

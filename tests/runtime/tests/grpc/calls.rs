@@ -24,18 +24,23 @@ use super::lab::{DivisionError, LAB_SERVICE, Lab, LabStub, Running, delimited, e
 use super::{oracle, shapes};
 use crate::common::soon;
 
-fn gzip(bytes: &[u8]) -> Vec<u8> {
+pub(super) fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(bytes).and_then(|()| encoder.finish()).unwrap()
 }
 
-fn gunzip(bytes: &[u8]) -> Vec<u8> {
+pub(super) fn gunzip(bytes: &[u8]) -> Vec<u8> {
     let mut plain = Vec::new();
     flate2::read::GzDecoder::new(bytes).read_to_end(&mut plain).unwrap();
     plain
 }
 
-async fn post(server: &Running, path: &str, headers: &[(&str, &str)], body: impl Into<Vec<u8>>) -> reqwest::Response {
+pub(super) async fn post(
+    server: &Running,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: impl Into<Vec<u8>>,
+) -> reqwest::Response {
     let request = reqwest::Client::new().post(format!("{}/{path}", server.url)).body(body.into());
     soon(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value)).send()).await.unwrap()
 }
@@ -114,7 +119,7 @@ async fn bad_requests_get_a_clear_status_and_nothing_is_executed() {
         ("Record", &[("grpc-encoding", "snappy")], envelope(1, b"")),
         ("Record", &[("grpc-timeout", "5")], envelope(0, b"")),
         ("Recrod", &[], envelope(0, b"")),
-        ("shop.v2.Inventory/Record", &[], envelope(0, b"")),
+        ("lab.v2.Lab/Record", &[], envelope(0, b"")),
         ("Record", &[("origin", "http://elsewhere.example")], envelope(0, b"")),
     ];
     let mut statuses = String::new();
@@ -122,20 +127,20 @@ async fn bad_requests_get_a_clear_status_and_nothing_is_executed() {
         statuses += &(raw.call(method, headers, body).await.status() + "\n");
     }
     expect![[r#"
-        3 the body must be one message in an envelope, but it has fewer than 5 bytes
-        3 the body must be one message in an envelope, but it has 1 bytes after the envelope
-        3 the body must be one message in an envelope, but it has 5 bytes after the envelope
-        3 the message is invalid: field 1 is cut off
+        12 this method takes one message, but got none
+        13 the body ends inside a message
+        12 this method takes one message, but got more
+        13 the message is invalid: field 1 is cut off
         3 the message is invalid: `...children.children.children.children.children.children.children`: messages are nested more than 100 deep
         8 the body is larger than 10000 bytes, the limit of this server
         8 the message expands to more than 10000 bytes, the limit of this server
         8 the message expands to more than 10000 bytes, the limit of this server
-        3 the message is invalid: it is not valid gzip: invalid gzip header
-        3 a message is compressed, but no header says how
+        13 the message is invalid: it is not valid gzip: invalid gzip header
+        13 a message is compressed, but no header says how
         12 the compression `snappy` is not supported: use `gzip`, or none
         3 `grpc-timeout` must be a number and a unit, such as `500m`
         12 there is no gRPC method `/lab.v1.Lab/Recrod`; did you mean `/lab.v1.Lab/Record`?
-        12 there is no gRPC method `/shop.v2.Inventory/Record`; did you mean `/lab.v1.Lab/Record`?
+        12 there is no gRPC method `/lab.v2.Lab/Record`; did you mean `/lab.v1.Lab/Record`?
         7 pages of the origin `http://elsewhere.example` may not use this server unless the origin is allowed (`HttpServer::allow_origin`, or --allow-origin)
     "#]].assert_eq(&statuses);
     assert_eq!(server.records.load(Ordering::SeqCst), 0);
@@ -289,5 +294,23 @@ async fn reflection_sends_the_descriptors_that_the_text_compiles_to() {
         });
         ours.message_type.iter().zip(&theirs.message_type).for_each(|(ours, theirs)| assert_eq!(ours, theirs));
         assert_eq!(ours, theirs);
+    }
+}
+
+#[tokio::test]
+async fn reflection_finds_values_of_enums_oneofs_and_nested_messages() {
+    let pool = oracle::compile(&Package::all(&[shapes::SERVICE]).unwrap()[0]);
+    let mut names = Vec::new();
+    for message in pool.all_messages() {
+        names.extend(message.oneofs().map(|it| it.full_name().to_owned()).chain([message.full_name().to_owned()]));
+    }
+    pool.all_enums().for_each(|it| names.extend(it.values().map(|value| value.full_name().to_owned())));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let reflection = ServerReflectionStub::connect_grpc(&format!("http://{}", listener.local_addr().unwrap()));
+    tokio::spawn(traitwire::serve(listener, Described(shapes::SERVICE), std::future::pending()));
+    let symbols = stream::iter(names.clone().into_iter().map(|name| Symbol { name }));
+    let mut answers = reflection.server_reflection_info(symbols).await.unwrap();
+    for name in names {
+        assert!(soon(answers.next()).await.unwrap().is_ok(), "{name}");
     }
 }

@@ -80,7 +80,7 @@ async fn each_item_and_the_number_of_streams_are_bounded() {
 
     assert_eq!(raw.call("Sum", &[], number(1).repeat(100)).await.body, number(100));
     assert!(raw.call("Sum", &[], envelope(0, &[0; 101])).await.status().starts_with("8 "));
-    assert_eq!(raw.call("Sum", &[], number(1)[..6].to_vec()).await.status(), "3 the stream ends inside a message");
+    assert_eq!(raw.call("Sum", &[], number(1)[..6].to_vec()).await.status(), "13 the stream ends inside a message");
 }
 
 #[tokio::test]

@@ -82,10 +82,9 @@ fn merged_and_damaged_messages_are_read_as_prost_reflect_reads_them() {
 
 #[test]
 fn an_invalid_message_names_the_field_and_the_cause() {
-    let cases: [(&str, &[u8], &str); 9] = [
+    let cases: [(&str, &[u8], &str); 8] = [
         ("tree", b"\x12\x05\x08", "field 2 is cut off"),
         ("tree", b"\x12\x02\x08\x80", "`children`: it is cut off or damaged (invalid varint)"),
-        ("tree", b"\x0a\x00", "`value`: it has wire type 2 instead of 0"),
         ("map", b"\x0a\x03\x12\x01\xff", "`value`: it is not valid UTF-8"),
         ("maybe", b"\x0a\x05\x15\x00\x00\xc0\x7f", "`value.y`: NaN is not a finite number"),
         ("color", b"", "`value`: it needs a value of `Color`"),
@@ -128,4 +127,12 @@ fn depth_and_growth_are_bounded() {
     // Each empty child takes two bytes, and 38 as JSON.
     let children = b"\x12\x00".repeat(JSON_BYTES_MAX / 20);
     assert_eq!(to_json("tree", &children, Role::Request), Err(Mistake::TooLarge.to_string()));
+}
+
+#[test]
+fn a_field_with_another_wire_type_is_unknown() {
+    let tree = to_json("tree", b"\x08\x05\x0a\x00\x10\x01\x18\x01", Role::Request).unwrap();
+    assert_eq!(tree, r#"{"value":5,"children":[],"next":null}"#);
+    assert_eq!(to_json("map", b"\x08\x01\x0a\x02\x10\x01", Role::Request), to_json("map", b"\x0a\x00", Role::Request));
+    assert_eq!(to_json("enums", b"\x0a\x00", Role::Request).unwrap_err(), "field 1 is unknown, and cannot be skipped");
 }

@@ -14,7 +14,7 @@ use traitwire::{
     IDEMPOTENT_REPLAYED, Layer, Next, RpcClient, RpcError, RpcResult, Services,
 };
 
-use super::lab::{Answer, Raw, delimited, envelope, number};
+use super::lab::{Answer, PREFACE, Raw, delimited, envelope, frame, head_frame, number};
 use crate::common::soon;
 use crate::way::{Arrival, WayServer, over_websocket};
 
@@ -166,16 +166,11 @@ async fn after_its_headers_a_call_keeps_its_deadline_and_outlives_its_caller() {
 /// The handler blocks the only thread while it reads, so it finds nothing that was not written before.
 #[tokio::test]
 async fn headers_are_written_before_the_handler_goes_on_even_if_the_window_is_closed() {
-    let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
-        [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream], payload].concat()
-    };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-    let head = b"\x83\x86\x04\x11/till.v1.Till/Pay\x01\x09localhost\x0f\x10\x10application/grpc";
-    let request = [frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]), frame(1, 4, 1, head), frame(0, 1, 1, &envelope(0, b""))];
-    std::io::Write::write_all(&mut socket, &[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &request.concat()[..]].concat())
-        .unwrap();
+    let request = [frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]), head_frame(1, PAY), frame(0, 1, 1, &envelope(0, b""))];
+    std::io::Write::write_all(&mut socket, &[PREFACE, &request.concat()[..]].concat()).unwrap();
     let read_until_headers = move || {
         let mut head = [0; 9];
         while head[3] != 1 {

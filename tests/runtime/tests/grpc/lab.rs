@@ -35,6 +35,8 @@ pub(super) trait Lab: Send + Sync {
     async fn count(&self, to: u64) -> RpcResult<RpcStream<u64>>;
     /// Reports each item, and how the stream ends.
     async fn sum(&self, numbers: RpcStream<u64>) -> RpcResult<u64>;
+    /// Reads nothing until it gets a signal.
+    async fn sum_later(&self, numbers: RpcStream<u64>) -> RpcResult<u64>;
     async fn double(&self, numbers: RpcStream<u64>) -> RpcResult<RpcStream<u64>>;
 }
 
@@ -109,6 +111,11 @@ impl Lab for Bench {
             let Some(number) = next? else { return Ok(sum) };
             sum += number;
         }
+    }
+
+    async fn sum_later(&self, numbers: RpcStream<u64>) -> RpcResult<u64> {
+        self.go.notified().await;
+        numbers.try_fold(0, async |sum, number| Ok(sum + number)).await
     }
 
     async fn double(&self, numbers: RpcStream<u64>) -> RpcResult<RpcStream<u64>> {
@@ -228,4 +235,17 @@ pub(super) fn number(number: u64) -> Vec<u8> {
     let mut message = Vec::new();
     prost::encoding::uint64::encode(1, &number, &mut message);
     envelope(0, &message)
+}
+
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// A frame of HTTP/2.
+pub(super) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// The frame that begins a gRPC call.
+pub(super) fn head_frame(stream: u32, path: &str) -> Vec<u8> {
+    let (method_and_scheme, others) = (b"\x83\x86", b"\x01\x09localhost\x0f\x10\x10application/grpc");
+    frame(1, 4, stream, &[&method_and_scheme[..], &[4, path.len() as u8 + 1, b'/'], path.as_bytes(), others].concat())
 }

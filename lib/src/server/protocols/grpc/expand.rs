@@ -9,7 +9,8 @@ use futures_util::FutureExt;
 use http::{HeaderValue, Response, header};
 use http_body_util::BodyExt;
 
-use crate::error::{RpcError, RpcResult};
+use super::wire::{Protocol, Wire};
+use crate::error::{Code, RpcError, RpcResult};
 use crate::grpc::method::GrpcMethod;
 use crate::grpc::{Mistake, Role, frame};
 use crate::log::brief;
@@ -24,15 +25,17 @@ const INLINE_GZIP_BYTES: usize = 32 << 10;
 pub(super) async fn request(
     state: &ServerState,
     method: &Arc<GrpcMethod>,
-    is_json: bool,
+    Wire { protocol, is_json, .. }: Wire,
     is_compressed: bool,
     mut message: Bytes,
 ) -> RpcResult<Bytes> {
+    // gRPC blames its own machinery for damage. Without envelopes, that code would be a server error of HTTP.
+    let damaged = if protocol == Protocol::Connect { Code::InvalidArgument } else { Code::Internal };
     if is_compressed {
-        message = Box::pin(decompress_body(state, message)).await?;
+        message = Box::pin(expand(state, message, INLINE_GZIP_BYTES, damaged, frame::decompress)).await?;
     }
     let method = Arc::clone(method);
-    expand(state, message, LARGE_ARGUMENTS_BYTES, move |message, max_bytes| {
+    expand(state, message, LARGE_ARGUMENTS_BYTES, damaged, move |message, max_bytes| {
         let (at, mut binary) = (method.mapped.request, Vec::new());
         if is_json && !message.is_empty() {
             method.proto_json().to_binary(at, message, Role::Request, &mut binary)?;
@@ -42,16 +45,18 @@ pub(super) async fn request(
     .await
 }
 
-/// The content of a body or a message in gzip.
+/// The content of a body in gzip.
 pub(in crate::server) async fn decompress_body(state: &ServerState, body: Bytes) -> RpcResult<Bytes> {
-    expand(state, body, INLINE_GZIP_BYTES, frame::decompress).await
+    expand(state, body, INLINE_GZIP_BYTES, Code::InvalidArgument, frame::decompress).await
 }
 
 /// Converts `input` on this thread if it and the result stay below `inline_bytes`, and else on another one.
+/// `damaged` is the code for an input that cannot be parsed.
 async fn expand(
     state: &ServerState,
     input: Bytes,
     inline_bytes: usize,
+    damaged: Code,
     convert: impl Fn(&[u8], usize) -> Result<Vec<u8>, Mistake> + Send + 'static,
 ) -> RpcResult<Bytes> {
     let limit = state.limits().body_bytes;
@@ -59,20 +64,23 @@ async fn expand(
         Some(Err(Mistake::TooLarge)) | None => {
             let state = state.clone();
             // The result is counted before the next such work can begin.
-            return Box::pin(state.clone().compute(move || counted(&state, convert(&input, limit)))).await?;
+            return Box::pin(state.clone().compute(move || counted(&state, damaged, convert(&input, limit)))).await?;
         }
         Some(converted) => converted,
     };
-    counted(state, converted)
+    counted(state, damaged, converted)
 }
 
-fn counted(state: &ServerState, converted: Result<Vec<u8>, Mistake>) -> RpcResult<Bytes> {
+fn counted(state: &ServerState, damaged: Code, converted: Result<Vec<u8>, Mistake>) -> RpcResult<Bytes> {
     let converted = converted.map_err(|mistake| match mistake {
         Mistake::TooLarge => RpcError::resource_exhausted(format!(
             "the message expands to more than {} bytes, the limit of this server",
             state.limits().body_bytes
         )),
-        Mistake::Invalid { .. } => RpcError::invalid_argument(format!("the message is invalid: {}", brief(mistake))),
+        Mistake::Invalid { is_damaged, .. } => {
+            let code = if is_damaged { damaged } else { Code::InvalidArgument };
+            RpcError::new(code, format!("the message is invalid: {}", brief(mistake))).not_executed()
+        }
     })?;
     if converted.len() <= UNCOUNTED_BYTES {
         return Ok(converted.into());
@@ -83,7 +91,9 @@ fn counted(state: &ServerState, converted: Result<Vec<u8>, Mistake>) -> RpcResul
 
 /// Compresses a response of known size for a caller that accepts gzip, if it is one message.
 pub(in crate::server) async fn compress_reply(state: &ServerState, response: Response<Body>) -> Response<Body> {
-    let is_message = |it: &HeaderValue| it == "application/json" || it == "application/proto";
+    let is_message = |it: &HeaderValue| {
+        it == "application/json" || it == "application/proto" || it.as_bytes().starts_with(b"application/grpc-web")
+    };
     if !response.headers().get(header::CONTENT_TYPE).is_some_and(is_message) {
         return response;
     }

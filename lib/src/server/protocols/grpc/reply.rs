@@ -77,7 +77,7 @@ impl Replies {
         early: EarlyHeaders,
     ) -> Body {
         let (state, connection) = (state.clone(), source.connection.cloned());
-        // hyper has queued the headers when it first polls the body.
+        // The headers have been queued when the body is first polled.
         let frames = async move {
             if let Some(connection) = connection {
                 connection.queued_headers.push(early.clone());
@@ -123,7 +123,7 @@ impl Replies {
         if self.wire.protocol.has_status() || !rejection.has_own_status() {
             return self.fail(&rejection.into_error().for_method(descriptor));
         }
-        rejection.into_response()
+        rejection.into_response_with(|error| status::to_connect(error, self.method.as_deref()).to_string().into())
     }
 
     /// The response to a call that has failed before any reply.
@@ -132,6 +132,7 @@ impl Replies {
             let json = status::to_connect(error, self.method.as_deref()).to_string();
             let mut response = response::json(error.http_status(), json);
             response::add_headers(&mut response, &self.metadata, true);
+            response.headers_mut().insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
             return response;
         }
         let mut out = Vec::new();

@@ -69,6 +69,18 @@ impl Wire {
         Some(Self { protocol, is_json: media_type.ends_with("json"), media_type })
     }
 
+    /// The form of the response to a request, whose own form may be unknown.
+    pub(super) fn for_reply(request: Option<Self>, headers: &HeaderMap) -> Self {
+        let wire =
+            request.unwrap_or(Self { protocol: Protocol::Connect, is_json: true, media_type: "application/json" });
+        let is_text = |accepted| content::media_type(accepted).starts_with("application/grpc-web-text");
+        if wire.protocol != Protocol::Web || !content::list_items(headers, &header::ACCEPT).any(is_text) {
+            return wire;
+        }
+        let media_type = if wire.is_json { "application/grpc-web-text+json" } else { "application/grpc-web-text" };
+        Self { protocol: Protocol::WebText, media_type, ..wire }
+    }
+
     /// When the caller stops waiting.
     pub(super) fn deadline(self, headers: &HeaderMap) -> RpcResult<Option<Instant>> {
         if !self.protocol.has_status() {
@@ -105,7 +117,11 @@ impl Wire {
         match self.protocol {
             Protocol::Connect => false,
             Protocol::ConnectStream => content::lists_gzip(headers, &CONNECT_ACCEPT_ENCODING),
-            Protocol::Grpc | Protocol::Web | Protocol::WebText => content::lists_gzip(headers, &frame::ENCODING),
+            Protocol::Grpc | Protocol::Web | Protocol::WebText => {
+                content::lists_gzip(headers, &frame::ENCODING)
+                    && (content::lists_gzip(headers, &frame::ACCEPT_ENCODING)
+                        || !headers.contains_key(&frame::ACCEPT_ENCODING))
+            }
         }
     }
 }

@@ -1,0 +1,169 @@
+//! The body of a request in HTTP/2, on its way from h2 to its reader.
+//!
+//! h2 ends the whole connection if it holds many small frames, or if many frames arrive for streams that it has
+//! forgotten. A caller that obeys the protocol can cause both. So the connection's task takes each frame at once, and
+//! goes on for a while after the response. The window opens only for what the reader takes, and bounds what waits here.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
+use h2::{Reason, RecvStream};
+use http::{HeaderMap, header};
+use hyper::body::{Frame, SizeHint};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::server::state::ServerState;
+use crate::sync::Mutex;
+
+/// The most that a reader gets at once, and so holds beyond the window.
+const CHUNK_BYTES: usize = 16 << 10;
+
+/// How long a caller may go on sending after its response, before its stream is reset.
+const DISCARD_TIME: Duration = Duration::from_secs(1);
+
+/// About how much memory a stream takes meanwhile.
+const DISCARDING_BYTES: usize = 2 << 10;
+
+/// What has arrived of a body and is not read yet.
+struct Inbox {
+    stream: RecvStream,
+    /// The oldest frame, which is not copied, and those after it.
+    first: Bytes,
+    later: BytesMut,
+    /// How the body has ended.
+    end: Option<Result<(), Reason>>,
+    reader: Option<Waker>,
+}
+
+impl Inbox {
+    /// Takes frames from h2 until the body has ended.
+    fn poll_fill(&mut self, task: &mut Context<'_>) -> Poll<()> {
+        while self.end.is_none() {
+            match ready!(self.stream.poll_data(task)) {
+                Some(Ok(data)) if self.is_empty() => self.first = data,
+                Some(Ok(data)) => self.later.extend_from_slice(&data),
+                Some(Err(error)) => self.end = Some(Err(error.reason().unwrap_or(Reason::CANCEL))),
+                None => self.end = Some(Ok(())),
+            }
+            self.wake_reader();
+        }
+        Poll::Ready(())
+    }
+
+    fn wake_reader(&mut self) {
+        self.reader.take().into_iter().for_each(Waker::wake);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.first.is_empty() && self.later.is_empty()
+    }
+
+    /// Takes the next chunk, and lets the caller send as much again.
+    fn take(&mut self) -> Option<Bytes> {
+        let chunk = match (self.first.len(), self.later.len()) {
+            (0, 0) => return None,
+            (0, ..=CHUNK_BYTES) => std::mem::take(&mut self.later).freeze(),
+            (0, _) => self.later.split_to(CHUNK_BYTES).freeze(),
+            _ => std::mem::take(&mut self.first),
+        };
+        let _closed = self.stream.flow_control().release_capacity(chunk.len());
+        Some(chunk)
+    }
+}
+
+/// The rest of a body is discarded when all clones of this are gone.
+pub(super) type InUse = Arc<oneshot::Sender<()>>;
+
+/// The reader's side of an inbox.
+pub(super) struct RequestBody {
+    inbox: Arc<Mutex<Inbox>>,
+    /// How many bytes are left, if the request says so. h2 enforces that.
+    announced: Option<u64>,
+    in_use: Option<InUse>,
+}
+
+impl RequestBody {
+    pub(super) fn new(stream: RecvStream, headers: &HeaderMap) -> Self {
+        let inbox = Inbox { stream, first: Bytes::new(), later: BytesMut::new(), end: None, reader: None };
+        let announced = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        Self { inbox: Arc::new(Mutex::new(inbox)), announced, in_use: None }
+    }
+
+    /// Takes what has arrived. Unless that is all, returns a future that receives the rest, and a guard to hold until
+    /// the response is complete.
+    pub(super) fn rest(&mut self, state: &ServerState) -> Option<(BoxFuture<'static, ()>, InUse)> {
+        if self.inbox.lock().poll_fill(&mut Context::from_waker(Waker::noop())).is_ready() {
+            return None;
+        }
+        let (in_use, unused) = oneshot::channel();
+        let rest = Receiver(Arc::clone(&self.inbox)).run(state.clone(), unused);
+        Some((Box::pin(rest), Arc::clone(self.in_use.insert(Arc::new(in_use)))))
+    }
+}
+
+impl hyper::body::Body for RequestBody {
+    type Data = Bytes;
+    type Error = h2::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        let Self { inbox, announced, .. } = self.get_mut();
+        let mut inbox = inbox.lock();
+        if let Some(chunk) = inbox.take() {
+            *announced = announced.map(|left| left.saturating_sub(chunk.len() as u64));
+            return Poll::Ready(Some(Ok(Frame::data(chunk))));
+        }
+        let Some(end) = inbox.end else {
+            inbox.reader = Some(task.waker().clone());
+            return Poll::Pending;
+        };
+        Poll::Ready(end.err().map(|reason| Err(reason.into())))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        let inbox = self.inbox.lock();
+        inbox.is_empty() && inbox.end == Some(Ok(()))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.announced.map(SizeHint::with_exact).unwrap_or_default()
+    }
+}
+
+/// The connection's side of an inbox.
+struct Receiver(Arc<Mutex<Inbox>>);
+
+impl Receiver {
+    async fn run(self, state: ServerState, unused: oneshot::Receiver<()>) {
+        tokio::select! {
+            biased;
+            () = poll_fn(|task| self.0.lock().poll_fill(task)) => return,
+            // With a budget, many bodies would wake the connection again and again.
+            _ = tokio::task::coop::unconstrained(unused) => {}
+        }
+        let Some(_room) = state.reserve_request(DISCARDING_BYTES).filter(|_| !state.is_shutting_down()) else { return };
+        let mut left = state.limits().discarded_body_bytes;
+        let discarded = poll_fn(|task| {
+            let mut inbox = self.0.lock();
+            let ended = inbox.poll_fill(task);
+            while let Some(chunk) = inbox.take() {
+                left = left.saturating_sub(chunk.len());
+            }
+            if left == 0 { Poll::Ready(()) } else { ended }
+        });
+        let _either = tokio::task::coop::unconstrained(timeout(DISCARD_TIME, discarded)).await;
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        let mut inbox = self.0.lock();
+        inbox.end.get_or_insert(Err(Reason::CANCEL));
+        inbox.wake_reader();
+    }
+}

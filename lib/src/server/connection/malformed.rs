@@ -1,0 +1,56 @@
+//! Logs that h2 has refused the first request of a connection as malformed. It only resets the stream, and the caller
+//! sees no reason.
+
+use std::time::Duration;
+
+use crate::log::LogThrottle;
+
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The types of two frames, and the payload of a reset for a malformed request (RFC 9113, 8.1.1).
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const PROTOCOL_ERROR: [u8; 4] = [0, 0, 0, 1];
+
+/// Looks at frames that the server writes. Returns whether they answer a request, so that later ones do not matter.
+pub(super) fn check_first_answer(frames: &[u8]) -> bool {
+    static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);
+    let is_refusal = is_refusal(frames);
+    if is_refusal == Some(true)
+        && let Some(suppressed) = THROTTLE.permit()
+    {
+        tracing::warn!(
+            suppressed,
+            "a malformed HTTP/2 request was refused. gRPC clients send an invalid `:authority` if their target is a \
+             list of addresses or `unix:`; set their channel option `grpc.default_authority` to a host name"
+        );
+    }
+    is_refusal.is_some()
+}
+
+/// Whether the first answer among these frames refuses a malformed request; `None` if there is no answer.
+fn is_refusal(mut frames: &[u8]) -> Option<bool> {
+    loop {
+        let (&[high, middle, low, kind, ..], rest) = frames.split_first_chunk::<9>()?;
+        match kind {
+            HEADERS => return Some(false),
+            RST_STREAM => return Some(rest.starts_with(&PROTOCOL_ERROR)),
+            _ => frames = rest.get(u32::from_be_bytes([0, high, middle, low]) as usize..)?,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_protocol_error_before_any_response_is_a_refusal() {
+        let frame = |kind: u8, code: u8| [0, 0, 4, kind, 0, 0, 0, 0, 1, 0, 0, 0, code];
+        let (window_update, refusal) = (frame(8, 1), frame(RST_STREAM, 1));
+        assert_eq!(is_refusal(&window_update), None);
+        assert_eq!(is_refusal(&[window_update, refusal].concat()), Some(true));
+        assert_eq!(is_refusal(&[frame(HEADERS, 1), refusal].concat()), Some(false));
+        assert_eq!(is_refusal(&frame(RST_STREAM, 7)), Some(false));
+    }
+}
