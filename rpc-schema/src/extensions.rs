@@ -8,12 +8,16 @@
 //! To add an extension, give [`ServiceExtensions`] a field, and set it in `codegen/expand/descriptor.rs`.
 
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use schemars::generate::SchemaSettings;
 use schemars::transform::Transform;
 use schemars::{Schema, SchemaGenerator};
 
 use crate::{MethodDescriptor, SchemaOf, ServiceDescriptor};
+
+/// How long a service without the option `keep_keys` keeps idempotency keys.
+const KEEP_KEYS_DEFAULT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// What a service declares beyond the fields of its [`ServiceDescriptor`]. [`ServiceDescriptor::extensions`] returns
 /// it.
@@ -25,6 +29,7 @@ pub struct ServiceExtensions {
     timers: &'static [&'static MethodDescriptor],
     client_streams: &'static [&'static str],
     grpc: Option<GrpcOptions>,
+    keep_keys: Duration,
 }
 
 /// For generated code: what a trait says about gRPC.
@@ -36,6 +41,8 @@ pub struct GrpcOptions {
     pub numbers: Option<(&'static str, &'static str)>,
     /// The wire names of the methods with the option `grpc`, each with its value.
     pub method_names: &'static [(&'static str, &'static str)],
+    /// The options for its `.proto` file, such as `go_package`, each with its value.
+    pub file_options: &'static [(&'static str, &'static str)],
     /// Whether the service has `unknown_fields = "deny"`.
     pub denies_unknown: bool,
     /// Whether the service has `unknown_fields = "typos"`.
@@ -87,6 +94,11 @@ impl ServiceExtensions {
         self.client_streams
     }
 
+    /// How long a replicated service keeps an idempotency key and its reply: the option `keep_keys`, or 24 hours.
+    pub fn keep_keys(&self) -> Duration {
+        self.keep_keys
+    }
+
     #[doc(hidden)]
     pub fn grpc(&self) -> Option<GrpcOptions> {
         self.grpc
@@ -104,6 +116,13 @@ impl ServiceExtensions {
     #[must_use]
     pub fn with_grpc(self, grpc: GrpcOptions) -> Self {
         Self { grpc: Some(grpc), ..self }
+    }
+
+    /// For generated code: sets how long idempotency keys are kept.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_keep_keys(self, keep_keys: Duration) -> Self {
+        Self { keep_keys, ..self }
     }
 
     /// For generated code: sets the timers.
@@ -139,7 +158,15 @@ impl ServiceExtensions {
 
 impl Default for ServiceExtensions {
     fn default() -> Self {
-        Self { version: 1, oldest: 1, state: None, timers: &[], client_streams: &[], grpc: None }
+        Self {
+            version: 1,
+            oldest: 1,
+            state: None,
+            timers: &[],
+            client_streams: &[],
+            grpc: None,
+            keep_keys: KEEP_KEYS_DEFAULT,
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use prost_types::method_options::IdempotencyLevel;
 use prost_types::source_code_info::Location;
 use prost_types::{
     DescriptorProto, EnumDescriptorProto, EnumValueDescriptorProto, FieldDescriptorProto, FieldOptions,
-    FileDescriptorProto, MessageOptions, MethodDescriptorProto, MethodOptions, OneofDescriptorProto,
+    FileDescriptorProto, FileOptions, MessageOptions, MethodDescriptorProto, MethodOptions, OneofDescriptorProto,
     ServiceDescriptorProto, SourceCodeInfo,
 };
 use traitwire_schema::Idempotency;
@@ -24,6 +24,13 @@ const MEMBERS: i32 = 2;
 pub(crate) fn file(package: &Package) -> FileDescriptorProto {
     let mut file = empty_file(&package.path(), &package.name);
     file.dependency.extend(package.has_imports().then(|| STRUCT_FILE.to_owned()));
+    file.options = Some(FileOptions {
+        go_package: Some(package.options.go_package.clone()),
+        java_package: package.options.java_package.clone(),
+        java_multiple_files: package.options.java_package.as_ref().map(|_| true),
+        csharp_namespace: package.options.csharp_namespace.clone(),
+        ..FileOptions::default()
+    });
     let mut location = Vec::new();
     let mut document = |list: i32, place: usize, docs: &str, members: Vec<&str>| {
         let members = (0..).zip(members).map(|(member, docs)| (vec![list, place as i32, MEMBERS, member], docs));

@@ -8,7 +8,7 @@ trait Kv: Send + Sync {
     async fn a(&self) -> RpcResult<()>;
     #[rpc(timeout = "1.5s")]
     async fn b(&self) -> RpcResult<()>;
-    #[rpc(timeout = "2h")]
+    #[rpc(timeout = "2w")]
     async fn c(&self) -> RpcResult<()>;
     #[rpc(timeout = "0s")]
     async fn d(&self) -> RpcResult<()>;

@@ -38,12 +38,16 @@ const SERVICE_OPTIONS: &[&str] = &[
     "oldest",
     "state",
     "events",
+    "keep_keys",
     "crate",
     "reserved",
     "unknown_fields",
     "validate",
     "grpc",
     "numbers",
+    "go_package",
+    "java_package",
+    "csharp_namespace",
 ];
 /// The options of `#[rpc(..)]`.
 const METHOD_OPTIONS: &[&str] = &[
@@ -84,6 +88,7 @@ fn usage(option: &str) -> &'static str {
         "oldest" => "`oldest = 2`",
         "state" => "`state = Counters`, with the type of the state",
         "events" => "`events = JobEvent`, with the type of the events",
+        "keep_keys" => "`keep_keys = \"1h\"`",
         "aliases" => "`aliases(\"old_name\")`",
         "timeout" => "`timeout = \"2s\"`",
         "retry" => "`retry = 3`",
@@ -97,6 +102,9 @@ fn usage(option: &str) -> &'static str {
         "check" => "`check = check_name`",
         "grpc" => "`grpc = \"shop.v1\"` on a trait, and `grpc = \"GetURL\"` on a method",
         "numbers" => "`numbers = \"numbers.json\"`",
+        "go_package" => "`go_package = \"example.com/shop/v1\"` or `go_package = \"example.com/shop/v1;shopv1\"`",
+        "java_package" => "`java_package = \"com.example.shop.v1\"`",
+        "csharp_namespace" => "`csharp_namespace = \"Example.Shop.V1\"`",
         "field" => "`field = 7`",
         _ => "without a value",
     }

@@ -54,6 +54,12 @@ fn canonical(service: &Service, extensions: &Extensions) -> String {
     for (method, name) in &extensions.grpc.method_names {
         fact("grpc name", &format_args!("{method} {}", name.value()));
     }
+    for (option, value) in &extensions.grpc.file_options {
+        fact(option, value);
+    }
+    if let Some(seconds) = &extensions.keep_keys_seconds {
+        fact("keep_keys", seconds);
+    }
     fact("reserved", &joined(&service.reserved));
     for method in &service.methods {
         method_facts(method, &mut fact);

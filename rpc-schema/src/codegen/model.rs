@@ -56,6 +56,8 @@ pub(crate) struct Extensions {
     pub(crate) state: Option<Type>,
     /// The type of the events.
     pub(crate) events: Option<Type>,
+    /// The option `keep_keys`.
+    pub(crate) keep_keys_seconds: Option<u64>,
     /// The name of the typed context, `KvContext`. Only a service with events or timers has one, so that other programs
     /// can go on using the name.
     pub(crate) context: Option<Ident>,
@@ -72,13 +74,15 @@ pub(crate) struct Extensions {
     pub(crate) grpc: Grpc,
 }
 
-/// The options `grpc` and `numbers`.
+/// The options for gRPC.
 #[derive(Debug, Default)]
 pub(crate) struct Grpc {
     pub(crate) name: Option<LitStr>,
     pub(crate) numbers: Option<LitStr>,
     /// The wire names of the methods that have names of their own, with those.
     pub(crate) method_names: Vec<(String, LitStr)>,
+    /// The options of the `.proto` file, with their values.
+    pub(crate) file_options: Vec<(String, String)>,
 }
 
 /// The options `unknown_fields` and `validate`.
@@ -93,7 +97,8 @@ impl Extensions {
     /// Whether the descriptor has anything to say beyond its fields.
     pub(crate) fn extend_the_descriptor(&self, service: &Service) -> bool {
         let has_protocols = self.grpc.name.is_some() || service.methods.iter().any(|it| it.input_item().is_some());
-        self.version > 1 || self.state.is_some() || !self.timers.is_empty() || has_protocols
+        let has_state = self.state.is_some() || !self.timers.is_empty() || self.keep_keys_seconds.is_some();
+        self.version > 1 || has_state || has_protocols
     }
 
     pub(crate) fn is_timer(&self, method: &Method) -> bool {

@@ -2,11 +2,13 @@
 //!
 //! A [`Table`] says for one service what each part of its JSON is in Protobuf. The transcoder, the `.proto` files and
 //! the descriptors for reflection all follow it. `kinds.rs` chooses the types, `build.rs` collects them, `numbering.rs`
-//! numbers their fields, `package.rs` joins the services of a package, and `text.rs` writes its file.
+//! numbers their fields, `package.rs` joins the services of a package, `options.rs` their options for other languages,
+//! and `text.rs` writes its file.
 
 mod build;
 mod kinds;
 mod numbering;
+mod options;
 mod package;
 mod table;
 mod text;
@@ -15,6 +17,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub use options::FileOptions;
 pub use package::Package;
 pub use table::{Element, Field, Form, Integer, Label, Method, Table, Type};
 
@@ -27,7 +30,7 @@ impl Catalogue {
     /// one file, such as `shop/v1/shop.proto`.
     ///
     /// # Errors
-    /// Fails if a number is invalid, or if a file of numbers cannot be read.
+    /// Fails if a number is invalid, if a file of numbers cannot be read, or if the services of a package conflict.
     pub fn grpc_files(&self) -> Result<Vec<(String, String)>, SchemaError> {
         let packages = Package::all(self.services())?;
         let settings = packages.first().map(|_| ("buf.yaml".to_owned(), BUF_SETTINGS.to_owned()));

@@ -20,6 +20,7 @@ use messages::{Message, Messages};
 use names::Names;
 use text::Text;
 
+use super::grpc::FileOptions;
 use crate::compat::MethodContract;
 use crate::schema::Definitions;
 use crate::{Catalogue, Contract, Exchange, FieldNumbers, ServiceContract};
@@ -160,6 +161,7 @@ impl<'a> Package<'a> {
             text.line("");
         }
         imports.iter().for_each(|import| text.line(&format!("import \"google/protobuf/{import}.proto\";")));
+        text.options(&FileOptions::defaults(&self.name));
         self.service_text(docs, &mut text);
         for message in &self.messages {
             let name = format!("{}.{}", self.name, message.name);

@@ -198,7 +198,7 @@ fn every_mistake_is_reported_in_one_run() {
         r#"compat = "forward", prefx = "kv""#,
         "trait Kv {
             fn get(self, key: &str) -> Option<String>;
-            #[rpc(hedge = \"1h\", retry = 2)]
+            #[rpc(hedge = \"1w\", retry = 2)]
             async fn put(&self, (key, value): (String, &[u8])) -> RpcResult<&str>;
         }",
     );
@@ -263,4 +263,38 @@ fn each_mistake_in_the_effects_is_one_error() {
         only a replicated service has live queries: return `RpcResult<RpcStream<T>>` instead
     "#]]
     .assert_eq(&found.concat());
+}
+
+#[test]
+fn keep_keys_alone_reaches_the_descriptor() {
+    let [attribute, item] = [r#"replicated, keep_keys = "2d""#, "trait Jobs { fn add(&mut self); }"];
+    let expansion = codegen::pretty(&codegen::expand(attribute.parse().unwrap(), item.parse().unwrap()));
+    assert!(expansion.contains(".with_keep_keys(::core::time::Duration::from_secs(172800u64))"), "{expansion}");
+}
+
+#[test]
+fn mistakes_in_the_options_for_keys_and_files() {
+    let of = |options: &str| diagnostics(&format!("replicated, {options}"), "trait Jobs { fn add(&mut self); }");
+    let right = r#"go_package = "a.io/b-c;b", java_package = "io._1a", csharp_namespace = "A.B", grpc = "a""#;
+    assert_eq!(of(right), "none");
+    let found = [
+        of(r#"keep_keys = "500ms""#),
+        of("keep_keys = 60"),
+        diagnostics(r#"keep_keys = "1h""#, "trait Jobs: Send + Sync { async fn add(&self) -> RpcResult<()>; }"),
+        of(r#"go_package = "a/b""#),
+        of(r#"grpc = "a", go_package = "jobs""#),
+        of(r#"grpc = "a", go_package = "a/b;""#),
+        of(r#"grpc = "a", java_package = "com..jobs""#),
+        of(r#"grpc = "a", csharp_namespace = "A\"""#),
+    ];
+    expect![[r#"
+        `keep_keys` must be a whole number of `s`, `m`, `h` or `d` from "1s" to "3650d", not "500ms"
+        `keep_keys` must be written `keep_keys = "1h"`
+        `keep_keys` is for replicated services: add `replicated`, or remove it
+        `go_package` is for gRPC: add `grpc = "shop.v1"`, or remove it
+        `go_package` must be written `go_package = "example.com/shop/v1"` or `go_package = "example.com/shop/v1;shopv1"`
+        `go_package` must be written `go_package = "example.com/shop/v1"` or `go_package = "example.com/shop/v1;shopv1"`
+        `java_package` must be written `java_package = "com.example.shop.v1"`
+        `csharp_namespace` must be written `csharp_namespace = "Example.Shop.V1"`
+    "#]].assert_eq(&found.concat());
 }

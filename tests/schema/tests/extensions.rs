@@ -35,6 +35,7 @@ fn descriptors_that_are_written_by_hand_have_the_defaults() {
     for methods in [&[][..], &[&METHOD], &[&BOOK]] {
         let extensions = ServiceDescriptor { methods, ..SERVICE }.extensions();
         assert_eq!((extensions.oldest(), extensions.version(), extensions.state().is_some()), (1, 1, false));
+        assert_eq!(extensions.keep_keys().as_secs(), 86_400);
     }
 }
 

@@ -11,6 +11,7 @@ mod documents;
 mod examples;
 mod expand;
 mod extensions;
+mod file_options;
 mod index;
 mod openapi;
 mod pages;

@@ -29,7 +29,7 @@ impl FileResolver for Files {
 
 /// What Protobuf makes of files. Fails if it rejects them.
 #[track_caller]
-fn compiled(files: Vec<(String, String)>) -> DescriptorPool {
+pub(crate) fn compiled(files: Vec<(String, String)>) -> DescriptorPool {
     let files: BTreeMap<String, String> = files.into_iter().filter(|(path, _)| path.ends_with(".proto")).collect();
     let names: Vec<String> = files.keys().cloned().collect();
     let mut resolver = ChainFileResolver::new();

@@ -1,7 +1,8 @@
-//! The options `grpc` and `numbers` of a service, and `grpc` of a method.
+//! The options for gRPC of a service and of a method.
 
 use syn::LitStr;
 
+use super::Setting;
 use crate::codegen::diagnostics::Diagnostics;
 
 fn is_identifier(text: &str) -> bool {
@@ -37,4 +38,24 @@ pub(super) fn numbers(text: LitStr, diagnostics: &mut Diagnostics) -> Option<Lit
     let missing = missing.display();
     diagnostics.report(&text, format_args!("there is no file {missing}: create it empty, and run `schema bless`"));
     None
+}
+
+/// The name and the value of an option of the `.proto` file.
+pub(super) fn file_option(setting: &Setting, diagnostics: &mut Diagnostics) -> Option<(String, String)> {
+    let (name, value) = (setting.name.to_string(), setting.text(diagnostics)?.value());
+    let is_valid = if name == "go_package" { is_go_package(&value) } else { value.split('.').all(is_foreign_name) };
+    if is_valid { Some((name, value)) } else { setting.wrong(diagnostics) }
+}
+
+/// An import path, which `;` and the name of the package may follow. Go's generator wants a dot or a slash in the path.
+fn is_go_package(text: &str) -> bool {
+    let (path, name) = text.split_once(';').map_or((text, None), |(path, name)| (path, Some(name)));
+    path.contains(['.', '/'])
+        && path.chars().all(|letter| letter.is_ascii_alphanumeric() || "-._~+/".contains(letter))
+        && name.is_none_or(is_foreign_name)
+}
+
+/// An identifier of Go, Java or C#.
+fn is_foreign_name(text: &str) -> bool {
+    text.starts_with(|first: char| !first.is_numeric()) && text.chars().all(|it| it.is_alphanumeric() || it == '_')
 }

@@ -69,13 +69,19 @@ impl ServiceAttributes {
                 "grpc" => {
                     attributes.grpc.name = setting.text(diagnostics).and_then(|it| grpc::package(it, diagnostics));
                 }
-                "numbers" if !seen.contains("grpc") => {
-                    diagnostics.report(&setting.name, "`numbers` is for gRPC: add `grpc = \"shop.v1\"`, or remove it");
+                option @ ("numbers" | "go_package" | "java_package" | "csharp_namespace") if !seen.contains("grpc") => {
+                    let message = format_args!("`{option}` is for gRPC: add `grpc = \"shop.v1\"`, or remove it");
+                    diagnostics.report(&setting.name, message);
                 }
                 "numbers" => {
                     attributes.grpc.numbers = setting.text(diagnostics).and_then(|it| grpc::numbers(it, diagnostics));
                 }
-                "version" | "oldest" | "state" | "events" => attributes.versions.set(&setting, diagnostics),
+                "go_package" | "java_package" | "csharp_namespace" => {
+                    attributes.grpc.file_options.extend(grpc::file_option(&setting, diagnostics));
+                }
+                "version" | "oldest" | "state" | "events" | "keep_keys" => {
+                    attributes.versions.set(&setting, diagnostics);
+                }
                 _ => unknown(&setting.name, "service", SERVICE_OPTIONS, diagnostics),
             }
         }

@@ -1,8 +1,8 @@
-//! The options `version`, `oldest`, `state` and `events` of a replicated service.
+//! The options `version`, `oldest`, `state`, `events` and `keep_keys` of a replicated service.
 
 use syn::{Ident, Type};
 
-use super::Setting;
+use super::{Setting, duration};
 use crate::codegen::diagnostics::Diagnostics;
 use crate::codegen::model::{Extensions, Grpc, Screen};
 
@@ -13,16 +13,18 @@ pub(crate) struct VersionAttributes {
     oldest: Option<(Ident, Option<u32>)>,
     state: Option<(Ident, Option<Type>)>,
     events: Option<(Ident, Option<Type>)>,
+    keep_keys: Option<(Ident, Option<u64>)>,
 }
 
 impl VersionAttributes {
-    /// Reads one of the four options.
+    /// Reads one of the options.
     pub(super) fn set(&mut self, setting: &Setting, diagnostics: &mut Diagnostics) {
         let name = setting.name.clone();
         match name.to_string().as_str() {
             "version" => self.version = Some((name, version(setting, diagnostics))),
             "oldest" => self.oldest = Some((name, version(setting, diagnostics))),
             "events" => self.events = Some((name, setting.ty(diagnostics))),
+            "keep_keys" => self.keep_keys = Some((name, lifetime_seconds(setting, diagnostics))),
             _ => self.state = Some((name, setting.ty(diagnostics))),
         }
     }
@@ -30,7 +32,8 @@ impl VersionAttributes {
     /// The name of one of the options that are set.
     pub(crate) fn any(&self) -> Option<&Ident> {
         let numbers = self.version.iter().chain(&self.oldest).map(|(name, _)| name);
-        numbers.chain(self.state.iter().chain(&self.events).map(|(name, _)| name)).next()
+        let types = self.state.iter().chain(&self.events).map(|(name, _)| name);
+        numbers.chain(types).chain(self.keep_keys.iter().map(|(name, _)| name)).next()
     }
 
     /// The values, with defaults for those that are absent or invalid. Reports an `oldest` above `version`.
@@ -51,6 +54,7 @@ impl VersionAttributes {
             oldest,
             state: self.state.and_then(|(_, state)| state),
             events: self.events.and_then(|(_, events)| events),
+            keep_keys_seconds: self.keep_keys.and_then(|(_, seconds)| seconds),
             context: None,
             has_timers: false,
             timers: Vec::new(),
@@ -70,4 +74,10 @@ fn version(setting: &Setting, diagnostics: &mut Diagnostics) -> Option<u32> {
         return None;
     }
     Some(number)
+}
+
+fn lifetime_seconds(setting: &Setting, diagnostics: &mut Diagnostics) -> Option<u64> {
+    let text = setting.text(diagnostics)?;
+    let seconds = duration::lifetime_seconds(&text.value());
+    seconds.map_err(|error| diagnostics.report(&text, format_args!("`{}` {error}", setting.name))).ok()
 }

@@ -67,6 +67,8 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
     let streams = service.methods.iter().filter(|method| method.input_item().is_some());
     let streams: Vec<_> = streams.map(|method| &method.wire_name.text).collect();
     let streams = (!streams.is_empty()).then(|| quote! { .with_client_streams(&[#(#streams),*]) });
+    let keep_keys =
+        extensions.keep_keys_seconds.map(|it| quote! { .with_keep_keys(::core::time::Duration::from_secs(#it)) });
     let (needs_feature, grpc) = grpc(service, extensions).unzip();
     let quiet = super::quiet();
     quote! {
@@ -79,6 +81,7 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
                     #state
                     #timers
                     #streams
+                    #keep_keys
                     #grpc
             }
         }
@@ -87,7 +90,7 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
 
 /// The check for the runtime's feature, and the call that sets the options for gRPC.
 fn grpc(service: &Service, extensions: &Extensions) -> Option<(TokenStream, TokenStream)> {
-    let (runtime, Grpc { name, numbers, method_names }) = (&service.runtime, &extensions.grpc);
+    let (runtime, Grpc { name, numbers, method_names, file_options }) = (&service.runtime, &extensions.grpc);
     let name = name.as_ref()?;
     // The services of the store and of its nodes also exist in programs without the feature.
     let is_ours = name.value().starts_with("traitwire.");
@@ -95,6 +98,7 @@ fn grpc(service: &Service, extensions: &Extensions) -> Option<(TokenStream, Toke
     // With the span of the path, it counts from the file of the trait.
     let numbers = option(numbers.as_ref().map(|it| quote_spanned! { it.span() => (#it, ::core::include_str!(#it)) }));
     let method_names = method_names.iter().map(|(method, name)| quote! { (#method, #name) });
+    let file_options = file_options.iter().map(|(option, value)| quote! { (#option, #value) });
     let denies_unknown = extensions.screen.unknown_fields == Some("Deny");
     let refuses_typos = extensions.screen.unknown_fields == Some("Typos");
     let options = quote! {
@@ -102,6 +106,7 @@ fn grpc(service: &Service, extensions: &Extensions) -> Option<(TokenStream, Toke
             name: #name,
             numbers: #numbers,
             method_names: &[#(#method_names),*],
+            file_options: &[#(#file_options),*],
             denies_unknown: #denies_unknown,
             refuses_typos: #refuses_typos,
         })

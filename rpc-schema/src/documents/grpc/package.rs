@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::options::FileOptions;
 use super::table::{Label, Table, Type};
 use crate::documents::proto::names::{Names, is_version, snake};
 use crate::{SchemaError, ServiceDescriptor};
@@ -14,6 +15,8 @@ pub struct Package {
     pub name: String,
     /// In the order of their names.
     pub tables: Vec<Table>,
+    /// The options of its file.
+    pub options: FileOptions,
 }
 
 /// What makes a type the same as another.
@@ -23,7 +26,7 @@ impl Package {
     /// The packages of those services that have the option `grpc`.
     ///
     /// # Errors
-    /// Fails if a service has no valid table, or if two have the same full name.
+    /// Fails if a service has no valid table, or like [`Package::join`].
     pub fn all(services: &[&'static ServiceDescriptor]) -> Result<Vec<Self>, SchemaError> {
         let tables = services.iter().filter_map(|service| Table::new(service).transpose());
         Self::join(tables.collect::<Result<_, _>>()?)
@@ -49,7 +52,7 @@ impl Package {
     /// The packages of these tables.
     ///
     /// # Errors
-    /// Fails if two have the same full name.
+    /// Fails if two have the same full name, or different values for an option of their file.
     pub fn join(mut tables: Vec<Table>) -> Result<Vec<Self>, SchemaError> {
         tables.sort_by_key(|table| (table.package.clone(), table.name.clone()));
         if let Some([table, _]) = tables.windows(2).find(|pair| pair[0].path() == pair[1].path()) {
@@ -59,15 +62,16 @@ impl Package {
             )));
         }
         let packages = tables.chunk_by(|one, other| one.package == other.package).map(|tables| {
-            let mut package = Self { name: tables[0].package.clone(), tables: tables.to_vec() };
+            let name = tables[0].package.clone();
+            let mut package = Self { options: FileOptions::new(&name, tables)?, name, tables: tables.to_vec() };
             while let Some((table, at)) = package.conflict() {
                 let Table { name, types, .. } = &mut package.tables[table];
                 types[at].name.insert_str(0, name);
             }
             package.name_values();
-            package
+            Ok(package)
         });
-        Ok(packages.collect())
+        packages.collect()
     }
 
     /// The path of its file: `shop/v1/shop.proto`.

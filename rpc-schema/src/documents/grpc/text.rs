@@ -11,6 +11,7 @@ impl Package {
         if self.has_imports() {
             text.line("\nimport \"google/protobuf/struct.proto\";");
         }
+        text.options(&self.options);
         self.tables.iter().for_each(|table| self.service(table, &mut text));
         self.types().into_iter().for_each(|(it, types)| self.declaration(it, types, &mut text));
         text.0

@@ -7,6 +7,7 @@ use super::messages::Message;
 use super::names::{self, Names, default_json_name, snake};
 use crate::Idempotency;
 use crate::catalogue::MessageNumbers;
+use crate::documents::grpc::FileOptions;
 
 /// Text that grows line by line.
 pub(in crate::documents) struct Text(pub(in crate::documents) String);
@@ -20,6 +21,19 @@ impl Text {
 
     pub(in crate::documents) fn line(&mut self, line: &str) {
         writeln!(self.0, "{line}").expect("a string can be written to");
+    }
+
+    /// The options of the file, in the order of their names.
+    pub(in crate::documents) fn options(&mut self, options: &FileOptions) {
+        self.line("");
+        if let Some(namespace) = &options.csharp_namespace {
+            self.line(&format!("option csharp_namespace = {};", literal(namespace)));
+        }
+        self.line(&format!("option go_package = {};", literal(&options.go_package)));
+        if let Some(package) = &options.java_package {
+            self.line("option java_multiple_files = true;");
+            self.line(&format!("option java_package = {};", literal(package)));
+        }
     }
 
     /// A comment with these paragraphs, apart from empty ones.

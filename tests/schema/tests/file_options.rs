@@ -1,0 +1,77 @@
+//! The options of `.proto` files for Go, Java and C#.
+
+use expect_test::expect;
+use traitwire_schema::{Catalogue, GrpcOptions, MethodDescriptor, ServiceDescriptor, ServiceExtensions, schema_of};
+
+use crate::common::{METHOD, SERVICE};
+use crate::proto::compiled;
+
+const GRPC: GrpcOptions = GrpcOptions {
+    name: "",
+    numbers: None,
+    method_names: &[],
+    file_options: &[],
+    denies_unknown: false,
+    refuses_typos: false,
+};
+
+macro_rules! service {
+    ($name:literal in $package:literal $(, $option:ident = $value:literal)*) => {
+        &ServiceDescriptor {
+            name: $name,
+            methods: &[&MethodDescriptor {
+                name: $name,
+                arguments: |generator| {
+                    let file_options = &[$((stringify!($option), $value)),*];
+                    let grpc = GrpcOptions { name: $package, file_options, ..GRPC };
+                    ServiceExtensions::default().with_grpc(grpc).offer($name, generator);
+                    schema_of::<()>(generator)
+                },
+                ..METHOD
+            }],
+            ..SERVICE
+        }
+    };
+}
+
+/// The lines with the options of all files, or the error.
+fn options(services: &[&'static ServiceDescriptor]) -> String {
+    let files = match Catalogue::new(services).unwrap().grpc_files() {
+        Ok(files) => files,
+        Err(error) => return error.to_string(),
+    };
+    compiled(files.clone());
+    files.iter().flat_map(|(_, text)| text.split_inclusive('\n')).filter(|line| line.starts_with("option ")).collect()
+}
+
+#[test]
+fn only_go_has_a_default() {
+    let found = options(&[service!("A" in "acme.shop.v1"), service!("B" in "acme.till"), service!("C" in "hello")]);
+    expect![[r#"
+        option go_package = "acme/shop/v1;shopv1";
+        option go_package = "acme/till";
+        option go_package = "./hello";
+    "#]].assert_eq(&found);
+}
+
+#[test]
+fn the_services_of_a_file_share_their_options() {
+    let found = options(&[
+        service!("A" in "shop.v1"),
+        service!("B" in "shop.v1", go_package = "example.com/shop", java_package = "com.example.shop"),
+        service!("C" in "shop.v1", go_package = "example.com/shop", csharp_namespace = "Example.Shop"),
+    ]);
+    expect![[r#"
+        option csharp_namespace = "Example.Shop";
+        option go_package = "example.com/shop";
+        option java_multiple_files = true;
+        option java_package = "com.example.shop";
+    "#]].assert_eq(&found);
+}
+
+#[test]
+fn different_values_in_one_file_are_an_error() {
+    let found =
+        options(&[service!("A" in "shop.v1", java_package = "one"), service!("B" in "shop.v1", java_package = "two")]);
+    expect![[r#"`java_package` is "one" for `A` but "two" for `B`, and both services are in the file of `shop.v1`: use the same value, or remove one"#]].assert_eq(&found);
+}
