@@ -7,6 +7,7 @@ mod errors;
 pub mod grpc;
 mod html;
 mod index;
+mod keys;
 mod markdown;
 mod openapi;
 mod openrpc;

@@ -44,7 +44,7 @@ pub(crate) fn file(package: &Package) -> FileDescriptorProto {
     };
     for table in &package.tables {
         let methods = table.methods.iter().map(|method| method.descriptor.docs).collect();
-        document(FILE_SERVICES, file.service.len(), table.service.docs, methods);
+        document(FILE_SERVICES, file.service.len(), &table.docs(), methods);
         file.service.push(service(table));
     }
     for (it, types) in package.types() {

@@ -13,6 +13,7 @@ use parts::{fields, json_block, type_html};
 use prose::{inline, prose};
 
 use crate::documents::errors::{ERROR_DOCS, code_note};
+use crate::documents::keys::{http_note, takes_key};
 use crate::documents::markdown::EXAMPLE_URL;
 use crate::documents::outline::Outline;
 use crate::documents::text::{curl, first_line, method_anchor, reply_title, stream_badge, type_anchor};
@@ -26,8 +27,8 @@ const STYLE: &str = include_str!("html/page.css");
 
 /// What the page may do: run its own script and style, which the browser recognizes by their SHA-256, and call the
 /// server that it comes from. A test fails, and prints the new hashes, when `page.js` or `page.css` changes.
-const POLICY: &str = "default-src 'none'; script-src 'sha256-6KkboY0rTnDBcKbx/PBA+tqkO2pj+YwdxyAQ07dAEts='; \
-style-src 'sha256-hOvgg416y/gQoR2x+vTE5ACZO6HrXGRbRY+L2D5pYME='; img-src data:; connect-src 'self'; \
+const POLICY: &str = "default-src 'none'; script-src 'sha256-KQx4RMKonVk2Koey/kO6aY8VH8cXaPK8aVKZgdqcauM='; \
+style-src 'sha256-BdFc3SwBJSMZAFk6Rip1smDjuq8+uxVvBherX/knMi0='; img-src data:; connect-src 'self'; \
 base-uri 'none'; form-action 'none'";
 
 /// Where a reader enters the token for the calls of the page.
@@ -140,7 +141,7 @@ impl Catalogue {
              <div class=\"head\"><h2 id=\"service-{name}-title\">{name}</h2>{badges}</div>\n\
              <div class=\"prose\">{docs}</div>\n<p class=\"source\">{file}:{line}</p>\n{methods}</section>\n",
             badges = badges(&kind.into_iter().chain([compat]).collect::<Vec<_>>()),
-            docs = prose(service.docs),
+            docs = prose(service.docs) + &http_note(service).map(|note| prose(&note)).unwrap_or_default(),
             file = escape(service.file),
             line = service.line,
         )
@@ -156,6 +157,7 @@ impl Catalogue {
         let codes = code_note(method).map(|note| prose(&note)).unwrap_or_default();
         let error = messages.error.as_ref().map(|error| self.html_message("Error of its own", error, &codes));
         let stream = if method.is_stream() { " data-stream" } else { "" };
+        let keyed = if takes_key(service, method) { " data-keyed" } else { "" };
         let refusal = error_field(&self.definitions()[&messages.reply.document], self.definitions())
             .map(|field| format!(" data-refusal=\"{}\"", escape(field)));
         let bearer = if self.info.security().is_some() { " --oauth2-bearer \"$TOKEN\"" } else { "" };
@@ -171,7 +173,7 @@ impl Catalogue {
              {form}</article>\n",
             name = escape(method.name),
             search = escape(&search.to_lowercase()),
-            data = refusal.unwrap_or_default() + stream,
+            data = refusal.unwrap_or_default() + stream + keyed,
             badges = badges(&method_badges(service, method)),
             deprecated = deprecated.unwrap_or_default(),
             docs = prose(method.docs),
@@ -295,6 +297,7 @@ fn method_badges(service: &ServiceDescriptor, method: &MethodDescriptor) -> Vec<
         Idempotency::Idempotent => ("idempotent", "idempotent".to_owned()),
         Idempotency::ReadOnly => ("read", "read only".to_owned()),
     }];
+    badges.extend(takes_key(service, method).then(|| ("plain", "takes an idempotency key".to_owned())));
     badges.extend(method.deprecated.map(|_| ("deprecated", "deprecated".to_owned())));
     badges.extend(method.stream.map(|stream| ("plain", stream_badge(stream))));
     badges.push(compat_badge(service));

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use crate::documents::errors::{ERROR_DOCS, code_note};
+use crate::documents::keys;
 use crate::documents::outline::Outline;
 use crate::documents::text::{badge_list, curl, first_line, method_anchor, pretty, reply_title, type_anchor};
 use crate::schema::Piece;
@@ -57,6 +58,9 @@ impl Catalogue {
         }
         if !service.docs.is_empty() {
             page.line(&format!("\n{}", prose(service.docs)));
+        }
+        if let Some(note) = keys::http_note(service) {
+            page.line(&format!("\n{note}"));
         }
         page.line(&format!(
             "\nCompatibility: {}. Declared in `{}:{}`.",

@@ -2,6 +2,7 @@
 
 mod adapt;
 mod errors;
+mod keys;
 mod version_3_0;
 
 use std::collections::BTreeSet;
@@ -12,6 +13,7 @@ use super::variants::SCHEMAS;
 use crate::catalogue::Catalogue;
 use crate::check::check_definition;
 use crate::documents::errors::error_codes;
+use crate::documents::keys::keep_seconds;
 use crate::documents::text::first_line;
 use crate::documents::{stream, without_nulls};
 use crate::references::has_reference;
@@ -51,6 +53,7 @@ impl Catalogue {
     /// - The document follows version 3.2 of the specification if a method has a stream, and 3.1 otherwise.
     /// - Schemas only use what common generators understand: see `openapi/adapt.rs`. An example with a key `$ref` is
     ///   left out, because tools follow it as a reference.
+    /// - A command of a replicated service has the headers of idempotency keys, and `x-keep-keys-seconds`.
     /// - Integers have the bounds of their formats, for tools that make values from schemas.
     /// - A method without arguments has no request body, although the server also accepts `{}`.
     /// - A reply without a value, `()`, has no schema: its body is `null`, which generators would try to name.
@@ -115,6 +118,11 @@ impl Catalogue {
                 body["content"]["application/jsonl"] = json!({ "itemSchema": item });
             }
         }
+        let keep_seconds = keep_seconds(service, method);
+        let mut responses = self.openapi_responses(method, version);
+        if keep_seconds.is_some() {
+            responses["200"]["headers"] = keys::reply_headers();
+        }
         let docs = (!method.docs.is_empty()).then_some(method.docs);
         without_nulls(json!({
             "operationId": method.name,
@@ -134,8 +142,10 @@ impl Catalogue {
             "x-error-codes": error_codes(method),
             "x-stream": method.stream.map(stream),
             "x-client-stream": self.takes_stream(method).then_some(true),
+            "x-keep-keys-seconds": keep_seconds,
+            "parameters": keep_seconds.map(keys::parameters),
             "requestBody": (has_arguments || self.takes_stream(method)).then_some(body),
-            "responses": self.openapi_responses(method, version),
+            "responses": responses,
         }))
     }
 

@@ -6,7 +6,7 @@ use crate::catalogue::Catalogue;
 use crate::documents::draft07::to_draft07;
 use crate::documents::errors::error_codes;
 use crate::documents::text::first_line;
-use crate::documents::{stream, without_nulls};
+use crate::documents::{keys, stream, without_nulls};
 use crate::references::target;
 use crate::{Message, MethodDescriptor, ServiceDescriptor};
 
@@ -38,7 +38,8 @@ impl Catalogue {
     /// `x-timeout-ms`, `x-compat`, `x-deprecated` (the reason), `x-error` (the schema of the method's own error, which
     /// is `{"error": ...}` in the details of error -32000), `x-error-codes` (its codes) and, if the message has more
     /// keys than parameters, `x-message` (its schema). With `x-stream`, the reply is a stream, and `result` describes
-    /// an item. With `x-client-stream`, the parameters describe an item of the caller's stream.
+    /// an item. With `x-client-stream`, the parameters describe an item of the caller's stream. With
+    /// `x-keep-keys-seconds`, a single call by HTTP can have the header `Idempotency-Key`, which is kept that long.
     pub fn openrpc(&self) -> Value {
         let servers = self.info.servers();
         without_nulls(json!({
@@ -74,6 +75,7 @@ impl Catalogue {
             "x-internal": service.is_internal.then_some(true),
             "x-compat": service.compat.as_str(),
             "x-idempotency": method.idempotency.as_str(),
+            "x-keep-keys-seconds": keys::keep_seconds(service, method),
             "x-timeout-ms": method.timeout_ms,
             "x-stream": method.stream.map(stream),
             "x-client-stream": self.takes_stream(method).then_some(true),

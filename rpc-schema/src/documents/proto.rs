@@ -59,7 +59,8 @@ impl Catalogue {
         let contract = Contract::documented(self);
         let services = self.services().iter().map(|service| {
             let internal = if service.is_internal { INTERNAL_DOCS } else { "" };
-            ((service.name, service.prefix), [service.docs, internal])
+            let keys = super::keys::proto_note(service).unwrap_or_default();
+            ((service.name, service.prefix), [service.docs.to_owned(), internal.to_owned(), keys])
         });
         let methods = self.methods().map(|(_, method)| (method.name, method.docs));
         files(&contract, self.field_numbers(), &Docs { services: services.collect(), methods: methods.collect() })
@@ -86,7 +87,7 @@ pub(crate) fn record_numbers(numbers: &mut FieldNumbers, contract: &Contract) {
 #[derive(Default)]
 struct Docs<'a> {
     /// By the names and the prefixes of the services.
-    services: BTreeMap<(&'a str, &'a str), [&'a str; 2]>,
+    services: BTreeMap<(&'a str, &'a str), [String; 3]>,
     /// By the names on the wire.
     methods: BTreeMap<&'a str, &'a str>,
 }
@@ -181,7 +182,7 @@ impl<'a> Package<'a> {
     fn service_text(&self, docs: &Docs<'_>, text: &mut Text) {
         text.line("");
         let service = (self.service.name.as_str(), self.service.prefix.as_str());
-        text.comment(&docs.services.get(&service).copied().unwrap_or_default(), "");
+        text.comment(&docs.services.get(&service).map(|it| it.each_ref().map(String::as_str)).unwrap_or_default(), "");
         text.line(&format!("service {} {{", self.service_name));
         for (at, method) in self.methods.iter().enumerate() {
             if at > 0 {

@@ -194,6 +194,7 @@ pub(crate) fn badge_list(service: &ServiceDescriptor, method: &MethodDescriptor)
         Idempotency::Idempotent => "idempotent".to_owned(),
         Idempotency::ReadOnly => "read only".to_owned(),
     });
+    badges.extend(super::keys::takes_key(service, method).then(|| "takes an idempotency key".to_owned()));
     badges.extend(method.stream.map(stream_badge));
     badges.extend(method.timeout_ms.map(|ms| format!("timeout {ms} ms")));
     badges.extend(method.retries.map(|retries| format!("retries {retries}")));

@@ -9,11 +9,19 @@ use std::fmt::Write;
 use names::{Names, camel, document_names};
 use types::{Types, comment_lines, key};
 
+use crate::documents::keys::keep_seconds;
 use crate::documents::text::badge_list;
-use crate::{Catalogue, MethodDescriptor, ServiceDescriptor};
+use crate::{Catalogue, Idempotency, MethodDescriptor, ServiceDescriptor};
 
-/// The part that is the same for all services.
-const RUNTIME: &str = include_str!("typescript/runtime.ts");
+/// The part that is the same for all services. The files share one scope.
+const RUNTIME: [&str; 6] = [
+    include_str!("typescript/runtime/transport.ts"),
+    include_str!("typescript/runtime/call.ts"),
+    include_str!("typescript/runtime/scope.ts"),
+    include_str!("typescript/runtime/bodies.ts"),
+    include_str!("typescript/runtime/errors.ts"),
+    include_str!("typescript/runtime/json.ts"),
+];
 
 impl Catalogue {
     /// A TypeScript module without dependencies, for `tsc --strict` and ES2020 or later. It has a type for each type
@@ -21,6 +29,7 @@ impl Catalogue {
     ///
     /// - Integers that a `number` may not hold exactly have the type `WideInteger`: a `number`, or beyond 2^53 - 1 a
     ///   `bigint`. The client reads and writes both without loss.
+    /// - With a list of URLs, the client makes idempotency keys, retries calls and changes nodes.
     /// - A failed call throws an `RpcError`, and `isErrorOf` narrows the type of a method's own error.
     /// - The document `Name.written` becomes the type `NameWritten`. A name that is reserved by the language or the
     ///   client gets a `_`, and so does a method whose name is special in JavaScript, such as `then`.
@@ -50,7 +59,7 @@ impl Catalogue {
         for (document, name) in &types {
             add(&writer.declaration(name, &self.definitions()[*document]));
         }
-        out + RUNTIME
+        out + &RUNTIME.join("\n")
     }
 
     fn typescript_client(&self, services: &[(&ServiceDescriptor, String)]) -> String {
@@ -68,10 +77,11 @@ impl Catalogue {
         let made: String =
             fields.iter().map(|(field, class)| format!("    this.{field} = new {class}(transport);\n")).collect();
         format!(
-            "/** All services of a server, such as `new Client(\"http://127.0.0.1:7101\")`. */\n\
+            "/**\n * All services of a server, such as `new Client(\"http://127.0.0.1:7101\")`.\n \
+             * With a list of URLs, it makes idempotency keys, retries calls and changes nodes.\n */\n\
              export class Client {{\n\
-             {declared}\n  constructor(baseUrl: string, options: ClientOptions = {{}}) {{\n    \
-             const transport = new Transport(baseUrl, options);\n{made}  }}\n}}\n"
+             {declared}\n  constructor(urls: string | readonly string[], options: ClientOptions = {{}}) {{\n    \
+             const transport = new Transport(urls, options);\n{made}  }}\n}}\n"
         )
     }
 
@@ -122,26 +132,23 @@ impl Catalogue {
         let fields = self.fields(&messages.arguments);
         let may_be_left_out = fields.is_some_and(|fields| !fields.is_open && !fields.has_required());
         let default = if may_be_left_out { " = {}" } else { "" };
-        let (comment, read_only) = (comment_lines(&docs, "  "), method.is_read_only());
+        let (comment, facts) = (comment_lines(&docs, "  "), transport_facts(service, method));
         let (taken, sent) = match self.takes_stream(method) {
-            true => (format!("items: Iterable<{arguments}>"), "new JsonLines(items)"),
+            true => (format!("items: Iterable<{arguments}> | AsyncIterable<{arguments}>"), "new JsonLines(items)"),
             false => (format!("args: {arguments}{default}"), "args"),
         };
         let signature = format!("{name}({taken}, options?: CallOptions)");
         let passed = format!("{}, {sent}, facts, options", serde_json::Value::from(method.name));
-        if let Some(stream) = method.stream {
+        if method.is_stream() {
             return format!(
                 "\n{comment}  {signature}: AsyncIterable<{reply}> {{\n    \
-                 const facts = {{ readOnly: {read_only}, resumes: {}, heartbeatMs: {} }};\n    \
-                 return this.transport.stream({passed}) as AsyncIterable<{reply}>;\n  }}\n",
-                stream.resume.is_some(),
-                stream.heartbeat_ms,
+                 const facts = {{ {facts} }};\n    \
+                 return this.transport.stream({passed}) as AsyncIterable<{reply}>;\n  }}\n"
             );
         }
-        let timeout = method.timeout_ms.map(|ms| format!(", timeoutMs: {ms}")).unwrap_or_default();
         format!(
             "\n{comment}  async {signature}: Promise<{reply}> {{\n    \
-             const facts = {{ readOnly: {read_only}{timeout} }};\n    \
+             const facts = {{ {facts} }};\n    \
              return (await this.transport.call({passed})) as {reply};\n  }}\n"
         )
     }
@@ -163,4 +170,19 @@ impl Catalogue {
              return error instanceof RpcError && error.method === method && error.error !== undefined;\n}}\n"
         )
     }
+}
+
+/// What the transport must know about a method, as the fields of an object.
+fn transport_facts(service: &ServiceDescriptor, method: &MethodDescriptor) -> String {
+    let mut facts = vec![format!("readOnly: {}", method.is_read_only())];
+    facts.extend((method.idempotency == Idempotency::Idempotent).then(|| "idempotent: true".to_owned()));
+    if let Some(stream) = method.stream {
+        facts.push(format!("resumes: {}, heartbeatMs: {}", stream.resume.is_some(), stream.heartbeat_ms));
+        // The streams of a replicated service are its events, which have positions, and its live queries.
+        facts.extend((service.is_replicated && stream.resume.is_none()).then(|| "live: true".to_owned()));
+    } else {
+        facts.extend(method.timeout_ms.map(|ms| format!("timeoutMs: {ms}")));
+        facts.extend(keep_seconds(service, method).map(|seconds| format!("keepKeysMs: {}", seconds * 1_000)));
+    }
+    facts.join(", ")
 }

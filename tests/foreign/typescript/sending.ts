@@ -11,6 +11,7 @@ function* carriers(...texts: string[]) {
 }
 assert.equal(await service.streamingInputCall(carriers("one", "line\nbreak")), 13);
 assert.equal(await service.streamingInputCall([]), 0);
+assert.equal(await service.streamingInputCall(service.fullDuplexCall([{ sizes: [[3], [2]] }])), 5);
 
 const sizes: number[] = [];
 const wishes: Wishes[] = [{ sizes: [[3], [1]] }, { sizes: [[4]] }, { sizes: [[1]], status: { code: 2, message: "no more" } }];

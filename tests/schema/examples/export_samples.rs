@@ -13,6 +13,7 @@ use self::common::awkward::awkward;
 use self::common::feed::feed;
 use self::common::hard::hard;
 use self::common::many::many;
+use self::common::replicated::{commands, replicated};
 use self::common::small::kv;
 use self::common::versions::{self, Version};
 
@@ -26,7 +27,8 @@ fn main() -> io::Result<()> {
 }
 
 fn write_documents(folder: &Path) -> io::Result<()> {
-    for (name, catalogue) in [("small", kv()), ("hard", hard()), ("many", many()), ("awkward", awkward())] {
+    let all = [("small", kv()), ("hard", hard()), ("many", many()), ("awkward", awkward()), ("commands", commands())];
+    for (name, catalogue) in all {
         let files = [
             (format!("{name}.json"), format!("{:#}", catalogue.openapi())),
             (format!("{name}-3.0.json"), format!("{:#}", catalogue.openapi_3_0())),
@@ -34,13 +36,17 @@ fn write_documents(folder: &Path) -> io::Result<()> {
         ];
         write(folder, files)?;
     }
-    write(folder, [("feed.ts".to_owned(), feed().typescript())])
+    write(
+        folder,
+        [("feed.ts".to_owned(), feed().typescript()), ("replicated.ts".to_owned(), replicated().typescript())],
+    )
 }
 
 fn write_proto(folder: &Path) -> io::Result<()> {
     for (name, catalogue) in [("small", kv()), ("hard", hard()), ("awkward", awkward()), ("feed", feed())] {
         write(&folder.join(name), catalogue.proto_files())?;
     }
+    write(&folder.join("grpc"), replicated().grpc_files().map_err(io::Error::other)?)?;
     let lock = ContractLock::new(versions::contract(Version::First), "1");
     write(&folder.join("lock"), lock.proto_files())?;
     for (name, version) in [("compatible", Version::Second), ("breaking", Version::Broken)] {

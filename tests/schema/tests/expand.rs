@@ -296,5 +296,6 @@ fn mistakes_in_the_options_for_keys_and_files() {
         `go_package` must be written `go_package = "example.com/shop/v1"` or `go_package = "example.com/shop/v1;shopv1"`
         `java_package` must be written `java_package = "com.example.shop.v1"`
         `csharp_namespace` must be written `csharp_namespace = "Example.Shop.V1"`
-    "#]].assert_eq(&found.concat());
+    "#]]
+    .assert_eq(&found.concat());
 }

@@ -51,7 +51,8 @@ fn only_go_has_a_default() {
         option go_package = "acme/shop/v1;shopv1";
         option go_package = "acme/till";
         option go_package = "./hello";
-    "#]].assert_eq(&found);
+    "#]]
+    .assert_eq(&found);
 }
 
 #[test]
@@ -66,7 +67,8 @@ fn the_services_of_a_file_share_their_options() {
         option go_package = "example.com/shop";
         option java_multiple_files = true;
         option java_package = "com.example.shop";
-    "#]].assert_eq(&found);
+    "#]]
+    .assert_eq(&found);
 }
 
 #[test]

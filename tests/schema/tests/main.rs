@@ -13,6 +13,7 @@ mod expand;
 mod extensions;
 mod file_options;
 mod index;
+mod keys;
 mod openapi;
 mod pages;
 mod proto;

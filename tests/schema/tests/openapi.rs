@@ -76,8 +76,8 @@ fn check(validator: &Validator, document: &Value) {
     assert!(errors.is_empty(), "{errors:#?}");
 }
 
-fn all() -> [Catalogue; 4] {
-    [kv(), hard(), many(), awkward()]
+fn all() -> [Catalogue; 5] {
+    [kv(), hard(), many(), awkward(), common::replicated::commands()]
 }
 
 #[test]

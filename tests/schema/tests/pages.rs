@@ -15,7 +15,7 @@ fn golden(text: &str, expected: &ExpectFile) {
 
 #[test]
 fn the_documents_of_a_small_service() {
-    golden(&kv().typescript(), &expect_file!["golden/client.ts"]);
+    golden(&types_of(&kv().typescript()), &expect_file!["golden/client.ts"]);
     golden(&kv().markdown(), &expect_file!["golden/schema.md"]);
     golden(&kv().html(), &expect_file!["golden/docs.html"]);
 }
@@ -30,7 +30,7 @@ fn the_documents_of_hard_types() {
 
 /// TypeScript without what is the same for all services.
 fn types_of(typescript: &str) -> String {
-    let (types, _) = typescript.split_once("/**\n * An integer of 64 bits or more").unwrap();
+    let (types, _) = typescript.split_once("// Sending calls to the nodes.").unwrap();
     types.to_owned()
 }
 

@@ -2,6 +2,7 @@
 
 use super::package::Package;
 use super::table::{Element, Label, Table, Type};
+use crate::documents::keys;
 use crate::documents::proto::text::Text;
 
 impl Package {
@@ -19,7 +20,7 @@ impl Package {
 
     fn service(&self, table: &Table, text: &mut Text) {
         text.line("");
-        text.comment(&[table.service.docs], "");
+        text.comment(&[&table.docs()], "");
         text.line(&format!("service {} {{", table.name));
         let message = |at: usize, is_stream: bool| {
             let name = &table.types[at].name;
@@ -89,6 +90,14 @@ impl Package {
             text.line("  }");
         }
         text.line("}");
+    }
+}
+
+impl Table {
+    /// The comment of the service.
+    pub fn docs(&self) -> String {
+        let note = keys::proto_note(self.service).unwrap_or_default();
+        format!("{}\n\n{note}", self.service.docs.trim()).trim().to_owned()
     }
 }
 

@@ -228,10 +228,13 @@ function setUpToken() {
   input.parentElement.hidden = false;
 }
 
-/** Sends `body` to a method. */
-async function send(url, body) {
+/** Sends `body` to a method, with an idempotency key unless that is empty. */
+async function send(url, body, key) {
+  // A header has one byte for each character.
+  const bytes = String.fromCharCode(...new TextEncoder().encode(key));
+  const headers = headersWith(key ? { "Idempotency-Key": bytes } : {});
   const began = performance.now();
-  const response = await fetch(url, { method: "POST", headers: headersWith(), body });
+  const response = await fetch(url, { method: "POST", headers, body });
   const text = await response.text();
   const milliseconds = performance.now() - began;
   let isJson = true;
@@ -294,6 +297,7 @@ function form(server, article) {
   const example = printed.replace(pattern, (invented) => givenIds.get(prefix) ?? invented);
   const rows = Math.min(Math.max(example.split("\n").length, 3), 16);
   const input = element("textarea", { value: example, rows, spellcheck: false, name: "arguments" });
+  const key = element("input", { name: "key", maxLength: 255, spellcheck: false, autocomplete: "off" });
   const button = element("button", { type: "submit", className: "primary", textContent: "Send" });
   const reset = element("button", { type: "button", textContent: "Reset" });
   const state = element("p", { className: "state" });
@@ -344,7 +348,7 @@ function form(server, article) {
     button.disabled = true;
     say("time", "Sending…");
     try {
-      const { response, milliseconds, text } = await send(`${server}/${method}`, input.value);
+      const { response, milliseconds, text } = await send(`${server}/${method}`, input.value, key.value.trim());
       const status = `${response.status} ${response.statusText}`.trim();
       const time = `${milliseconds.toFixed(1)} ms`;
       const reason = response.ok ? refusal(article, text) : null;
@@ -354,6 +358,9 @@ function form(server, article) {
         say(response.ok ? "good" : "bad", status, time, text);
       } else {
         say("refused", `Refused: ${reason}`, `${status}, ${time}`, text);
+      }
+      if (response.headers.get("Idempotent-Replayed") === "true") {
+        state.append(element("span", { className: "refused", textContent: "Replayed: the command did not run again" }));
       }
     } catch (error) {
       say("bad", `No answer: ${error.message}`);
@@ -365,11 +372,12 @@ function form(server, article) {
     "form",
     { noValidate: true },
     element("label", {}, "Arguments", input),
+    ...("keyed" in article.dataset ? [element("label", {}, "Idempotency key (optional)", key)] : []),
     element("div", { className: "actions" }, button, reset, element("span", { className: "hint", textContent: "Ctrl+Enter sends." })),
     element("div", { className: "answer" }, state, reply),
   );
   made.addEventListener("submit", submit);
-  reset.addEventListener("click", () => { input.value = example; input.focus(); });
+  reset.addEventListener("click", () => { input.value = example; key.value = ""; input.focus(); });
   input.addEventListener("keydown", (event) => {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) made.requestSubmit();
   });

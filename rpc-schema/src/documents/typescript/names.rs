@@ -11,10 +11,11 @@ declare default delete do else enum eval export extends false finally for from f
 instanceof interface let module namespace never new null number object package private protected public return \
 static string super switch symbol this throw true try type typeof undefined unknown var void while with yield";
 
-/// Global names that the generated code uses.
+/// Global names that the generated code uses. Its other types begin with `$`, which no name from a schema does: a new
+/// name here would rename a type that programs use.
 const GLOBALS: &str = "\
 AbortController AbortSignal Array BigInt CallOptions Client ClientOptions Code Error Executed IntegerKeyed JSON \
-Iterable JsonLines bodyOf \
+AsyncGenerator AsyncIterable Iterable JsonLines bodyOf \
 Math MethodErrors Number Object Promise Reader Record RegExp RequestInit Response RpcError String SyntaxError \
 Transport WideInteger clearTimeout errorOf fetch isErrorOf isNaN isObject parse setTimeout stringify transport";
 

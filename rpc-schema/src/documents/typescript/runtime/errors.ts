@@ -1,0 +1,97 @@
+// Errors, and what they say about another attempt.
+
+/** What went wrong, for a program. */
+export type Code =
+  | "canceled"
+  | "unknown"
+  | "invalid_argument"
+  | "deadline_exceeded"
+  | "not_found"
+  | "already_exists"
+  | "permission_denied"
+  | "resource_exhausted"
+  | "failed_precondition"
+  | "aborted"
+  | "out_of_range"
+  | "unimplemented"
+  | "internal"
+  | "unavailable"
+  | "data_loss"
+  | "unauthenticated";
+
+/** Whether a request that failed may have taken effect: `no` is a promise. */
+export type Executed = "no" | "unknown";
+
+/** A call that failed. */
+export class RpcError<E = unknown> extends Error {
+  constructor(
+    /** The method that was called, by its name on the wire. */
+    readonly method: string,
+    /** What went wrong, for a program. */
+    readonly code: Code,
+    /** What went wrong, for a person. */
+    message: string,
+    /** Whether any attempt of the call may have taken effect; a call that only reads never does. */
+    readonly executed: Executed,
+    /** Further values, without the one about execution. */
+    readonly details: readonly unknown[] = [],
+    /** The HTTP status of the answer; 0 where there was none. */
+    readonly status: number = 0,
+  ) {
+    super(message);
+    this.name = "RpcError";
+  }
+
+  /** The error of the method's own, where it answered with one. `isErrorOf` knows its type. */
+  get error(): E | undefined {
+    return this.details.filter(isObject).find((detail) => "error" in detail)?.["error"] as E | undefined;
+  }
+}
+
+/** The error that an answer carries, or what its status says where it carries none. */
+function errorOf(method: string, status: number, text: string, nothing: Executed): RpcError {
+  let body: unknown;
+  try {
+    body = parse(text);
+  } catch {
+    body = undefined;
+  }
+  if (!isObject(body) || typeof body["code"] !== "string") {
+    const codes: Record<number, Code> = {
+      400: "internal",
+      401: "unauthenticated",
+      403: "permission_denied",
+      404: "unimplemented",
+      429: "unavailable",
+      502: "unavailable",
+      503: "unavailable",
+      504: "unavailable",
+    };
+    return new RpcError(method, codes[status] ?? "unknown", `HTTP ${status}`, nothing, [], status);
+  }
+  const message = typeof body["message"] === "string" ? body["message"] : "";
+  const details: unknown[] = Array.isArray(body["details"]) ? body["details"] : [];
+  const first = details[0];
+  const says = isObject(first) && (first["executed"] === "no" || first["executed"] === "unknown");
+  const executed = says ? (first["executed"] as Executed) : nothing;
+  const rest = says ? details.slice(1) : details;
+  return new RpcError(method, body["code"] as Code, message, executed, rest, status);
+}
+
+/** Whether another node, or a later attempt, may do better. A proxy can send a `code` of its own. */
+function isTransient(error: RpcError): boolean {
+  return error.code === "unavailable" || error.code === "deadline_exceeded" || [502, 503, 504].includes(error.status);
+}
+
+/** Whether `fetch` has failed before it had a connection. Node says so, and browsers do not. */
+function isUnconnected(error: unknown): boolean {
+  const cause = isObject(error) ? error["cause"] : undefined;
+  if (!isObject(cause)) return false;
+  const isEarly = cause["syscall"] === "connect" || cause["syscall"] === "getaddrinfo";
+  return isEarly || cause["code"] === "ECONNREFUSED" || cause["code"] === "UND_ERR_CONNECT_TIMEOUT";
+}
+
+/** Whether a cluster has refused a command because it cannot keep idempotency keys. */
+function lacksKeys(error: RpcError): boolean {
+  return error.code === "failed_precondition" && error.message.startsWith("idempotency keys are not available");
+}
