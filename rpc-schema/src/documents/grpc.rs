@@ -2,13 +2,11 @@
 //!
 //! A [`Table`] says for one service what each part of its JSON is in Protobuf. The transcoder, the `.proto` files and
 //! the descriptors for reflection all follow it. `kinds.rs` chooses the types, `build.rs` collects them, `numbering.rs`
-//! numbers their fields, `package.rs` joins the services of a package, `options.rs` their options for other languages,
-//! and `text.rs` writes its file.
+//! numbers their fields, `package.rs` joins the services of a package, and `text.rs` writes its file.
 
 mod build;
 mod kinds;
 mod numbering;
-mod options;
 mod package;
 mod table;
 mod text;
@@ -17,11 +15,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub use options::FileOptions;
 pub use package::Package;
 pub use table::{Element, Field, Form, Integer, Label, Method, Table, Type};
 
 use super::proto::BUF_SETTINGS;
+pub use super::proto::options::FileOptions;
 use crate::catalogue::numbers::{NumbersFile, Protocols};
 use crate::{Catalogue, SchemaError};
 

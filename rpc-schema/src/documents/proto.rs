@@ -10,6 +10,7 @@ pub(super) mod forms;
 pub(super) mod kinds;
 pub(super) mod messages;
 pub(super) mod names;
+pub(super) mod options;
 pub(super) mod text;
 
 use std::collections::BTreeMap;
@@ -18,9 +19,9 @@ use std::fmt;
 pub use connect::ConnectMethod;
 use messages::{Message, Messages};
 use names::Names;
+use options::FileOptions;
 use text::Text;
 
-use super::grpc::FileOptions;
 use crate::compat::MethodContract;
 use crate::schema::Definitions;
 use crate::{Catalogue, Contract, Exchange, FieldNumbers, ServiceContract};

@@ -14,7 +14,8 @@ async function all<T>(stream: AsyncIterable<T>): Promise<T[]> {
 }
 
 await story("a stream resumes at the next node", async () => {
-  const { counter, nodes, header } = mock([lines(item(1)), silent, proxy(502), lines(item(2), Infinity), lines(item(3), END)]);
+  const answers = [lines(item(1)), silent, proxy(502), lines(item(2), Infinity), lines(item(3), END)];
+  const { counter, nodes, header } = mock(answers);
   assert.deepEqual([await all(counter.events(0)), nodes()], [[1, 2, 3], "abcab"]);
   assert.deepEqual(header("Last-Event-ID"), [null, "1", "1", "1", "2"]);
   assert.deepEqual(await all(mock([lines({ item: 1 }), lines({ item: 2 }, END)]).counter.getLive(0)), [1, 2]);

@@ -10,7 +10,8 @@ const LIFETIME = "Idempotency-Lifetime";
 const noKeys = error("failed_precondition", "no", "idempotency keys are not available: upgrade");
 
 await story("a command keeps its key from node to node, and the next one stays at the node that works", async () => {
-  for (const failure of [cut, silent, proxy(502), proxy(503, '{"code":"Busy"}'), proxy(504), error("unavailable", "unknown")]) {
+  const proxies = [proxy(502), proxy(503, '{"code":"Busy"}'), proxy(504)];
+  for (const failure of [cut, silent, ...proxies, error("unavailable", "unknown")]) {
     const { counter, nodes, header } = mock([failure, failure, reply]);
     assert.deepEqual([await counter.add(1), await counter.add(1), nodes()], [7, 7, "abcc"]);
     assert.deepEqual(header(KEY).map((key) => key === header(KEY)[0]), [true, true, true, false]);

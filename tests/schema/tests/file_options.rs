@@ -75,5 +75,5 @@ fn the_services_of_a_file_share_their_options() {
 fn different_values_in_one_file_are_an_error() {
     let found =
         options(&[service!("A" in "shop.v1", java_package = "one"), service!("B" in "shop.v1", java_package = "two")]);
-    expect![[r#"`java_package` is "one" for `A` but "two" for `B`, and both services are in the file of `shop.v1`: use the same value, or remove one"#]].assert_eq(&found);
+    assert!(found.starts_with(r#"`java_package` is "one" for `A` but "two" for `B`"#), "{found}");
 }

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::options::FileOptions;
 use super::table::{Label, Table, Type};
 use crate::documents::proto::names::{Names, is_version, snake};
+use crate::documents::proto::options::FileOptions;
 use crate::{SchemaError, ServiceDescriptor};
 
 /// A package. Types of its services have the same name only if they are the same in Protobuf.
@@ -63,7 +63,8 @@ impl Package {
         }
         let packages = tables.chunk_by(|one, other| one.package == other.package).map(|tables| {
             let name = tables[0].package.clone();
-            let mut package = Self { options: FileOptions::new(&name, tables)?, name, tables: tables.to_vec() };
+            let services: Vec<_> = tables.iter().map(|table| table.service).collect();
+            let mut package = Self { options: FileOptions::new(&name, &services)?, name, tables: tables.to_vec() };
             while let Some((table, at)) = package.conflict() {
                 let Table { name, types, .. } = &mut package.tables[table];
                 types[at].name.insert_str(0, name);

@@ -61,7 +61,7 @@ pub(in crate::documents) fn is_version(prefix: &str) -> bool {
 }
 
 /// The default of the option `go_package`: `shop/v1;shopv1` for `shop.v1`. Generated code lands beside its file.
-pub(in crate::documents) fn go_package(package: &str) -> String {
+pub(super) fn go_package(package: &str) -> String {
     let path = package.replace('.', "/");
     match package.split('.').collect::<Vec<_>>()[..] {
         [.., name, version] if is_version(version) => format!("{path};{name}{version}"),

@@ -5,9 +5,9 @@ use std::fmt::Write;
 
 use super::messages::Message;
 use super::names::{self, Names, default_json_name, snake};
+use super::options::FileOptions;
 use crate::Idempotency;
 use crate::catalogue::MessageNumbers;
-use crate::documents::grpc::FileOptions;
 
 /// Text that grows line by line.
 pub(in crate::documents) struct Text(pub(in crate::documents) String);

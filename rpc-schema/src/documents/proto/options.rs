@@ -1,8 +1,7 @@
 //! The options of a `.proto` file that say where the code for Go, Java and C# goes.
 
-use super::table::Table;
-use crate::SchemaError;
-use crate::documents::proto::names::go_package;
+use super::names::go_package;
+use crate::{SchemaError, ServiceDescriptor};
 
 /// The options of the file of a package. What one of its services sets holds for all of them.
 #[derive(Clone, Debug)]
@@ -18,13 +17,13 @@ pub struct FileOptions {
 
 impl FileOptions {
     /// The options of a package whose services set none.
-    pub(in crate::documents) fn defaults(package: &str) -> Self {
+    pub(super) fn defaults(package: &str) -> Self {
         Self { go_package: go_package(package), java_package: None, csharp_namespace: None }
     }
 
-    /// The options of the package of `tables`. Fails if two services have different values for one.
-    pub(super) fn new(package: &str, tables: &[Table]) -> Result<Self, SchemaError> {
-        let declared = tables.iter().filter_map(|it| Some((&it.name, it.service.extensions().grpc()?.file_options)));
+    /// The options of the package of `services`. Fails if two have different values for one.
+    pub(in crate::documents) fn new(package: &str, services: &[&ServiceDescriptor]) -> Result<Self, SchemaError> {
+        let declared = services.iter().filter_map(|it| Some((it.name, it.extensions().grpc()?.file_options)));
         let declared: Vec<_> = declared.collect();
         let agreed = |option: &str| {
             let mut values = declared.iter().filter_map(|(service, options)| {
