@@ -11,7 +11,7 @@ use super::merge::{Bytes, Direction, Source, Span};
 use super::outline::{Outline, TableId};
 use super::stream::{Row, require};
 use crate::services::raft::Index;
-use crate::storage::StorageError;
+use crate::storage::{EIO, StorageError};
 
 /// A file in the directory of a base. It makes the next start check every byte.
 pub(super) const SUSPECT_NAME: &str = "suspect";
@@ -83,7 +83,7 @@ pub(super) fn damaged(path: PathBuf, what: &dyn std::fmt::Display) -> StorageErr
 /// Whether an error means that bytes are lost, and not that space, rights or descriptors are lacking.
 pub(super) fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, InvalidInput, NotFound, UnexpectedEof};
-    matches!(error.kind(), InvalidData | InvalidInput | NotFound | UnexpectedEof)
+    matches!(error.kind(), InvalidData | InvalidInput | NotFound | UnexpectedEof) || error.raw_os_error() == Some(EIO)
 }
 
 /// Checks a file against its checksum, piece by piece.
@@ -105,9 +105,12 @@ impl FileScan {
     }
 
     pub(super) fn read(&mut self) -> io::Result<bool> {
-        // A compaction may have replaced the file.
-        let open = || File::open(&self.path).ok().map(|file| Box::new((file, Xxh3::new())));
-        let Some(reading) = self.reading.take().or_else(open) else { return Ok(false) };
+        let open = || File::open(&self.path).map(|file| Box::new((file, Xxh3::new())));
+        let reading = match self.reading.take().map_or_else(open, Ok) {
+            // A compaction may have replaced the file, and a lack of descriptors says nothing about it.
+            Err(error) if error.raw_os_error() != Some(EIO) => return Ok(false),
+            reading => reading?,
+        };
         let ((file, hasher), mut piece) =
             (&mut **self.reading.insert(reading), Vec::with_capacity(SCAN_BYTES as usize));
         if file.take(SCAN_BYTES).read_to_end(&mut piece)? > 0 {

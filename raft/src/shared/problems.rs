@@ -141,10 +141,15 @@ impl Problems {
             }
             _ => error.to_string(),
         };
-        self.damage_count.fetch_add(u64::from(!self.has(Trouble::Damage)), Ordering::Relaxed);
-        self.set(id, Trouble::Damage, Some(format!("{damage}: the node replaces the file; check its disk")));
+        self.set_damage(id, Trouble::Damage, format!("{damage}: the node replaces the file; check its disk"));
         self.damage_found.notify_one();
         true
+    }
+
+    /// Reports damage, and counts it unless it is known.
+    pub(crate) fn set_damage(&self, id: NodeId, trouble: Trouble, text: String) {
+        self.damage_count.fetch_add(u64::from(!self.has(trouble)), Ordering::Relaxed);
+        self.set(id, trouble, Some(text));
     }
 
     /// How many repairs have begun.

@@ -270,6 +270,9 @@ impl fmt::Debug for Opened {
     }
 }
 
+/// The error number of a disk that cannot read a block.
+pub(crate) const EIO: i32 = 5;
+
 impl StorageError {
     /// Adds the file to an error of a [`Disk`].
     fn io(disk: &dyn Disk, name: &str) -> impl FnOnce(io::Error) -> Self {
@@ -279,7 +282,6 @@ impl StorageError {
 
     /// The error of a read. Only there does `EIO` mean that bytes are lost.
     fn unread(path: PathBuf, offset: u64, error: io::Error) -> Self {
-        const EIO: i32 = 5;
         match error.raw_os_error() {
             Some(EIO) => Self::Damaged { path, offset, what: error.to_string(), advice: "Check the disk" },
             _ => Self::Io { path, error },

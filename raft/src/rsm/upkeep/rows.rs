@@ -53,16 +53,15 @@ async fn act_on_damage(rsm: &DynRsm) {
          its next start. If it is the only one, save what queries still return, and restore a backup",
         path.display()
     );
-    raft.problems().set(raft.id(), Trouble::Rows, Some(text));
+    raft.problems().set_damage(raft.id(), Trouble::Rows, text);
     let applied = rsm.applied_index();
     if raft.get_state().1 {
         rsm.hand_over().await;
     }
     sleep(INTERVAL / 4).await;
     let reports = rsm.lead.reports().await;
-    let voters = raft.membership().borrow().membership.voters.clone();
-    let ready = voters.iter().filter(|id| **id != raft.id() && reports.get(id).is_some_and(|it| it.applied >= applied));
-    if 2 * ready.count() > voters.len() {
+    let is_ready = |id| id != raft.id() && reports.get(&id).is_some_and(|it| it.applied >= applied);
+    if raft.membership().borrow().membership.has_quorum(is_ready) {
         tables.gives_up.store(true, Ordering::Relaxed);
         rsm.progress.snapshot_request.notify_one();
     }
