@@ -222,7 +222,9 @@ fn match_commands(records: &Records, expects: Expects, promises_hold: bool) -> R
         open.entry((&call.method, &call.arguments)).or_default().push(call);
     }
     let mut answered = Vec::new();
-    for (index, applied) in &records.applied {
+    // A command without a caller fits the calls of all clients, so it must not take the only one that fits another.
+    let (named, anonymous): (Vec<_>, Vec<_>) = records.applied.iter().partition(|(_, it)| it.cx.caller().is_some());
+    for (index, applied) in named.into_iter().chain(anonymous) {
         let Step::Command { method, arguments, outcome, is_timer: false } = &applied.step else { continue };
         // A node that forwards a call may not know its caller.
         let is_caller = |client| applied.cx.caller().is_none_or(|name| name == caller_name(client));
@@ -236,7 +238,8 @@ fn match_commands(records: &Records, expects: Expects, promises_hold: bool) -> R
             (Some((_, Ok(_))), Err(_)) => None,
             (Some((end, Err(error))), Err(outcome)) if error.code() == outcome.code() => Some((1, *end)),
             (Some((_, Err(error))), _) if promises_hold && error.executed() == Executed::No => None,
-            (Some((_, Err(_))) | None, _) => Some((2, 0)),
+            // Of the calls without an answer, the one that began last fits the fewest commands.
+            (Some((_, Err(_))) | None, _) => Some((2, Moment::MAX - call.began)),
         };
         let best = calls.and_then(|calls| {
             let ranked = calls.iter().enumerate().filter_map(|(place, call)| Some((rank(call)?, place)));
