@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 /// Named counters.
-#[traitwire::service(prefix = "counter", replicated)]
+#[traitwire::service(prefix = "counter", replicated, grpc = "counter.v1")]
 trait Counter {
     /// Adds to a counter and returns its new value.
-    fn add(&mut self, name: String, by: i64) -> i64;
+    fn add(&mut self, #[rpc(field = 1)] name: String, #[rpc(field = 2)] by: i64) -> i64;
 
     /// Reads a counter; null if nothing was ever added to it.
-    fn value(&self, name: &str) -> Option<i64>;
+    fn value(&self, #[rpc(field = 1)] name: &str) -> Option<i64>;
 }
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]

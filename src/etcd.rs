@@ -26,7 +26,7 @@ use serde_json::json;
 use traitwire::{
     Bytes, Call, Code, Executed, InProcessTransport, KVError, RpcError, RpcResult, Transport, async_trait,
 };
-use traitwire_raft::replicated::Consistency;
+use traitwire_raft::replicated::{Consistency, Replicated};
 
 use self::gateway::{Gateway, Terms};
 use self::messages::{
@@ -34,11 +34,12 @@ use self::messages::{
     TxnReply as TxnResponse, TxnRequest,
 };
 use crate::services::kv::{
-    DeleteReply, Fence, GetReply, KeyRange, KvDeleteArgs, KvGetArgs, KvGrantLeaseArgs, KvPutArgs, KvRenewLeaseArgs,
-    KvRevokeLeaseArgs, LeaseInfo, LeaseReply, Operation, OperationResult, PutReply, Range, RangeReply, Txn, TxnReply,
-    check_key, check_range, check_ttl, check_txn, no_lease,
+    DeleteReply, Fence, GetReply, KeyRange, KvCalls, KvDeleteArgs, KvGetArgs, KvGrantLeaseArgs, KvPutArgs,
+    KvRenewLeaseArgs, KvRevokeLeaseArgs, LeaseInfo, LeaseReply, Operation, OperationResult, PutReply, Range,
+    RangeReply, Txn, TxnReply, check_key, check_range, check_ttl, check_txn, no_lease,
 };
 use crate::services::watch::KvWatchServer;
+use crate::state::KvState;
 
 /// How many leases are asked for at the same time.
 const LEASE_CALLS_MAX: usize = 16;
@@ -281,6 +282,11 @@ impl Etcd<'_> {
 #[async_trait]
 impl Transport for EtcdTransport {
     async fn send(&self, call: Call) -> RpcResult<Bytes> {
+        let is_query = || KvCalls::<KvState>::method(&call.method).is_none_or(|method| method.is_read_only());
+        if call.headers.contains_key(&traitwire::IDEMPOTENCY_KEY) && !is_query() {
+            let message = "idempotency keys are not available with etcd, which keeps none: send the call without one";
+            return Err(RpcError::new(traitwire::Code::FailedPrecondition, message).not_executed());
+        }
         if call.wants_stream() { self.watch.send(call).await } else { self.answer(&call).await }
     }
 }
@@ -326,4 +332,20 @@ fn found(response: &Response) -> (u64, u64) {
 /// The error for a write that did not expect the key to have this version.
 fn missed(version: u64) -> KVError {
     if version == 0 { KVError::NoKey } else { KVError::Version }
+}
+
+#[cfg(test)]
+mod tests {
+    use traitwire::CallOptions;
+
+    use super::*;
+    use crate::kv_raft::client::ClusterKvClient;
+
+    #[tokio::test]
+    async fn a_command_with_an_idempotency_key_is_not_sent() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let kv = ClusterKvClient::etcd([format!("http://{}", silent.local_addr().unwrap())]);
+        let refused = kv.stub().with(CallOptions::new().idempotency_key("a")).put("k", "v", 0, None, None).await;
+        assert_eq!(refused.map_err(|it| (it.code(), it.executed())), Err((Code::FailedPrecondition, Executed::No)));
+    }
 }

@@ -47,6 +47,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The state of node {{ $labels.instance }} is near its quota"
+      - alert: TraitwireNearKeyLimit
+        expr: traitwire_server_idempotency_key_bytes > 0.8 * traitwire_server_idempotency_key_limit_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The idempotency keys of node {{ $labels.instance }} are near their limit"
       - alert: TraitwireDamage
         expr: increase(traitwire_server_damage_found_total[1h]) > 0
         labels: { severity: warning }

@@ -103,6 +103,8 @@ tests:
       - { series: 'traitwire_server_quota_bytes{instance="a"}', values: "100x20" }
       - { series: 'traitwire_server_state_bytes{instance="b"}', values: "85x20" }
       - { series: 'traitwire_server_quota_bytes{instance="b"}', values: "100x20" }
+      - { series: 'traitwire_server_idempotency_key_bytes{instance="a"}', values: "15x3 21x17" }
+      - { series: 'traitwire_server_idempotency_key_limit_bytes{instance="a"}', values: "25x20" }
       - { series: 'traitwire_server_damage_found_total{instance="a"}', values: "0x3 1x20" }
       - { series: 'traitwire_server_has_problem{instance="a"}', values: "1x20" }
     alert_rule_test:
@@ -116,6 +118,12 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations: { summary: "The state of node a is near its quota" }
+      - { eval_time: 6m, alertname: TraitwireNearKeyLimit }
+      - eval_time: 10m
+        alertname: TraitwireNearKeyLimit
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "The idempotency keys of node a are near their limit" }
       - { eval_time: 2m, alertname: TraitwireDamage }
       - eval_time: 6m
         alertname: TraitwireDamage

@@ -190,3 +190,25 @@ pub mod tables {
 
     seeded_bugs!(TableBug);
 }
+
+/// Bugs of idempotency keys.
+pub mod keys {
+    /// A bug in how nodes keep idempotency keys.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    #[non_exhaustive]
+    pub enum KeyBug {
+        /// A snapshot does not hold the keys.
+        SnapshotForgetsKeys,
+        /// A key expires by the clock of each node.
+        KeysExpireByNodeClock,
+        /// Equal keys of different callers are one key.
+        CallersShareKeys,
+    }
+
+    impl KeyBug {
+        /// All of them.
+        pub const ALL: &[Self] = &[Self::SnapshotForgetsKeys, Self::KeysExpireByNodeClock, Self::CallersShareKeys];
+    }
+
+    seeded_bugs!(KeyBug);
+}

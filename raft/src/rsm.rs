@@ -26,6 +26,7 @@ pub(crate) mod effects;
 mod error;
 mod handle;
 mod join;
+pub(crate) mod keys;
 mod large;
 mod lead;
 mod log;
@@ -77,6 +78,7 @@ pub(crate) use apply::run::silence_tracing;
 pub use calls::freeze::Frozen;
 pub use calls::limits::WAIT_MAX;
 pub(crate) use calls::limits::{deadline, deadline_within};
+pub(crate) use calls::submit::Submission;
 pub use config::{ConfigError, NodeConfig, RsmConfig};
 pub use effects::{EVENT_BYTES_MAX, TIMERS_MAX};
 #[doc(hidden)]

@@ -2,6 +2,7 @@
 
 use crate::bugs::effects::{self, EffectBug};
 use crate::bugs::health::{self, HealthBug};
+use crate::bugs::keys::{self, KeyBug};
 use crate::bugs::tables::{self, TableBug};
 use crate::bugs::versions::{self, VersionBug};
 use crate::bugs::{RsmBug, has};
@@ -36,7 +37,7 @@ pub(crate) fn snapshots_include_sessions() -> bool {
     !has(RsmBug::SnapshotWithoutSessions)
 }
 
-/// Whether a node stops forwarding a call once a copy may have been executed. Forwarded calls have no ticket.
+/// Whether a node repeats a call that may have been executed only with a ticket or a key.
 pub(crate) fn forwards_uncertain_calls_once() -> bool {
     !has(RsmBug::PassOnAgain)
 }
@@ -149,4 +150,19 @@ pub(crate) fn checkpoints_before_the_log_is_cut() -> bool {
 /// Whether removals reach the base. The changes that hide its rows are dropped then.
 pub(crate) fn bases_forget_removed_rows() -> bool {
     !tables::has(TableBug::RemovedRowReturns)
+}
+
+/// Whether a snapshot includes the idempotency keys. The entries that have brought them are gone with it.
+pub(crate) fn snapshots_include_keys() -> bool {
+    !keys::has(KeyBug::SnapshotForgetsKeys)
+}
+
+/// Whether keys expire by log time. Nodes apply an entry at different times, and must agree on what it does.
+pub(crate) fn keys_expire_by_log_time() -> bool {
+    !keys::has(KeyBug::KeysExpireByNodeClock)
+}
+
+/// Whether each caller has keys of its own. It would get the replies of others otherwise.
+pub(crate) fn keys_belong_to_callers() -> bool {
+    !keys::has(KeyBug::CallersShareKeys)
 }

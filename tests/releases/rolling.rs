@@ -82,11 +82,14 @@ async fn upgrade_cluster(old: &Path) {
     stage(&mut machines, "old nodes", &[1, 2, 3]).await;
     upgrade(&mut machines, 1, &traitwire()).await;
     stage(&mut machines, "an old leader and a new follower", &[2, 3]).await;
+    has_no_keys_yet(&machines, 1).await;
     upgrade(&mut machines, 2, &traitwire()).await;
     // The old program returns to a folder of the new one, and catches up with what only new nodes have written.
     upgrade(&mut machines, 1, old).await;
     upgrade(&mut machines, 3, &traitwire()).await;
     stage(&mut machines, "a new leader and an old follower", &[2, 3]).await;
+    has_no_keys_yet(&machines, 2).await;
+    has_no_keys_yet(&machines, 3).await;
     upgrade(&mut machines, 1, &traitwire()).await;
     stage(&mut machines, "new nodes", &[1, 2, 3]).await;
     let new_versions = until(PATIENCE, "the newest versions", async || {
@@ -94,6 +97,7 @@ async fn upgrade_cluster(old: &Path) {
     })
     .await;
     agree(&machines).await;
+    let lease = grant_once(&machines, 1).await.unwrap();
     // No version has risen, so the formats are the same, and the old program may still return.
     let may_return = old_versions.as_ref().is_some_and(|old| newest(old) == newest(&new_versions));
     if may_return {
@@ -116,6 +120,7 @@ async fn upgrade_cluster(old: &Path) {
     }
     machines.check(&machines.ids()).await;
     machines.settled().await;
+    assert_eq!(grant_once(&machines, 2).await, Ok(lease));
     recorder.check();
 
     if !may_return {
@@ -125,6 +130,16 @@ async fn upgrade_cluster(old: &Path) {
     let history = recorder.history();
     let outcomes = || history.operations().iter().filter_map(|it| it.completion.as_ref()).map(|(_, outcome)| outcome);
     assert!(outcomes().any(|it| matches!(it, Outcome::Ok)) && outcomes().any(|it| matches!(it, Outcome::Version)));
+}
+
+async fn grant_once(machines: &Machines, id: u64) -> traitwire::RpcResult<serde_json::Value> {
+    let node = RpcClient::new(machines.url(id), 0).with(CallOptions::new().timeout(PATIENCE).idempotency_key("once"));
+    node.try_call("lease.grant", &serde_json::json!({ "ttl_ms": 600_000 })).await
+}
+
+async fn has_no_keys_yet(machines: &Machines, id: u64) {
+    let refused = grant_once(machines, id).await.unwrap_err();
+    assert_eq!((refused.code(), refused.executed()), (Code::FailedPrecondition, traitwire::Executed::No), "{refused}");
 }
 
 /// `None` for e36efbb, which has no versions.

@@ -80,6 +80,7 @@ impl Caller {
         let is_of = |service: &str| method.strip_prefix(service).is_some_and(|rest| rest.starts_with('.'));
         match self {
             Self::Node(_) => true,
+            Self::Admin(_) | Self::Client(_) if method == "rsm.forward" => false,
             Self::Admin(_) => !is_of("raft"),
             Self::Client(_) if matches!(method, "rsm.retry_timers" | "rsm.reset_date") => false,
             Self::Client(_) => {
@@ -143,7 +144,7 @@ impl RequireCaller {
         if caller.may_call(method) {
             return Ok(());
         }
-        let needed = if method.starts_with("raft.") { "nodes" } else { "admins" };
+        let needed = if method.starts_with("raft.") || method == "rsm.forward" { "nodes" } else { "admins" };
         let message = format!("{caller} may not call `{method}`: only {needed} may");
         Err(RpcError::new(Code::PermissionDenied, message).not_executed())
     }

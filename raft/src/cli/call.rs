@@ -8,7 +8,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 use traitwire::stream::{RpcStream, StreamExt};
-use traitwire::{Code, Executed, Idempotency, RpcError};
+use traitwire::{CallOptions, Code, Executed, Idempotency, RpcClient, RpcError};
 use traitwire_schema::{check, nearest, text};
 
 use super::arguments::{Endpoints, seconds};
@@ -20,6 +20,9 @@ use super::output::{note, print_line};
 const DOCUMENT_TIME_MIN: Duration = Duration::from_secs(3);
 /// How many methods an error lists if none has a similar name.
 const METHODS_SHOWN_MAX: usize = 20;
+/// The pause before a command with a key tries the nodes again, and into how many attempts its time is divided.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const KEYED_ATTEMPTS: u32 = 3;
 /// Stands for standard input in place of the arguments.
 const STANDARD_INPUT: &str = "-";
 
@@ -31,7 +34,8 @@ const STANDARD_INPUT: &str = "-";
 ///
 /// If the reply is a stream, each item is printed on a line of its own as it arrives. Ctrl-C ends the stream.
 ///
-/// The nodes of --endpoints are tried one after the other until one can be reached.
+/// The nodes of --endpoints are tried one after the other until one can be reached. With --idempotency-key, the command
+/// of a replicated service is also retried while its outcome is unknown.
 ///
 /// Exit codes: 0 the reply is on standard output; 1 the call failed; 2 the call was not sent because the method does
 /// not exist, the arguments are invalid, or the usage is wrong; 5 the call may or may not have changed something.
@@ -45,6 +49,9 @@ pub(super) struct Call {
     /// Send the call without checking the arguments.
     #[arg(long)]
     no_check: bool,
+    /// Run the command of a replicated service once for this key, however often it is sent.
+    #[arg(long, value_name = "KEY")]
+    idempotency_key: Option<String>,
     /// How long to wait for the reply or the beginning of a stream, including all attempts, such as 5, 0.5 or 500ms.
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
     timeout: Duration,
@@ -71,6 +78,8 @@ struct Published {
 struct Kind {
     is_stream: bool,
     is_read_only: bool,
+    /// For how long the server keeps idempotency keys.
+    key_lifetime: Option<Duration>,
 }
 
 enum Reply {
@@ -108,40 +117,76 @@ impl Call {
         if may_change { Failure::write(&error) } else { Failure::rpc(&error.not_executed()) }
     }
 
-    /// `may_change` is set while a call is under way that may change something.
+    /// `may_change` is set while a call is under way that may change something, and after one that may have.
     async fn call(
         &self,
         arguments: &RawValue,
         deadline: Option<Instant>,
         may_change: &Cell<bool>,
     ) -> Result<Reply, Failure> {
-        let mut reasons = Vec::new();
-        for (url, client) in self.endpoints.in_one_cluster().await?.clients(deadline) {
-            may_change.set(false);
-            let Kind { is_stream, is_read_only } = match self.check(&url, arguments).await? {
-                Checked::Good(kind) => kind,
-                Checked::Unreachable(why) => {
-                    reasons.push(why);
-                    continue;
+        let (endpoints, began) = (self.endpoints.in_one_cluster().await?, Instant::now());
+        loop {
+            let mut reasons = Vec::new();
+            for (url, client) in endpoints.clients(deadline) {
+                let is_uncertain = may_change.get();
+                let kind = match self.check(&url, arguments).await.and_then(|checked| self.check_key(&url, checked)) {
+                    Ok(Checked::Good(kind)) => kind,
+                    Ok(Checked::Unreachable(why)) => {
+                        reasons.push(why);
+                        continue;
+                    }
+                    Err(_) if is_uncertain => continue,
+                    Err(failure) => return Err(failure),
+                };
+                if is_uncertain && kind.key_lifetime.is_none_or(|time| began.elapsed() >= time / 2) {
+                    return Err(Failure::write(&RpcError::unavailable("no reply, and the key may expire too soon")));
                 }
-            };
-            may_change.set(!is_read_only);
-            let replied = if is_stream {
-                client.stream(&self.method, arguments).await.map(Reply::Stream)
-            } else {
-                client.try_call(&self.method, arguments).await.map(Reply::Single)
-            };
-            match replied {
-                Ok(reply) => return Ok(reply),
-                // Another node may be up, and this one has certainly not executed the call.
-                Err(error) if error.code() == Code::Unavailable && error.executed() == Executed::No => {
-                    reasons.push(error.to_string());
+                may_change.set(!kind.is_read_only);
+                let error = match self.send(client, arguments, kind).await {
+                    Ok(reply) => return Ok(reply),
+                    Err(error) if is_uncertain => error.maybe_executed(),
+                    Err(error) => error,
+                };
+                may_change.set(!kind.is_read_only && error.executed() != Executed::No);
+                match error.code() {
+                    // Another node may be up, and this one has certainly not executed the call.
+                    Code::Unavailable if error.executed() == Executed::No => {}
+                    _ if kind.is_read_only => return Err(Failure::rpc(&error)),
+                    Code::Unavailable | Code::DeadlineExceeded if self.idempotency_key.is_some() => {}
+                    _ => return Err(Failure::write(&error)),
                 }
-                Err(error) if is_read_only => return Err(Failure::rpc(&error)),
-                Err(error) => return Err(Failure::write(&error)),
+                reasons.push(error.to_string());
             }
+            if !may_change.get() {
+                return Err(Failure::new(reasons.join("\n")).with("code", Code::Unavailable.as_str()));
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
-        Err(Failure::new(reasons.join("\n")).with("code", Code::Unavailable.as_str()))
+    }
+
+    async fn send(&self, mut client: RpcClient, arguments: &RawValue, kind: Kind) -> Result<Reply, RpcError> {
+        if let Some(key) = self.idempotency_key.as_ref().filter(|_| !kind.is_read_only) {
+            client = client.with(CallOptions::new().idempotency_key(key).timeout(self.timeout / KEYED_ATTEMPTS));
+        }
+        if kind.is_stream {
+            client.stream(&self.method, arguments).await.map(Reply::Stream)
+        } else {
+            client.try_call(&self.method, arguments).await.map(Reply::Single)
+        }
+    }
+
+    /// Refuses a key that the server may ignore.
+    fn check_key(&self, url: &str, checked: Checked) -> Result<Checked, Failure> {
+        match checked {
+            Checked::Good(Kind { is_read_only: false, key_lifetime: None, .. }) if self.idempotency_key.is_some() => {
+                Err(not_sent(format!(
+                    "{url} does not say that it keeps idempotency keys for `{}`: that takes a replicated service, \
+                     and release 0.1.3 or later",
+                    self.method
+                )))
+            }
+            checked => Ok(checked),
+        }
     }
 
     /// The arguments as text: parsing and printing them could change numbers between the check and the call.
@@ -159,7 +204,8 @@ impl Call {
     /// Checks the call against the schemas of the server at `url`.
     async fn check(&self, url: &str, arguments: &RawValue) -> Result<Checked, Failure> {
         let published = self.published(url.trim_end_matches('/')).await;
-        if self.no_check {
+        let is_silent = matches!(published, Ok(Published { arguments: Err(NoDocument::NoAnswer(_)), .. }));
+        if self.no_check && !(is_silent && self.idempotency_key.is_some()) {
             return Ok(Checked::Good(published.map(|method| method.kind).unwrap_or_default()));
         }
         let Published { arguments: document, kind } = published?;
@@ -211,7 +257,8 @@ impl Call {
             _ => Err(NoDocument::Other(format!("{url} publishes no schema of `{}`", self.method))),
         };
         let is_read_only = method["idempotency"] == Idempotency::ReadOnly.as_str();
-        Ok(Published { arguments, kind: Kind { is_stream: method["stream"].is_object(), is_read_only } })
+        let key_lifetime = method["keep_keys_s"].as_u64().map(Duration::from_secs);
+        Ok(Published { arguments, kind: Kind { is_stream: method["stream"].is_object(), is_read_only, key_lifetime } })
     }
 
     fn unknown_method(&self, url: &str, methods: &[Value]) -> String {

@@ -4,13 +4,16 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use traitwire::{Backoff, Bytes, Code, RpcError, RpcResult};
+use traitwire::{Backoff, Bytes, Code, Executed, RpcError, RpcResult};
 
 use crate::services::rsm::ReplyErr;
 
 /// The pauses between attempts. A client notices that a server is back within the longest one.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), PAUSE_MAX).jitter(0.5);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// The method itself may have returned `unavailable`, and then every copy gets that.
+const KEYED_REPEATS_MAX: usize = 16;
 
 /// How long a call is repeated while it gets no answer.
 pub trait Deadline: Copy + Send {
@@ -118,6 +121,24 @@ impl Pause {
         Box::pin(tokio::time::sleep(pause)).await;
         Ok(())
     }
+}
+
+/// Repeats a command with an idempotency key while its outcome is unknown.
+pub(super) async fn repeat_with_key<F: Future<Output = RpcResult<Bytes>>>(
+    deadline: Option<Instant>,
+    submit: impl Fn() -> F,
+) -> RpcResult<Bytes> {
+    let (mut pause, mut result) = (Pause::after_others(), submit().await);
+    for _ in 0..KEYED_REPEATS_MAX {
+        match result {
+            Err(error) if error.code() == Code::Unavailable && error.executed() == Executed::Unknown => {
+                pause.before_another(error, deadline).await?;
+            }
+            _ => break,
+        }
+        result = submit().await.map_err(RpcError::maybe_executed);
+    }
+    result
 }
 
 /// Separates a node's temporary failure (the outer error) from the result of the call.

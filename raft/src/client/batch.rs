@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -17,8 +18,8 @@ use traitwire::{Bytes, RpcError};
 
 use crate::services::replicated::call::{bytes_of, member};
 use crate::services::rsm::{
-    BATCH_ITEMS_MAX, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, QueryReply, ReplyErr, Rsm as _,
-    RsmStub, SubmitArgs, SubmitBatchArgs, Ticket,
+    BATCH_ITEMS_MAX, BatchOutcome, BatchReply, CommandOrigin, ForwardArgs, ForwardedCommand, NumberedCommand,
+    QueryBatchArgs, QueryReply, ReplyErr, Rsm as _, RsmStub, SubmitArgs, SubmitBatchArgs, Ticket,
 };
 
 /// With fewer calls under way, a batch costs more than it saves.
@@ -45,15 +46,17 @@ const ITEM_BYTES_MAX: usize = 4 << 10;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// One attempt at the node that is believed to lead.
-pub(super) struct Attempt<'a> {
-    pub(super) stub: RsmStub,
+pub(crate) struct Attempt<'a> {
+    pub(crate) stub: RsmStub,
     /// `None` if the attempt must go alone.
-    pub(super) batcher: Option<&'a Batcher>,
+    pub(crate) batcher: Option<&'a Batcher>,
 }
 
 /// The batches of one kind for one node.
 #[derive(Default)]
-pub(super) struct Batcher {
+pub(crate) struct Batcher {
+    /// Whether it belongs to a follower, and sends `rsm.forward`.
+    is_forwarding: bool,
     /// The number of calls under way, whether in a batch or alone.
     calls: AtomicUsize,
     state: Mutex<State>,
@@ -77,6 +80,7 @@ struct Item {
     /// A query has none.
     ticket: Option<Ticket>,
     text: Box<RawValue>,
+    origin: Option<Box<CommandOrigin>>,
     caller: oneshot::Sender<Batched>,
 }
 
@@ -97,16 +101,33 @@ impl Attempt<'_> {
         maybe_executed: &mut bool,
     ) -> Result<Box<RawValue>, ReplyErr> {
         let (_counted, ticket) = (self.batcher.map(Counted::new), Some(ticket));
-        if let Some(result) = self.in_batch(ticket, command, maybe_executed).await {
+        if let Some(result) = self.in_batch(ticket, None, command, maybe_executed).await {
             return result;
         }
         Ok(self.stub.submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply)
     }
 
+    /// The same for the command of another caller. The error of a node without `rsm.forward` is the outer one.
+    pub(crate) async fn forward(
+        &self,
+        ticket: Option<Ticket>,
+        origin: Option<&CommandOrigin>,
+        command: &RawValue,
+        maybe_executed: &mut bool,
+    ) -> Result<Result<Box<RawValue>, ReplyErr>, ReplyErr> {
+        let _counted = self.batcher.map(Counted::new);
+        if let Some(result) = self.in_batch(ticket, origin, command, maybe_executed).await {
+            return Ok(result);
+        }
+        let command = ForwardedCommand { ticket, origin: origin.cloned().map(Box::new), command: command.to_owned() };
+        let outcome = self.stub.forward(ForwardArgs { commands: vec![command] }).await?.outcomes.pop();
+        outcome.and_then(BatchOutcome::into_result).ok_or_else(|| RpcError::internal("no outcome has come").into())
+    }
+
     /// Sends a query.
     pub(super) async fn ask(&self, question: &RawValue) -> Result<Bytes, ReplyErr> {
         let _counted = self.batcher.map(Counted::new);
-        if let Some(result) = self.in_batch(None, question, &mut false).await {
+        if let Some(result) = self.in_batch(None, None, question, &mut false).await {
             return result.map(bytes_of);
         }
         let arguments = member("question", question.get()).into_bytes();
@@ -117,12 +138,14 @@ impl Attempt<'_> {
     async fn in_batch(
         &self,
         ticket: Option<Ticket>,
+        origin: Option<&CommandOrigin>,
         text: &RawValue,
         maybe_executed: &mut bool,
     ) -> Option<Result<Box<RawValue>, ReplyErr>> {
         let batcher = self.batcher?;
+        let batched = batcher.join(&self.stub, ticket, origin, text)?;
         // The task of the batch may have been dropped with its runtime.
-        match batcher.join(&self.stub, ticket, text)?.await.unwrap_or(Batched::Answered(BatchOutcome::Omitted)) {
+        match batched.await.unwrap_or(Batched::Answered(BatchOutcome::Omitted)) {
             Batched::Answered(outcome) => match outcome.into_result() {
                 Some(result) => return Some(result),
                 None => *maybe_executed = true,
@@ -147,8 +170,18 @@ fn answer_in(reply: &Bytes) -> Result<Bytes, ReplyErr> {
 }
 
 impl Batcher {
+    pub(crate) fn forwarding() -> Self {
+        Self { is_forwarding: true, ..Self::default() }
+    }
+
     /// Adds an item to the open batch, or to a new one. `None` if it should be sent alone.
-    fn join(&self, stub: &RsmStub, ticket: Option<Ticket>, text: &RawValue) -> Option<oneshot::Receiver<Batched>> {
+    fn join(
+        &self,
+        stub: &RsmStub,
+        ticket: Option<Ticket>,
+        origin: Option<&CommandOrigin>,
+        text: &RawValue,
+    ) -> Option<oneshot::Receiver<Batched>> {
         let calls = self.calls.load(Ordering::Relaxed);
         let bytes = text.get().len() + ITEM_OVERHEAD_BYTES;
         if calls < CONCURRENT_CALLS_MIN || bytes > ITEM_BYTES_MAX {
@@ -160,7 +193,7 @@ impl Batcher {
             return None;
         }
         let (caller, batched) = oneshot::channel();
-        let item = Item { ticket, text: text.to_owned(), caller };
+        let item = Item { ticket, text: text.to_owned(), origin: origin.cloned().map(Box::new), caller };
         let items_max = calls.div_ceil(WAVES).clamp(BATCH_CALLS_MIN, BATCH_ITEMS_MAX);
         if let Some(open) = state.open.upgrade()
             && let mut open = open.lock()
@@ -177,13 +210,13 @@ impl Batcher {
         let batch = Arc::new(Mutex::new(Batch { items, bytes }));
         state.open = Arc::downgrade(&batch);
         drop(state);
-        let stub = stub.clone();
+        let (stub, is_forwarding) = (stub.clone(), self.is_forwarding);
         tokio::spawn(async move {
             // A runtime with several threads runs a new task before the callers that are ready.
             after_others().await;
             // This closes the batch, because nothing is added to an empty one.
             let items = std::mem::take(&mut batch.lock().items);
-            send(&stub, items).await;
+            send(&stub, items, if is_forwarding { forward_all } else { submit_or_ask_all }).await;
         });
         Some(batched)
     }
@@ -195,22 +228,33 @@ impl Item {
     }
 }
 
-/// Sends a batch, and passes each outcome to its caller. The call ends when the last caller gives up.
-async fn send(stub: &RsmStub, mut items: Vec<Item>) {
-    items.retain(|item| !item.caller.is_closed());
+type BatchCall<'a> = BoxFuture<'a, Result<BatchReply, ReplyErr>>;
+
+fn forward_all(stub: &RsmStub, commands: Vec<ForwardedCommand>) -> BatchCall<'_> {
+    stub.forward(ForwardArgs { commands })
+}
+
+fn submit_or_ask_all(stub: &RsmStub, items: Vec<ForwardedCommand>) -> BatchCall<'_> {
     // `answered_below` only grows, so the greatest holds for all tickets.
     let newest = items.iter().filter_map(|item| item.ticket).max_by_key(|ticket| ticket.answered_below);
-    let mut callers = Vec::with_capacity(items.len());
-    let texts = items.into_iter().map(|Item { ticket, text, caller }| {
-        callers.push(caller);
-        NumberedCommand { number: ticket.map_or(0, |ticket| ticket.number), command: text }
+    let texts = items.into_iter().map(|ForwardedCommand { ticket, command, .. }| NumberedCommand {
+        number: ticket.map_or(0, |ticket| ticket.number),
+        command,
     });
-    let call = match newest {
+    match newest {
         Some(Ticket { session, answered_below, .. }) => {
             stub.submit_batch(SubmitBatchArgs { session, answered_below, commands: texts.collect() })
         }
         None => stub.query_batch(QueryBatchArgs { questions: texts.map(|it| it.command).collect() }),
-    };
+    }
+}
+
+/// Sends a batch, and passes each outcome to its caller. The call ends when the last caller gives up.
+async fn send(stub: &RsmStub, mut items: Vec<Item>, call: fn(&RsmStub, Vec<ForwardedCommand>) -> BatchCall<'_>) {
+    items.retain(|item| !item.caller.is_closed());
+    let split = |Item { ticket, text, origin, caller }| (caller, ForwardedCommand { ticket, origin, command: text });
+    let (mut callers, items): (Vec<_>, _) = items.into_iter().map(split).unzip();
+    let call = call(stub, items);
     let abandoned = async {
         for caller in &mut callers {
             caller.closed().await;

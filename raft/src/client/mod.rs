@@ -3,7 +3,7 @@
 // Hidden, because these parts are only meant for the other clients in this project.
 #[doc(hidden)]
 pub mod attempts;
-mod batch;
+pub(crate) mod batch;
 mod discovery;
 mod endpoint;
 mod endpoints;

@@ -286,24 +286,17 @@ impl Router {
         tries: &mut Tries,
         end: Option<Instant>,
     ) -> Result<Arc<Session>, ReplyErr> {
-        let mut current =
-            within(end, async { Ok::<_, ReplyErr>(self.sessions.current().await) }).await.map_err(not_submitted)?;
+        let mut current = within(end, async { Ok::<_, ReplyErr>(self.sessions.current().await) })
+            .await
+            .map_err(ReplyErr::not_submitted)?;
         if let Some(session) = &*current {
             return Ok(session.clone());
         }
         // If the reply is lost, a session stays open that nobody uses, which is harmless.
-        let reply = self.call(endpoint, tries, end, pin!(stub.open_session())).await.map_err(not_submitted)?;
+        let reply =
+            self.call(endpoint, tries, end, pin!(stub.open_session())).await.map_err(ReplyErr::not_submitted)?;
         let session = Session::new(reply.session);
         *current = Some(session.clone());
         Ok(session)
-    }
-}
-
-/// The error of a put that was not sent because it has no session.
-fn not_submitted(error: ReplyErr) -> ReplyErr {
-    match error {
-        ReplyErr::WrongLeader { leader, .. } => ReplyErr::WrongLeader { leader, submitted: false },
-        ReplyErr::NoAnswer { message, cause, .. } => ReplyErr::NoAnswer { message, submitted: false, cause },
-        other => other,
     }
 }

@@ -10,10 +10,11 @@ use serde_json::value::RawValue;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 use traitwire::{
-    Bytes, Call, CallOptions, CoalesceLimits, Retry, RpcClient, RpcClientBuilder, RpcError, RpcResult, Transport,
+    Bytes, Call, CallOptions, CoalesceLimits, IDEMPOTENCY_KEY, Retry, RpcClient, RpcClientBuilder, RpcError, RpcResult,
+    Transport,
 };
 
-use super::attempts::{judged, within};
+use super::attempts::{judged, repeat_with_key, within};
 use super::batch::{Attempt, BATCH_CALLS_MIN};
 use super::discovery::Discovery;
 use super::endpoint::Endpoint;
@@ -377,6 +378,10 @@ impl Transport for ClusterTransport {
             } else {
                 None
             };
+            if options.is_some() && call.headers.contains_key(&IDEMPOTENCY_KEY) && call.descriptor.is_some() {
+                return Box::pin(repeat_with_key(call.deadline, || self.submit(&call, options.as_deref(), &logged)))
+                    .await;
+            }
             self.submit(&call, options.as_deref(), &logged).await
         }
     }

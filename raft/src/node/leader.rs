@@ -1,5 +1,7 @@
 //! Calls the leader of the cluster, which may be this node or another one.
 
+mod commands;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +12,15 @@ use traitwire::codegen::WrappedLayers;
 use traitwire::http::HeaderName;
 use traitwire::{Call, CallOptions, RpcError};
 
+use self::commands::Forwarder;
+pub(crate) use self::commands::Request;
 use super::currency::Currency;
 use super::others::Others;
 use crate::access::caller_name;
 use crate::rsm::{DynRsm, RawStateMachine, RsmHandle, StateMachine, deadline, undecodable};
 use crate::rules;
 use crate::services::raft::Index;
-use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub, SubmitArgs};
+use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub};
 
 /// The pause before a node looks for the leader again.
 const LEADER_PAUSE: Duration = Duration::from_millis(20);
@@ -139,6 +143,7 @@ pub(crate) struct DynLeaderClient {
     rsm: Arc<DynRsm>,
     others: Arc<Others>,
     currency: Arc<Currency>,
+    forwarder: Arc<Forwarder>,
 }
 
 /// Where a call to the leader goes.
@@ -151,7 +156,7 @@ pub(crate) enum Route<Stub> {
 
 impl DynLeaderClient {
     pub(super) fn new(rsm: Arc<DynRsm>, others: Arc<Others>, currency: Arc<Currency>) -> Self {
-        Self { rsm, others, currency }
+        Self { rsm, others, currency, forwarder: Arc::new(Forwarder::new()) }
     }
 
     pub(crate) async fn call<T, F: Future<Output = Result<T, ReplyErr>>>(
@@ -177,15 +182,7 @@ impl DynLeaderClient {
     }
 
     pub(crate) async fn submit_raw(&self, command: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
-        let submit = |route: Route<RsmStub>| async move {
-            match route {
-                Route::Local => self.rsm.submit_raw(command, None).await,
-                Route::Remote(stub) => {
-                    Ok(stub.submit(SubmitArgs { ticket: None, command: command.to_owned() }).await?.reply)
-                }
-            }
-        };
-        self.call(command.get().len(), submit).await
+        self.submit(Request { command, method: None, ticket: None, key: None, announce: None }).await
     }
 
     pub(crate) async fn query_raw(&self, query: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
@@ -221,24 +218,32 @@ impl DynLeaderClient {
         RpcError::unavailable(self.currency.outdated(&self.rsm).await).not_executed()
     }
 
-    /// The leader, as far as this node knows.
+    /// The leader, as far as this node knows, for a call on behalf of the current caller.
     fn leader(&self) -> Option<Route<RsmStub>> {
+        Some(match self.route()? {
+            Route::Local => Route::Local,
+            Route::Remote(stub) => Route::Remote(self.for_caller(stub)),
+        })
+    }
+
+    fn route(&self) -> Option<Route<RsmStub>> {
         let raft = self.rsm.raft();
         match raft.status().leader {
             Some(leader) if leader == raft.id() => Some(Route::Local),
             leader if raft.problems().misplaced(leader).is_some() => None,
-            Some(leader) => {
-                let stub = self.others.rsm(leader)?;
-                let has_certificates = raft.profile().http.is_some();
-                let options =
-                    if has_certificates { caller_name::pass_on(raft.cluster()) } else { headers_for_layers() };
-                Some(Route::Remote(match options {
-                    Some(options) => stub.with(options),
-                    None => stub,
-                }))
-            }
-            None => None,
+            leader => self.others.rsm(leader?).map(Route::Remote),
         }
+    }
+
+    fn has_certificates(&self) -> bool {
+        self.rsm.raft().profile().http.is_some()
+    }
+
+    /// Adds the headers by which the leader recognizes the current caller.
+    fn for_caller(&self, stub: RsmStub) -> RsmStub {
+        let cluster = self.rsm.raft().cluster();
+        let options = if self.has_certificates() { caller_name::pass_on(cluster) } else { headers_for_layers() };
+        options.map(|options| stub.with(options)).unwrap_or(stub)
     }
 
     /// Adds to "no leader" the reason, if this node has one.
@@ -257,7 +262,7 @@ impl DynLeaderClient {
 /// cannot tell a node from a client.
 fn headers_for_layers() -> Option<CallOptions> {
     let is_ours = |name: &HeaderName| {
-        let prefixes = ["accept", "connect-", "content-", "sec-", "user-agent", "x-traitwire-"];
+        let prefixes = ["accept", "connect-", "content-", "idempotency-", "sec-", "user-agent", "x-traitwire-"];
         prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
     };
     let layers = WrappedLayers::current()?;

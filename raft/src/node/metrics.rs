@@ -59,6 +59,13 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("table_file_bytes", "The size of the files of tables", |node| {
         count(node.rsm.space().tables.unwrap_or_default().file_bytes)
     });
+    gauge("idempotency_keys", "The idempotency keys that are kept", |node| count(node.rsm.key_usage().count));
+    gauge("idempotency_key_bytes", "The size of those keys with their replies", |node| {
+        count(node.rsm.key_usage().bytes)
+    });
+    gauge("idempotency_key_limit_bytes", "The size at which new keys are refused", |node| {
+        count(node.rsm.key_bytes_max())
+    });
     gauge("quota_bytes", "How large the state may get", |node| {
         node.rsm.space().quota_bytes.map_or(f64::INFINITY, count)
     });
@@ -76,6 +83,10 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     });
     let rsm = node.rsm.clone();
     registry.register_collector(Box::new(Versions(Box::new(move || rsm.versions().versions))));
+    register_counters(node, registry);
+}
+
+fn register_counters(node: &Arc<DynNode>, registry: &mut Registry) {
     let mut counter = |name: &str, help: &str, read: fn(&DynNode) -> u64| {
         let node = node.clone();
         registry.register(name, help, Reading::counter(move || count(read(&node))));
@@ -84,8 +95,7 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
         node.status().commit_index
     });
     counter("damage_found", "How often the node has found its files damaged", |node| {
-        let problems = node.rsm.raft().problems();
-        problems.damage_count() + u64::from(problems.has(Trouble::Rows))
+        node.rsm.raft().problems().damage_count()
     });
     counter("proposals_applied", "Entries of the log that are a part of the state", |node| node.rsm.applied_index());
 }

@@ -37,7 +37,7 @@ use crate::services::member::MembersServer;
 use crate::services::raft::NodeId;
 use crate::services::rsm::{Rsm, RsmServer, StatusReply};
 
-pub(crate) use self::leader::{DynLeaderClient, Route};
+pub(crate) use self::leader::{DynLeaderClient, Request, Route};
 pub use self::leader::{Leader, LeaderClient};
 
 /// A leader that stops notes the time in the log if this much has passed since the last entry. Its successor continues
@@ -199,6 +199,7 @@ pub(crate) struct DynNode {
     rsm: Arc<DynRsm>,
     others: Arc<Others>,
     currency: Arc<Currency>,
+    leader: DynLeaderClient,
     monitor: AbortHandle,
 }
 
@@ -214,7 +215,8 @@ impl DynNode {
         let currency = Arc::new(Currency::new());
         let monitor = Monitor::new(rsm.clone(), others.clone(), currency.clone());
         let monitor = tokio::spawn(monitor.run()).abort_handle();
-        Arc::new(Self { rsm, others, currency, monitor })
+        let leader = DynLeaderClient::new(rsm.clone(), others.clone(), currency.clone());
+        Arc::new(Self { rsm, others, currency, leader, monitor })
     }
 
     fn mount_on(&self, services: Services) -> Services {
@@ -238,7 +240,7 @@ impl DynNode {
     }
 
     pub(crate) fn leader(&self) -> DynLeaderClient {
-        DynLeaderClient::new(self.rsm.clone(), self.others.clone(), self.currency.clone())
+        self.leader.clone()
     }
 
     pub(crate) fn rsm(&self) -> &Arc<DynRsm> {

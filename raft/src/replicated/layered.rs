@@ -4,54 +4,120 @@
 //! With such layers, the calls of a batch run side by side, each as if it had come alone.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join_all;
 use serde_json::value::RawValue;
 use traitwire::codegen::WrappedLayers;
 use traitwire::sync::Mutex;
-use traitwire::{Bytes, Call, RpcError, RpcResult};
+use traitwire::{Bytes, Call, CallContext, IDEMPOTENCY_KEY, RpcError, RpcResult};
 
 use super::methods::Methods;
 use crate::Caller;
-use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome, write_outcome};
+use crate::access::caller_name;
+use crate::rsm::keys::LoggedKey;
+use crate::rsm::{DynRsm, Submission};
+use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome, read_replay, write_outcome, write_replay};
+use crate::services::replicated::key_header::{self, KeyHeader, KeyRules};
 use crate::services::rsm::{
-    BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryArgs, QueryBatchArgs, QueryReply,
-    ReadIndexReply, ReplyErr, Rsm, SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply,
-    Ticket, VersionsReply,
+    BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, ForwardArgs, ForwardedCommand, NumberedCommand,
+    QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, SessionReply, SpaceReply, StatusReply,
+    SubmitArgs, SubmitBatchArgs, SubmitReply, Ticket, VersionsReply,
 };
 
 /// How many queries of a batch are answered at the same time.
 const QUERIES_AT_ONCE: usize = 16;
 
 pub(super) struct Layered<S> {
-    inner: Arc<S>,
-    cluster: String,
-    methods: &'static Methods,
+    pub(super) inner: Arc<S>,
+    pub(super) rsm: Arc<DynRsm>,
+    pub(super) methods: &'static Methods,
+    pub(super) keys: Arc<KeyRules>,
 }
 
 impl<S: Rsm> Layered<S> {
-    pub(super) fn new(inner: Arc<S>, cluster: &str, methods: &'static Methods) -> Self {
-        Self { inner, cluster: cluster.to_owned(), methods }
+    fn is_from_node(&self) -> bool {
+        matches!(Caller::current(self.rsm.raft().cluster()), Some(Caller::Node(_)))
     }
 
     /// A node with a certificate forwards only what its own layers have accepted, from callers that these cannot see.
     fn layers(&self) -> Option<Arc<WrappedLayers>> {
-        WrappedLayers::current().filter(|_| !matches!(Caller::current(&self.cluster), Some(Caller::Node(_))))
+        WrappedLayers::current().filter(|_| !self.is_from_node())
     }
 
-    async fn submit_through(&self, layers: &WrappedLayers, args: SubmitArgs) -> Result<Box<RawValue>, ReplyErr> {
-        let (call, ticket) = (call_in(self.methods, &args.command)?, args.ticket);
-        let name = call.method.clone();
-        let submit =
-            |command| async move { Ok(read_outcome(self.inner.submit(SubmitArgs { ticket, command }).await?.reply)) };
-        let result = through(self.methods, layers, call, submit).await?;
-        json(write_outcome(&name, result.map(text)))
+    /// Runs the layers, if there are any, around `submit`.
+    async fn submit_through<F: Future<Output = Result<Box<RawValue>, ReplyErr>> + Send>(
+        &self,
+        command: Box<RawValue>,
+        submit: impl Fn(Box<RawValue>) -> F + Send + Sync,
+    ) -> Result<Box<RawValue>, ReplyErr> {
+        let Some(layers) = self.layers() else { return submit(command).await };
+        let call = call_in(self.methods, &command)?;
+        let (name, submit, is_replay) = (call.method.clone(), &submit, &AtomicBool::new(false));
+        let submit = move |command| async move {
+            let (outcome, is_stored) = read_replay(submit(command).await?);
+            is_replay.store(is_stored, Ordering::Relaxed);
+            Ok(read_outcome(outcome))
+        };
+        let outcome = write_outcome(&name, through(self.methods, &layers, call, submit).await?.map(text));
+        json(if is_replay.load(Ordering::Relaxed) { write_replay(&outcome) } else { outcome })
+    }
+
+    /// Runs the command of a cluster client.
+    async fn submit_own(&self, args: SubmitArgs, key: Option<&KeyHeader>) -> Result<Box<RawValue>, ReplyErr> {
+        let SubmitArgs { ticket, command } = args;
+        let submit = move |command: Box<RawValue>| async move {
+            let Some(key) = key else { return self.rsm.submit_raw(&command, ticket).await };
+            let call = call_in(self.methods, &command)?;
+            let key = self.keys.bind(key.clone(), &call.method, &text(call.arguments));
+            let caller = caller_name::current(self.rsm.raft().cluster());
+            let key = key.map(|key| LoggedKey::new(caller.as_deref(), &key));
+            let caller = caller.as_deref();
+            self.rsm.submit(Submission { command: &command, checked: None, ticket, caller, key }).await
+        };
+        self.submit_through(command, submit).await
+    }
+
+    async fn submit_forwarded(&self, forwarded: ForwardedCommand) -> Result<Box<RawValue>, ReplyErr> {
+        let (ticket, origin) = (forwarded.ticket, forwarded.origin.as_deref());
+        let submit = move |command: Box<RawValue>| async move {
+            let sender = self.sender();
+            self.rsm.submit(sender.submission(&command, ticket, origin)).await
+        };
+        self.submit_through(forwarded.command, submit).await
+    }
+
+    fn sender(&self) -> Sender {
+        if self.is_from_node() { Sender::Node } else { Sender::Other(caller_name::current(self.rsm.raft().cluster())) }
     }
 
     async fn query_through(&self, layers: &WrappedLayers, question: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
         let ask = |question| async move { Ok(Ok(bytes_of(self.inner.query(QueryArgs { question }).await?.answer))) };
         let answer = through(self.methods, layers, call_in(self.methods, question)?, ask).await?;
         json(text(answer.map_err(ReplyErr::Failed)?))
+    }
+}
+
+/// Who has sent forwarded commands.
+enum Sender {
+    /// A node with a certificate, which may name their callers.
+    Node,
+    /// Anybody else, with the name that the layers have recognized.
+    Other(Option<String>),
+}
+
+impl Sender {
+    fn submission<'a>(
+        &'a self,
+        command: &'a RawValue,
+        ticket: Option<Ticket>,
+        origin: Option<&'a CommandOrigin>,
+    ) -> Submission<'a> {
+        let named = origin.and_then(|origin| origin.caller.as_deref());
+        let caller = if let Self::Other(recognized) = self { recognized.as_deref() } else { named };
+        // A key must be the same at every node, even if only the follower can recognize its caller.
+        let key = origin.and_then(|origin| origin.key.as_ref()).map(|key| LoggedKey::new(caller.or(named), key));
+        Submission { command, checked: None, ticket, caller, key }
     }
 }
 
@@ -87,6 +153,11 @@ async fn through<F: Future<Output = Result<RpcResult<Bytes>, ReplyErr>> + Send>(
     }
 }
 
+fn refuse_shared_key() -> RpcResult<()> {
+    let has_key = CallContext::current().is_some_and(|context| context.headers.contains_key(&IDEMPOTENCY_KEY));
+    if has_key { Err(key_header::covers_many()) } else { Ok(()) }
+}
+
 fn text(reply: Bytes) -> String {
     String::from_utf8_lossy(&reply).into_owned()
 }
@@ -110,8 +181,29 @@ fn bounded(results: Vec<Result<Box<RawValue>, ReplyErr>>) -> BatchReply {
 #[traitwire::async_trait]
 impl<S: Rsm> Rsm for Layered<S> {
     async fn submit(&self, args: SubmitArgs) -> Result<SubmitReply, ReplyErr> {
-        let Some(layers) = self.layers() else { return self.inner.submit(args).await };
-        Ok(SubmitReply { reply: Box::pin(self.submit_through(&layers, args)).await? })
+        let context = CallContext::current().unwrap_or_default();
+        let key = KeyHeader::read(&context)?;
+        if key.is_none() && self.layers().is_none() {
+            return self.inner.submit(args).await;
+        }
+        let (reply, is_replay) = read_replay(Box::pin(self.submit_own(args, key.as_ref())).await?);
+        if is_replay {
+            self.rsm.raft().metrics().replays.inc();
+            key_header::mark_replay(&context);
+        }
+        Ok(SubmitReply { reply })
+    }
+
+    async fn forward(&self, ForwardArgs { commands }: ForwardArgs) -> Result<BatchReply, ReplyErr> {
+        refuse_shared_key()?;
+        self.rsm.raft().metrics().forwarded_commands.inc_by(commands.len() as u64);
+        if commands.len() == 1 || self.layers().is_some() {
+            return Ok(bounded(join_all(commands.into_iter().map(|command| self.submit_forwarded(command))).await));
+        }
+        let sender = self.sender();
+        let mut all: Vec<_> =
+            commands.iter().map(|it| sender.submission(&it.command, it.ticket, it.origin.as_deref())).collect();
+        Ok(BatchReply { outcomes: self.rsm.submit_all(&mut all).await? })
     }
 
     async fn query(&self, args: QueryArgs) -> Result<QueryReply, ReplyErr> {
@@ -120,14 +212,17 @@ impl<S: Rsm> Rsm for Layered<S> {
     }
 
     async fn submit_batch(&self, args: SubmitBatchArgs) -> Result<BatchReply, ReplyErr> {
-        let Some(layers) = self.layers() else { return self.inner.submit_batch(args).await };
+        refuse_shared_key()?;
+        if self.layers().is_none() {
+            return self.inner.submit_batch(args).await;
+        }
         let SubmitBatchArgs { session, answered_below, commands } = args;
         for NumberedCommand { command, .. } in &commands {
             self.methods.check_command(command.get())?;
         }
         let submitted = commands.into_iter().map(|NumberedCommand { number, command }| {
             let ticket = Some(Ticket { session, number, answered_below });
-            self.submit_through(&layers, SubmitArgs { ticket, command })
+            self.submit_own(SubmitArgs { ticket, command }, None)
         });
         Ok(bounded(join_all(submitted).await))
     }

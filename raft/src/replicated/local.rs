@@ -1,5 +1,7 @@
 //! Replicated services in a single process.
 
+mod commands;
+
 use std::any::Any;
 use std::fmt;
 use std::marker::PhantomData;
@@ -18,9 +20,12 @@ use super::Replicated;
 use super::follow::{Answer, Emits, Emitted, Followed, LiveQueries, follow};
 use super::methods::Methods;
 use super::undo::{DynState, Typed, Undo};
+use crate::rsm::ApplyContext;
 use crate::rsm::effects::{Effects, Queue};
-use crate::rsm::{ApplyContext, TIMERS_MAX};
+use crate::rsm::keys::Keys;
 use crate::services::replicated::call::LoggedCall;
+use crate::services::replicated::key_header::KeyRules;
+use crate::services::replicated::retries::RecentCommands;
 
 /// The longest sleep of a stream that waits for the next timer.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
@@ -186,6 +191,7 @@ struct Shared {
     began: (Instant, SystemTime),
     effects: AssertUnwindSafe<Effects>,
     live: LiveQueries,
+    key_rules: KeyRules,
     /// Callers are recognized by layers alone, since the server belongs to no cluster.
     cluster: Arc<str>,
 }
@@ -193,6 +199,9 @@ struct Shared {
 struct Inner {
     state: Box<dyn DynState>,
     undo: Undo,
+    keys: Keys,
+    /// By their arguments alone, which spares a copy.
+    recent: RecentCommands,
     /// Grows with each command.
     revision: u64,
     time_ms: u64,
@@ -209,6 +218,8 @@ impl DynLocalServer {
         let inner = Mutex::new(Inner {
             state,
             undo: Undo::default(),
+            keys: Keys::default(),
+            recent: RecentCommands::default(),
             revision,
             time_ms: 0,
             advanced: Duration::ZERO,
@@ -216,7 +227,8 @@ impl DynLocalServer {
         });
         let effects = AssertUnwindSafe(Effects::default());
         effects.begin_at(revision);
-        Self(Arc::new(Shared { inner, methods, began, effects, live: LiveQueries::default(), cluster: "".into() }))
+        let (live, key_rules) = (LiveQueries::default(), KeyRules::new(methods.services));
+        Self(Arc::new(Shared { inner, methods, began, effects, live, key_rules, cluster: "".into() }))
     }
 
     pub(super) fn client(&self) -> RpcClient {
@@ -358,12 +370,7 @@ impl Server for DynLocalServer {
         if method.is_read_only() {
             return self.0.answer(name, text(&args)?).json;
         }
-        let mut inner = self.0.now();
-        if self.0.effects.is_full() && !(methods.frees_space)(method.name) {
-            let message = format!("{TIMERS_MAX} timers are pending, which is the limit");
-            return Err(RpcError::resource_exhausted(message).not_executed());
-        }
-        self.0.run(&mut inner, Some(&self.0.cluster), name, text(&args)?).map(Bytes::from)
+        self.0.submit(method, text(&args)?)
     }
 
     fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {

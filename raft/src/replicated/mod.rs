@@ -97,6 +97,7 @@ mod local;
 mod machine;
 mod methods;
 mod replica;
+mod service;
 mod timer;
 mod undo;
 

@@ -4,25 +4,18 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
-use serde_json::value::RawValue;
-use traitwire::codegen::{text, to_wire};
-use traitwire::{
-    Bytes, CallContext, HttpServer, Listener, MethodDescriptor, RpcClient, RpcError, RpcResult, Server,
-    ServiceDescriptor, Services,
-};
+use traitwire::{HttpServer, Listener, RpcClient, Server, Services};
 
 use super::counts::Reported;
-use super::follow::{Answer, Followed, LiveQueries, follow};
+use super::follow::LiveQueries;
 use super::layered::Layered;
 use super::machine::MachineAccess;
-use super::{Consistency, Machine, Replicated};
-use crate::node::{DynLeaderClient, DynNode, Node, Route};
-use crate::rsm::effects::Effects;
-use crate::rsm::{ApplyContext, DynMachine, DynRsm, NodeConfig, OpenError, RsmHandle};
+use super::service::ReplicaService;
+use super::{Machine, Replicated};
+use crate::node::{DynNode, Node};
+use crate::rsm::{NodeConfig, OpenError, RsmHandle};
 use crate::services::raft::NodeId;
-use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome};
-use crate::services::replicated::ticket_header;
-use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub, SubmitArgs, Ticket};
+use crate::services::replicated::key_header::KeyRules;
 
 /// One node of replicated services. The generated `CounterReplica` is this type for the service `Counter`. Clones are
 /// the same node.
@@ -148,139 +141,14 @@ impl DynReplica {
 
     pub(super) fn services(&self) -> Services {
         let Self { node, access, beside, live } = self;
-        let service =
-            ReplicaService { rsm: node.rsm().clone(), leader: node.leader(), access: *access, live: live.clone() };
+        let (rsm, keys) = (node.rsm(), Arc::new(KeyRules::new(access.methods.services)));
+        let (leader, access, live) = (node.leader(), *access, live.clone());
+        let service = ReplicaService { rsm: rsm.clone(), leader, access, live, keys: keys.clone() };
         let services = beside.iter().cloned().fold(Services::new().mount(service), Services::mount);
-        node.mount_with(services, |rsm| Arc::new(Layered::new(rsm, node.rsm().raft().cluster(), access.methods)))
+        node.mount_with(services, |inner| Arc::new(Layered { inner, rsm: rsm.clone(), methods: access.methods, keys }))
     }
 
     pub(crate) fn node(&self) -> &Arc<DynNode> {
         &self.node
-    }
-}
-
-/// Serves the calls of any client by passing them to the leader. Its commands have no tickets, unless a
-/// [header](ticket_header) brings one.
-#[derive(Clone)]
-struct ReplicaService {
-    rsm: Arc<DynRsm>,
-    leader: DynLeaderClient,
-    access: MachineAccess,
-    live: LiveQueries,
-}
-
-#[traitwire::async_trait]
-impl Followed for ReplicaService {
-    fn effects(&self) -> &Effects {
-        self.rsm.effects()
-    }
-
-    fn live(&self) -> &LiveQueries {
-        &self.live
-    }
-
-    fn revision(&self) -> u64 {
-        self.rsm.applied_index()
-    }
-
-    async fn catch_up(&self) -> RpcResult<()> {
-        let failed = |error| RpcError::unavailable(format!("this node cannot confirm that it is current: {error}"));
-        self.leader.catch_up().await.map_err(|error| failed(error).not_executed())
-    }
-
-    fn try_answer(&self, method: &str, arguments: &str) -> Option<Answer> {
-        let (answer, is_personal, has_read_time) = self.rsm.try_peek(|cx, machine| {
-            ((self.access.answer)(machine, cx, method, arguments), cx.is_personal(), cx.has_read_time())
-        })?;
-        Some(Answer {
-            json: answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from),
-            is_personal,
-            has_read_time,
-        })
-    }
-
-    async fn outdated(&self) -> RpcError {
-        self.leader.outdated().await
-    }
-}
-
-impl ReplicaService {
-    async fn query(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
-        let ask = |route: Route<RsmStub>| async move {
-            let (rsm, query) = (&self.rsm, (name, args));
-            let look =
-                |cx: &ApplyContext, machine: &dyn DynMachine| (self.access.answer)(machine, cx, name, text(args)?);
-            match route {
-                Route::Local => rsm.confirm_read().await?,
-                // This node has the same state once it has applied the same entries, and need not fetch the answer.
-                Route::Remote(stub)
-                    if rsm.large().expects(&query) && rsm.catches_up(stub.read_index().await?.index).await => {}
-                Route::Remote(stub) => {
-                    let question = LoggedCall::write(name, args)?;
-                    let answer = bytes_of(stub.query(QueryArgs { question }).await?.answer);
-                    rsm.large().note(&query, answer.len());
-                    return Ok(answer);
-                }
-            }
-            rsm.answer(&query, look).await?.flatten().map(Bytes::from).map_err(ReplyErr::Failed)
-        };
-        Ok(self.leader.call(0, ask).await?)
-    }
-
-    /// Answers a query from the state of this node, which may be behind.
-    async fn query_locally(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
-        let problem = self.rsm.raft().problems().own();
-        let is_empty = || (self.rsm.applied_index() == 0).then(|| "the node has no state yet".to_owned());
-        if let Some(reason) = problem.or_else(is_empty) {
-            return Err(RpcError::unavailable(reason).not_executed());
-        }
-        let look = |cx: &ApplyContext, machine: &dyn DynMachine| (self.access.answer)(machine, cx, name, text(args)?);
-        self.rsm.answer(&(name, args), look).await?.flatten().map(Bytes::from)
-    }
-
-    /// Runs a command whose arguments were checked.
-    async fn submit(&self, name: &'static str, command: &RawValue, ticket: Option<Ticket>) -> RpcResult<Bytes> {
-        let submit = |route: Route<RsmStub>| async move {
-            match route {
-                Route::Local => self.rsm.submit_checked(Some(name), command, ticket).await,
-                Route::Remote(stub) => Ok(stub.submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply),
-            }
-        };
-        read_outcome(self.leader.call(command.get().len(), submit).await?)
-    }
-}
-
-#[traitwire::async_trait]
-impl Server for ReplicaService {
-    async fn dispatch(&self, name: &str, args: String) -> String {
-        let result = self.try_dispatch(name, args.into()).await;
-        to_wire(result.map(|reply| String::from_utf8_lossy(&reply).into_owned()))
-    }
-
-    async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
-        let methods = self.access.methods;
-        let method = methods.find(name)?;
-        // An invalid call gets its answer even if there is no leader.
-        let args = methods.checked(method, args)?;
-        if method.is_stream() {
-            return Box::pin(follow(Arc::new(self.clone()), methods, method, &args)).await;
-        }
-        if !method.is_read_only() {
-            let ticket = CallContext::current().map_or(Ok(None), |context| ticket_header::read(&context.headers))?;
-            return self.submit(method.name, &LoggedCall::write(method.name, &args)?, ticket).await;
-        }
-        let consistency = CallContext::current().map(|context| Consistency::from_headers(&context.headers));
-        match consistency.transpose()?.unwrap_or_default() {
-            Consistency::Linearizable => self.query(method.name, &args).await,
-            Consistency::Stale => self.query_locally(method.name, &args).await,
-        }
-    }
-
-    fn method(&self, name: &str) -> Option<&'static MethodDescriptor> {
-        (self.access.methods.method)(name)
-    }
-
-    fn services(&self) -> Vec<&'static ServiceDescriptor> {
-        (self.access.methods.services)()
     }
 }

@@ -1,6 +1,7 @@
 //! The calls of clients to the nodes of a replicated state machine.
 
 mod batch;
+mod forward;
 pub(crate) mod input;
 mod space;
 mod versions;
@@ -15,6 +16,8 @@ use super::raft::{ClusterId, Incarnation, Index, NodeId, Term};
 pub use batch::{
     BATCH_ITEMS_MAX, BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, SubmitBatchArgs,
 };
+pub use forward::ForwardArgs;
+pub(crate) use forward::{CommandKey, CommandOrigin, ForwardedCommand};
 pub use space::{SpaceReply, TableSpace};
 pub use versions::{TimerCount, VersionInfo, VersionsReply};
 
@@ -71,6 +74,13 @@ pub trait Rsm: Send + Sync {
     #[rpc(timeout = "2s")]
     async fn reset_date(&self) -> RpcResult<()> {
         Err(RpcError::unimplemented("this node cannot reset the date"))
+    }
+
+    /// Runs the commands that a follower has received for replicated services. Only for nodes.
+    #[rpc(timeout = "30s")]
+    async fn forward(&self, args: ForwardArgs) -> Result<BatchReply, ReplyErr> {
+        drop(args);
+        Err(ReplyErr::Failed(RpcError::unimplemented("this node has no replicated services").not_executed()))
     }
 }
 
@@ -268,6 +278,15 @@ impl ReplyErr {
             | Self::Invalid(_)
             | Self::NotYetKnown(_) => false,
             Self::Failed(error) | Self::Unimplemented(error) => error.executed() == Executed::Unknown,
+        }
+    }
+
+    /// The error of a step that comes before a command, as that of the command.
+    pub(crate) fn not_submitted(self) -> Self {
+        match self {
+            Self::WrongLeader { leader, .. } => Self::WrongLeader { leader, submitted: false },
+            Self::NoAnswer { message, cause, .. } => Self::NoAnswer { message, submitted: false, cause },
+            other => other,
         }
     }
 

@@ -23,6 +23,8 @@ pub struct RaftMetrics {
     /// The metrics of calls count a batch once. These count what is in it.
     pub(crate) batched_commands: Counter,
     pub(crate) batched_queries: Counter,
+    pub(crate) forwarded_commands: Counter,
+    pub(crate) replays: Counter,
     /// The bytes of the commands written to the log. Snapshots set their pace by it.
     pub(crate) logged_bytes: Counter,
     sync_time: Histogram,
@@ -42,6 +44,8 @@ impl Default for RaftMetrics {
             void_commands: Counter::default(),
             batched_commands: Counter::default(),
             batched_queries: Counter::default(),
+            forwarded_commands: Counter::default(),
+            replays: Counter::default(),
             logged_bytes: Counter::default(),
             sync_time: histogram(),
             round_trips: Family::new_with_constructor(histogram),
@@ -82,6 +86,10 @@ impl RaftMetrics {
         registry.register("traitwire_server_batched_commands", help, self.batched_commands.clone());
         let help = "Queries that have arrived in calls of rsm.query_batch";
         registry.register("traitwire_server_batched_queries", help, self.batched_queries.clone());
+        let help = "Commands that have arrived from followers in calls of rsm.forward";
+        registry.register("traitwire_server_forwarded_commands", help, self.forwarded_commands.clone());
+        let help = "Calls that have got the stored reply of their idempotency key";
+        registry.register("traitwire_server_idempotent_replays", help, self.replays.clone());
         let help = "Bytes of the commands that this node has written to its log";
         registry.register_with_unit("traitwire_disk_wal_write", help, Unit::Bytes, self.logged_bytes.clone());
         let help = "Time that the disk takes to make a batch of the log durable";

@@ -29,11 +29,11 @@ impl Catalogue {
             "internal": service.is_internal,
             "fingerprint": format!("{:016x}", service.fingerprint),
             "reserved": service.reserved,
-            "methods": service.methods.iter().map(|method| self.index_method(method)).collect::<Vec<_>>(),
+            "methods": service.methods.iter().map(|method| self.index_method(service, method)).collect::<Vec<_>>(),
         })
     }
 
-    fn index_method(&self, method: &MethodDescriptor) -> Value {
+    fn index_method(&self, service: &ServiceDescriptor, method: &MethodDescriptor) -> Value {
         let messages = self.messages(method);
         let fields = self.fields(&messages.arguments).map(|fields| fields.names());
         let mut described = json!({
@@ -55,6 +55,9 @@ impl Catalogue {
         });
         if self.takes_stream(method) {
             described["client_stream"] = json!(true);
+        }
+        if service.is_replicated && !method.is_read_only() {
+            described["keep_keys_s"] = json!(service.extensions().keep_keys().as_secs());
         }
         described
     }

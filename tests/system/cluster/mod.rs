@@ -4,6 +4,7 @@ mod backup;
 mod identity;
 #[path = "../../common/jobs.rs"]
 mod jobs;
+mod keys;
 mod links;
 mod member;
 pub(crate) mod secure;

@@ -63,6 +63,7 @@ impl Replica {
                 self.ledger.has_agreed_on_replies |= has_agreed && index > self.known.history_end;
             }
             Decision::ExpireReplies { index } => self.sessions.expire_replies(index),
+            Decision::FreeKeys => self.keys.free(self.clock.applied_ms()),
             Decision::RetryTimers => self.retry_timers(),
             Decision::ResetDate { wall } => {
                 self.calendar.reset(self.clock.applied_ms(), wall);

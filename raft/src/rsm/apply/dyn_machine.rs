@@ -87,6 +87,7 @@ impl MachineType {
             self.program().can_run(&head.versions).map_err(invalid)?;
             head.effects.check(&mut rest, self.check_timer)?.map_err(invalid)?;
         }
+        head.skip_keys(&mut rest)?;
         if !outline.is_whole() && matches!(purpose, Use::Receive | Use::Restore) {
             return Err(invalid("it holds only the latest changes of its tables".to_owned()));
         }

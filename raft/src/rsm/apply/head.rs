@@ -4,7 +4,8 @@
 //! versions in it are also those of what follows: the sessions, and the state of each service. Format 3 adds `calendar`
 //! and `effects`, whose records follow the head. Format 4 adds `parts`, `held_ms`, and further kinds of timers.
 //!
-//! Format 4 may also have `tables`. The records and the state then come in pieces, and rows follow them.
+//! Format 4 may also have `key_bytes`, the size of the idempotency keys that precede the state, and `tables`. With
+//! tables, the records and the state come in pieces, and rows follow them.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -15,6 +16,7 @@ use super::panics::Panics;
 use super::sessions::Sessions;
 use crate::rows;
 use crate::rsm::effects::Outline;
+use crate::rsm::keys::Keys;
 use crate::rsm::log::calendar::Setting;
 use crate::rsm::machine::parts::{Described, Layout};
 use crate::rsm::machine::pieces;
@@ -56,6 +58,8 @@ pub(super) struct Head {
     pub(super) held_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) tables: Option<rows::Outline>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) key_bytes: Option<u64>,
     pub(super) sessions: Sessions,
 }
 
@@ -88,6 +92,7 @@ impl Head {
             parts,
             held_ms,
             tables: None,
+            key_bytes: None,
             sessions,
         }
     }
@@ -115,6 +120,10 @@ impl Head {
         let mut rest = Vec::new();
         pieces::read_first(snapshot, &mut |first| first.read_to_end(&mut rest))?;
         Ok([Box::new(io::Cursor::new(rest)), Box::new(snapshot)])
+    }
+
+    pub(super) fn skip_keys(&self, rest: &mut dyn Read) -> io::Result<()> {
+        Keys::skip(rest, self.key_bytes.unwrap_or(0))
     }
 
     /// An empty one if there are no tables.

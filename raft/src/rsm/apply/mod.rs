@@ -300,7 +300,7 @@ impl Applier {
         view.versions.clone_from(&replica.versions);
         view.marked.clone_from(&replica.ledger.marked);
         (view.is_used, view.state_values) = (replica.is_used, replica.ledger.state_values);
-        view.reply_bytes = replica.sessions.reply_bytes();
+        (view.reply_bytes, view.keys) = (replica.sessions.reply_bytes(), replica.keys.usage());
         view.is_open = replica.ledger.standing() != Standing::Settled;
         view.check = replica.ledger.check().map(|(check, _)| check);
     }

@@ -4,6 +4,7 @@ use serde_json::value::RawValue;
 use traitwire::RpcError;
 
 use crate::rsm::progress::waiters::Outcome;
+use crate::services::replicated::call::write_replay;
 use crate::services::rsm::ReplyErr;
 
 /// Begins the reply to a command that has not run because of a panic. A message follows. Sessions keep it like any
@@ -18,6 +19,11 @@ pub(super) enum CommandOutcome {
 }
 
 impl CommandOutcome {
+    /// The stored reply of an idempotency key.
+    pub(super) fn replay(reply: String) -> Self {
+        Self::Reply(if reply.starts_with(NOT_RUN) { reply } else { write_replay(&reply) })
+    }
+
     /// The length of the reply.
     pub(super) fn bytes(&self) -> usize {
         if let Self::Reply(reply) = self { reply.len() } else { 0 }

@@ -93,6 +93,7 @@ pub(in crate::rsm) fn check_versions(replica: &Replica, opened: &Opened) -> Resu
         | Decision::Void { .. }
         | Decision::Ran { .. }
         | Decision::ExpireReplies { .. }
+        | Decision::FreeKeys
         | Decision::RetryTimers
         | Decision::ResetDate { .. } => Ok(()),
     })
@@ -181,5 +182,6 @@ pub(crate) fn inspect_state<T>(
     let (outline, [mut rest, mut rows]) = (head.outline(), head.split(snapshot)?);
     store.restore(0, &outline, &mut rows)?;
     head.effects.skip(&mut rest)?;
+    head.skip_keys(&mut rest)?;
     scope::restore(&store, &outline, || inspect(&mut rest)).0
 }

@@ -1,4 +1,4 @@
-//! Runs one command on the state: once for each ticket, and not at all if it is void.
+//! Runs one command on the state: once for each ticket and idempotency key, and not at all if it is void.
 
 use std::sync::LazyLock;
 
@@ -14,13 +14,47 @@ use super::state::Replica;
 use crate::rows::meter::{self, Limit, Meter};
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::Queue;
+use crate::rsm::keys::LoggedKey;
+use crate::rsm::log::calendar::system_ms;
+use crate::rsm::progress::waiters::Outcome;
 use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, Ticket};
 
 impl Replica {
-    /// Runs a command, unless its ticket shows that it has run before.
+    /// Runs a command, unless its key or its ticket shows that it has run before.
     pub(super) fn run_once(
+        &mut self,
+        cx: &ApplyContext,
+        ticket: Option<&Ticket>,
+        key: Option<LoggedKey>,
+        command: &str,
+    ) -> Result<CommandOutcome, Halt> {
+        let Some(key) = key else { return self.run_in_session(cx, ticket, command) };
+        let now_ms = if rules::keys_expire_by_log_time() { cx.time_ms() } else { system_ms().unwrap_or(0) };
+        let (what, outcome) = match self.keys.find(key, now_ms) {
+            Ok(None) => {
+                let outcome = self.run_in_session(cx, ticket, command)?;
+                if let CommandOutcome::Reply(reply) = &outcome {
+                    self.keys.keep(key, now_ms, reply);
+                }
+                return Ok(outcome);
+            }
+            // A follower has sent it again, and for its caller this is the first reply.
+            Ok(Some(reply)) if ticket.is_some_and(|it| self.has_reply(it)) => ("copy", CommandOutcome::Reply(reply)),
+            Ok(Some(reply)) => ("replay", CommandOutcome::replay(reply)),
+            Err(error) => ("key taken", CommandOutcome::Error(error)),
+        };
+        self.note(cx.revision(), &what);
+        Ok(outcome)
+    }
+
+    /// What another command with a key would get at this log time, if it would not run.
+    pub(in crate::rsm) fn outcome_of_key(&self, key: LoggedKey, now_ms: u64) -> Option<Outcome> {
+        Some(self.keys.find(key, now_ms).transpose()?.and_then(|reply| CommandOutcome::replay(reply).outcome()))
+    }
+
+    fn run_in_session(
         &mut self,
         cx: &ApplyContext,
         ticket: Option<&Ticket>,
@@ -95,6 +129,7 @@ impl Replica {
             self.note(index, &"not run");
             return Ok(format!("{NOT_RUN}{message}"));
         }
+        self.recent.note(command, cx.time_ms());
         let _silent = self.is_replayed(index).then(silence_tracing);
         let limit = if self.program.may_meet_maps(&self.versions) { Limit::None } else { Limit::Command };
         let Self { machine, ledger, versions, .. } = self;

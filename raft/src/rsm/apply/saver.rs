@@ -246,7 +246,7 @@ impl Saver {
     fn expected_snapshot_bytes(&self, replica: &Replica) -> usize {
         let last = self.snapshot_bytes.load(Ordering::Relaxed);
         let is_large = last.saturating_mul(self.config.snapshot_ratio) > self.config.snapshot_log_bytes;
-        let estimate = is_large.then(|| replica.machine.snapshot_bytes_estimate()).flatten();
+        let estimate = is_large.then(|| replica.snapshot_bytes_estimate()).flatten();
         estimate.and_then(|bytes| usize::try_from(bytes).ok()).map_or(last, |bytes| bytes.min(last))
     }
 

@@ -9,6 +9,7 @@ use super::head::{Head, Reader};
 use super::state::{Extras, Replica};
 use crate::rows::{FrozenRows, Outline, scope};
 use crate::rsm::Snapshot;
+use crate::rsm::keys::Keys;
 use crate::rsm::machine::snapshot::measured;
 use crate::rsm::progress::tables::Flush;
 use crate::rules;
@@ -28,7 +29,7 @@ impl Replica {
     /// About the size of [`Replica::snapshot`], if that is known.
     pub(in crate::rsm) fn snapshot_bytes_estimate(&self) -> Option<u64> {
         let with_rows = self.tables.rest_bytes().map(|rest| rest + self.tables.row_bytes());
-        with_rows.or_else(|| self.machine.snapshot_bytes_estimate())
+        with_rows.or_else(|| Some(self.machine.snapshot_bytes_estimate()? + self.keys.usage().bytes))
     }
 
     fn freeze(&self, read_rows: fn(&FrozenRows) -> (Outline, Reader)) -> (impl Read + Send + use<>, Flush) {
@@ -49,7 +50,9 @@ impl Replica {
         let (began, stores_new) = (Instant::now(), self.program.stores_tables(&self.versions));
         let (state, frozen) = scope::freeze(&self.tables.store, stores_new, || self.parts.save(&*self.machine, form));
         self.freezes.note(began.elapsed());
-        let rest = records.chain(measured(state, self.tables.rest_bytes.clone()));
+        let (key_bytes, keys) = self.keys.save();
+        head.key_bytes = (key_bytes > 0).then_some(key_bytes);
+        let rest = records.chain(measured(keys.chain(state), self.tables.rest_bytes.clone()));
         let rows = frozen.totals().map(|_| read_rows(&frozen));
         (head.write_with(Box::new(rest), rows), self.tables.note_frozen(frozen))
     }
@@ -66,14 +69,17 @@ impl Replica {
         // A snapshot is measured once it was read to its end.
         io::copy(&mut rows, &mut io::sink())?;
         let effects = head.effects.read(&mut rest)?;
-        let (began, mut state) = (Instant::now(), measured(rest, self.tables.rest_bytes.clone()));
+        let mut state = measured(rest, self.tables.rest_bytes.clone());
+        self.keys = Keys::read(&mut state, head.key_bytes.unwrap_or(0), head.time_ms)?;
+        let began = Instant::now();
         let restore = || self.parts.restore(&mut *self.machine, head.described(), &mut state);
         let (restored, found) = scope::restore(&self.tables.store, &outline, restore);
         self.found = restored.map(|_| found)?;
         let is_left_in_memory =
             head.tables.is_none() && self.program.has_tables() && self.program.stores_tables(&head.versions);
         self.tables.note_restored(head.tables.as_ref().map(Outline::totals), !is_in_base || is_left_in_memory);
-        if self.machine.is_copied_by_snapshots() {
+        // With tables, most of that time may have gone into reading rows, which a freeze does not do.
+        if self.machine.is_copied_by_snapshots() && head.tables.is_none() {
             // A guess until the first freeze: encoding is quicker than reading and decoding.
             self.freezes.note(began.elapsed() / 3);
         }

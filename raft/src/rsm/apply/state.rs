@@ -17,6 +17,7 @@ use crate::rows::RowStore;
 use crate::rows::scope::Found;
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::Effects;
+use crate::rsm::keys::Keys;
 use crate::rsm::log::calendar::Calendar;
 use crate::rsm::log::clock::LogClock;
 use crate::rsm::log::decision::Decision;
@@ -28,6 +29,7 @@ use crate::rsm::progress::freezes::Freezes;
 use crate::rsm::progress::tables::Tables;
 use crate::rules;
 use crate::services::raft::{self, Command, Index, Payload, Term};
+use crate::services::replicated::retries::RecentCommands;
 use crate::services::rsm::{Ticket, TimerCount};
 
 /// The contribution of a skipped entry to digests. Nodes that disagree about skipping it have different states.
@@ -41,6 +43,8 @@ pub(in crate::rsm) struct Replica {
     pub(in crate::rsm) program: Program,
     pub(super) parts: Parts,
     pub(super) sessions: Sessions,
+    pub(super) keys: Keys,
+    pub(in crate::rsm) recent: RecentCommands,
     pub(super) panics: Panics,
     pub(in crate::rsm) versions: Versions,
     pub(in crate::rsm) clock: LogClock,
@@ -133,6 +137,8 @@ impl Replica {
             machine,
             seen_ms: 0,
             sessions: Sessions::default(),
+            keys: Keys::default(),
+            recent: RecentCommands::default(),
             panics: Panics::default(),
             versions: Versions::default(),
             clock: LogClock::default(),
@@ -214,9 +220,9 @@ impl Replica {
         command: &Command,
         run: Option<RunEntry<'_>>,
     ) -> Result<Option<(u64, CommandOutcome)>, Halt> {
-        if let Some(RunEntry { id, stamp, ticket, command }) = run {
+        if let Some(RunEntry { id, stamp, ticket, key, command }) = run {
             let cx = self.stamped(index, stamp, id);
-            let outcome = self.run_once(&cx, ticket.as_ref(), command);
+            let outcome = self.run_once(&cx, ticket.as_ref(), key, command);
             // A command that is not JSON has not run: its entry has more members, and needs the parser below.
             let has_run = matches!(outcome, Ok(CommandOutcome::Reply(_)) | Err(Halt::Panicked { .. }));
             if has_run || serde_json::from_str::<serde::de::IgnoredAny>(command).is_ok() {
@@ -240,7 +246,7 @@ impl Replica {
         let mut cx = self.stamped(index, Stamp { at, wall, by: by.as_deref() }, id);
         self.clock.advance(at);
         let outcome = match action {
-            Action::Run { ticket, command } => self.run_once(&cx, ticket.as_ref(), command.get())?,
+            Action::Run { ticket, key, command } => self.run_once(&cx, ticket.as_ref(), key, command.get())?,
             Action::Timer => {
                 self.run_timer(&mut cx)?;
                 CommandOutcome::Reply("null".to_owned())

@@ -39,12 +39,7 @@ impl DynRsm {
         if self.commands.are_named() {
             return Ok(());
         }
-        self.know_commands(&names).await.map_err(|error| match error {
-            // What the caller wants to submit comes after this.
-            ReplyErr::WrongLeader { leader, .. } => ReplyErr::WrongLeader { leader, submitted: false },
-            ReplyErr::NoAnswer { message, cause, .. } => ReplyErr::NoAnswer { message, submitted: false, cause },
-            other => other,
-        })
+        self.know_commands(&names).await.map_err(ReplyErr::not_submitted)
     }
 
     /// Whether the log says that every voter understands these commands.

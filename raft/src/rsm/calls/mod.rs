@@ -4,4 +4,5 @@ pub(super) mod commands;
 pub(super) mod freeze;
 pub(super) mod limits;
 pub(super) mod reads;
+pub(super) mod repeats;
 pub(super) mod submit;

@@ -9,6 +9,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::RaftError;
 use crate::access::caller_name::{self, CALLER_BYTES_MAX};
 use crate::core::ProposalResult;
+use crate::rsm::keys::LoggedKey;
 use crate::rsm::log::entry::{self, Action, RunEntry, Stamp};
 use crate::rsm::progress::budget::{Admitted, COMMAND_OVERHEAD_BYTES};
 use crate::rsm::progress::waiters::NoPlace;
@@ -25,69 +26,102 @@ const LARGE_CALL_BYTES: usize = 4 << 10;
 /// Counts commands as on their way to the leader's disk.
 type Unwritten = Option<OwnedSemaphorePermit>;
 
+/// A command for the log.
+#[derive(Clone, Copy)]
+pub(crate) struct Submission<'a> {
+    pub(crate) command: &'a RawValue,
+    /// The name of its method, if it was checked before. An invalid command can end every node of the cluster.
+    pub(crate) checked: Option<&'static str>,
+    pub(crate) ticket: Option<Ticket>,
+    pub(crate) caller: Option<&'a str>,
+    /// Only for replicated services, whose callers can tell a replay from a reply.
+    pub(crate) key: Option<LoggedKey>,
+}
+
 impl DynRsm {
     pub(crate) async fn submit_raw(
         &self,
         command: &RawValue,
         ticket: Option<Ticket>,
     ) -> Result<Box<RawValue>, ReplyErr> {
-        let name = (self.machine_type.check_command)(command.get())?;
-        self.submit_checked(name, command, ticket).await
+        let caller = caller_name::current(self.raft.cluster());
+        self.submit(Submission { command, checked: None, ticket, caller: caller.as_deref(), key: None }).await
     }
 
-    /// Like `submit_raw`, for a command that was checked before. An invalid one can end every node of the cluster.
-    pub(crate) async fn submit_checked(
-        &self,
-        name: Option<&str>,
-        command: &RawValue,
-        ticket: Option<Ticket>,
-    ) -> Result<Box<RawValue>, ReplyErr> {
-        self.begun().await?;
-        if let Some(name) = name {
-            self.check_every_voter_knows(name).await?;
+    pub(crate) async fn submit(&self, submission: Submission<'_>) -> Result<Box<RawValue>, ReplyErr> {
+        let key = submission.key;
+        match (self.submit_all(&mut [submission]).await, key) {
+            (Err(refusal @ ReplyErr::Exhausted(_)), Some(key)) => Box::pin(self.replay_or(key, refusal)).await,
+            (outcomes, _) => only_outcome(outcomes?),
         }
-        let ticket = match ticket {
-            Some(ticket) => Some(Ticket { session: self.session(ticket.session).await?, ..ticket }),
-            None => None,
-        };
-        let unwritten = self.wait_for_disk(command.get().len()).await?;
-        let _admitted = match self.admit(&[command], |command| command.get()).await {
-            // The first copy has taken the room, and this one only fetches its reply.
-            Err(_) if ticket.is_some_and(|it| self.whole().is_some_and(|replica| replica.has_reply(&it))) => None,
-            admitted => admitted?,
-        };
-        let (id, caller) = (entry_id(), self.caller()?);
-        let entries =
-            RunEntry::encode(&[RunEntry { id, stamp: self.stamp(caller.as_deref()), ticket, command: command.get() }]);
-        only_outcome(self.propose(vec![id], entries, unwritten).await?)
     }
 
-    /// Submits commands as consecutive entries. If one of them is malformed or unknown, none is submitted.
     pub(crate) async fn submit_batch(&self, batch: SubmitBatchArgs) -> Result<Vec<BatchOutcome>, ReplyErr> {
         let SubmitBatchArgs { session, answered_below, commands } = batch;
         self.raft.metrics().batched_commands.inc_by(commands.len() as u64);
-        if commands.is_empty() {
+        let caller = caller_name::current(self.raft.cluster());
+        let all = commands.iter().map(|NumberedCommand { number, command }| {
+            let ticket = Some(Ticket { session, number: *number, answered_below });
+            Submission { command, checked: None, ticket, caller: caller.as_deref(), key: None }
+        });
+        let mut all: Vec<_> = all.collect();
+        self.submit_all(&mut all).await
+    }
+
+    /// Submits commands as consecutive entries. If one of them is refused, none is submitted.
+    pub(crate) async fn submit_all(&self, all: &mut [Submission<'_>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
+        if all.is_empty() {
             return Ok(Vec::new());
         }
-        self.begun().await?;
-        for NumberedCommand { command, .. } in &commands {
-            if let Some(name) = (self.machine_type.check_command)(command.get())? {
-                self.check_every_voter_knows(name).await?;
-            }
-        }
-        let session = self.session(session).await?;
-        let unwritten = self.wait_for_disk(commands.iter().map(|it| it.command.get().len()).sum()).await?;
-        let _admitted = self.admit(&commands, |numbered| numbered.command.get()).await?;
-        let caller = self.caller()?;
-        let stamp = self.stamp(caller.as_deref());
-        let entries = commands.iter().map(|NumberedCommand { number, command }| {
-            let ticket = Some(Ticket { session, number: *number, answered_below });
-            RunEntry { id: entry_id(), stamp, ticket, command: command.get() }
+        self.prepare(all).await?;
+        let unwritten = self.wait_for_disk(all.iter().map(|it| it.command.get().len()).sum()).await?;
+        let has_run = |it: &Submission<'_>| it.ticket.zip(self.whole()).is_some_and(|(it, state)| state.has_reply(&it));
+        let _admitted = match self.admit(all).await {
+            // The first copies have taken the room, and these only fetch their replies.
+            Err(_) if all.iter().all(has_run) => None,
+            admitted => admitted?,
+        };
+        let (at, has_effects) = (self.now_ms(), self.progress.has_effects());
+        let wall = has_effects.then(|| self.progress.calendar.correction(at)).flatten();
+        let entries = all.iter().map(|&Submission { command, ticket, caller, key, .. }| {
+            let stamp = Stamp { at, wall, by: caller.filter(|_| has_effects) };
+            RunEntry { id: entry_id(), stamp, ticket, key, command: command.get() }
         });
         let entries: Vec<_> = entries.collect();
-        let (ids, entries) = (entries.iter().map(|entry| entry.id).collect(), RunEntry::encode(&entries));
-        drop(commands);
-        self.propose(ids, entries, unwritten).await
+        let (ids, encoded) = (entries.iter().map(|entry| entry.id).collect(), RunEntry::encode(&entries));
+        drop(entries);
+        self.propose(ids, encoded, unwritten).await
+    }
+
+    /// Checks commands, and replaces the names of their sessions by the ids.
+    async fn prepare(&self, all: &mut [Submission<'_>]) -> Result<(), ReplyErr> {
+        for submission in &mut *all {
+            if submission.checked.is_none() {
+                submission.checked = (self.machine_type.check_command)(submission.command.get())?;
+            }
+            if submission.caller.is_some_and(|name| name.len() > CALLER_BYTES_MAX) {
+                let message = format!("the name of the caller has more than {CALLER_BYTES_MAX} bytes");
+                return Err(ReplyErr::Invalid(message));
+            }
+        }
+        self.begun().await?;
+        // Neighbours mostly have the same method and the same session.
+        let (mut method, mut session) = (None, None);
+        for Submission { command, checked, ticket, key, .. } in all {
+            if let Some(name) = checked.filter(|name| method.replace(*name) != Some(*name)) {
+                self.check_every_voter_knows(name).await?;
+            }
+            if key.is_some() {
+                self.admit_key(command.get()).await?;
+            }
+            let Some(ticket) = ticket else { continue };
+            let id = match session {
+                Some((name, id)) if name == ticket.session => id,
+                _ => self.session(ticket.session).await?,
+            };
+            session = Some((std::mem::replace(&mut ticket.session, id), id));
+        }
+        Ok(())
     }
 
     async fn wait_for_disk(&self, bytes: usize) -> Result<Unwritten, ReplyErr> {
@@ -105,12 +139,12 @@ impl DynRsm {
     }
 
     /// Refuses commands for which the quota or a disk has no room, unless all of them free space.
-    async fn admit<C: Sync>(&self, commands: &[C], text: fn(&C) -> &str) -> Result<Option<Admitted<'_>>, ReplyErr> {
-        let bytes = commands.iter().map(|command| text(command).len() as u64 + COMMAND_OVERHEAD_BYTES).sum();
+    async fn admit(&self, commands: &[Submission<'_>]) -> Result<Option<Admitted<'_>>, ReplyErr> {
+        let bytes = commands.iter().map(|it| it.command.get().len() as u64 + COMMAND_OVERHEAD_BYTES).sum();
         let has_room_for_timers = !self.progress.effects.is_full();
         let admitted = self.progress.budget.try_take(bytes).filter(|_| has_room_for_timers);
         let free_space =
-            |_: &_, machine: &dyn DynMachine| commands.iter().all(|command| machine.frees_space_raw(text(command)));
+            |_: &_, machine: &dyn DynMachine| commands.iter().all(|it| machine.frees_space_raw(it.command.get()));
         // The log of a node that does not lead refuses them, and names the leader.
         if admitted.is_some() || !self.raft.get_state().1 || self.try_peek(free_space) == Some(true) {
             return Ok(admitted);
@@ -157,21 +191,6 @@ impl DynRsm {
         // A new leader may not have applied the entry that opened it yet.
         Box::pin(self.confirm_read()).await?;
         self.sessions.find(name).ok_or(ReplyErr::NoSession)
-    }
-
-    /// The name of the current caller, if entries may have one.
-    fn caller(&self) -> Result<Option<String>, ReplyErr> {
-        match self.progress.has_effects().then(|| caller_name::current(self.raft.cluster())).flatten() {
-            Some(name) if name.len() > CALLER_BYTES_MAX => {
-                Err(ReplyErr::Invalid(format!("the name of the caller has more than {CALLER_BYTES_MAX} bytes")))
-            }
-            name => Ok(name),
-        }
-    }
-
-    fn stamp<'a>(&self, by: Option<&'a str>) -> Stamp<'a> {
-        let at = self.now_ms();
-        Stamp { at, wall: self.progress.has_effects().then(|| self.progress.calendar.correction(at)).flatten(), by }
     }
 
     /// The time for a new entry.

@@ -17,7 +17,7 @@ use traitwire::sync::Mutex;
 pub use self::events::EVENT_BYTES_MAX;
 use self::events::Events;
 pub use self::log::{EventLog, events_gone};
-pub(super) use self::saved::Outline;
+pub(super) use self::saved::{Outline, Records};
 pub use self::timers::TIMERS_MAX;
 pub(crate) use self::timers::{Queue, Timer};
 use self::timers::{Timers, Unrunnable};

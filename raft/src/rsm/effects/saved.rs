@@ -68,7 +68,7 @@ impl Effects {
         let items = streams.flat_map(|(name, stream)| {
             stream.since(0).map(|(revision, (), item)| record(revision, &name, item.as_bytes())).collect::<Vec<_>>()
         });
-        (outline, Records { rest: timers.chain(items), current: bytes::Bytes::new() })
+        (outline, Records::new(timers.chain(items)))
     }
 
     /// Replaces everything by what the snapshot at `index` holds.
@@ -161,9 +161,15 @@ fn read_text(snapshot: &mut dyn Read) -> io::Result<String> {
 }
 
 /// Writes each record only when it is read, which happens while commands continue.
-struct Records<I> {
+pub(in crate::rsm) struct Records<I> {
     rest: I,
     current: bytes::Bytes,
+}
+
+impl<I> Records<I> {
+    pub(in crate::rsm) fn new(rest: I) -> Self {
+        Self { rest, current: bytes::Bytes::new() }
+    }
 }
 
 impl<I: Iterator<Item = Vec<u8>>> Read for Records<I> {

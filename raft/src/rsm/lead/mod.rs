@@ -44,6 +44,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const REPLY_TIME: Duration = Duration::from_secs(300);
 const SHORT_REPLY_TIME: Duration = Duration::from_secs(5);
 
+/// How often a leader looks for idempotency keys that have expired.
+const FREE_KEYS_INTERVAL: Duration = Duration::from_secs(1);
+
 pub(super) struct Lead {
     raft: Arc<RaftHandle>,
     progress: Arc<Progress>,
@@ -86,7 +89,8 @@ impl Lead {
             self.check_nodes(term),
             self.raise_versions(term),
             self.run_timers(term),
-            self.expire_replies(term)
+            self.expire_replies(term),
+            self.free_keys(term)
         );
     }
 
@@ -157,6 +161,20 @@ impl Lead {
                 let _repeated_later = self.decide(term, Decision::ExpireReplies { index }).await;
             }
             (index, noted_at) = (self.progress.applied.index(), Instant::now());
+        }
+    }
+
+    /// Frees expired keys in turns. That takes an entry, because log time stands still without one.
+    async fn free_keys(&self, term: Term) {
+        loop {
+            let frees_at_ms = self.progress.view.lock().keys.frees_at_ms;
+            if frees_at_ms.is_some_and(|at_ms| at_ms <= self.clock.stamp(term))
+                && let Ok(index) = self.decide(term, Decision::FreeKeys).await
+                && self.progress.applied.reach(index).await
+            {
+                continue;
+            }
+            sleep(FREE_KEYS_INTERVAL).await;
         }
     }
 

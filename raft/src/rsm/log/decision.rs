@@ -49,6 +49,8 @@ pub(in crate::rsm) enum Decision {
     Bootstrap { versions: BTreeMap<String, u32>, state: Option<InitialState> },
     /// Sessions that were last used up to this index drop their replies.
     ExpireReplies { index: Index },
+    /// Some idempotency keys that have expired are freed.
+    FreeKeys,
     /// The failed timers are due again.
     RetryTimers,
     /// The date is this one, in milliseconds since 1970, even if commands have seen a later one.
@@ -91,7 +93,11 @@ impl Decision {
         let raises = matches!(self, Self::Begin(_) | Self::Bootstrap { .. } | Self::Raise { .. });
         let is_new = matches!(
             self,
-            Self::Bootstrap { .. } | Self::ExpireReplies { .. } | Self::RetryTimers | Self::ResetDate { .. }
+            Self::Bootstrap { .. }
+                | Self::ExpireReplies { .. }
+                | Self::FreeKeys
+                | Self::RetryTimers
+                | Self::ResetDate { .. }
         );
         let envelope = Envelope { format: if is_new { 4 } else { 2 }, term, at, decision: self };
         let mut json = serde_json::to_string(&envelope).expect("it has string keys and no other way to fail");
@@ -136,6 +142,7 @@ impl Decision {
             | Self::Verdict(_)
             | Self::Bootstrap { .. }
             | Self::ExpireReplies { .. }
+            | Self::FreeKeys
             | Self::RetryTimers
             | Self::ResetDate { .. } => None,
         }

@@ -1,7 +1,7 @@
 //! The entries that callers and timers cause: commands and sessions.
 //!
-//! They have format 1, without a number, or format 3 if they name a caller, have a date or run a timer. Those of format
-//! 2 and 4 are in `decision.rs`.
+//! They have format 1, without a number, format 3 if they name a caller, have a date or run a timer, or format 4 if
+//! they have an idempotency key. The other entries are in `decision.rs`.
 
 use std::fmt::{self, Write as _};
 
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::decision::Decision;
+use crate::rsm::keys::LoggedKey;
 use crate::services::raft::{Command, Index, NodeId};
 use crate::services::rsm::Ticket;
 use crate::storage::format::{self, FormatError};
@@ -47,6 +48,8 @@ pub(in crate::rsm) enum Action<'a> {
         /// With a ticket, the command runs only once.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         ticket: Option<Ticket>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        key: Option<LoggedKey>,
         /// The command.
         #[serde(borrow)]
         command: &'a RawValue,
@@ -101,10 +104,14 @@ pub(in crate::rsm) struct Stamp<'a> {
 }
 
 impl Stamp<'_> {
-    /// Writes an entry up to its action.
-    fn write(self, id: u64, is_timer: bool, text: &mut String) -> fmt::Result {
+    /// Writes an entry up to its action, which needs this format.
+    fn write(self, id: u64, format: u32, text: &mut String) -> fmt::Result {
         let Self { at, wall, by } = self;
-        text.write_str(if is_timer || wall.is_some() || by.is_some() { r#"{"format":3,"# } else { "{" })?;
+        text.write_str(match format {
+            4 => r#"{"format":4,"#,
+            1 if wall.is_none() && by.is_none() => "{",
+            _ => r#"{"format":3,"#,
+        })?;
         write!(text, r#""id":{id},"at":{at},"#)?;
         if let Some(wall) = wall {
             write!(text, r#""wall":{wall},"#)?;
@@ -119,7 +126,7 @@ impl Stamp<'_> {
 /// An entry that runs the first timer, if that is due.
 pub(in crate::rsm) fn timer(id: u64, stamp: Stamp<'_>) -> Command {
     let mut text = String::new();
-    stamp.write(id, true, &mut text).expect("writing to a string cannot fail");
+    stamp.write(id, 3, &mut text).expect("writing to a string cannot fail");
     Command::from_json(text + r#""timer"}"#).expect("it is JSON")
 }
 
@@ -129,6 +136,7 @@ pub(in crate::rsm) struct RunEntry<'a> {
     pub(in crate::rsm) id: u64,
     pub(in crate::rsm) stamp: Stamp<'a>,
     pub(in crate::rsm) ticket: Option<Ticket>,
+    pub(in crate::rsm) key: Option<LoggedKey>,
     pub(in crate::rsm) command: &'a str,
 }
 
@@ -149,10 +157,15 @@ impl<'a> RunEntry<'a> {
     }
 
     fn write_head(&self, text: &mut String) -> fmt::Result {
-        self.stamp.write(self.id, false, text)?;
+        self.stamp.write(self.id, if self.key.is_some() { 4 } else { 1 }, text)?;
         text.write_str(r#"{"run":{"#)?;
         if let Some(Ticket { session, number, answered_below }) = self.ticket {
             write!(text, r#""ticket":{{"session":{session},"number":{number},"answered_below":{answered_below}}},"#)?;
+        }
+        if let Some(key) = self.key {
+            text.write_str(r#""key":""#)?;
+            key.write(text);
+            text.write_str("\",")?;
         }
         text.write_str(r#""command":"#)
     }
@@ -163,7 +176,7 @@ impl<'a> RunEntry<'a> {
     /// If other members follow the command, they end up in `command`, which is then not valid JSON.
     pub(in crate::rsm) fn recognize(entry: &'a Command) -> Option<Self> {
         let mut rest = entry.json().strip_prefix('{')?;
-        rest = rest.strip_prefix(r#""format":3,"#).unwrap_or(rest);
+        rest = rest.strip_prefix(r#""format":3,"#).or_else(|| rest.strip_prefix(r#""format":4,"#)).unwrap_or(rest);
         let id = number_after(r#""id":"#, &mut rest)?;
         let at = number_after(r#","at":"#, &mut rest)?;
         let mut stamp = Stamp { at, wall: number_after(r#","wall":"#, &mut rest), by: None };
@@ -179,8 +192,13 @@ impl<'a> RunEntry<'a> {
             rest = rest.strip_prefix("},")?;
             ticket = Some(Ticket { session, number, answered_below });
         }
+        let mut key = None;
+        if let Some(keyed) = rest.strip_prefix(r#""key":""#) {
+            let (text, after) = keyed.split_once('"')?;
+            (key, rest) = (Some(LoggedKey::read(text)?), after.strip_prefix(',')?);
+        }
         let command = rest.strip_prefix(r#""command":"#)?.strip_suffix("}}}")?.trim_ascii();
-        Some(Self { id, stamp, ticket, command })
+        Some(Self { id, stamp, ticket, key, command })
     }
 }
 
@@ -229,22 +247,24 @@ mod tests {
         fn a_recognized_entry_is_what_the_parser_reads(
             (id, at) in any::<(u64, u64)>(),
             ticket in any::<Option<[u64; 3]>>(),
+            key in any::<Option<[u64; 4]>>(),
             text in ".{0,12}",
             (wall, by) in (any::<Option<u64>>(), prop::option::of("[a-zä\"\\\\]{0,4}")),
             inserted in prop::sample::select(vec![" ", "-", "0", ".5", "e1", "99999", r#","x":1"#, r#"},"x":{"#]),
         ) {
             let ticket = ticket.map(|[session, number, answered_below]| Ticket { session, number, answered_below });
             let command = serde_json::value::to_raw_value(&serde_json::json!({ "put": { "key": text } })).unwrap();
-            let entry = encode(id, None, at, &Action::Run { ticket, command: &command });
-            let run = || RunEntry { id, stamp: Stamp { at, ..Stamp::default() }, ticket, command: command.get() };
+            let entry = encode(id, None, at, &Action::Run { ticket, key: None, command: &command });
+            let (stamp, key) = (Stamp { at, ..Stamp::default() }, key.map(LoggedKey));
+            let run = || RunEntry { id, stamp, ticket, key: None, command: command.get() };
             prop_assert_eq!(RunEntry::recognize(&entry), Some(run()));
             prop_assert_eq!(RunEntry::encode(&[run(), run()]), [entry.clone(), entry.clone()]);
             let stamp = Stamp { at, wall, by: by.as_deref() };
-            let entry = RunEntry::encode(&[RunEntry { stamp, ..run() }]).remove(0);
+            let entry = RunEntry::encode(&[RunEntry { stamp, key, ..run() }]).remove(0);
             let read = Entry::read(&entry, true).unwrap().unwrap();
             prop_assert_eq!(Stamp { at: read.at, wall: read.wall, by: read.by.as_deref() }, stamp);
             let is_escaped = by.iter().any(|name| name.contains(['"', '\\']));
-            prop_assert_eq!(RunEntry::recognize(&entry), (!is_escaped).then(|| RunEntry { stamp, ..run() }));
+            prop_assert_eq!(RunEntry::recognize(&entry), (!is_escaped).then(|| RunEntry { stamp, key, ..run() }));
             for (place, _) in entry.json().char_indices() {
                 let mut changed = entry.json().to_owned();
                 changed.insert_str(place, inserted);
@@ -252,9 +272,9 @@ mod tests {
                 let is_json = |run: &RunEntry<'_>| serde_json::from_str::<&RawValue>(run.command).is_ok();
                 let Some(run) = RunEntry::recognize(&changed).filter(is_json) else { continue };
                 let Entry { id, at, wall, by, action, .. } = serde_json::from_str(changed.json()).unwrap();
-                let Action::Run { ticket, command } = action else { panic!("{changed:?} runs no command") };
+                let Action::Run { ticket, key, command } = action else { panic!("{changed:?} runs no command") };
                 let stamp = Stamp { at, wall, by: by.as_deref() };
-                prop_assert_eq!(run, RunEntry { id, stamp, ticket, command: command.get() });
+                prop_assert_eq!(run, RunEntry { id, stamp, ticket, key, command: command.get() });
             }
         }
     }
@@ -263,7 +283,7 @@ mod tests {
     fn only_commands_of_the_state_machine_may_be_passed_over() {
         let command: &RawValue = serde_json::from_str("7").unwrap();
         let runs = |action| runs_command(&encode(1, None, 0, &action));
-        assert!(runs(Action::Run { ticket: None, command }));
+        assert!(runs(Action::Run { ticket: None, key: None, command }));
         assert!(!runs(Action::OpenSession) && !runs(Action::KnowCommands(vec!["add".to_owned()])));
         assert!(runs_command(&Command::new(&"of another version").unwrap()));
     }

@@ -59,7 +59,7 @@ impl Versions {
     }
 
     /// Whether snapshots name their parts, replies expire, panics count by caller, and timers hold back the time of
-    /// commands, may have dates, and are kept if they fail. Snapshots may have tables.
+    /// commands, may have dates, and are kept if they fail. Snapshots may have tables and idempotency keys.
     pub(crate) fn has_format_4(&self) -> bool {
         self.get(MACHINERY) >= 4
     }

@@ -17,6 +17,7 @@ use self::budget::{Budget, Measured};
 use self::freezes::Freezes;
 use self::tables::Tables;
 use super::effects::Effects;
+use super::keys::KeyUsage;
 use super::log::calendar::Calendar;
 use super::machine::program::Program;
 use super::machine::version::Versions;
@@ -76,6 +77,7 @@ pub(super) struct View {
     pub(super) unsaved_bytes: u64,
     /// The size of the replies that sessions keep.
     pub(super) reply_bytes: u64,
+    pub(super) keys: KeyUsage,
     /// The size of the replies and events in the last snapshot.
     pub(super) saved_extra_bytes: u64,
     /// Whether a snapshot waits until this node no longer leads.

@@ -97,14 +97,14 @@ impl SpaceKeeper {
     fn judge(&mut self, usage: Usage, unsaved: u64) -> Measured {
         let rsm = self.rsm.clone();
         let estimate = rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
-        self.estimate = estimate.map_or(self.estimate, |bytes| Some(bytes? + rsm.effects().timer_bytes()));
+        let View { reply_bytes, saved_extra_bytes, is_used, keys, .. } = rsm.progress.view();
+        self.estimate = estimate.map_or(self.estimate, |bytes| Some(bytes? + rsm.effects().timer_bytes() + keys.bytes));
         // A snapshot holds replies and events too. They count for the disk, and not for the quota.
-        let View { reply_bytes, saved_extra_bytes, is_used, .. } = rsm.progress.view();
         let extra_bytes = reply_bytes + rsm.effects().event_bytes();
         let tables = &rsm.progress.tables;
         let rest = tables.rest_bytes().map(|bytes| bytes + rsm.effects().timer_bytes());
         self.estimate = self.estimate.filter(|_| rest.is_none());
-        // What each snapshot writes anew.
+        // The size of the state without its rows. Every snapshot writes all of it.
         let written = rest.or(self.estimate).unwrap_or(usage.snapshot_bytes.saturating_sub(saved_extra_bytes));
         let state_bytes = written + tables.row_bytes();
         // Without an estimate, all of the log may have become state.

@@ -70,6 +70,19 @@ pub(crate) fn write_outcome(method: &str, result: RpcResult<String>) -> String {
     }
 }
 
+/// Marks an outcome as the stored one of an idempotency key. No other outcome is an array.
+pub(crate) fn write_replay(outcome: &str) -> String {
+    ["[", outcome, "]"].concat()
+}
+
+/// Removes that mark, and says whether it was there.
+pub(crate) fn read_replay(outcome: Box<RawValue>) -> (Box<RawValue>, bool) {
+    match outcome.get().starts_with('[').then(|| serde_json::from_str::<[Box<RawValue>; 1]>(outcome.get())) {
+        Some(Ok([first])) => (first, true),
+        Some(Err(_)) | None => (outcome, false),
+    }
+}
+
 /// Reads what a command has returned.
 pub(crate) fn read_outcome(outcome: Box<RawValue>) -> RpcResult<Bytes> {
     // Only the names in a failure leave any doubt about what this is.

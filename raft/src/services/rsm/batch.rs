@@ -95,7 +95,7 @@ impl From<Result<Box<RawValue>, ReplyErr>> for BatchOutcome {
 }
 
 /// Stops at the first item beyond [`BATCH_ITEMS_MAX`], because short items take far more memory than their text.
-fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+pub(super) fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     struct Items<T>(PhantomData<T>);
 
     impl<'de, T: Deserialize<'de>> Visitor<'de> for Items<T> {

@@ -22,6 +22,7 @@ mod alike;
 mod effects;
 mod history;
 mod host;
+mod keyed;
 mod later;
 mod load;
 mod log;

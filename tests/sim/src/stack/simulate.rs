@@ -122,6 +122,7 @@ pub fn simulate<R: Replicated>(
         compare_timers: Box::new(|_| Ok(())),
         tasks: Vec::new(),
         expects: Expects::default(),
+        key_lifetime: None,
         first,
     }
 }
@@ -150,6 +151,7 @@ pub struct Simulation<R: Replicated> {
     compare_timers: CompareTimers,
     tasks: Vec<Task>,
     expects: Expects,
+    key_lifetime: Option<Duration>,
 }
 
 impl<R: Replicated> fmt::Debug for Simulation<R> {
@@ -189,6 +191,12 @@ impl<R: Replicated> Simulation<R> {
     {
         self.tasks.push(Arc::new(move |leading| Box::pin(task(leading))));
         self
+    }
+
+    /// Lets the clients call as those in other languages do: at any node, with idempotency keys instead of sessions.
+    /// They also send earlier commands again, which must get their first replies.
+    pub fn with_idempotency_keys(self) -> Self {
+        Self { key_lifetime: R::services().iter().map(|service| service.extensions().keep_keys()).min(), ..self }
     }
 
     /// Lets commands panic. Each that does must have no effect.
@@ -263,7 +271,7 @@ impl<R: Replicated> Simulation<R> {
         let has_timers = R::services().iter().any(|service| !service.extensions().timers().is_empty());
         let has_effects = has_timers || !streams.is_empty() || !self.tasks.is_empty();
         // Calls with names share no batches, so only some runs have them.
-        (self.begin_work)(workers(&world, witness, has_effects && seed % 2 == 1), &mut working);
+        (self.begin_work)(workers(&world, witness, has_effects && seed % 2 == 1, self.key_lifetime), &mut working);
         // The earlier version may have no events.
         let (subscribers, _following) = subscribe(&world, if self.older.is_some() { &[] } else { &streams });
         let mut before = None;

@@ -209,7 +209,7 @@ trait Message: Clone + Send + 'static {
     fn bytes(&self) -> usize;
 
     /// Whether the receiver can recognize copies. HTTP does not repeat requests by itself, so calls of the plain
-    /// service, and commands without a ticket, are never copied.
+    /// service, also forwarded ones, and commands without a ticket, are never copied.
     fn is_fit_to_repeat(&self) -> bool;
 
     async fn deliver(self, to: &Served) -> RpcResult<Self::Reply>;
@@ -232,6 +232,7 @@ impl Message for Call {
         };
         match self.method.strip_prefix("rsm.") {
             Some("submit") => has_ticket(),
+            Some("forward") => false,
             Some(_) => true,
             None => self.method.starts_with("raft."),
         }

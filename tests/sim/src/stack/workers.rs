@@ -13,6 +13,7 @@ use traitwire_raft::client::ClusterTransport;
 use traitwire_raft::replicated::{Leading, Replica, Replicated};
 
 use super::effects::Subscriber;
+use super::keyed::KeyedCaller;
 use super::witness::{WatchedClient, Witness, caller_name};
 use super::world::World;
 use crate::network::Span;
@@ -55,7 +56,10 @@ pub(super) fn subscribe(world: &World, streams: &[&'static str]) -> (Vec<Subscri
 }
 
 fn cluster_client(world: &World, id: u64) -> RpcClientBuilder {
-    let transport = Arc::new(ClusterTransport::with_clients(world.net.clients(id)));
+    patient(Arc::new(ClusterTransport::with_clients(world.net.clients(id))))
+}
+
+fn patient(transport: Arc<dyn traitwire::Transport>) -> RpcClientBuilder {
     RpcClient::with_transport(transport).retry(Retry::only_declared()).timeout(PATIENCE)
 }
 
@@ -67,16 +71,20 @@ pub(super) struct Worker {
     end: Instant,
 }
 
-/// With `has_names`, the nodes know who each client is, and each claims to be somebody else.
-pub(super) fn workers(world: &World, witness: &Arc<Witness>, has_names: bool) -> Vec<Worker> {
+/// With `has_names`, the nodes know who each client is, and each claims to be somebody else. With the lifetime
+/// of keys, they use those instead of sessions.
+pub(super) fn workers(world: &World, witness: &Arc<Witness>, has_names: bool, keys: Option<Duration>) -> Vec<Worker> {
     let plan = &world.plan;
     let end = Instant::now() + Duration::from_micros(plan.busy_us);
     let mut random = Rng::with_seed(!plan.seed);
     let ids = (1..=plan.clients).map(|number| plan.nodes + number);
     ids.map(|id| {
-        let mut client =
-            cluster_client(world, id).layer(WatchedClient { client: id, witness: witness.clone() }).build();
-        if has_names {
+        let client = match keys {
+            Some(lifetime) => patient(Arc::new(KeyedCaller::new(world, id, lifetime))),
+            None => cluster_client(world, id),
+        };
+        let mut client = client.layer(WatchedClient { client: id, witness: witness.clone() }).build();
+        if has_names || keys.is_some() {
             let claim = CallOptions::new().header(CLAIM.clone(), HeaderValue::from_static("somebody-else"));
             client = client.with(claim.extension(Caller::Client(caller_name(id))));
         }

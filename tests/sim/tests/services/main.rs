@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod effects;
+mod keys;
 mod simulate;
 mod tables;
 mod upgrades;

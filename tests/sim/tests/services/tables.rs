@@ -8,7 +8,7 @@ use traitwire_raft::table::Table;
 use traitwire_sim::stack::Simulation;
 
 #[traitwire::service(prefix = "stock", replicated)]
-trait Stock {
+pub(crate) trait Stock {
     /// Panics for 0, after it has counted.
     fn add(&mut self, item: u8, divisor: u64) -> u64;
     fn take(&mut self) -> Option<(u8, u64)>;
@@ -41,9 +41,9 @@ macro_rules! stocks {
 
 stocks!(Table<u8, u64>, BTreeMap<u8, u64>);
 
-type InMemory = StockCalls<BTreeMap<u8, u64>>;
+pub(crate) type InMemory = StockCalls<BTreeMap<u8, u64>>;
 
-fn simulation(panics: bool) -> Simulation<StockCalls<Table<u8, u64>>> {
+pub(crate) fn simulation(panics: bool) -> Simulation<StockCalls<Table<u8, u64>>> {
     traitwire_sim::simulate(Table::new, async move |client, mut random| {
         let (stock, item) = (StockStub::new(client), random.u8(..60));
         match random.u16(..300) {

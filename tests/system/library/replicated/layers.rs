@@ -58,6 +58,11 @@ async fn a_guard_holds_for_calls_that_come_alone_wrapped_in_a_batch_or_forwarded
         assert_eq!(bank.with(token()).rich(0).await.unwrap(), ["ada"]);
         assert_eq!(bank.with(token()).close("ada").await, Ok(()));
         assert_eq!(bank.with(token()).close("ada").await.unwrap_err().code(), Code::NotFound, "the method's own error");
+        let keyed = |options: CallOptions| bank.with(options.idempotency_key("once"));
+        bank.deposit("eve", 0).await.unwrap();
+        assert_eq!(keyed(token()).close("eve").await, Ok(()));
+        assert_eq!(keyed(token()).close("eve").await, Ok(()));
+        assert_eq!(keyed(CallOptions::new()).close("eve").await.unwrap_err().code(), Code::PermissionDenied);
     }
 
     let client = RpcClient::new(urls[leader].clone(), 0);

@@ -128,6 +128,18 @@ async fn use_bank(bank: BankStub) {
     let missing = bank.close("ada").await.unwrap_err();
     assert_eq!((missing.code(), missing.executed()), (Code::NotFound, Executed::No));
 
+    // A key gets its first reply, also a typed error that would not occur again.
+    let keyed = |key: &str| bank.with(CallOptions::new().idempotency_key(key));
+    for _ in 0..2 {
+        assert_eq!(keyed("first").transfer(transfer(1)).await, Err(BankError::TooLittle { cents: 0 }));
+        assert_eq!(keyed("second").deposit("ada", 1).await, Ok(1));
+    }
+    for refused in [keyed("second").close("ada").await, keyed("").close("ada").await] {
+        assert_eq!(refused.map_err(|it| (it.code(), it.executed())), Err((Code::InvalidArgument, Executed::No)));
+    }
+    assert_eq!(keyed("second").balance("ada", 0).await, Ok(1), "queries ignore keys");
+    assert_eq!(keyed("third").close("ada").await, Ok(()));
+
     // What callers without the types see.
     let by_name = async |name: &str, arguments: Value| {
         let reply: RpcResult<Value> = bank.client().try_call(name, &arguments).await;
@@ -144,6 +156,10 @@ async fn use_bank(bank: BankStub) {
 #[tokio::test]
 async fn a_service_without_a_log_behaves_like_a_replicated_one() {
     use_bank(BankStub::new(RpcClient::in_process(BankServer::local(Accounts::default())))).await;
+    let retry = CallOptions::new().header("grpc-previous-rpc-attempts".parse().unwrap(), 1.into());
+    let retrying = BankStub::new(BankServer::local(Accounts::default()).client()).with(retry);
+    assert_eq!(retrying.deposit("ada", 5).await, Ok(5));
+    assert_eq!(retrying.deposit("ada", 5).await.unwrap_err().executed(), Executed::Unknown);
     let folder = tempfile::tempdir().unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
