@@ -44,3 +44,25 @@ need() {
     install_packages "${packages[@]}"
     hash "${programs[@]}" || { echo "install what is missing; on Debian, the packages are: ${packages[*]}" && return 1; }
 }
+
+need_venv() { python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv; }
+
+# Installs what a list names into a folder. The folder holds it already if it keeps a copy of that list.
+install_python() {
+    local list=$1 folder=$2
+    cmp -s "$list" "$folder/requirements.txt" && return
+    rm -rf "$folder"
+    python3 -m venv "$folder"
+    "$folder/bin/pip" install --quiet --requirement "$list"
+    cp "$list" "$folder/requirements.txt"
+}
+
+install_typescript() {
+    local package=$1 folder=$2
+    cmp -s "$package/package-lock.json" "$folder/installed.json" && return
+    rm -rf "$folder"
+    mkdir -p "$folder"
+    cp "$package/package.json" "$package/package-lock.json" "$folder/"
+    (cd "$folder" && npm ci --no-audit --no-fund)
+    cp "$package/package-lock.json" "$folder/installed.json"
+}

@@ -19,9 +19,10 @@ const PAGES: [&str; 7] = [
 /// The pages whose programs and commands make a crate of their own.
 const TUTORIALS: [&str; 2] = ["first-service.md", "job-queue.md"];
 /// Pages with commands that other tests run, or that run the tests.
-const ELSEWHERE: [&str; 10] = [
+const ELSEWHERE: [&str; 11] = [
     "testing.md",
     "grpc.md",
+    "other-languages.md",
     "operating/install.md",
     "operating/grow-a-cluster.md",
     "operating/replace-a-dead-machine.md",
