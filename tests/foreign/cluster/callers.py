@@ -36,9 +36,8 @@ class Caller(ABC):
     def has_progressed(self) -> bool:
         return all(event.is_set() or not thread.is_alive() for event, thread in zip(self.progress, self.threads))
 
-    def stop(self) -> int:
+    def join(self) -> int:
         """Returns the number of threads that have failed or are stuck."""
-        self.stopping.set()
         for thread in self.threads:
             thread.join(WAIT_SECONDS_MAX)
         return len(self.threads) - len(self.finished)

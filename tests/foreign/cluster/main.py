@@ -47,8 +47,8 @@ def check_go_packages(work: Path, binary: str) -> None:
     report(f"protoc --go_out, {binary}", generated == given > 0, f"{generated} of {given} files {output}")
 
 
-def start_store(directory: Path) -> Cluster:
-    store = Cluster("traitwire", directory, "--admin")
+def start_store(directory: Path, size: int = 3) -> Cluster:
+    store = Cluster("traitwire", directory, "--admin", size)
     page.write_files(store)
     shutil.copy(HERE.parent / "grpc/without_keys.py", directory)
     run(directory, "traitwire", "schema", "export", "--grpc=proto")
@@ -101,7 +101,7 @@ def kill_nodes(clusters: list[Cluster], callers: list[Caller], kills: int) -> No
 
 
 def check_caller(caller: Caller, kills: int) -> None:
-    stopped_early = caller.stop()
+    stopped_early = caller.join()
     figures, violations = caller.results()
     if stopped_early:
         violations["stopped early"] = stopped_early
@@ -111,8 +111,8 @@ def check_caller(caller: Caller, kills: int) -> None:
 
 
 def main(work: Path, kills: int) -> None:
-    # A kill would close the streams, so they have their own cluster.
-    quiet = start_store(work / "quiet")
+    # A kill or an election could close the streams, so they have their own node.
+    quiet = start_store(work / "quiet", size=1)
     streams = {proxy: open_quiet_stream(proxy, quiet) for proxy in page.PROXIES}
     opened = time.monotonic()
     for binary in ("traitwire", "counter", "jobs"):
@@ -126,6 +126,8 @@ def main(work: Path, kills: int) -> None:
     callers = start_callers(counter)
     callers += [StoreWriter(f"grpcio-{it}-no-keys", store, f"python without_keys.py {it}") for it in ("txn", "put")]
     kill_nodes([counter, store], callers, kills)
+    for caller in callers:
+        caller.stopping.set()
     for caller in callers:
         check_caller(caller, kills)
 

@@ -24,7 +24,8 @@ http {
 
 def blocks(cluster: Cluster) -> list[tuple[str, str]]:
     """The language and the text of each code block."""
-    text = re.sub(r"10\.0\.0\.([123]):7101", lambda it: cluster.addresses[int(it[1]) - 1], PAGE.read_text())
+    addresses = cluster.addresses * 3
+    text = re.sub(r"10\.0\.0\.([123]):7101", lambda it: addresses[int(it[1]) - 1], PAGE.read_text())
     return re.findall(r"^```(\w+)\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
 
 

@@ -64,12 +64,12 @@ def free_address() -> str:
 
 
 class Cluster:
-    """Three nodes. Their directory also has what callers and proxies need: ca.pem, shop.token and proxy.pem."""
+    """The directory of the nodes also has what callers and proxies need: ca.pem, shop.token and proxy.pem."""
 
-    def __init__(self, binary: str, directory: Path, permission: str) -> None:
+    def __init__(self, binary: str, directory: Path, permission: str, size: int = 3) -> None:
         directory.mkdir()
         self.binary, self.directory = binary, directory
-        self.addresses = [free_address() for _ in range(3)]
+        self.addresses = [free_address() for _ in range(size)]
         self.nodes: dict[str, subprocess.Popen[str]] = {}
         # When each node was last found ready after a start. A killed node has no entry.
         self.up_since: dict[str, float] = {}
