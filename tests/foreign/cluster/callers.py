@@ -123,36 +123,39 @@ class WithoutKeys(Caller):
     def __init__(self, name: str, cluster: Cluster, targets: list[str], idle_seconds_max: float) -> None:
         self.idle_seconds_max = idle_seconds_max
         self.acknowledged: Counter[str] = Counter()
-        self.failed: set[str] = set()
-        self.failed_at_live_node: set[str] = set()
+        self.refused: set[str] = set()
+        self.unknown: set[str] = set()
+        self.unknown_at_live_follower: set[str] = set()
         super().__init__(name, cluster, targets)
 
     def make_calls(self, index: int, target: str) -> None:
         for number in itertools.count():
             name = f"{self.name}/{index}/{number}"
             connection, connected = self.cluster.connect(target), time.monotonic()
-            is_node = target in self.cluster.addresses
+            is_node, was_leader = target in self.cluster.addresses, False
             try:
                 is_up = not is_node or self.cluster.up_since.get(target, math.inf) < connected
                 while is_up and not self.stopping.wait(random.uniform(0, self.idle_seconds_max)):
+                    was_leader = target == self.cluster.leader
                     self.cluster.call("counter.add", {"name": name, "by": 1}, connection)
                     self.acknowledged[name] += 1
                     self.progress[index].set()
             except NETWORK_ERRORS as error:
-                self.failed.add(name)
-                if self.cluster.up_since.get(target, math.inf) < connected:
+                (self.refused if '"executed":"no"' in str(error) else self.unknown).add(name)
+                if name in self.unknown and not was_leader and self.cluster.up_since.get(target, math.inf) < connected:
                     print(f"{name}: {error}")
-                    self.failed_at_live_node.add(name)
+                    self.unknown_at_live_follower.add(name)
             if self.stopping.wait(IDLE_SECONDS_MAX):
                 return
 
     def results(self) -> tuple[dict[str, int], dict[str, int]]:
         surplus = {
             name: (self.cluster.call("counter.value", {"name": name}) or 0) - self.acknowledged[name]
-            for name in {*self.acknowledged, *self.failed}
+            for name in {*self.acknowledged, *self.refused, *self.unknown}
         }
-        return {"acknowledged": self.acknowledged.total(), "failed": len(self.failed)}, {
-            "failed at a live node": len(self.failed_at_live_node),
-            "ran twice": sum(count > (name in self.failed) for name, count in surplus.items()),
+        acknowledged = self.acknowledged.total()
+        return {"acknowledged": acknowledged, "refused": len(self.refused), "unknown": len(self.unknown)}, {
+            "unknown at a live follower": len(self.unknown_at_live_follower),
+            "ran too often": sum(count > (name in self.unknown) for name, count in surplus.items()),
             "lost": sum(count < 0 for count in surplus.values()),
         }
