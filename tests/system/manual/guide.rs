@@ -7,10 +7,11 @@ use crate::common::process::{example, free_ports};
 use crate::common::script::{local_script, run_script};
 
 /// The pages whose commands are run here, each in a folder of its own.
-const PAGES: [&str; 7] = [
+const PAGES: [&str; 8] = [
     "change-a-service.md",
     "clients.md",
     "documents.md",
+    "exactly-once.md",
     "compatibility.md",
     "store.md",
     "benchmarks.md",
@@ -95,6 +96,11 @@ async fn change_a_service() {
 #[tokio::test(flavor = "multi_thread")]
 async fn documents() {
     assert_contains(&run("documents.md").await, &[r#""openrpc":"#, "Writes a key if its version"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exactly_once() {
+    assert_eq!(run("exactly-once.md").await.matches("idempotent-replayed: true").count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
