@@ -16,7 +16,7 @@ use super::machine::MachineAccess;
 use crate::node::{DynLeaderClient, Request, Route};
 use crate::rsm::effects::Effects;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm};
-use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome, read_replay};
+use crate::services::replicated::call::{LoggedCall, bytes_of, first_member, read_outcome, read_replay};
 use crate::services::replicated::key_header::{self, KeyHeader, KeyRules};
 use crate::services::replicated::{retries, ticket_header};
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub};
@@ -109,10 +109,8 @@ impl ReplicaService {
     async fn submit(&self, method: &'static MethodDescriptor, args: &Bytes) -> RpcResult<Bytes> {
         let (context, began) = (CallContext::current().unwrap_or_default(), Instant::now());
         let (command, ticket) = (LoggedCall::write(method.name, args)?, ticket_header::read(&context.headers)?);
-        let key = match KeyHeader::read(&context)? {
-            Some(key) => self.keys.bind(key, method.name, text(args)?),
-            None => None,
-        };
+        let arguments = || first_member(command.get()).expect("it was just written").1;
+        let key = KeyHeader::read(&context)?.and_then(|key| self.keys.bind(key, method.name, arguments()));
         let may_be_retried = key.is_some() || ticket.is_some() || method.idempotency != Idempotency::None;
         if !may_be_retried && retries::is_retry(&context) {
             Box::pin(self.check_retry(&command)).await?;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use bytes::{Buf, BufMut};
+use bytes::Buf;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use traitwire::log::LogThrottle;
@@ -112,7 +112,11 @@ impl KeyUsage {
     }
 }
 
-type Id = [u64; 2];
+type Id = u128;
+
+fn id(low: u64, high: u64) -> Id {
+    Id::from(high) << 64 | Id::from(low)
+}
 
 /// A chunk by its end and its number among those with that end.
 type ChunkId = (u64, u32);
@@ -137,7 +141,7 @@ struct Head {
 impl Head {
     fn read(mut record: &[u8]) -> Self {
         let [first, second, fingerprint, end_ms, reply_bytes] = std::array::from_fn(|_| record.get_u64_le());
-        Self { id: [first, second], fingerprint, end_ms, reply_bytes }
+        Self { id: id(first, second), fingerprint, end_ms, reply_bytes }
     }
 }
 
@@ -148,7 +152,7 @@ impl Keys {
     /// If another command has used the key.
     pub(crate) fn find(&self, key: LoggedKey, now_ms: u64) -> Result<Option<String>, ReplyErr> {
         let LoggedKey([first, second, fingerprint, _]) = key;
-        match self.record([first, second]).filter(|(head, _)| now_ms < head.end_ms) {
+        match self.record(id(first, second)).filter(|(head, _)| now_ms < head.end_ms) {
             Some((head, _)) if head.fingerprint != fingerprint => Err(ReplyErr::Invalid(
                 "this idempotency key was used with another method or other arguments: use a new key for each command"
                     .to_owned(),
@@ -161,7 +165,7 @@ impl Keys {
     pub(crate) fn keep(&mut self, key: LoggedKey, now_ms: u64, reply: &str) {
         let LoggedKey([first, second, fingerprint, lifetime_s]) = key;
         let end_ms = now_ms.saturating_add(lifetime_s.saturating_mul(1_000));
-        let head = Head { id: [first, second], fingerprint, end_ms, reply_bytes: reply.len() as u64 };
+        let head = Head { id: id(first, second), fingerprint, end_ms, reply_bytes: reply.len() as u64 };
         self.add(&head, reply.as_bytes(), now_ms);
     }
 
@@ -239,9 +243,8 @@ impl Keys {
         };
         let chunk = Arc::make_mut(self.chunks.entry((end_ms, number)).or_default());
         self.index.insert(head.id, (end_ms, number, chunk.len() as u32));
-        for field in [head.id[0], head.id[1], head.fingerprint, head.end_ms, head.reply_bytes] {
-            chunk.put_u64_le(field);
-        }
+        let fields = [head.id as u64, (head.id >> 64) as u64, head.fingerprint, head.end_ms, head.reply_bytes];
+        chunk.extend_from_slice(fields.map(u64::to_le_bytes).as_flattened());
         chunk.extend_from_slice(reply);
         self.record_bytes += bytes as u64;
     }

@@ -35,7 +35,7 @@ impl KeyHeader {
             return Err(invalid("the call has several different `Idempotency-Key` headers: send one".to_owned()));
         }
         let text = unquoted(key.as_bytes().trim_ascii());
-        let bytes = text.chars().count();
+        let bytes = if text.is_ascii() { text.len() } else { text.chars().count() };
         if !(1..=KEY_BYTES_MAX).contains(&bytes) {
             return Err(invalid(format!("`Idempotency-Key` must have 1 to {KEY_BYTES_MAX} bytes, not {bytes}")));
         }
