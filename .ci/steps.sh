@@ -17,7 +17,7 @@ TESTS_MAX=2400
 NAMED_TESTS=(soak attack fail services)
 
 SHELL_SCRIPTS=(.ci/{run,steps.sh,all.sh,tools.sh,bench,callers,crates,fuzz,grpc.sh,release,semver,targets} benches/figures)
-PYTHON_SCRIPTS=(.ci/dependencies.py benches/tables.py tests/releases/freeze.py tests/foreign/cluster/*.py)
+PYTHON_SCRIPTS=(.ci/dependencies.py benches/tables.py tests/releases/freeze.py tests/foreign/cluster/*.py tests/foreign/network/*.py)
 # These are linted, but their types are not checked.
 PYTHON_TESTS=(tests/foreign/grpc)
 
