@@ -53,7 +53,7 @@ fn program() -> Program<KvCalls<KvState>> {
     KvNode::program(KvState::default)
         .name("traitwire")
         .version(env!("CARGO_PKG_VERSION"))
-        .about("A replicated key-value store and lock over JSON and HTTP")
+        .about("A replicated key-value store and lock over HTTP/JSON and gRPC")
         .commands(Command::run)
         .extras(node::extras())
 }

@@ -1,8 +1,8 @@
 //! A catalogue as one HTML page that needs no server, no other file and no network.
 //!
-//! The page is complete without its script. The script adds search, buttons to copy, a switch between light and dark
-//! and, if the page comes from a live server, forms that call it. All text is escaped where it is written ([`escape`]),
-//! the script never turns text into HTML, and the policy forbids all scripts and styles except the page's own.
+//! The page is complete without its script. The script adds search, folding, buttons to copy, a switch between light
+//! and dark and, if the page comes from a live server, forms that call it. All text is escaped where it is written
+//! ([`escape`]), the script never turns text into HTML, and the policy forbids all scripts and styles except its own.
 
 mod parts;
 mod prose;
@@ -13,6 +13,7 @@ use parts::{fields, json_block, type_html};
 use prose::{inline, prose};
 
 use crate::documents::errors::{ERROR_DOCS, code_note};
+use crate::documents::grpc::Table;
 use crate::documents::keys::{http_note, takes_key};
 use crate::documents::markdown::EXAMPLE_URL;
 use crate::documents::outline::Outline;
@@ -27,8 +28,8 @@ const STYLE: &str = include_str!("html/page.css");
 
 /// What the page may do: run its own script and style, which the browser recognizes by their SHA-256, and call the
 /// server that it comes from. A test fails, and prints the new hashes, when `page.js` or `page.css` changes.
-const POLICY: &str = "default-src 'none'; script-src 'sha256-KQx4RMKonVk2Koey/kO6aY8VH8cXaPK8aVKZgdqcauM='; \
-style-src 'sha256-BdFc3SwBJSMZAFk6Rip1smDjuq8+uxVvBherX/knMi0='; img-src data:; connect-src 'self'; \
+const POLICY: &str = "default-src 'none'; script-src 'sha256-YT8sX0pwkOdoeLn83fKEf04NIslJFj2D91UBI542LoY='; \
+style-src 'sha256-ZQeKYXuJzwFi+EueIY89jblt9UZEG/PEBph0Lsb6SL8='; img-src data:; connect-src 'self'; \
 base-uri 'none'; form-action 'none'";
 
 /// Where a reader enters the token for the calls of the page.
@@ -78,9 +79,11 @@ impl Catalogue {
         let description = self.description().map(|it| format!("<div class=\"prose\">{}</div>\n", prose(it)));
         let version = self.info.version.as_ref().map(|it| format!("Version {}: ", escape(it))).unwrap_or_default();
         let token = if self.info.security().is_some() { TOKEN_FIELD } else { "" };
+        let has_grpc = self.services().iter().any(|service| service.extensions().grpc().is_some());
+        let grpc = if has_grpc { " Methods with a gRPC name also take gRPC, gRPC-Web and Connect calls." } else { "" };
         format!(
             "<header class=\"intro\"><h1>{}</h1>\n{}<p>{version}{}, {}, {}. Every method is \
-             <code>POST /method</code> with JSON arguments and a JSON reply.</p>\n{token}\
+             <code>POST /method</code> with JSON arguments and a JSON reply.{grpc}</p>\n{token}\
              <p id=\"found\" class=\"found\" role=\"status\" hidden></p></header>",
             escape(&self.title()),
             description.unwrap_or_default(),
@@ -124,9 +127,11 @@ impl Catalogue {
         )
     }
 
-    fn html_service(&self, service: &ServiceDescriptor) -> String {
+    fn html_service(&self, service: &'static ServiceDescriptor) -> String {
         let name = escape(&self.service_name(service));
-        let methods: String = service.methods.iter().map(|method| self.html_method(service, method)).collect();
+        // Servers and the schema commands report an invalid table.
+        let table = Table::new(service).ok().flatten();
+        let methods: String = service.methods.iter().map(|it| self.html_method(service, it, table.as_ref())).collect();
         let (kind, methods) = if service.is_internal {
             let count = counted(service.methods.len(), "method");
             let summary = format!("{count} for other parts of the same system, not for its users");
@@ -139,15 +144,13 @@ impl Catalogue {
         format!(
             "<section class=\"service\" id=\"service-{name}\" aria-labelledby=\"service-{name}-title\">\n\
              <div class=\"head\"><h2 id=\"service-{name}-title\">{name}</h2>{badges}</div>\n\
-             <div class=\"prose\">{docs}</div>\n<p class=\"source\">{file}:{line}</p>\n{methods}</section>\n",
+             <div class=\"prose\">{docs}</div>\n{methods}</section>\n",
             badges = badges(&kind.into_iter().chain([compat]).collect::<Vec<_>>()),
             docs = prose(service.docs) + &http_note(service).map(|note| prose(&note)).unwrap_or_default(),
-            file = escape(service.file),
-            line = service.line,
         )
     }
 
-    fn html_method(&self, service: &ServiceDescriptor, method: &MethodDescriptor) -> String {
+    fn html_method(&self, service: &ServiceDescriptor, method: &MethodDescriptor, table: Option<&Table>) -> String {
         let messages = self.messages(method);
         let anchor = escape(&method_anchor(method.name));
         let arguments = self.example(&messages.arguments.document);
@@ -166,7 +169,7 @@ impl Catalogue {
             "<article class=\"method\" id=\"{anchor}\" data-method=\"{name}\" data-search=\"{search}\"{data}>\n\
              <div class=\"head\"><h3><a href=\"#{anchor}\"><span class=\"verb\">POST</span> /{name}</a></h3>\
              {badges}</div>\n\
-             {deprecated}<div class=\"prose\">{docs}</div>\n\
+             {deprecated}<div class=\"prose\">{docs}</div>{grpc}\n\
              <div class=\"messages\">{taken}{reply}{error}</div>\n\
              <div class=\"code\"><pre class=\"shell\"><code>{curl}</code></pre>\
              <button type=\"button\" class=\"copy\" hidden>Copy</button></div>\n\
@@ -177,6 +180,7 @@ impl Catalogue {
             badges = badges(&method_badges(service, method)),
             deprecated = deprecated.unwrap_or_default(),
             docs = prose(method.docs),
+            grpc = table.and_then(|table| grpc_name(table, method)).unwrap_or_default(),
             taken = self.html_message(self.arguments_title(method), &messages.arguments, ""),
             reply = self.html_message(reply_title(method), &messages.reply, ""),
             error = error.unwrap_or_default(),
@@ -250,6 +254,12 @@ impl Catalogue {
             self.fingerprint()
         )
     }
+}
+
+/// The paragraph with the full name of a method in gRPC.
+fn grpc_name(table: &Table, method: &MethodDescriptor) -> Option<String> {
+    let name = table.methods.iter().find(|it| it.descriptor.name == method.name)?.names.first()?;
+    Some(format!("<p class=\"grpc\">gRPC: <code>{}/{}</code></p>", escape(&table.path()), escape(name)))
 }
 
 /// A count with its noun, such as `1 method` and `2 methods`.

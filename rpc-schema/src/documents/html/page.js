@@ -106,6 +106,7 @@ function setUpSearch() {
       input.blur();
     } else if (event.key === "Enter") {
       const first = entries.find((entry) => entry.isShown);
+      unfold(first?.article);
       if (first) location.hash = first.article.id;
     }
   });
@@ -126,11 +127,31 @@ function setUpSearch() {
   $(".search").hidden = false;
 }
 
-/** Opens the folded service that holds `target`; true if one was closed. */
+/** A page with more methods and types than this shows one line for each, until the reader opens it. */
+const UNFOLDED_MAX = 12;
+
+function setUpFolding() {
+  const articles = $$("article");
+  if (articles.length <= UNFOLDED_MAX) return;
+  for (const article of articles) {
+    const [head, ...rest] = article.children;
+    const link = $("h3 a", article);
+    link.replaceWith(...link.childNodes);
+    const brief = element("span", { className: "brief", textContent: $(":scope > .prose > p", article)?.textContent ?? "" });
+    const summary = element("summary", {}, head, brief);
+    summary.addEventListener("click", () => history.replaceState(null, "", link.hash));
+    article.append(element("details", {}, summary, ...rest));
+    article.classList.add("folding");
+  }
+  addEventListener("beforeprint", () => articles.forEach(unfold));
+}
+
+/** Opens `target` and the service that holds it; true if one was closed. */
 function unfold(target) {
-  const details = target?.closest("details.internal:not([open])");
-  if (details) details.open = true;
-  return Boolean(details);
+  const own = target?.matches("article") ? $("details", target) : null;
+  const closed = [own, target?.closest("details.internal")].filter((details) => details && !details.open);
+  for (const details of closed) details.open = true;
+  return closed.length > 0;
 }
 
 /** Marks in the contents where the reader is. */
@@ -144,7 +165,8 @@ function setUpContents() {
     if (narrow.matches && event.target.closest("a")) details.open = false;
   });
   const mark = () => {
-    const target = $(":target");
+    // While the page loads, nothing is the `:target` yet.
+    const target = $(":target") ?? document.getElementById(location.hash.slice(1));
     if (unfold(target)) target.scrollIntoView();
     for (const link of $$("nav a.here")) {
       link.classList.remove("here");
@@ -407,6 +429,7 @@ function setUpForms(server) {
 }
 
 setUpTheme();
+setUpFolding();
 setUpSearch();
 setUpContents();
 setUpCopying();
