@@ -2,6 +2,8 @@
 
 #[cfg(feature = "client")]
 mod coalesce;
+#[cfg(feature = "client")]
+mod dns;
 #[cfg(feature = "testing")]
 mod faulty;
 #[cfg(feature = "grpc")]

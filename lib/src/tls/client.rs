@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_platform_verifier::Verifier;
+use webpki::EndEntityCert;
 
 use super::files::{Tls, provider, uris};
 use crate::sync::Mutex;
@@ -41,6 +42,10 @@ impl Tls {
     }
 
     fn renewing(&self, check: Option<ServerCheck>) -> HttpClientSource {
+        let reopen = {
+            let (tls, check) = (self.clone(), check.clone());
+            move || tls.renewing(check.clone())
+        };
         let (tls, in_use) = (self.clone(), Mutex::new((self.current(), Arc::new(self.checking_client(check.clone())))));
         HttpClientSource::renewing(move || {
             let (certificates, client) = &mut *in_use.lock();
@@ -50,6 +55,15 @@ impl Tls {
             }
             Arc::clone(client)
         })
+        .with_reopen(reopen)
+    }
+
+    /// Whether the program's certificate has this host name or IP address, so that clients accept it there.
+    pub fn is_valid_for(&self, host: &str) -> bool {
+        let current = self.current();
+        let own = current.own.as_ref().and_then(|own| EndEntityCert::try_from(own.cert.first()?).ok());
+        let name = ServerName::try_from(host.trim_matches(['[', ']'])).ok();
+        own.zip(name).is_some_and(|(own, name)| own.verify_is_valid_for_subject_name(&name).is_ok())
     }
 }
 

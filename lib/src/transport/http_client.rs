@@ -10,6 +10,7 @@ use reqwest::redirect::Policy;
 use reqwest::{Body, Client, ClientBuilder, Method, Request, Response, Url};
 use tokio::time::Instant;
 
+use super::dns::Resolver;
 use super::items::ItemsBody;
 use super::lines;
 use super::receive::{connection_error, read_body};
@@ -210,6 +211,7 @@ fn parse(url: &str) -> RpcResult<Address> {
 pub(crate) fn http_settings() -> ClientBuilder {
     Client::builder()
         .no_proxy()
+        .dns_resolver(Resolver)
         .tcp_nodelay(true)
         .connect_timeout(CONNECT_TIMEOUT)
         .pool_idle_timeout(IDLE_TIMEOUT)

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::HeaderMap;
-use reqwest::Client;
+use reqwest::{Client, Url};
 
+use super::dns::Host;
+use super::http_client::http_client_builder;
 use super::interface::Transport;
 use crate::call::Call;
 use crate::error::RpcResult;
@@ -26,6 +28,8 @@ pub struct HttpClientSource {
     source: Source,
     /// Makes a source with a further check of servers, if this one knows how.
     checked: Option<Arc<dyn Fn(ServerCheck) -> HttpClientSource + Send + Sync>>,
+    /// Makes the same source without its open connections, if this one knows how.
+    reopen: Option<Arc<dyn Fn() -> HttpClientSource + Send + Sync>>,
 }
 
 /// Judges the URIs in the certificate of a server. The error says why it is refused.
@@ -41,7 +45,7 @@ impl HttpClientSource {
     /// A source that asks `latest` before each call. Once that returns another `Arc`, calls use new connections. Calls
     /// and streams that are under way finish on the old ones.
     pub fn renewing(latest: impl Fn() -> Arc<Client> + Send + Sync + 'static) -> Self {
-        Self { source: Source::Renewing(Arc::new(latest)), checked: None }
+        Self { source: Source::Renewing(Arc::new(latest)), checked: None, reopen: None }
     }
 
     /// A source whose clients also pass the URIs in the certificate of a server to `check`, and send nothing if that
@@ -56,6 +60,41 @@ impl HttpClientSource {
         Self { checked: Some(Arc::new(checked)), ..self }
     }
 
+    #[cfg(feature = "tls")]
+    pub(crate) fn with_reopen(self, reopen: impl Fn() -> Self + Send + Sync + 'static) -> Self {
+        Self { reopen: Some(Arc::new(reopen)), ..self }
+    }
+
+    /// A source like `source`, or like the default one, for calls to a peer. It keeps the last good addresses of the
+    /// host in `url`, and uses new connections when they change. `None` if the URL has no host name, or if the HTTP
+    /// client is the application's own.
+    #[doc(hidden)]
+    pub fn keeping_addresses(source: Option<&Self>, url: &str) -> Option<Self> {
+        let reopen: Arc<dyn Fn() -> Self + Send + Sync> = match source {
+            Some(source) => source.reopen.clone()?,
+            None => Arc::new(|| http_client_builder().build().expect("the settings are constant").into()),
+        };
+        let open = move || -> Latest {
+            match reopen().source {
+                Source::Renewing(latest) => latest,
+                Source::Fixed(client) => {
+                    let client = Arc::new(client);
+                    Arc::new(move || Arc::clone(&client))
+                }
+            }
+        };
+        let host = Host::keep(Url::parse(url).ok()?.domain()?);
+        let in_use = Mutex::new((host.note_call(), open()));
+        Some(Self::renewing(move || {
+            let (known_moves, latest) = &mut *in_use.lock();
+            let moves = host.note_call();
+            if moves != *known_moves {
+                (*known_moves, *latest) = (moves, open());
+            }
+            latest()
+        }))
+    }
+
     /// A transport over the clients of this source.
     pub(crate) fn transport(self, headers: Arc<HeaderMap>, connect: Connect) -> Arc<dyn Transport> {
         match self.source {
@@ -67,7 +106,7 @@ impl HttpClientSource {
 
 impl From<Client> for HttpClientSource {
     fn from(client: Client) -> Self {
-        Self { source: Source::Fixed(client), checked: None }
+        Self { source: Source::Fixed(client), checked: None, reopen: None }
     }
 }
 

@@ -162,8 +162,10 @@ impl RpcTransport {
 pub(crate) fn node_client(http: Option<&HttpClientSource>, from: NodeId, url: &str) -> RpcClientBuilder {
     let client_id = usize::try_from(from).unwrap_or(usize::MAX);
     let client = platform::client(from, url).client_id(client_id).retry(Retry::only_declared());
-    match http {
-        Some(http) => client.http_client(http.clone()),
+    // Elections must not depend on DNS: the machine that has failed may be the one with the name server.
+    let keeping = if platform::is_simulated() { None } else { HttpClientSource::keeping_addresses(http, url) };
+    match keeping.or_else(|| http.cloned()) {
+        Some(http) => client.http_client(http),
         None => client,
     }
 }
