@@ -2,6 +2,7 @@
 
 mod authority;
 
+use std::collections::BTreeSet;
 use std::fs::DirBuilder;
 use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
@@ -74,9 +75,10 @@ pub(super) struct Ca {
 /// Exit codes: 0 created; 1 there is no authority, or the folder cannot be written; 2 wrong usage.
 #[derive(Args)]
 pub(super) struct Node {
-    /// The id of the node.
+    /// The id of the node. With several, such as 1,2,3, these nodes share the certificate `node-1-2-3.pem`.
+    #[arg(required = true, num_args = 1, action = clap::ArgAction::Set, value_delimiter = ',')]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
-    id: u64,
+    id: Vec<u64>,
     /// The host names and IP addresses at which the node is called, as they are in its URLs.
     #[arg(long, value_name = "HOST,…", required = true, value_parser = ListOf(host))]
     host: Vec<List<String>>,
@@ -140,9 +142,13 @@ struct Common {
 impl Common {
     /// The cluster for which a certificate is meant.
     fn cluster(&self) -> Result<String, Failure> {
-        let of_authority = Authority::read(&self.dir)?.cluster;
-        Ok(self.cluster.clone().or(of_authority).unwrap_or_else(|| program_name().to_owned()))
+        self.cluster.clone().map_or_else(|| cluster_in(&self.dir), Ok)
     }
+}
+
+/// The cluster of the authority in a folder.
+pub(super) fn cluster_in(folder: &Path) -> Result<String, Failure> {
+    Ok(Authority::read(folder)?.cluster.unwrap_or_else(|| program_name().to_owned()))
 }
 
 impl Cert {
@@ -154,7 +160,7 @@ impl Cert {
             }
             Self::Node(Node { id, host, common, days }) => {
                 let hosts: Vec<_> = items(&host).cloned().collect();
-                let files = create(&common.dir, &common.cluster()?, &Caller::Node(id), &hosts, days)?;
+                let files = create_for_nodes(&common.dir, &common.cluster()?, &id.into_iter().collect(), &hosts, days)?;
                 (common, files)
             }
             Self::Client(Client { name, admin, common, days }) => {
@@ -239,10 +245,33 @@ pub(super) fn create(
     hosts: &[String],
     days: u32,
 ) -> Result<Files, Failure> {
+    issue(folder, params(caller.to_string(), days), vec![caller.uri(cluster)], hosts, Files::for_caller(folder, caller))
+}
+
+/// Creates one certificate for all these nodes. Replaces an earlier one.
+pub(super) fn create_for_nodes(
+    folder: &Path,
+    cluster: &str,
+    ids: &BTreeSet<u64>,
+    hosts: &[String],
+    days: u32,
+) -> Result<Files, Failure> {
+    let uris = ids.iter().map(|id| Caller::Node(*id).uri(cluster)).collect();
+    let ids = ids.iter().map(u64::to_string).collect::<Vec<_>>().join("-");
+    issue(folder, params(format!("node {ids}"), days), uris, hosts, Files::new(folder, &format!("node-{ids}")))
+}
+
+fn issue(
+    folder: &Path,
+    mut params: CertificateParams,
+    uris: Vec<String>,
+    hosts: &[String],
+    files: Files,
+) -> Result<Files, Failure> {
     let authority = Authority::read(folder)?;
-    let mut params = params(caller.to_string(), days);
-    let uri = caller.uri(cluster).try_into().map_err(Failure::new)?;
-    params.subject_alt_names.push(SanType::URI(uri));
+    for uri in uris {
+        params.subject_alt_names.push(SanType::URI(uri.try_into().map_err(Failure::new)?));
+    }
     for host in hosts {
         params.subject_alt_names.push(match host.parse::<IpAddr>() {
             Ok(address) => SanType::IpAddress(address),
@@ -258,7 +287,6 @@ pub(super) fn create(
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(Failure::new)?;
     let certificate = params.signed_by(&key, &authority.issuer).map_err(Failure::new)?;
     authority.check_issued(certificate.der())?;
-    let files = Files::for_caller(folder, caller);
     write(&files, &certificate.pem(), &key)?;
     Ok(files)
 }

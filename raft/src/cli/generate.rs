@@ -1,4 +1,6 @@
-//! `generate`: what a package or a shell needs to know about the command line.
+//! `generate`: what a package, a shell or Kubernetes needs to know about the command line.
+
+mod kubernetes;
 
 use std::path::PathBuf;
 
@@ -11,7 +13,7 @@ use super::output::print_bytes;
 use super::variables;
 use crate::program_name::program_name;
 
-/// Write completions for a shell, or man pages.
+/// Write completions for a shell, man pages, or manifests for Kubernetes.
 ///
 /// Exit codes: 0 written; 1 not written; 2 wrong usage.
 #[derive(Subcommand)]
@@ -32,6 +34,7 @@ pub(super) enum Generate {
         /// The folder.
         folder: PathBuf,
     },
+    Kubernetes(Box<kubernetes::Kubernetes>),
 }
 
 impl Generate {
@@ -48,6 +51,7 @@ impl Generate {
                     std::fs::create_dir_all(&folder).and_then(|()| clap_mangen::generate_to(command, &folder));
                 written.map_err(|error| cannot_write(&folder, &error))?;
             }
+            Self::Kubernetes(options) => print_bytes(options.manifests()?.as_bytes())?,
         }
         Ok(0)
     }

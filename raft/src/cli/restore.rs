@@ -1,16 +1,19 @@
 //! `restore`: creates a new cluster from a backup.
 
-use std::fs::File;
+mod owner;
+
+use std::fs::{self, File};
 use std::io::{self, BufReader, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+pub(super) use self::owner::keeping_owner;
 use super::application::Service;
 use super::backup::{STANDARD, progress};
 use super::credentials::quoted;
 use super::failure::Failure;
-use super::output::print_line;
+use super::output::{note, print_line};
 use crate::backup::{NewNode, Reader, RestoredNode};
 use crate::program_name::program_name;
 
@@ -23,13 +26,14 @@ use crate::program_name::program_name;
 /// The cluster has a new id, so that it cannot mix with the cluster that the backup came from. Its revisions, and with
 /// them all fencing tokens, continue far above those of the old cluster.
 ///
-/// If the restore is interrupted, run it again before you start the node.
+/// If the restore is interrupted, run it again before you start the node. Run by root, it gives the files to the owner
+/// of DIR, or of its parent if DIR is new.
 ///
 /// Exit codes: 0 the node can be started; 1 the backup or the folder cannot be used, and the folder is unchanged; 2
 /// wrong usage.
 #[derive(clap::Args)]
 pub(super) struct Restore {
-    /// The backup, or `-` for standard input.
+    /// The backup, or `-` for standard input. In a directory of `backup --keep`, the newest backup is taken.
     file: PathBuf,
     /// The data folder of the node.
     #[arg(long, value_name = "DIR")]
@@ -46,11 +50,15 @@ pub(super) struct Restore {
 }
 
 impl Restore {
-    pub(super) fn run(self, service: &dyn Service) -> Result<u8, Failure> {
+    pub(super) fn run(mut self, service: &dyn Service) -> Result<u8, Failure> {
         if self.file != Path::new(STANDARD) {
+            if let Some(newest) = newest_in(&self.file) {
+                note(format_args!("restoring {}", newest.display()));
+                self.file = newest;
+            }
             let cannot = |error| Failure::new(format!("cannot read {}: {error}", self.file.display()));
             let file = File::open(&self.file).map_err(cannot)?;
-            let bytes = file.metadata().ok().filter(std::fs::Metadata::is_file).map(|metadata| metadata.len());
+            let bytes = file.metadata().ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len());
             return self.restore(service, file, bytes, &self.file.display().to_string());
         }
         let input = io::stdin();
@@ -67,8 +75,7 @@ impl Restore {
         let header = backup.header().clone();
         let cluster = self.cluster.clone().unwrap_or_else(|| header.cluster.clone());
         let node = NewNode { id: self.id, cluster: cluster.clone() };
-        let restored = service
-            .restore(&self.data, &mut backup, &node)
+        let restored = keeping_owner(&self.data, || service.restore(&self.data, &mut backup, &node))
             .map_err(|error| Failure::new(format!("{name}: {error}")))?;
         progress.finish_and_clear();
         let RestoredNode { cluster_id, snapshot } = restored;
@@ -97,4 +104,10 @@ impl Restore {
         }
         Ok(0)
     }
+}
+
+/// The last of the backups in a directory that are named by their times.
+fn newest_in(directory: &Path) -> Option<PathBuf> {
+    let names = fs::read_dir(directory).ok()?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    names.filter(|name| name.ends_with("Z.backup")).max().map(|name| directory.join(name))
 }

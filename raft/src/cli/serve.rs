@@ -5,6 +5,7 @@ mod join;
 mod metrics;
 mod mistakes;
 mod options;
+mod own_id;
 mod rights;
 mod security;
 mod settings;
@@ -67,7 +68,7 @@ const BACKLOG: u32 = 1024;
 #[derive(clap::Args)]
 pub(super) struct Serve {
     /// The id of this node. An existing data folder contains it; otherwise the default is that of the certificate, or
-    /// 1.
+    /// that of the entry of --peers with this machine's host name and the port of --listen, or 1.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     id: Option<u64>,
     /// The address to listen on. Port 0 selects a free port.
@@ -220,6 +221,7 @@ impl Serve {
             && !tls.uris().contains(&Caller::Node(id).uri(&cluster))
         {
             let (names, node) = (tls.uris().join(", "), Caller::Node(id).uri(&cluster));
+            let names = if names.is_empty() { "no node (it has no URI among its alternative names)" } else { &names };
             let file = self.certificates.cert.clone().unwrap_or_default();
             return Err(Failure::usage(format_args!(
                 "--cert: {} is for {names}, and this node is {node}; create its certificate with `{} cert node {id} \
@@ -251,13 +253,14 @@ impl Serve {
         Ok(config)
     }
 
-    /// The identity of the node: from the command line, or else from the data folder, or else from the cluster that it
-    /// joins.
+    /// The identity of the node: from the command line, or else from the data folder, or else from its certificate, its
+    /// host name or the cluster that it joins.
     async fn identity(&self, tls: Option<&Tls>) -> Result<Identity, Failure> {
-        let certified = tls.into_iter().flat_map(Tls::uris).find_map(|uri| match Caller::from_uri(&uri) {
+        let mut nodes = tls.into_iter().flat_map(Tls::uris).filter_map(|uri| match Caller::from_uri(&uri) {
             Some((cluster, Caller::Node(id))) => Some((id, cluster.to_owned())),
             Some((_, Caller::Admin(_) | Caller::Client(_))) | None => None,
         });
+        let (certified, is_shared) = (nodes.next(), nodes.count() > 0);
         let identity = |id, cluster: String| Identity {
             id: self.id.unwrap_or(id),
             cluster: self.cluster.clone().unwrap_or(cluster),
@@ -272,8 +275,10 @@ impl Serve {
             self.refuse_mistakes()?;
         }
         let Some(url) = &self.join else {
+            let host = own_id::host_name().filter(|_| self.id.is_none() && (certified.is_none() || is_shared));
+            let of_host = host.map_or(Ok(None), |host| own_id::among_peers(&host, &self.listen, items(&self.peers)));
             let (id, cluster) = certified.unwrap_or_else(|| (1, program_name().to_owned()));
-            return Ok(identity(id, cluster));
+            return Ok(identity(of_host.map_err(Failure::usage)?.unwrap_or(id), cluster));
         };
         let certified_id = certified.map(|(id, _)| id);
         let Joining { id, cluster, cluster_id } =

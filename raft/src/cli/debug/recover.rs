@@ -10,6 +10,7 @@ use crate::backup::{Recovered, skip_entry};
 use crate::cli::application::Service;
 use crate::cli::failure::Failure;
 use crate::cli::output::print_line;
+use crate::cli::restore::keeping_owner;
 
 /// Turn a node's data folder into a new cluster of one node. Use this only if a majority of the nodes is lost forever.
 ///
@@ -53,7 +54,7 @@ impl Recover {
                  start them instead. To continue, add --force-new-cluster",
             ));
         }
-        let recovered = service.recover(&self.folder).map_err(Failure::new)?;
+        let recovered = keeping_owner(&self.folder, || service.recover(&self.folder)).map_err(Failure::new)?;
         let Recovered { cluster, node, cluster_id_before, members_before, .. } = &recovered;
         let Recovered { last_index, last_term, committed_index, cluster_id, snapshot, .. } = &recovered;
         if self.json {
@@ -87,7 +88,7 @@ impl Recover {
     }
 
     fn skip(&self, index: u64) -> Result<u8, Failure> {
-        let command = skip_entry(&self.folder, index).map_err(Failure::new)?;
+        let command = keeping_owner(&self.folder, || skip_entry(&self.folder, index)).map_err(Failure::new)?;
         if self.json {
             print_line(json!({ "data": self.folder.display().to_string(), "skipped": index, "command": command }))?;
             return Ok(0);

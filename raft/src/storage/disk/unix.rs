@@ -13,6 +13,8 @@ const FILE_MODE: u32 = 0o600;
 
 /// The permissions of everybody except the owner.
 const OTHERS: u32 = 0o077;
+/// The permission of users outside the group to replace files.
+const WORLD_WRITABLE: u32 = 0o002;
 
 /// Creates a folder durably if it does not exist, and restricts it to its owner.
 pub(super) fn create_folder(folder: &Path) -> io::Result<()> {
@@ -47,13 +49,14 @@ fn close_to_others(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let is_own = entry.file_name().to_str().is_some_and(is_data);
-        is_shared |= !is_own;
+        is_shared |= !is_own && entry.file_name() != "lost+found";
         let metadata = entry.metadata()?;
         if is_own && metadata.is_file() && metadata.permissions().mode() & OTHERS != 0 {
             fs::set_permissions(entry.path(), Permissions::from_mode(FILE_MODE))?;
         }
     }
-    if fs::metadata(folder)?.permissions().mode() & OTHERS == 0 {
+    let mode = fs::metadata(folder)?.permissions().mode();
+    if mode & OTHERS == 0 {
         return Ok(());
     }
     if is_shared {
@@ -64,5 +67,14 @@ fn close_to_others(folder: &Path) -> io::Result<()> {
         );
         return Ok(());
     }
-    fs::set_permissions(folder, Permissions::from_mode(FOLDER_MODE))
+    match fs::set_permissions(folder, Permissions::from_mode(FOLDER_MODE)) {
+        // A volume often belongs to root, and admits the node by its group, as with the `fsGroup` of Kubernetes.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            if mode & WORLD_WRITABLE != 0 {
+                tracing::warn!("every user can write to {}: keep the data in a directory below it", folder.display());
+            }
+            Ok(())
+        }
+        result => result,
+    }
 }

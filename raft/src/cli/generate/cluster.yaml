@@ -1,0 +1,167 @@
+---
+# Gives each pod its name. Pods must find each other before they can become ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: "<name>-peers"
+  namespace: "<namespace>"
+  labels: { <labels> }
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { <labels>, app.kubernetes.io/component: node }
+  ports:
+    - { name: rpc, port: <port>, targetPort: rpc }
+    - { name: metrics, port: <metrics_port>, targetPort: metrics }
+---
+# For clients. It leads to the pods that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: "<name>"
+  namespace: "<namespace>"
+  labels: { <labels> }
+spec:
+  selector: { <labels>, app.kubernetes.io/component: node }
+  ports:
+    - { name: rpc, port: <port>, targetPort: rpc }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: "<name>"
+  namespace: "<namespace>"
+  labels: { <labels> }
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { <labels>, app.kubernetes.io/component: node }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: "<name>"
+  namespace: "<namespace>"
+  labels: { <labels> }
+spec:
+  # To change this, generate the manifests again: the peers and the certificate depend on it.
+  replicas: <nodes>
+  serviceName: "<name>-peers"
+  # No pod is ready without a quorum, so an ordered start would never get past the first one.
+  podManagementPolicy: Parallel
+  minReadySeconds: 5
+  selector:
+    matchLabels: { <labels>, app.kubernetes.io/component: node }
+  template:
+    metadata:
+      labels: { <labels>, app.kubernetes.io/component: node }
+    spec:
+      <pod_security>
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels: { <labels>, app.kubernetes.io/component: node }
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: { <labels>, app.kubernetes.io/component: node }
+      containers:
+        - name: node
+          args: [serve]
+          <container>
+          env:
+            # A new node takes the id of the entry with its host name.
+            - { name: <prefix>_PEERS, value: "<peers>" }
+            - { name: <prefix>_LISTEN, value: "0.0.0.0:<port>" }
+            - { name: <prefix>_METRICS_LISTEN, value: "0.0.0.0:<metrics_port>" }
+            - { name: <prefix>_DATA, value: /var/lib/<program>/data }
+            - { name: <prefix>_CA, value: /tls/ca.crt }
+            - { name: <prefix>_CERT, value: /tls/tls.crt }
+            - { name: <prefix>_KEY, value: /tls/tls.key }
+            # For the commands of `kubectl exec`.
+            - { name: <prefix>_ENDPOINTS, value: "<endpoints>" }
+          ports:
+            - { name: rpc, containerPort: <port> }
+            - { name: metrics, containerPort: <metrics_port> }
+          # Opening a large state may take up to an hour.
+          startupProbe:
+            httpGet: { path: /livez, port: metrics }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 1800
+          # Does not depend on the quorum, which no restart would bring back.
+          livenessProbe:
+            httpGet: { path: /livez, port: metrics }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: metrics }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # Keeps serving until the Service has stopped sending new connections.
+          lifecycle:
+            preStop:
+              sleep: { seconds: 3 }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/<program> }
+            - { name: tls, mountPath: /tls, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
+      volumes:
+        # 288 is the mode 0440.
+        - { name: tls, secret: { secretName: "<name>-node-tls", defaultMode: 288 } }
+        - { name: tmp, emptyDir: {} }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        <data_claim>
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: "<name>-backups"
+  namespace: "<namespace>"
+  labels: { <labels>, app.kubernetes.io/component: backup }
+spec:
+  <backup_claim>
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: "<name>-backup"
+  namespace: "<namespace>"
+  labels: { <labels> }
+spec:
+  schedule: "<backup_schedule>"
+  timeZone: Etc/UTC
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      # A job that hangs would block all later ones.
+      activeDeadlineSeconds: 21600
+      template:
+        metadata:
+          labels: { <labels>, app.kubernetes.io/component: backup }
+        spec:
+          restartPolicy: Never
+          <pod_security>
+          containers:
+            - name: backup
+              args: [backup, --out, /backups, --keep, "<backup_keep>"]
+              <container>
+              env:
+                - { name: <prefix>_ENDPOINTS, value: "https://<name>.<namespace>.svc:<port>" }
+                - { name: <prefix>_CA, value: /tls/ca.crt }
+                - { name: <prefix>_CERT, value: /tls/tls.crt }
+                - { name: <prefix>_KEY, value: /tls/tls.key }
+              volumeMounts:
+                - { name: backups, mountPath: /backups }
+                - { name: tls, mountPath: /tls, readOnly: true }
+          volumes:
+            - { name: backups, persistentVolumeClaim: { claimName: "<name>-backups" } }
+            - { name: tls, secret: { secretName: "<name>-backup-tls", defaultMode: 288 } }
