@@ -76,6 +76,15 @@ impl Caller {
         Self::from_extensions(&CallContext::current()?.extensions, cluster).map(Cow::into_owned)
     }
 
+    /// Whether the current caller may act as this node. Nodes can share a certificate that names them all.
+    pub(crate) fn is_current_node(cluster: &str, id: NodeId) -> bool {
+        let Some(Self::Node(first)) = Self::current(cluster) else { return false };
+        let names_it = |certificate: &ClientCertificate| {
+            certificate.uris().iter().any(|uri| Self::from_uri(uri) == Some((cluster, Self::Node(id))))
+        };
+        first == id || CallContext::current().is_some_and(|context| context.extensions.get().is_some_and(names_it))
+    }
+
     fn may_call(&self, method: &str) -> bool {
         let is_of = |service: &str| method.strip_prefix(service).is_some_and(|rest| rest.starts_with('.'));
         match self {

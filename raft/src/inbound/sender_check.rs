@@ -100,7 +100,7 @@ impl SenderCheck {
     fn check_certificate(&self, from: NodeId) -> RpcResult<()> {
         let Profile { cluster, http, .. } = &*self.profile;
         let expected = Caller::Node(from);
-        if http.is_none() || Caller::current(cluster).as_ref() == Some(&expected) {
+        if http.is_none() || Caller::is_current_node(cluster, from) {
             return Ok(());
         }
         let message = format!("a message of {expected} needs a certificate for {}", expected.uri(cluster));

@@ -16,7 +16,7 @@ use crate::cli::failure::Failure;
 use crate::program_name::program_name;
 
 const PORT: u16 = 7101;
-const METRICS_PORT: u16 = 7190;
+const METRICS_PORT: u16 = 7102;
 const NODES_MAX: u64 = 9;
 /// The longest label of a DNS name.
 const LABEL_BYTES_MAX: usize = 63;
