@@ -74,6 +74,7 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["token", "remove"], &["Remove a token"]),
     (&["generate"], &["completions"]),
     (&["generate", "completions"], &["bash-completion"]),
+    (&["generate", "kubernetes"], &["kubectl apply"]),
     (&["generate", "man"], &["each command"]),
     (&["version"], &["fingerprint"]),
     (&["demo"], &["temporary folder"]),

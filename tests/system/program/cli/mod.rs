@@ -3,6 +3,7 @@ mod everyday;
 mod help;
 mod input;
 mod json;
+mod kubernetes;
 mod lock;
 mod lock_jobs;
 mod output;

@@ -1,0 +1,44 @@
+//! What `generate kubernetes` prints and refuses. `.ci/kubernetes` runs the manifests.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::traitwire;
+
+async fn run(arguments: &[&str]) -> (i32, String, String) {
+    traitwire("http://127.0.0.1:1", arguments).await
+}
+
+async fn generate(options: &[&str]) -> (i32, String, String) {
+    run(&[&["generate", "kubernetes", "--image=shop:1"], options].concat()).await
+}
+
+#[tokio::test]
+async fn keys_are_printed_only_on_request_and_never_that_of_the_ca() {
+    let (code, out, _) = generate(&["--name=shop", "--namespace=test"]).await;
+    assert!(code == 0 && !out.contains("kind: Secret"), "{out}");
+    assert!(out.contains(",3=https://shop-2.shop-peers.test.svc:7101\""), "{out}");
+
+    let directory = tempfile::tempdir().unwrap();
+    let certs = directory.path().to_str().unwrap();
+    // A new CA would lock out the clients of a running cluster.
+    let (code, out, error) = generate(&["--certs", certs]).await;
+    assert!(code == 1 && out.is_empty() && error.contains("cert ca"), "{error}");
+    assert_eq!(run(&["cert", "ca", "--dir", certs]).await.0, 0);
+    let (_, out, _) = generate(&["--certs", certs]).await;
+    let is_printed = |file| out.contains(&STANDARD.encode(std::fs::read(directory.path().join(file)).unwrap()));
+    assert_eq!(["node-1-2-3.key", "traitwire-backup.key", "ca.key"].map(is_printed), [true, true, false]);
+}
+
+#[tokio::test]
+async fn values_that_would_break_the_manifests_are_refused() {
+    for option in ["image", "name", "namespace", "memory", "storage", "storage-class", "backup-schedule", "restore"] {
+        for value in ["", "a\"b", "a\\b", "a\nb", "$(A)"] {
+            let (code, _, error) = run(&["generate", "kubernetes", &format!("--{option}={value}")]).await;
+            assert!(code == 2 && error.contains("invalid value"), "--{option}={value}: {error}");
+        }
+    }
+    for option in ["--name=Shop", "--name=1a", "--nodes=0", "--memory=512m", "--storage=0Gi", "--restore=../a"] {
+        assert_eq!(generate(&[option]).await.0, 2, "{option}");
+    }
+}
