@@ -11,9 +11,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use traitwire::sync::{Mutex, RwLock};
 use traitwire::{Code, RpcClient, RpcError, RpcResult};
 
-use super::endpoint::{Endpoint, millis};
+use super::endpoint::{Endpoint, Forwarding, millis};
 use super::endpoints::{Endpoints, Server};
-use crate::services::member::{MemberErr, MemberList, Members as _};
+use crate::services::member::{MemberErr, MemberList, Members as _, MembersStub};
 use crate::services::raft::{ClusterId, NodeId};
 use crate::services::rsm::Rsm as _;
 
@@ -30,6 +30,15 @@ const FIRST_ANSWER_TIME: Duration = Duration::from_millis(300);
 
 /// Makes the client for a URL.
 pub type Connect = Box<dyn Fn(&str) -> RpcClient + Send + Sync>;
+
+/// Which URLs a call waits for while it looks for the leader.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Search {
+    /// Those that the caller has named.
+    Given,
+    /// Also those of the members.
+    Members,
+}
 
 /// The endpoints, and how to learn of more.
 pub struct Discovery {
@@ -157,7 +166,7 @@ impl Discovery {
         let (settled, running) = watch::channel(None);
         let discovery = self.clone();
         tokio::spawn(async move {
-            let identified = discovery.identify(None, FIRST_ANSWER_TIME).await;
+            let identified = discovery.identify(None, FIRST_ANSWER_TIME, Endpoint::is_confirmed).await;
             discovery.is_settled.fetch_or(identified == Ok(true), Ordering::Relaxed);
             settled.send_replace(Some(identified.map(drop)));
         });
@@ -176,6 +185,7 @@ impl Discovery {
 
     /// Switches from this endpoint to another one.
     pub(super) fn move_on(&self, from: &Arc<Endpoint>) {
+        from.reconnect(self.now_ms());
         if self.write().move_on(from, self.now_ms()) {
             self.schedule.expire();
         }
@@ -188,14 +198,14 @@ impl Discovery {
         }
     }
 
-    /// Whether the node at this endpoint currently forwards calls to the leader.
-    pub(super) fn forwards(&self, endpoint: &Endpoint) -> bool {
-        endpoint.forwards(|| self.now_ms())
+    /// How the node at this endpoint forwards commands to the leader, if it currently does.
+    pub(super) fn forwarding(&self, endpoint: &Endpoint) -> Option<Forwarding> {
+        endpoint.forwarding(|| self.now_ms())
     }
 
     /// Lets the node at this endpoint forward calls for a while.
-    pub(super) fn let_forward(&self, endpoint: &Endpoint, time: Duration) {
-        endpoint.forward_until(self.now_ms().saturating_add(millis(time)));
+    pub(super) fn let_forward(&self, endpoint: &Endpoint, how: Forwarding, time: Duration) {
+        endpoint.forward_until(how, self.now_ms().saturating_add(millis(time)));
     }
 
     /// Notes that a connection broke during a call.
@@ -214,21 +224,29 @@ impl Discovery {
     }
 
     /// The endpoint of the node with this id, which the node at `from` has named as the leader.
-    pub(super) async fn find(&self, id: NodeId, from: &Endpoint, until: Instant) -> Option<Arc<Endpoint>> {
+    pub(super) async fn find(
+        &self,
+        id: NodeId,
+        from: &Endpoint,
+        search: Search,
+        until: Instant,
+    ) -> Option<Arc<Endpoint>> {
         let with_id = || self.read().with_id(id, self.now_ms()).cloned();
         if let Some(found) = with_id() {
             return Some(found);
         }
+        // A node that hangs must leave time for the list.
+        let time = || until.saturating_duration_since(Instant::now()) / 2;
         let look = async {
             let _finding = self.finding.lock().await;
             if with_id().is_none() {
-                // A node that hangs must leave time for the list.
-                self.identify(Some(id), until.saturating_duration_since(Instant::now()) / 2).await?;
+                self.identify(Some(id), time(), |it| it.is_given && !std::ptr::eq(it, from)).await?;
             }
-            if with_id().is_none()
-                && let Some(list) = self.list(from).await
-            {
-                self.follow(&list);
+            if with_id().is_none() && search == Search::Members {
+                if let Some(list) = self.list(from).await {
+                    self.follow(&list);
+                }
+                self.identify(Some(id), time(), |it| !it.is_given).await?;
             }
             Ok::<_, RpcError>(())
         };
@@ -241,20 +259,27 @@ impl Discovery {
     ///
     /// # Errors
     /// If the nodes belong to several clusters, and the client has used none of them yet.
-    async fn identify(&self, wanted: Option<NodeId>, time: Duration) -> RpcResult<bool> {
+    async fn identify(
+        &self,
+        wanted: Option<NodeId>,
+        time: Duration,
+        among: impl Fn(&Endpoint) -> bool,
+    ) -> RpcResult<bool> {
         let mut asked = tokio::task::JoinSet::new();
         let endpoints: Vec<_> = {
             let known = self.read();
             // All clusters are compared until the client has one.
             let compares = wanted.is_none() && known.cluster_id().is_none();
-            let is_asked = |it: &&Arc<Endpoint>| compares || it.id().is_none() || it.id() == wanted;
+            let is_asked = |it: &&Arc<Endpoint>| {
+                among(it) && (compares || (!it.is_balancer() && (it.id().is_none() || it.id() == wanted)))
+            };
             known.all().iter().filter(is_asked).cloned().collect()
         };
         for endpoint in endpoints {
             asked.spawn(async move {
                 let answer = async {
                     for _ in 0..ASK_TIMES {
-                        match endpoint.rsm.status().await {
+                        match endpoint.rsm().status().await {
                             Ok(status) => return Some(Some(Server::Node(Box::new(status)))),
                             Err(error) => match error.code() {
                                 Code::Unimplemented => return Some(Some(Server::Alone)),
@@ -296,9 +321,7 @@ impl Discovery {
         if !self.schedule.begin(now_ms) {
             return;
         }
-        for lost in self.read().all().iter().filter(|endpoint| endpoint.begin_probe(now_ms)) {
-            tokio::spawn(timeout(ANSWER_TIME, lost.clone().probe()));
-        }
+        self.probe(None);
         if self.connect.is_none() {
             return;
         }
@@ -306,17 +329,32 @@ impl Discovery {
         tokio::spawn(async move {
             // The list is fetched at once, because `from` may soon be gone. It is used last: by then the client knows
             // which of the members it can already reach at a URL of the caller.
-            let (list, identified) = tokio::join!(discovery.list(&from), discovery.identify(None, ANSWER_TIME));
+            let (list, identified) =
+                tokio::join!(discovery.list(&from), discovery.identify(None, ANSWER_TIME, Endpoint::is_confirmed));
             if let (Some(list), Ok(_)) = (list, identified) {
                 discovery.follow(&list);
+                discovery.probe(list.leader);
             }
         });
+    }
+
+    /// Probes the endpoints that calls avoid. Calls are no longer forwarded once `leader` has answered.
+    fn probe(self: &Arc<Self>, leader: Option<NodeId>) {
+        for avoided in self.read().all().iter().filter(|endpoint| endpoint.begin_probe(self.now_ms())) {
+            let (discovery, avoided) = (self.clone(), avoided.clone());
+            tokio::spawn(timeout(ANSWER_TIME, async move {
+                avoided.probe().await;
+                if leader.is_some() && avoided.id() == leader && avoided.is_reachable(discovery.now_ms()) {
+                    discovery.current().stop_forwarding();
+                }
+            }));
+        }
     }
 
     /// Fetches the list of members.
     async fn list(&self, from: &Endpoint) -> Option<MemberList> {
         self.connect.as_ref()?;
-        match timeout(ANSWER_TIME, from.members.list()).await {
+        match timeout(ANSWER_TIME, MembersStub::new(from.client()).list()).await {
             Ok(Ok(list)) => Some(list),
             Ok(Err(MemberErr::NoAnswer { .. })) | Err(_) => {
                 self.schedule.retry(self.now_ms());

@@ -1,16 +1,17 @@
-//! One way to a node: the URL at which a client reaches it, and what the client knows of it.
+//! One way into a cluster: a URL, and what the client knows of it. It may lead to one node, or to a load balancer.
 
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use traitwire::{Bytes, Call, Code, RpcClient, RpcResult};
+use traitwire::sync::RwLock;
+use traitwire::{Bytes, Call, CallOptions, Code, RpcClient, RpcResult};
 
 use super::batch::Batcher;
 use crate::access::cluster_header;
-use crate::services::member::MembersStub;
 use crate::services::raft::{ClusterId, NodeId};
+use crate::services::replicated::forward_header;
 use crate::services::rsm::{Rsm as _, RsmStub};
 use crate::url::ServerUrl;
 
@@ -20,6 +21,9 @@ const LOST_AFTER: Duration = Duration::from_millis(1_500);
 const LOST_FOR: Duration = Duration::from_secs(10);
 /// The shortest time between two probes of a lost endpoint.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The shortest time between two changes of the connections to a load balancer.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// After this many calls in a row whose connections broke, an endpoint counts as silent. A network that loses three of
 /// four exchanges breaks that many once in three hundred times; an address where something else closes connections
@@ -32,26 +36,53 @@ pub struct Endpoint {
     pub(super) url: Option<ServerUrl>,
     /// Whether the caller has named it. The client never forgets such an endpoint.
     pub(super) is_given: bool,
-    pub(super) rsm: RsmStub,
+    clients: RwLock<Clients>,
     pub(super) commands: Batcher,
     pub(super) queries: Batcher,
-    /// For calls that the node forwards.
-    pub(super) client: RpcClient,
-    pub(super) members: MembersStub,
-    /// The cluster to which all calls belong, once the client has one.
-    cluster_id: Option<ClusterId>,
+    /// Whether the calls name the cluster to which the node must belong.
+    is_in_cluster: AtomicBool,
+    /// Whether calls may go here. The URL of a member must first answer a probe, because it may be unreachable from
+    /// where the client is.
+    is_confirmed: AtomicBool,
+    /// Whether the URL is that of a member.
+    is_listed: AtomicBool,
+    /// Whether the URL has led to several nodes. Then it has no id.
+    is_balancer: AtomicBool,
     /// The id of the node; 0 until it is known.
     id: AtomicU64,
     /// Whether the node has left the cluster.
     is_gone: AtomicBool,
     /// Until then, the node forwards calls to the leader.
     forwards_until_ms: AtomicU64,
+    forwards_by_name: AtomicBool,
+    reconnected_ms: AtomicU64,
     /// The first call without an answer since the last answer.
     silent_since_ms: AtomicU64,
     /// The beginning of the last probe.
     probed_ms: AtomicU64,
     /// The number of calls in a row whose connections broke.
     broken: AtomicU64,
+}
+
+struct Clients {
+    plain: RpcClient,
+    /// Its calls ask the node to forward them.
+    forwarding: RpcClient,
+}
+
+impl Clients {
+    fn new(plain: RpcClient) -> Self {
+        Self { forwarding: plain.with_own_connections(forward_header::options()), plain }
+    }
+}
+
+/// How commands reach the leader through another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Forwarding {
+    /// In `rsm.submit`, so that they can be repeated.
+    WithTickets,
+    /// As calls of the service itself, for nodes of earlier releases and for servers without a cluster.
+    ByName,
 }
 
 impl fmt::Debug for Endpoint {
@@ -65,49 +96,104 @@ impl Endpoint {
         Self {
             url,
             is_given,
-            rsm: RsmStub::new(client.clone()),
+            clients: RwLock::new(Clients::new(client)),
             commands: Batcher::default(),
             queries: Batcher::default(),
-            members: MembersStub::new(client.clone()),
-            client,
-            cluster_id: None,
+            is_in_cluster: AtomicBool::new(false),
+            is_confirmed: AtomicBool::new(is_given),
+            is_listed: AtomicBool::new(false),
+            is_balancer: AtomicBool::new(false),
             id: AtomicU64::new(0),
             is_gone: AtomicBool::new(false),
             forwards_until_ms: AtomicU64::new(0),
+            forwards_by_name: AtomicBool::new(false),
+            reconnected_ms: AtomicU64::new(0),
             silent_since_ms: AtomicU64::new(0),
             probed_ms: AtomicU64::new(0),
             broken: AtomicU64::new(0),
         }
     }
 
+    pub(super) fn client(&self) -> RpcClient {
+        self.clients.read().plain.clone()
+    }
+
+    pub(super) fn rsm(&self) -> RsmStub {
+        RsmStub::new(self.client())
+    }
+
+    pub(super) fn forwarding_client(&self) -> RpcClient {
+        self.clients.read().forwarding.clone()
+    }
+
+    /// Gives later calls new WebSockets. Calls under way keep theirs.
+    fn replace_clients(&self, options: CallOptions) {
+        let mut clients = self.clients.write();
+        *clients = Clients::new(clients.plain.with_own_connections(options));
+    }
+
     /// Binds the endpoint to a cluster, so that only nodes of that cluster accept its calls.
-    pub(super) fn in_cluster(&self, cluster_id: ClusterId) -> Self {
-        let options = cluster_header::options(cluster_id);
-        let made = Self::new(self.client.with_own_connections(options), self.url.clone(), self.is_given);
-        made.set_id(self.id.load(Ordering::Relaxed));
-        Self { cluster_id: Some(cluster_id), ..made }
+    pub(super) fn keep_to(&self, cluster_id: ClusterId) {
+        self.replace_clients(cluster_header::options(cluster_id));
+        self.is_in_cluster.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether another connection may lead to another node.
+    pub(super) fn may_be_balancer(&self) -> bool {
+        self.url.is_some() && !self.is_listed.load(Ordering::Relaxed)
+    }
+
+    /// Leaves the node that a load balancer has picked for the WebSockets.
+    pub(super) fn reconnect(&self, now_ms: u64) {
+        if self.may_be_balancer() && begin_if_due(&self.reconnected_ms, RECONNECT_INTERVAL, now_ms) {
+            self.replace_clients(CallOptions::new());
+        }
     }
 
     /// Whether the client knows to which cluster the node must belong.
     pub(super) fn is_in_cluster(&self) -> bool {
-        self.cluster_id.is_some()
+        self.is_in_cluster.load(Ordering::Relaxed)
     }
 
     /// Sends a call of another client to the node. It gets the headers of this endpoint that it lacks, such as a token
     /// and the id of the cluster.
     pub(super) async fn forward(&self, mut call: Call) -> RpcResult<Bytes> {
-        let own = std::mem::replace(Arc::make_mut(&mut call.headers), self.client.headers().clone());
+        let client = self.client();
+        let own = std::mem::replace(Arc::make_mut(&mut call.headers), client.headers().clone());
         Arc::make_mut(&mut call.headers).extend(own);
-        self.client.forward(call).await
+        client.forward(call).await
     }
 
     /// The id of the node, if it is known.
     pub(super) fn id(&self) -> Option<NodeId> {
-        Some(self.id.load(Ordering::Relaxed)).filter(|id| *id > 0)
+        Some(self.id.load(Ordering::Relaxed)).filter(|id| *id > 0 && !self.is_balancer())
     }
 
     pub(super) fn set_id(&self, id: NodeId) {
         self.id.store(id, Ordering::Relaxed);
+    }
+
+    /// Notes that this is the URL of a member.
+    pub(super) fn set_member(&self, id: NodeId) {
+        self.set_id(id);
+        self.is_listed.store(true, Ordering::Relaxed);
+        self.is_balancer.store(false, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_balancer(&self) -> bool {
+        self.is_balancer.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the node which has answered is not the one with this id.
+    pub(super) fn note_other_than(&self, id: NodeId) {
+        if self.id() == Some(id) {
+            self.set_id(0);
+            self.is_balancer.store(self.may_be_balancer(), Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.is_confirmed.load(Ordering::Relaxed)
     }
 
     /// Whether the node has left the cluster.
@@ -119,15 +205,22 @@ impl Endpoint {
         self.is_gone.store(is_gone, Ordering::Relaxed);
     }
 
-    /// Whether the node currently forwards calls to the leader.
-    pub(super) fn forwards(&self, now_ms: impl FnOnce() -> u64) -> bool {
+    /// How the node forwards commands to the leader, if it currently does.
+    pub(super) fn forwarding(&self, now_ms: impl FnOnce() -> u64) -> Option<Forwarding> {
         let until_ms = self.forwards_until_ms.load(Ordering::Relaxed);
-        until_ms > 0 && now_ms() < until_ms
+        let how =
+            || if self.forwards_by_name.load(Ordering::Relaxed) { Forwarding::ByName } else { Forwarding::WithTickets };
+        (until_ms > 0 && now_ms() < until_ms).then(how)
     }
 
     /// Lets the node forward calls for a while.
-    pub(super) fn forward_until(&self, until_ms: u64) {
+    pub(super) fn forward_until(&self, how: Forwarding, until_ms: u64) {
+        self.forwards_by_name.store(how == Forwarding::ByName, Ordering::Relaxed);
         self.forwards_until_ms.store(until_ms, Ordering::Relaxed);
+    }
+
+    pub(super) fn stop_forwarding(&self) {
+        self.forwards_until_ms.store(0, Ordering::Relaxed);
     }
 
     /// Notes that the node has answered a call.
@@ -136,6 +229,9 @@ impl Endpoint {
         // cores.
         if self.silent_since_ms.load(Ordering::Relaxed) > 0 {
             self.silent_since_ms.store(0, Ordering::Relaxed);
+        }
+        if !self.is_confirmed() {
+            self.is_confirmed.store(true, Ordering::Relaxed);
         }
         if self.broken.load(Ordering::Relaxed) > 0 {
             self.broken.store(0, Ordering::Relaxed);
@@ -163,26 +259,28 @@ impl Endpoint {
         begins
     }
 
+    pub(super) fn is_reachable(&self, now_ms: u64) -> bool {
+        self.is_confirmed() && !self.is_lost(now_ms)
+    }
+
     /// Whether the node has answered nothing for a while.
-    pub(super) fn is_lost(&self, now_ms: u64) -> bool {
+    fn is_lost(&self, now_ms: u64) -> bool {
         let since_ms = self.silent_since_ms.load(Ordering::Relaxed);
         let silent_ms = now_ms.saturating_sub(since_ms);
         since_ms > 0 && (millis(LOST_AFTER)..millis(LOST_AFTER + LOST_FOR)).contains(&silent_ms)
     }
 
-    /// Whether the endpoint is lost and due for a probe. Only one caller gets `true`.
+    /// Whether calls avoid the endpoint, and it is due for a probe. Only one caller gets `true`.
     pub(super) fn begin_probe(&self, now_ms: u64) -> bool {
-        let if_due = |probed_ms| (now_ms >= probed_ms + millis(PROBE_INTERVAL)).then_some(now_ms);
-        let order = Ordering::Relaxed;
-        self.is_lost(now_ms) && !self.is_gone() && self.probed_ms.fetch_update(order, order, if_due).is_ok()
+        !self.is_reachable(now_ms) && !self.is_gone() && begin_if_due(&self.probed_ms, PROBE_INTERVAL, now_ms)
     }
 
     /// Asks whether the node is back. Calls avoid a lost endpoint, so they would not notice. After a rolling restart, a
     /// client would then have only the failed leader to call.
-    pub(super) async fn probe(self: Arc<Self>) {
-        let is_back = match self.rsm.status().await {
+    pub(super) async fn probe(&self) {
+        let is_back = match self.rsm().status().await {
             // Another node may have taken over the URL.
-            Ok(status) => self.id().is_none_or(|id| id == status.id),
+            Ok(status) => self.may_be_balancer() || self.id().is_none_or(|id| id == status.id),
             // The node reveals its identity only to some callers.
             Err(error) => matches!(error.code(), Code::Unauthenticated | Code::PermissionDenied),
         };
@@ -190,6 +288,12 @@ impl Endpoint {
             self.note_answer();
         }
     }
+}
+
+/// Whether `interval` has passed since `last_ms`, which then becomes `now_ms`.
+fn begin_if_due(last_ms: &AtomicU64, interval: Duration, now_ms: u64) -> bool {
+    let if_due = |last_ms| (last_ms == 0 || now_ms >= last_ms + millis(interval)).then_some(now_ms);
+    last_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, if_due).is_ok()
 }
 
 /// A duration in whole milliseconds.

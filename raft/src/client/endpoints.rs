@@ -4,7 +4,7 @@
 //! list. A member may have both. Then the client calls it where the caller says, because a client may reach a node at
 //! another URL than the other nodes do. The member's own URL is the reserve: it is used once the first one is lost, for
 //! example because the node has moved. It has to be known before that happens, because by then there may be nobody left
-//! to ask.
+//! to ask. No call goes to a member's URL that has never answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -80,9 +80,7 @@ impl Endpoints {
     /// Keeps the client to one cluster from now on: nodes of others refuse its calls.
     fn keep_to(&mut self, cluster_id: ClusterId) {
         self.cluster_id = Some(cluster_id);
-        for endpoint in &mut self.all {
-            *endpoint = Arc::new(endpoint.in_cluster(cluster_id));
-        }
+        self.all.iter().for_each(|endpoint| endpoint.keep_to(cluster_id));
     }
 
     /// The cluster that the client uses, if it knows one.
@@ -167,7 +165,8 @@ impl Endpoints {
         let following = || (1..=count).map(|step| (self.current + step) % count);
         let usable = following().find(|place| self.is_usable(&self.all[*place], now_ms));
         // Without a usable endpoint, try them all: another node may have taken over the URL of one that has left.
-        self.current = usable.or_else(|| following().next()).unwrap_or(self.current);
+        self.current =
+            usable.or_else(|| following().find(|place| self.all[*place].is_confirmed())).unwrap_or(self.current);
         true
     }
 
@@ -180,7 +179,7 @@ impl Endpoints {
 
     /// The endpoint at which to call the node with this id, unless all of its endpoints are lost.
     pub(super) fn with_id(&self, id: NodeId, now_ms: u64) -> Option<&Arc<Endpoint>> {
-        let is_usable = |endpoint: &&Arc<Endpoint>| endpoint.id() == Some(id) && !endpoint.is_lost(now_ms);
+        let is_usable = |endpoint: &&Arc<Endpoint>| endpoint.id() == Some(id) && endpoint.is_reachable(now_ms);
         let mut usable = self.all.iter().filter(is_usable);
         // Those that the caller has named come first.
         usable.next()
@@ -188,7 +187,7 @@ impl Endpoints {
 
     fn is_usable(&self, endpoint: &Arc<Endpoint>, now_ms: u64) -> bool {
         let is_first_choice = |id| self.with_id(id, now_ms).is_none_or(|first| Arc::ptr_eq(first, endpoint));
-        !endpoint.is_gone() && !endpoint.is_lost(now_ms) && endpoint.id().is_none_or(is_first_choice)
+        !endpoint.is_gone() && endpoint.is_reachable(now_ms) && endpoint.id().is_none_or(is_first_choice)
     }
 
     /// Follows a list of the members, unless it is out of date or of another cluster. `connect` makes the client for a
@@ -207,11 +206,13 @@ impl Endpoints {
         self.all.retain(|endpoint| endpoint.is_given || is_listed(endpoint));
         for (member, url) in members {
             if let Some(known) = self.all.iter().find(|endpoint| endpoint.url.as_ref() == Some(&url)) {
-                known.set_id(member.id);
+                known.set_member(member.id);
             } else if will_vote(member) && self.learned() < LEARNED_MAX {
                 let endpoint = Endpoint::new(connect(url.as_str()), Some(url), false);
-                endpoint.set_id(member.id);
-                let endpoint = self.cluster_id.map(|it| endpoint.in_cluster(it)).unwrap_or(endpoint);
+                endpoint.set_member(member.id);
+                if let Some(cluster_id) = self.cluster_id {
+                    endpoint.keep_to(cluster_id);
+                }
                 self.all.push(Arc::new(endpoint));
             }
         }
@@ -220,11 +221,11 @@ impl Endpoints {
         let leader = list.leader.and_then(|leader| self.with_id(leader, now_ms));
         if leader.is_some() {
             // Calls are forwarded only while the leader is out of reach.
-            current.forward_until(0);
+            current.stop_forwarding();
         }
         let stays = place(&|endpoint| Arc::ptr_eq(endpoint, &current) && !endpoint.is_gone());
         let leads = || leader.and_then(|leader| place(&|endpoint| Arc::ptr_eq(endpoint, leader)));
-        let any = || place(&|endpoint| !endpoint.is_gone());
+        let any = || place(&|endpoint| !endpoint.is_gone() && endpoint.is_confirmed());
         self.current = stays.or_else(leads).or_else(any).unwrap_or(0);
     }
 
@@ -335,6 +336,7 @@ mod tests {
         endpoints.follow(&list(1, &[(1, &url(1)), (2, &url(2)), (3, &url(3))]), connect, 1);
         endpoints.follow(&list(2, &[(1, first), (2, &url(2)), (3, &url(3))]), connect, 10);
         endpoints.follow(&list(3, &[(1, first), (2, second), (3, &url(3))]), connect, 20);
+        endpoints.all().iter().for_each(|probed| probed.note_answer());
         for alive in [first, second] {
             let took_ms = find(&mut endpoints, &[alive], 30_000);
             assert!(took_ms < 5_000, "{alive} is found after {took_ms} ms");
@@ -350,6 +352,7 @@ mod tests {
         let inner = [1, 2, 3].map(|id| format!("http://10.0.0.{id}:1"));
         let members = [1, 2, 3].map(|id| (id, inner[id as usize - 1].as_str()));
         endpoints.follow(&list(1, &members), connect, 1);
+        endpoints.all().iter().for_each(|probed| probed.note_answer());
         for now_ms in 1..=9 {
             let current = endpoints.current().clone();
             assert!(current.is_given, "{:?}", current.url);

@@ -5,11 +5,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use traitwire::{CallOptions, RpcClient, RpcError, RpcResult};
+use traitwire::http::{HeaderValue, header};
+use traitwire::{Call, CallOptions, RpcClient, RpcError, RpcResult};
 
 use super::attempts::{Deadline, GivenUp, Pause, within};
-use super::discovery::Discovery;
-use super::endpoint::Endpoint;
+use super::discovery::{Discovery, Search};
+use super::endpoint::{Endpoint, Forwarding};
 use super::session::{Session, Sessions};
 use crate::services::raft::{ClusterId, NodeId};
 use crate::services::rsm::{ReplyErr, Rsm as _, RsmStub};
@@ -34,6 +35,14 @@ const SUSPECT_TIME: Duration = Duration::from_millis(400);
 const REFUSALS_MAX: usize = 3;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
 
+/// The value of `Connection` that keeps a connection out of the pool.
+pub(super) static CLOSE: HeaderValue = HeaderValue::from_static("close");
+
+/// Options for an attempt after which a TCP load balancer can pick another node.
+pub(crate) fn closing() -> CallOptions {
+    CallOptions::new().header(header::CONNECTION, CLOSE.clone())
+}
+
 /// Finds the node for each call.
 #[derive(Debug)]
 pub struct Router {
@@ -44,11 +53,10 @@ pub struct Router {
 /// How a node is called.
 #[derive(Debug)]
 pub enum Route {
-    /// As the leader, with tickets.
-    Leader(RsmStub),
-    /// By the service itself: as a node that forwards calls to a leader out of the client's reach, or as a server that
-    /// belongs to no cluster.
-    Forwarded(RpcClient),
+    /// By the `rsm` methods, in which commands have tickets.
+    Wrapped(RsmStub),
+    /// By the methods of the service itself, which any node forwards.
+    ByName(RpcClient),
 }
 
 /// The attempts of one call so far.
@@ -69,6 +77,10 @@ pub struct Tries {
     refused: usize,
     /// Whether the next attempt goes to a node that is said to lead, and so needs no pause.
     has_hint: bool,
+    /// Whether the current attempt asks the node to forward a command with its ticket.
+    is_forwarded: bool,
+    /// Whether this call has turned away from a node.
+    has_moved_on: bool,
     /// The error of the last attempt that was not cut short by the deadline.
     last: Option<Box<ReplyErr>>,
 }
@@ -85,7 +97,7 @@ impl Tries {
     }
 
     /// The stub for the next attempt. Once its time has grown, it replaces the timeouts of the methods.
-    pub fn patient(&self, stub: RsmStub) -> RsmStub {
+    fn patient(&self, stub: RsmStub) -> RsmStub {
         if self.doublings > 0 { stub.with(CallOptions::new().timeout(self.time())) } else { stub }
     }
 
@@ -100,6 +112,11 @@ impl Tries {
     pub fn go_on_at_once(&mut self, nodes: usize) {
         self.refused += 1;
         self.has_hint = self.refused <= nodes;
+    }
+
+    /// Whether the attempt may share a batch. Retries go alone, because the batch may have caused the failure.
+    pub fn may_batch(&self) -> bool {
+        self.is_first() && !self.is_forwarded
     }
 
     /// Whether no attempt has failed yet.
@@ -174,15 +191,25 @@ impl Router {
         Ok(self.discovery.cluster_id())
     }
 
-    /// The endpoint to call, and how.
-    pub fn route(&self) -> (Arc<Endpoint>, Route) {
+    /// The endpoint for the next attempt of a call, and how to call it.
+    pub fn route(&self, call: &Call, options: Option<&CallOptions>, tries: &mut Tries) -> (Arc<Endpoint>, Route) {
         let endpoint = self.discovery.current();
-        let route = if self.discovery.forwards(&endpoint) {
-            Route::Forwarded(endpoint.client.clone())
+        // Without a descriptor, only the nodes know whether this is a command.
+        let forwarding =
+            if call.descriptor.is_some() { self.discovery.forwarding(&endpoint) } else { Some(Forwarding::ByName) };
+        tries.is_forwarded = forwarding == Some(Forwarding::WithTickets) && !call.is_read_only();
+        let mut client = if tries.is_forwarded { endpoint.forwarding_client() } else { endpoint.client() };
+        if let Some(options) = options {
+            client = client.with(options.clone());
+        }
+        if tries.has_moved_on && endpoint.may_be_balancer() {
+            client = client.with(closing());
+        }
+        if forwarding.is_none() || tries.is_forwarded {
+            (endpoint, Route::Wrapped(tries.patient(RsmStub::new(client))))
         } else {
-            Route::Leader(endpoint.rsm.clone())
-        };
-        (endpoint, route)
+            (endpoint, Route::ByName(client))
+        }
     }
 
     /// A random endpoint, for calls that any node answers.
@@ -215,13 +242,17 @@ impl Router {
             Ok(_) | Err(_) => endpoint.note_answer(),
         }
         match &result {
-            Err(ReplyErr::WrongLeader { leader, .. }) => {
+            Err(ReplyErr::WrongLeader { leader, submitted }) => {
+                // A node that has accepted the command may since have been elected again.
+                if let (Some(leader), false) = (leader, submitted) {
+                    endpoint.note_other_than(*leader);
+                }
                 tries.unanswered = 0;
                 Box::pin(self.follow_hint(tries, endpoint, *leader, end)).await;
             }
             // Another server has taken over the URL of a node.
-            Err(ReplyErr::Unimplemented(_)) if endpoint.is_in_cluster() => self.discovery.move_on(endpoint),
-            Err(ReplyErr::Unimplemented(_)) => self.let_forward(tries, endpoint),
+            Err(ReplyErr::Unimplemented(_)) if endpoint.is_in_cluster() => self.move_on(tries, endpoint),
+            Err(ReplyErr::Unimplemented(_)) => self.let_forward(tries, endpoint, Forwarding::ByName),
             Err(ReplyErr::NoAnswer { .. }) => {
                 // A bad network also loses calls to the right node, which shows at once because the connection ends. A
                 // node that has used up all its time may hang.
@@ -235,7 +266,7 @@ impl Router {
                 if tries.given_up.is_some_and(is_suspect) || tries.unanswered >= TRIES_PER_NODE || has_run_out {
                     tries.unanswered = 0;
                     tries.given_up = tries.given_up.or(endpoint.id().map(|node| (node, Instant::now())));
-                    self.discovery.move_on(endpoint);
+                    self.move_on(tries, endpoint);
                 }
             }
             Ok(_) => {}
@@ -258,23 +289,36 @@ impl Router {
         leader: Option<NodeId>,
         end: Option<Instant>,
     ) {
-        let Some(leader) = leader else { return self.discovery.move_on(endpoint) };
+        let Some(leader) = leader else { return self.move_on(tries, endpoint) };
         // The call itself needs the rest of the time.
         let now = Instant::now();
         let left = end.map_or(TRY_TIME, |end| end.saturating_duration_since(now) / 2);
-        match self.discovery.find(leader, endpoint, now + left.min(TRY_TIME)).await {
+        // Only a node of an earlier release refuses to forward. There, a ticket is worth the wait for the leader's URL.
+        let (search, how) = if tries.is_forwarded {
+            (Search::Members, Forwarding::ByName)
+        } else {
+            (Search::Given, Forwarding::WithTickets)
+        };
+        match self.discovery.find(leader, endpoint, search, now + left.min(TRY_TIME)).await {
             Some(found) if !Arc::ptr_eq(&found, endpoint) => {
+                endpoint.stop_forwarding();
+                found.stop_forwarding();
                 self.discovery.prefer(&found);
                 tries.go_on_at_once(self.len());
             }
-            Some(_) => self.discovery.move_on(endpoint),
-            None => self.let_forward(tries, endpoint),
+            Some(_) => self.move_on(tries, endpoint),
+            None => self.let_forward(tries, endpoint, how),
         }
     }
 
+    fn move_on(&self, tries: &mut Tries, from: &Arc<Endpoint>) {
+        tries.has_moved_on = true;
+        self.discovery.move_on(from);
+    }
+
     /// Lets the node forward calls for a while, because the client cannot reach the leader or the server has none.
-    fn let_forward(&self, tries: &mut Tries, endpoint: &Endpoint) {
-        self.discovery.let_forward(endpoint, FORWARD_TIME);
+    fn let_forward(&self, tries: &mut Tries, endpoint: &Endpoint, how: Forwarding) {
+        self.discovery.let_forward(endpoint, how, FORWARD_TIME);
         tries.go_on_at_once(self.len());
     }
 

@@ -6,9 +6,11 @@ use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use serde_json::value::RawValue;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
+use traitwire::http::header;
 use traitwire::{
     Bytes, Call, CallOptions, CoalesceLimits, IDEMPOTENCY_KEY, Retry, RpcClient, RpcClientBuilder, RpcError, RpcResult,
     Transport,
@@ -18,7 +20,7 @@ use super::attempts::{judged, repeat_with_key, within};
 use super::batch::{Attempt, BATCH_CALLS_MIN};
 use super::discovery::Discovery;
 use super::endpoint::Endpoint;
-use super::routing::{Route, Router, Tries};
+use super::routing::{CLOSE, Route, Router, Tries};
 use super::session::{OpenTicket, Session};
 use crate::COMMAND_BYTES_MAX;
 use crate::access::cluster_header::{self, CLUSTER_ID};
@@ -26,6 +28,7 @@ use crate::rules;
 use crate::services::raft::ClusterId;
 use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome};
 use crate::services::replicated::consistency::Consistency;
+use crate::services::replicated::forward_header::FORWARD;
 use crate::services::replicated::ticket_header::{self, TICKET};
 use crate::services::rsm::ReplyErr;
 use crate::services::rsm::input::time_for;
@@ -48,6 +51,9 @@ const RETRIES_MAX: usize = 128;
 /// until the deadline. Each command of a stub has a ticket, so that it takes effect once, however often it is sent.
 /// If a command may have taken effect, and can no longer be repeated safely, its error says [`Executed::Unknown`]. A
 /// method that is called by name has no ticket.
+///
+/// A URL may also lead to a load balancer or a tunnel. While the leader has answered at no URL, the node that receives
+/// a call forwards it, with the same guarantees.
 ///
 /// It keeps to one cluster, because another one lacks what was acknowledged before. If the URLs lead to several, calls
 /// fail with `failed_precondition`, and those without a deadline wait. A node that has come to belong to another
@@ -157,16 +163,16 @@ impl ClusterTransport {
         loop {
             self.router.settle(call.deadline).await?;
             let turn = self.turn(!tries.is_first(), call.deadline).await;
-            let (endpoint, route) = self.route(call, options, &tries);
+            let (endpoint, route) = self.router.route(call, options, &mut tries);
             let batcher = may_batch(options, &tries).then_some(&endpoint.queries);
             let asked = pin!(async {
                 match route {
-                    Route::Leader(stub) => match (Attempt { stub, batcher }).ask(logged).await {
+                    Route::Wrapped(stub) => match (Attempt { stub, batcher }).ask(logged).await {
                         Ok(answer) => Ok(Ok(answer)),
                         Err(ReplyErr::Failed(error)) => Ok(Err(error)),
                         Err(error) => Err(error),
                     },
-                    Route::Forwarded(client) => Box::pin(forward(&client, call)).await,
+                    Route::ByName(client) => Box::pin(forward(&client, call)).await,
                 }
             });
             match self.router.call(&endpoint, &mut tries, call.deadline, asked).await {
@@ -181,15 +187,18 @@ impl ClusterTransport {
     }
 
     /// Asks one node after another, in random order, until one answers.
-    async fn ask_any_node(&self, call: &Call) -> RpcResult<Bytes> {
+    async fn ask_any_node(&self, mut call: Call) -> RpcResult<Bytes> {
         let mut tries = Tries::default();
         loop {
             self.router.settle(call.deadline).await?;
             let endpoint = self.router.any();
-            let asked = pin!(async { judged(endpoint.forward(call.clone()).await) });
+            let asked = pin!(endpoint.forward(call.clone()).map(judged));
             match self.router.call(&endpoint, &mut tries, call.deadline, asked).await {
                 Ok(outcome) => return outcome,
                 Err(error) => tries.pause(error.for_cluster().into(), call.deadline).await?,
+            }
+            if endpoint.may_be_balancer() {
+                call.set_header(header::CONNECTION, CLOSE.clone());
             }
         }
     }
@@ -203,17 +212,17 @@ impl ClusterTransport {
             }
             // A call without a ticket may have to wait for older ones, and must not keep their turn from them.
             let turn = self.turn(ticketed.is_some(), call.deadline).await;
-            let (endpoint, route) = self.route(call, options, &tries);
+            let (endpoint, route) = self.router.route(call, options, &mut tries);
             let replied = match route {
-                Route::Leader(stub) => {
+                Route::Wrapped(stub) => {
                     let attempt = Attempt { stub, batcher: may_batch(options, &tries).then_some(&endpoint.commands) };
                     self.submit_ticketed(&endpoint, attempt, logged, &mut ticketed, &mut tries, call.deadline).await
                 }
                 // A node may forward a copy without its ticket, so it must be the only one that may take effect.
-                Route::Forwarded(_) if may_be_executed(&ticketed) => {
+                Route::ByName(_) if may_be_executed(&ticketed) => {
                     return Err(uncertain("its leader is out of reach"));
                 }
-                Route::Forwarded(mut client) => {
+                Route::ByName(mut client) => {
                     if let Some(sent) = &ticketed {
                         client = client.with(ticket_header::write(*sent.ticket));
                     }
@@ -273,20 +282,6 @@ impl ClusterTransport {
         })
     }
 
-    /// The endpoint to call, and how.
-    fn route(&self, call: &Call, options: Option<&CallOptions>, tries: &Tries) -> (Arc<Endpoint>, Route) {
-        let (endpoint, route) = self.router.route();
-        // Without a descriptor, only the nodes know whether this is a command.
-        let route = if call.descriptor.is_some() { route } else { Route::Forwarded(endpoint.client.clone()) };
-        let route = match (options, route) {
-            (None, Route::Leader(stub)) => Route::Leader(tries.patient(stub)),
-            (Some(options), Route::Leader(stub)) => Route::Leader(tries.patient(stub.with(options.clone()))),
-            (None, route) => route,
-            (Some(options), Route::Forwarded(client)) => Route::Forwarded(client.with(options.clone())),
-        };
-        (endpoint, route)
-    }
-
     /// One attempt of a command with a ticket. Opens a session if there is none.
     async fn submit_ticketed(
         &self,
@@ -327,9 +322,9 @@ impl ClusterTransport {
     }
 }
 
-/// A batch cannot carry per-call headers. Retries go alone, because the batch may have caused the failure.
+/// A batch cannot carry per-call headers.
 fn may_batch(options: Option<&CallOptions>, tries: &Tries) -> bool {
-    options.is_none() && tries.is_first()
+    options.is_none() && tries.may_batch()
 }
 
 fn may_be_executed(ticketed: &Option<Ticketed>) -> bool {
@@ -357,9 +352,10 @@ impl Transport for ClusterTransport {
         // A call that is passed on may come from a client of another cluster.
         call.remove_header(&CLUSTER_ID);
         call.remove_header(&TICKET);
+        call.remove_header(&FORWARD);
         let is_stale = call.is_read_only() && Consistency::from_headers(&call.headers)? == Consistency::Stale;
         if is_stale || call.wants_stream() {
-            return Box::pin(self.ask_any_node(&call)).await;
+            return Box::pin(self.ask_any_node(call)).await;
         }
         let options = CallOptions::from_call(&call).map(Box::new);
         // A method that is called by name is forwarded, and only the size of its call matters here.

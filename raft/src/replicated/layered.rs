@@ -15,14 +15,16 @@ use traitwire::{Bytes, Call, CallContext, IDEMPOTENCY_KEY, RpcError, RpcResult};
 use super::methods::Methods;
 use crate::Caller;
 use crate::access::caller_name;
+use crate::node::{DynLeaderClient, Request, Route};
 use crate::rsm::keys::LoggedKey;
 use crate::rsm::{DynRsm, Submission};
 use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome, read_replay, write_outcome, write_replay};
+use crate::services::replicated::forward_header::FORWARD;
 use crate::services::replicated::key_header::{self, KeyHeader, KeyRules};
 use crate::services::rsm::{
     BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, ForwardArgs, ForwardedCommand, NumberedCommand,
-    QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, SessionReply, SpaceReply, StatusReply,
-    SubmitArgs, SubmitBatchArgs, SubmitReply, Ticket, VersionsReply,
+    QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply,
+    StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, Ticket, VersionsReply,
 };
 
 /// How many queries of a batch are answered at the same time.
@@ -31,6 +33,7 @@ const QUERIES_AT_ONCE: usize = 16;
 pub(super) struct Layered<S> {
     pub(super) inner: Arc<S>,
     pub(super) rsm: Arc<DynRsm>,
+    pub(super) leader: DynLeaderClient,
     pub(super) methods: &'static Methods,
     pub(super) keys: Arc<KeyRules>,
 }
@@ -76,6 +79,36 @@ impl<S: Rsm> Layered<S> {
             self.rsm.submit(Submission { command: &command, checked: None, ticket, caller, key }).await
         };
         self.submit_through(command, submit).await
+    }
+
+    /// Takes the command of a cluster client to the leader.
+    async fn submit_anywhere(
+        &self,
+        args: SubmitArgs,
+        key: Option<&KeyHeader>,
+        context: &CallContext,
+    ) -> Result<Box<RawValue>, ReplyErr> {
+        let SubmitArgs { ticket, command } = args;
+        let submit = move |command: Box<RawValue>| async move {
+            let (method, call) = (self.methods.check_command(command.get())?, call_in(self.methods, &command)?);
+            let key = key.and_then(|key| self.keys.bind(key.clone(), &call.method, &text(call.arguments)));
+            let request = Request { command: &command, method, ticket, key, announce: None };
+            // Only the outer call has the headers that the layers of the leader need.
+            self.at_leader(context.clone().scope(self.leader.submit(request))).await
+        };
+        self.submit_through(command, submit).await
+    }
+
+    /// Awaits a call that this node forwards. Its error names no leader, which a client would take for a refusal to
+    /// forward. Without a leader, the client is better off at another node than waiting here.
+    async fn at_leader<T>(&self, call: impl Future<Output = Result<T, ReplyErr>>) -> Result<T, ReplyErr> {
+        if self.rsm.raft().status().leader.is_none() {
+            return Err(ReplyErr::WrongLeader { leader: None, submitted: false });
+        }
+        Box::pin(call).await.map_err(|error| match error {
+            ReplyErr::WrongLeader { submitted, .. } => ReplyErr::WrongLeader { leader: None, submitted },
+            other => other,
+        })
     }
 
     async fn submit_forwarded(&self, forwarded: ForwardedCommand) -> Result<Box<RawValue>, ReplyErr> {
@@ -183,10 +216,13 @@ impl<S: Rsm> Rsm for Layered<S> {
     async fn submit(&self, args: SubmitArgs) -> Result<SubmitReply, ReplyErr> {
         let context = CallContext::current().unwrap_or_default();
         let key = KeyHeader::read(&context)?;
-        if key.is_none() && self.layers().is_none() {
+        let (reply, is_replay) = read_replay(if context.headers.contains_key(&FORWARD) {
+            Box::pin(self.submit_anywhere(args, key.as_ref(), &context)).await?
+        } else if key.is_some() || self.layers().is_some() {
+            Box::pin(self.submit_own(args, key.as_ref())).await?
+        } else {
             return self.inner.submit(args).await;
-        }
-        let (reply, is_replay) = read_replay(Box::pin(self.submit_own(args, key.as_ref())).await?);
+        });
         if is_replay {
             self.rsm.raft().metrics().replays.inc();
             key_header::mark_replay(&context);
@@ -243,7 +279,16 @@ impl<S: Rsm> Rsm for Layered<S> {
     }
 
     async fn open_session(&self) -> Result<SessionReply, ReplyErr> {
-        self.inner.open_session().await
+        if !CallContext::current().is_some_and(|context| context.headers.contains_key(&FORWARD)) {
+            return self.inner.open_session().await;
+        }
+        let open = |route: Route<RsmStub>| async move {
+            match route {
+                Route::Local => self.inner.open_session().await,
+                Route::Remote(stub) => stub.open_session().await,
+            }
+        };
+        self.at_leader(self.leader.call(0, open)).await
     }
 
     async fn read_index(&self) -> Result<ReadIndexReply, ReplyErr> {

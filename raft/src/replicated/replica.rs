@@ -145,7 +145,8 @@ impl DynReplica {
         let (leader, access, live) = (node.leader(), *access, live.clone());
         let service = ReplicaService { rsm: rsm.clone(), leader, access, live, keys: keys.clone() };
         let services = beside.iter().cloned().fold(Services::new().mount(service), Services::mount);
-        node.mount_with(services, |inner| Arc::new(Layered { inner, rsm: rsm.clone(), methods: access.methods, keys }))
+        let (rsm, leader, methods) = (rsm.clone(), node.leader(), access.methods);
+        node.mount_with(services, |inner| Arc::new(Layered { inner, rsm, leader, methods, keys }))
     }
 
     pub(crate) fn node(&self) -> &Arc<DynNode> {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use traitwire::http::{HeaderValue, header};
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, Call, CallOptions, Code, Layer, Next, RpcClient, RpcError, RpcResult};
+use traitwire_raft::client::ClusterTransport;
 use traitwire_raft::rsm::NodeConfig;
 use traitwire_raft::services::rsm::{NodeRole, Rsm as _, RsmStub};
 use traitwire_testkit::wait::{PATIENCE, until};
@@ -51,7 +52,9 @@ async fn a_guard_holds_for_calls_that_come_alone_wrapped_in_a_batch_or_forwarded
     let token = || CallOptions::new().header(header::AUTHORIZATION, HeaderValue::from_static("Bearer sesame"));
     let cluster = BankStub::cluster(urls.clone()).with(CallOptions::new().timeout(PATIENCE));
     let plain = |node: usize| BankStub::new(RpcClient::new(urls[node].clone(), 0));
-    for bank in [cluster, plain(leader), plain(1 - leader)] {
+    let tunnel = ClusterTransport::with_clients([RpcClient::new(urls[1 - leader].clone(), 0)]).into_client();
+    let tunnel = BankStub::new(tunnel).with(CallOptions::new().timeout(PATIENCE));
+    for bank in [tunnel, cluster, plain(leader), plain(1 - leader)] {
         assert_eq!(bank.deposit("ada", 5).await, Ok(5));
         assert_eq!(bank.close("ada").await.unwrap_err().code(), Code::PermissionDenied);
         assert_eq!(bank.rich(0).await.unwrap_err().code(), Code::PermissionDenied);
