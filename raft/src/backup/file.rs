@@ -137,6 +137,10 @@ impl<W: Write> Writer<W> {
         (self.state_bytes, self.state_crc.clone().finalize())
     }
 
+    pub(super) fn output(&mut self) -> &mut W {
+        &mut self.out
+    }
+
     fn write_block(&mut self) -> io::Result<()> {
         let length = length(self.block.len());
         let crc = checksum(self.seed, self.blocks, length, &self.block);

@@ -1,5 +1,6 @@
 //! Backups: the format of their files, how to restore them, and how to recover a cluster from one node's folder.
 
+mod chunks;
 mod contents;
 mod error;
 mod file;
@@ -9,6 +10,7 @@ mod read_back;
 mod reader;
 mod recover;
 
+pub(crate) use chunks::send_chunks;
 pub use contents::{Contents, Kind};
 pub use error::BackupError;
 pub use file::{Summary, Writer};

@@ -16,11 +16,15 @@ use super::extras::Foreign;
 use super::failure::Failure;
 use super::http::HttpClient;
 use crate::client::ClusterTransport;
+use crate::client::routing::closing;
 use crate::services::raft::ClusterId;
 use crate::url::{InvalidUrl, ServerUrl};
 
 /// The time limit of a call without a deadline.
 const UNBOUNDED: Duration = Duration::from_secs(u64::MAX / 1_000);
+
+/// How often a command tries its only URL, which may be a load balancer.
+const SINGLE_URL_ATTEMPTS: usize = 4;
 
 /// The options with which a command reaches a cluster: its URLs, certificates and token. Add them to a command with
 /// `#[command(flatten)]`.
@@ -110,6 +114,15 @@ impl Endpoints {
             Some(cluster_id) => ClusterTransport::in_cluster(client, cluster_id),
             None => client,
         }
+    }
+}
+
+/// The clients for the attempts of a call that any node can answer: each one once, and a single one repeatedly, on new
+/// connections.
+pub(super) fn attempts(clients: Vec<(String, RpcClient)>) -> Vec<(String, RpcClient)> {
+    match &clients[..] {
+        [(url, client)] => vec![(url.clone(), client.with(closing())); SINGLE_URL_ATTEMPTS],
+        _ => clients,
     }
 }
 

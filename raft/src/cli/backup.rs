@@ -1,30 +1,35 @@
 //! `backup`: saves the state of a running cluster.
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter, IsTerminal, Write};
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+mod download;
+mod series;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use std::fs::{self, File};
+use std::io::{self, IsTerminal, Write};
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
 use serde_json::json;
 use tempfile::{Builder, NamedTempFile};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use traitwire::log::Excerpt;
 use traitwire::{Code, RpcClient, RpcError};
 
-use super::arguments::Endpoints;
+pub use self::download::progress;
+use self::download::{Download, Interrupted};
+use super::arguments::{Endpoints, attempts};
 use super::failure::Failure;
-use super::output::{note, print_line, write_failure};
-use crate::backup::{Summary, Writer};
-use crate::services::backup::{Backup as _, BackupHeader, BackupReply, BackupStub, EndBackupArgs, ReadBackupArgs};
+use super::output::{note, print_line};
+use crate::backup::Summary;
+use crate::services::backup::{BackupHeader, BackupReply};
 use crate::services::rsm::{Agreement, NodeRole, Rsm, RsmStub};
 
 /// The file name that means standard output.
 pub(super) const STANDARD: &str = "-";
 /// How long a node may take to report its role, by which the nodes are ordered.
 const STATUS_TIME: Duration = Duration::from_secs(1);
-/// How long a node may take to forget a backup that has failed.
-const END_TIME: Duration = Duration::from_secs(1);
+/// The pause before another attempt, in which a load balancer can notice a dead node.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Save the state of a running cluster to a file. The cluster stays available meanwhile.
 ///
@@ -43,17 +48,15 @@ pub(super) struct Backup {
     /// Replace FILE if it exists.
     #[arg(long)]
     force: bool,
+    /// Treat --out as a directory: name the backup after the time in UTC, and then delete all but the newest COUNT
+    /// backups with such names.
+    #[arg(long, value_name = "COUNT")]
+    keep: Option<NonZeroUsize>,
     #[command(flatten)]
     endpoints: Endpoints,
     /// Print a JSON object that describes the backup. Cannot be combined with `--out -`.
     #[arg(long)]
     json: bool,
-}
-
-/// A node and its client.
-struct Node {
-    url: String,
-    client: RpcClient,
 }
 
 /// A complete backup.
@@ -64,7 +67,23 @@ struct Written {
 }
 
 impl Backup {
-    pub(super) async fn run(self) -> Result<u8, Failure> {
+    pub(super) async fn run(mut self) -> Result<u8, Failure> {
+        let Some(keep) = self.keep else { return self.write().await };
+        if !self.out.is_dir() {
+            return Err(Failure::usage(format_args!(
+                "with --keep, --out must be a directory: {} is not",
+                self.out.display()
+            )));
+        }
+        self.out.push(series::name(SystemTime::now()));
+        self.write().await?;
+        series::prune(&self.out, keep).map_err(|error| {
+            Failure::new(format!("the backup is complete, but older ones cannot be deleted: {error}"))
+        })?;
+        Ok(0)
+    }
+
+    async fn write(&self) -> Result<u8, Failure> {
         let to_standard = self.out == Path::new(STANDARD);
         if to_standard && self.json {
             return Err(Failure::usage("`--json` and `--out -` both write to standard output: use only one of them"));
@@ -74,7 +93,7 @@ impl Backup {
             if out.is_terminal() {
                 return Err(Failure::usage("standard output is a terminal: write the backup to a file or a pipe"));
             }
-            let written = self.save(|| Ok(io::stdout().lock())).await?;
+            let written = self.save(|| Ok(io::stdout())).await?;
             note(text(&written, None));
             return Ok(0);
         }
@@ -87,7 +106,7 @@ impl Backup {
             .save(|| {
                 // Removes the file of a failed attempt.
                 drop(file.take());
-                let made = Builder::new().prefix(".traitwire-backup-").tempfile_in(folder).map_err(cannot)?;
+                let made = Builder::new().prefix(series::UNFINISHED).tempfile_in(folder).map_err(cannot)?;
                 let out = made.reopen().map_err(cannot)?;
                 file = Some(made);
                 Ok(out)
@@ -129,47 +148,43 @@ impl Backup {
     }
 
     /// Tries the nodes one after the other until one has delivered a whole backup. Each attempt gets a new output.
-    async fn save<W: Write>(&self, mut output: impl FnMut() -> Result<W, Failure>) -> Result<Written, Failure> {
-        let mut last = None;
-        for node in self.nodes().await? {
-            let stub = BackupStub::new(node.client.clone());
-            let begun = match stub.begin().await {
-                Ok(begun) => begun,
-                Err(error) => {
-                    last = Some(failed(&node, &error));
-                    continue;
-                }
-            };
-            warn(&begun);
-            match transfer(&node, &stub, &begun, output()?).await {
-                Err(Interrupted::Node(failure)) => {
-                    let _forgotten_later = timeout(END_TIME, stub.end(EndBackupArgs { backup: begun.backup })).await;
-                    // Output in a pipe cannot be taken back, so that another attempt would follow a broken one.
-                    if self.out == Path::new(STANDARD) {
-                        return Err(failure);
-                    }
-                    last = Some(failure);
-                }
-                Err(Interrupted::Output(failure)) => {
-                    let _forgotten_later = timeout(END_TIME, stub.end(EndBackupArgs { backup: begun.backup })).await;
-                    return Err(failure);
-                }
-                Ok(summary) => {
-                    let _forgotten_later = timeout(END_TIME, stub.end(EndBackupArgs { backup: begun.backup })).await;
-                    return Ok(Written { url: node.url, header: begun.header, summary });
-                }
+    async fn save<W: Write + Send + 'static>(
+        &self,
+        mut output: impl FnMut() -> Result<W, Failure>,
+    ) -> Result<Written, Failure> {
+        // Nodes that do not answer come last, so the first failure says most.
+        let mut first = None;
+        for (url, client) in attempts(self.nodes().await?) {
+            if first.is_some() {
+                sleep(RETRY_PAUSE).await;
             }
+            let error = match Download::begin(client).await {
+                Ok((head, download)) => {
+                    warn(&head);
+                    match download.copy_to(output()?).await {
+                        Ok(summary) => return Ok(Written { url, header: head.header, summary }),
+                        Err(Interrupted::Output(failure)) => return Err(failure),
+                        // Output in a pipe cannot be taken back, so that another attempt would follow a broken one.
+                        Err(Interrupted::Node(error)) if self.out == Path::new(STANDARD) => {
+                            return Err(failed(&url, &error));
+                        }
+                        Err(Interrupted::Node(error)) => error,
+                    }
+                }
+                Err(error) => error,
+            };
+            first.get_or_insert_with(|| failed(&url, &error));
         }
-        Err(last.unwrap_or_else(|| Failure::usage("--endpoints names no node")))
+        Err(first.unwrap_or_else(|| Failure::usage("--endpoints names no node")))
     }
 
     /// The nodes in the order in which they are tried: followers first, to spare the leader.
-    async fn nodes(&self) -> Result<Vec<Node>, Failure> {
+    async fn nodes(&self) -> Result<Vec<(String, RpcClient)>, Failure> {
         let mut asked = Vec::new();
         for (url, client) in self.endpoints.in_one_cluster().await?.clients(None) {
             let status = RsmStub::new(client.clone());
             let role = tokio::spawn(async move { timeout(STATUS_TIME, status.status()).await });
-            asked.push((Node { url, client }, role));
+            asked.push(((url, client), role));
         }
         let mut nodes = Vec::new();
         for (node, role) in asked {
@@ -189,69 +204,12 @@ impl Backup {
     }
 }
 
-/// Why a backup was not finished.
-enum Interrupted {
-    /// The node has failed. Another one may succeed.
-    Node(Failure),
-    /// The output cannot be written.
-    Output(Failure),
-}
-
-/// Reads a backup piece by piece and writes it.
-async fn transfer(
-    node: &Node,
-    stub: &BackupStub,
-    begun: &BackupReply,
-    out: impl Write,
-) -> Result<Summary, Interrupted> {
-    let output = |error: io::Error| {
-        let failure = match error.kind() {
-            io::ErrorKind::BrokenPipe => write_failure(&error),
-            _ => Failure::new(format!("cannot write the backup: {error}")),
-        };
-        Interrupted::Output(failure)
-    };
-    let progress = progress(begun.state_bytes_estimate);
-    let mut writer = Writer::new(BufWriter::new(out), &begun.header).map_err(output)?;
-    loop {
-        let (offset, _) = writer.progress();
-        let args = ReadBackupArgs { backup: begun.backup, offset };
-        let piece = stub.read(args).await.map_err(|error| Interrupted::Node(failed(node, &error)))?;
-        writer.write(&piece.data.0).map_err(output)?;
-        let (offset, crc) = writer.progress();
-        if crc != piece.crc {
-            let message = format!("{}: the backup was damaged in transit before byte {offset}", node.url);
-            return Err(Interrupted::Node(Failure::new(message)));
-        }
-        progress.set_position(offset);
-        if piece.last {
-            break;
-        }
-    }
-    progress.finish_and_clear();
-    let (mut out, summary) = writer.finish().map_err(output)?;
-    out.flush().map_err(output)?;
-    Ok(summary)
-}
-
-/// A progress bar, or a counter if the length is unknown. It is shown only on a terminal.
-pub fn progress(bytes: Option<u64>) -> ProgressBar {
-    let (bar, template) = match bytes {
-        Some(bytes) => (ProgressBar::new(bytes), "{bar:30} {bytes}/{total_bytes} {bytes_per_sec} {eta}"),
-        None => (ProgressBar::no_length(), "{spinner} {bytes} {bytes_per_sec}"),
-    };
-    match ProgressStyle::with_template(template) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
-}
-
-fn failed(node: &Node, error: &RpcError) -> Failure {
+fn failed(url: &str, error: &RpcError) -> Failure {
     let hint = match error.code() {
         Code::Unimplemented => ": the server keeps its state in memory, or runs an earlier version",
         _ => "",
     };
-    Failure::new(format!("{}: {error}{hint}", node.url)).with("code", error.code().as_str())
+    Failure::new(format!("{url}: {error}{hint}")).with("code", error.code().as_str())
 }
 
 fn warn(begun: &BackupReply) {

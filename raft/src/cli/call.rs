@@ -11,7 +11,7 @@ use traitwire::stream::{RpcStream, StreamExt};
 use traitwire::{CallOptions, Code, Executed, Idempotency, RpcClient, RpcError};
 use traitwire_schema::{check, nearest, text};
 
-use super::arguments::{Endpoints, seconds};
+use super::arguments::{Endpoints, attempts, seconds};
 use super::failure::Failure;
 use super::fetch::{NoDocument, fetch};
 use super::output::{note, print_line};
@@ -127,7 +127,7 @@ impl Call {
         let (endpoints, began) = (self.endpoints.in_one_cluster().await?, Instant::now());
         loop {
             let mut reasons = Vec::new();
-            for (url, client) in endpoints.clients(deadline) {
+            for (url, client) in attempts(endpoints.clients(deadline).collect()) {
                 let is_uncertain = may_change.get();
                 let kind = match self.check(&url, arguments).await.and_then(|checked| self.check_key(&url, checked)) {
                     Ok(Checked::Good(kind)) => kind,
@@ -158,6 +158,8 @@ impl Call {
                 reasons.push(error.to_string());
             }
             if !may_change.get() {
+                reasons.sort();
+                reasons.dedup();
                 return Err(Failure::new(reasons.join("\n")).with("code", Code::Unavailable.as_str()));
             }
             tokio::time::sleep(RETRY_PAUSE).await;

@@ -3,14 +3,17 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::time::Instant;
-use traitwire::RpcResult;
+use traitwire::{RpcResult, RpcStream};
 
 use super::backups::log;
 use super::service::NodeService;
-use crate::backup::ReadBack;
+use crate::access::caller::WatchPermit;
+use crate::backup::{ReadBack, send_chunks};
 use crate::platform;
 use crate::rsm::Frozen;
-use crate::services::backup::{Backup, BackupHeader, BackupPiece, BackupReply, EndBackupArgs, ReadBackupArgs};
+use crate::services::backup::{
+    Backup, BackupChunk, BackupHeader, BackupPiece, BackupReply, EndBackupArgs, ReadBackupArgs,
+};
 
 /// How long a node may take to catch up with everything that was acknowledged before a backup began.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
@@ -44,10 +47,33 @@ impl Backup for NodeService {
     }
 
     async fn end(&self, args: EndBackupArgs) -> RpcResult<()> {
-        let backup = args.backup;
+        self.forget(args.backup);
+        Ok(())
+    }
+
+    async fn download(&self) -> RpcResult<RpcStream<BackupChunk>> {
+        let head = self.begin().await?;
+        let download = Download { node: self.clone(), backup: head.backup };
+        Ok(WatchPermit::generate(|chunks| async move { send_chunks(&download.node, head, chunks).await }))
+    }
+}
+
+impl NodeService {
+    fn forget(&self, backup: u64) {
         if self.backups.end(backup) {
             log(|| tracing::info!(backup, "ended a backup"));
         }
-        Ok(())
+    }
+}
+
+/// Ends a backup with its stream.
+struct Download {
+    node: NodeService,
+    backup: u64,
+}
+
+impl Drop for Download {
+    fn drop(&mut self) {
+        self.node.forget(self.backup);
     }
 }

@@ -111,8 +111,10 @@ impl Backups {
     pub(super) async fn read(&self, raft: &RaftHandle, args: ReadBackupArgs) -> RpcResult<BackupPiece> {
         let ReadBackupArgs { backup, offset } = args;
         let running = self.running().get(&backup).cloned().ok_or_else(|| {
-            let message =
-                format!("backup {backup} does not exist: it has ended, or the node has restarted. Begin a new one");
+            let message = format!(
+                "backup {backup} does not exist: it was not read for {IDLE_MAX:?}, the node has restarted, or a load \
+                 balancer has picked another node. Begin a new one"
+            );
             RpcError::new(Code::NotFound, message).not_executed()
         })?;
         running.touch();

@@ -15,6 +15,7 @@ use crate::services::rsm::{
 };
 
 /// Serves the state machine and its backups.
+#[derive(Clone)]
 pub(crate) struct NodeService {
     pub(super) rsm: Arc<DynRsm>,
     pub(super) leader: DynLeaderClient,

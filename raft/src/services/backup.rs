@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use traitwire::RpcResult;
+use traitwire::{RpcError, RpcResult, RpcStream};
 
 use super::raft::{Index, Membership, NodeId, SnapshotBytes, Term};
 use super::rsm::StateCheck;
@@ -26,6 +26,24 @@ pub trait Backup: Send + Sync {
     /// Ends a backup, read or not, so that its node keeps it no longer. Ending a backup that has ended succeeds.
     #[rpc(idempotent, timeout = "2s")]
     async fn end(&self, args: EndBackupArgs) -> RpcResult<()>;
+
+    /// Sends a whole backup file in one reply, and so works through a load balancer. A stream that is incomplete ends
+    /// with an error.
+    #[rpc(heartbeat = "5s")]
+    async fn download(&self) -> RpcResult<RpcStream<BackupChunk>> {
+        Err(RpcError::unimplemented("this node sends backups only in pieces").not_executed())
+    }
+}
+
+/// A part of a backup file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct BackupChunk {
+    /// Describes the backup. Only the first chunk has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub head: Option<BackupReply>,
+    /// The next bytes of the file. The first chunk has none.
+    pub data: SnapshotBytes,
 }
 
 /// A backup that has begun.

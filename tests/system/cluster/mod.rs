@@ -1,6 +1,7 @@
 //! Clusters of processes as an operator runs them: members, identity, backups, certificates and slow links.
 
 mod backup;
+mod balancers;
 mod identity;
 #[path = "../../common/jobs.rs"]
 mod jobs;

@@ -316,7 +316,6 @@ async fn a_backup_that_fails_leaves_no_file() {
     assert_eq!((code, error.contains(&desk.endpoints), desk.path("c").exists()), (1, true, false), "{error}");
 }
 
-/// A backup whose client was killed only blocks one of the places for backups, and only for a while.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_is_killed_leaves_the_node_as_it_was() {
     let (_server, desk) = single().await;

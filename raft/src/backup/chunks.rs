@@ -1,0 +1,37 @@
+//! Turns the pieces of a state into a stream of its backup file.
+
+use std::io;
+
+use traitwire::stream::ItemSender;
+use traitwire::{Code, RpcError, RpcResult};
+
+use super::file::Writer;
+use crate::services::backup::{Backup, BackupChunk, BackupReply, ReadBackupArgs};
+use crate::services::raft::SnapshotBytes;
+
+/// Reads the backup that `node` has begun, and sends its file.
+pub(crate) async fn send_chunks(
+    node: &dyn Backup,
+    head: BackupReply,
+    chunks: ItemSender<BackupChunk>,
+) -> RpcResult<()> {
+    let failed = |error: io::Error| RpcError::internal(error.to_string());
+    let send = |head, data: Vec<u8>| chunks.send(BackupChunk { head, data: SnapshotBytes(data.into()) });
+    let (backup, mut writer) = (head.backup, Writer::new(Vec::new(), &head.header).map_err(failed)?);
+    send(Some(head), Vec::new()).await?;
+    loop {
+        let piece = node.read(ReadBackupArgs { backup, offset: writer.progress().0 }).await?;
+        writer.write(&piece.data.0).map_err(failed)?;
+        let (offset, crc) = writer.progress();
+        if crc != piece.crc {
+            return Err(RpcError::new(
+                Code::DataLoss,
+                format!("the backup was damaged in transit before byte {offset}"),
+            ));
+        }
+        if piece.last {
+            return send(None, writer.finish().map_err(failed)?.0).await;
+        }
+        send(None, std::mem::take(writer.output())).await?;
+    }
+}

@@ -1,0 +1,132 @@
+//! Receives one backup file, and checks it on its way to the output.
+
+use std::io::{self, Read, Write};
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressStyle};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+use traitwire::http::{HeaderValue, header};
+use traitwire::stream::{self, RpcStream, StreamExt as _};
+use traitwire::{Bytes, CallOptions, Code, RpcClient, RpcError, RpcResult};
+
+use crate::backup::{Reader, Summary, send_chunks};
+use crate::cli::failure::Failure;
+use crate::cli::output::write_failure;
+use crate::services::backup::{Backup as _, BackupChunk, BackupReply, BackupStub, EndBackupArgs};
+
+/// How long a node may take to begin a backup, and to send each chunk.
+const BEGIN_TIME: Duration = Duration::from_secs(10);
+const CHUNK_TIME: Duration = Duration::from_secs(30);
+
+/// A backup that has begun.
+pub(super) struct Download {
+    chunks: RpcStream<BackupChunk>,
+    bytes_estimate: Option<u64>,
+    /// Set for a node of an earlier release, which sends pieces, and keeps a backup until it is ended.
+    in_pieces: Option<(BackupStub, u64)>,
+}
+
+/// Why a backup was not finished.
+pub(super) enum Interrupted {
+    /// The node has failed. Another one may succeed.
+    Node(RpcError),
+    /// The output cannot be written.
+    Output(Failure),
+}
+
+impl Download {
+    pub(super) async fn begin(client: RpcClient) -> RpcResult<(BackupReply, Self)> {
+        let stub = BackupStub::new(client);
+        let (mut chunks, in_pieces) = match stub.with(CallOptions::new().timeout(BEGIN_TIME)).download().await {
+            Err(error) if error.code() == Code::Unimplemented => {
+                // Behind a TCP load balancer, all pieces must use one connection.
+                let stub =
+                    stub.with(CallOptions::new().header(header::CONNECTION, HeaderValue::from_static("keep-alive")));
+                let head = stub.begin().await?;
+                let in_pieces = Some((stub.clone(), head.backup));
+                (stream::generate(|chunks| async move { send_chunks(&stub, head, chunks).await }), in_pieces)
+            }
+            chunks => (chunks?, None),
+        };
+        let head = next(&mut chunks).await?.and_then(|first| first.head);
+        let head = head.ok_or_else(|| RpcError::internal("the backup does not begin with its description"))?;
+        let bytes_estimate = head.state_bytes_estimate;
+        Ok((head, Self { chunks, bytes_estimate, in_pieces }))
+    }
+
+    pub(super) async fn copy_to(self, out: impl Write + Send + 'static) -> Result<Summary, Interrupted> {
+        let Self { chunks, bytes_estimate, in_pieces } = self;
+        let copy = Tee { chunks, out, unread: Bytes::new(), progress: progress(bytes_estimate), interrupted: None };
+        let copied = tokio::task::spawn_blocking(|| copy.run()).await;
+        if let Some((stub, backup)) = in_pieces {
+            let _forgotten_later = stub.end(EndBackupArgs { backup }).await;
+        }
+        copied.map_err(|error| Interrupted::Output(Failure::new(error)))?
+    }
+}
+
+async fn next(chunks: &mut RpcStream<BackupChunk>) -> RpcResult<Option<BackupChunk>> {
+    let late = |_| RpcError::deadline_exceeded(format!("the node has sent no data for {CHUNK_TIME:?}"));
+    timeout(CHUNK_TIME, chunks.next()).await.map_err(late)?.transpose()
+}
+
+/// Reads the file from its stream, and writes each chunk to the output. It blocks.
+struct Tee<W> {
+    chunks: RpcStream<BackupChunk>,
+    out: W,
+    unread: Bytes,
+    progress: ProgressBar,
+    interrupted: Option<Interrupted>,
+}
+
+impl<W: Write> Tee<W> {
+    fn run(mut self) -> Result<Summary, Interrupted> {
+        let checked = Reader::open(&mut self).and_then(Reader::finish);
+        self.progress.finish_and_clear();
+        let damaged = |error| RpcError::new(Code::DataLoss, format!("the backup was damaged in transit: {error}"));
+        checked.map_err(|error| self.interrupted.unwrap_or_else(|| Interrupted::Node(damaged(error))))
+    }
+
+    /// Fills `unread`, unless the stream has ended.
+    fn receive(&mut self) -> Result<(), Interrupted> {
+        while self.unread.is_empty() {
+            let Some(chunk) = Handle::current().block_on(next(&mut self.chunks)).map_err(Interrupted::Node)? else {
+                break;
+            };
+            self.unread = chunk.data.0;
+            self.progress.inc(self.unread.len() as u64);
+            self.out.write_all(&self.unread).and_then(|()| self.out.flush()).map_err(|error| {
+                Interrupted::Output(match error.kind() {
+                    io::ErrorKind::BrokenPipe => write_failure(&error),
+                    _ => Failure::new(format!("cannot write the backup: {error}")),
+                })
+            })?;
+        }
+        Ok(())
+    }
+}
+
+impl<W: Write> Read for Tee<W> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if let Err(interrupted) = self.receive() {
+            self.interrupted = Some(interrupted);
+            return Err(io::ErrorKind::Other.into());
+        }
+        let bytes = self.unread.split_to(buffer.len().min(self.unread.len()));
+        buffer[..bytes.len()].copy_from_slice(&bytes);
+        Ok(bytes.len())
+    }
+}
+
+/// A progress bar, or a counter if the length is unknown. It is shown only on a terminal.
+pub fn progress(bytes: Option<u64>) -> ProgressBar {
+    let (bar, template) = match bytes {
+        Some(bytes) => (ProgressBar::new(bytes), "{bar:30} {bytes}/{total_bytes} {bytes_per_sec} {eta}"),
+        None => (ProgressBar::no_length(), "{spinner} {bytes} {bytes_per_sec}"),
+    };
+    match ProgressStyle::with_template(template) {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
+}
