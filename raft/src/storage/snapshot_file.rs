@@ -37,8 +37,8 @@ const UNSYNCED_MAX: usize = 4 << 20;
 /// The same for a snapshot in the background. Each sync of the log may have to wait for that many bytes.
 const BACKGROUND_UNSYNCED_MAX: usize = 1 << 20;
 
-const ADVICE: &str = "Start the node while the others have a leader: it then fetches their data. Or bring back the \
-    bytes that were written here, or restore a backup";
+const ADVICE: &str = "If the cluster has other nodes, start this one while they have a leader: it then fetches their \
+    data. Otherwise restore a backup, or bring back the bytes that were written here";
 
 /// Where the blocks of a file are.
 #[derive(Clone, Copy, Debug)]

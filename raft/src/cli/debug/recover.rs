@@ -9,8 +9,10 @@ use traitwire::log::Excerpt;
 use crate::backup::{Recovered, skip_entry};
 use crate::cli::application::Service;
 use crate::cli::failure::Failure;
-use crate::cli::output::print_line;
+use crate::cli::output::{note, print_line};
 use crate::cli::restore::keeping_owner;
+use crate::storage::RealDisk;
+use crate::storage::wal::{remains, truncate_at_damage};
 
 /// Turn a node's data folder into a new cluster of one node. Use this only if a majority of the nodes is lost forever.
 ///
@@ -34,6 +36,9 @@ pub(crate) struct Recover {
     /// Confirm that the old cluster is given up.
     #[arg(long, conflicts_with = "skip_entry")]
     force_new_cluster: bool,
+    /// If the log is damaged, keep it up to the damage. All later writes are lost, even acknowledged ones.
+    #[arg(long, conflicts_with = "skip_entry")]
+    truncate_log: bool,
     /// Pass over the command with this index in the log, and change nothing else.
     #[arg(long, value_name = "INDEX")]
     skip_entry: Option<u64>,
@@ -53,6 +58,9 @@ impl Recover {
                  and the other nodes cannot return with their data. If a majority of the nodes can still be started, \
                  start them instead. To continue, add --force-new-cluster",
             ));
+        }
+        if self.truncate_log {
+            keeping_owner(&self.folder, || self.truncate())?;
         }
         let recovered = keeping_owner(&self.folder, || service.recover(&self.folder)).map_err(Failure::new)?;
         let Recovered { cluster, node, cluster_id_before, members_before, .. } = &recovered;
@@ -80,11 +88,22 @@ impl Recover {
              acknowledged"
         ))?;
         print_line(format_args!(
-            "lost: everything that the other nodes have acknowledged after index {last_index}. To add them to the new \
-             cluster, \
+            "lost: everything that was acknowledged after index {last_index}. To add other nodes to the new cluster, \
              start them with empty folders"
         ))?;
         Ok(0)
+    }
+
+    fn truncate(&self) -> Result<(), Failure> {
+        if remains(&RealDisk::view(&self.folder)).owner.is_none() {
+            let why = "has no log with an intact header: check the path, or restore a backup";
+            return Err(Failure::new(format!("{} {why}", self.folder.display())));
+        }
+        let disk = RealDisk::new(&self.folder).map_err(Failure::new)?;
+        if let Some((file, offset)) = truncate_at_damage(&disk).map_err(Failure::new)? {
+            note(format_args!("dropped the log from byte {offset} of {} on", file.display()));
+        }
+        Ok(())
     }
 
     fn skip(&self, index: u64) -> Result<u8, Failure> {

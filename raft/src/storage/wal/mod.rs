@@ -103,6 +103,8 @@ mod salvage;
 mod segments;
 mod signals;
 mod space;
+#[cfg(feature = "cli")]
+mod truncate;
 
 use std::fmt;
 use std::io;
@@ -126,6 +128,8 @@ pub use open::WalConfig;
 pub(crate) use salvage::{Remains, remains};
 pub(super) use segments::number as segment_number;
 pub(crate) use signals::Signals;
+#[cfg(feature = "cli")]
+pub(crate) use truncate::truncate_at_damage;
 
 /// A segmented write-ahead log on a [`Disk`]; see the [module](self).
 pub struct Wal {

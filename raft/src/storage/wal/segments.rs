@@ -12,9 +12,9 @@ use super::format::{FRAME_BYTES_MIN, SegmentHeader, written_end};
 use crate::services::raft::{Index, NodeId};
 
 /// How to deal with a damaged folder.
-const ADVICE: &str = "Start the node while the others have a leader: it then fetches their data. Or bring back the \
-    bytes that were written here. An older copy of the folder may break what this node has promised to the others. \
-    The command `debug wal` shows what is there";
+const ADVICE: &str = "If the cluster has other nodes, start this one while they have a leader: it then fetches their \
+    data. Otherwise restore a backup, or keep the log up to the damage with `debug recover --truncate-log`. An older \
+    copy of the folder may break what this node has promised. The command `debug wal` shows what is there";
 
 /// A new segment is written in this many steps, each with a sync, so that none of them delays the log for long.
 const STEPS: u64 = 8;

@@ -1,0 +1,51 @@
+//! Gives up the end of a damaged log, for `debug recover --truncate-log`.
+
+use std::path::PathBuf;
+
+use super::super::folder::SnapshotScan;
+use super::super::{Disk, StorageError, Unfinished, lock, read_all, remove};
+use super::read::walk;
+use super::recovery::Recovery;
+use super::salvage::first_sound_segment;
+use super::segments::{file_name, number, numbers, scrub};
+
+/// Drops the log from its first damage on, and returns that file and offset. `None` if there is no need.
+///
+/// The node forgets votes and entries that it has promised to keep. So the folder is marked first, and opens again only
+/// after a recovery has made it a new cluster.
+pub(crate) fn truncate_at_damage(disk: &dyn Disk) -> Result<Option<(PathBuf, u64)>, StorageError> {
+    let _lock = lock(disk)?;
+    if Unfinished::read(disk)? == Some(Unfinished::Restore) {
+        Unfinished::refuse(disk)?;
+    }
+    // A log is of no use without its snapshot.
+    SnapshotScan::all(disk)?;
+    let mut end = None;
+    // A missing segment is reported before damage in earlier ones.
+    while let Err(damage) = walk(disk, None, &mut Recovery::default()) {
+        if first_sound_segment(disk, None, &damage).is_some() {
+            break;
+        }
+        let StorageError::Damaged { path, offset, what, .. } = damage else { return Err(damage) };
+        let segment = path.file_name().and_then(|name| number(name.to_str()?)).unwrap_or(0);
+        let is_repeated = end.replace((path.clone(), offset)) == end;
+        if is_repeated || offset == 0 && numbers(disk, ..segment)?.is_empty() {
+            let advice = "The log cannot be truncated here: restore a backup";
+            return Err(StorageError::Damaged { path, offset, what, advice });
+        }
+        truncate(disk, segment, offset as usize)?;
+    }
+    Ok(end)
+}
+
+fn truncate(disk: &dyn Disk, segment: u64, offset: usize) -> Result<(), StorageError> {
+    let name = file_name(segment);
+    let kept = (offset > 0).then(|| read_all(disk, &name)).transpose()?;
+    Unfinished::Recovery.mark(disk)?;
+    let dropped = numbers(disk, segment + u64::from(kept.is_some())..)?;
+    dropped.into_iter().rev().try_for_each(|number| remove(disk, &file_name(number)))?;
+    disk.sync_names().map_err(StorageError::io(disk, ""))?;
+    let Some(bytes) = kept else { return Ok(()) };
+    let scrubbed = disk.open(&name).and_then(|file| scrub(&*file, &bytes, offset).and_then(|()| file.sync()));
+    scrubbed.map_err(StorageError::io(disk, &name))
+}
