@@ -3,6 +3,7 @@
 mod delete;
 mod export;
 mod import;
+mod json;
 mod keys;
 mod lease;
 mod list;
@@ -186,12 +187,12 @@ fn read_bounded(name: &str, from: impl Read) -> Result<Vec<u8>, Failure> {
     Ok(bytes)
 }
 
-/// Checks that key and value fit into a call. Control characters count as their escape sequences in JSON.
-fn check_size(key: &str, value: &str) -> Result<(), Failure> {
+/// Checks that key and value fit into a call, and returns their size as JSON.
+fn check_size(key: &str, value: &str) -> Result<usize, Failure> {
     let json = |text: &str| serde_json::to_string(text).map_err(Failure::new);
     let bytes = json(key)?.len() + json(value)?.len();
     if bytes > TEXT_BYTES_MAX {
         return Err(Failure::usage(format!("key and value have {bytes} bytes as JSON; the limit is {TEXT_BYTES_MAX}")));
     }
-    Ok(())
+    Ok(bytes)
 }

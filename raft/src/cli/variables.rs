@@ -6,10 +6,10 @@
 
 mod unknown;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
 
-use clap::builder::BoolishValueParser;
+use clap::builder::{BoolishValueParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use traitwire::cli::arguments::{print_usage, wants_json};
 
@@ -40,7 +40,7 @@ pub(super) fn parse<T>(
     let arguments = &with_leading_options_moved(&command, arguments);
     let in_effect = in_effect(&command, arguments);
     let json = wants_json(arguments) || in_effect.iter().any(|(option, _)| option == "--json");
-    refuse_line_ends(&in_effect).map_err(|failure| report(failure, json))?;
+    let arguments = with_trimmed_variables(&command, arguments, &in_effect);
     let matches = command.try_get_matches_from_mut(arguments);
     match matches.and_then(|matches| read(&matches).map_err(|error| error.format(&mut command))) {
         Ok(cli) => refuse_empty(&in_effect).map(|()| (cli, json)).map_err(|failure| report(failure, json)),
@@ -87,7 +87,7 @@ fn is_flag(option: &Arg) -> bool {
 /// would conflict with `--cert`.
 fn ignore_disabled_flags(command: Command) -> Command {
     command.mut_subcommands(ignore_disabled_flags).mut_args(|option| {
-        let value = option.get_env().and_then(std::env::var_os);
+        let value = option.get_env().and_then(value_of);
         let is_off = value.is_some_and(|value| OFF.iter().any(|off| value.eq_ignore_ascii_case(off)));
         if is_flag(&option) && is_off { option.env(None) } else { option }
     })
@@ -96,7 +96,7 @@ fn ignore_disabled_flags(command: Command) -> Command {
 /// Refuses an empty variable, which is usually a mistake in a script. As a prefix it would give a token all keys, and
 /// ignoring it would let a command go on without its fence or its peers.
 fn refuse_empty(in_effect: &[(String, OsString)]) -> Result<(), Failure> {
-    match in_effect.iter().find(|(_, variable)| std::env::var_os(variable).is_some_and(|value| value.is_empty())) {
+    match in_effect.iter().find(|(_, variable)| value_of(variable).is_some_and(|value| value.is_empty())) {
         Some((option, variable)) => {
             Err(Failure::usage(format!("{} is empty: give it a value for {option}, or unset it", variable.display())))
         }
@@ -104,14 +104,33 @@ fn refuse_empty(in_effect: &[(String, OsString)]) -> Result<(), Failure> {
     }
 }
 
-/// Refuses a variable that a shell has read from a file with the line ends of Windows.
-fn refuse_line_ends(in_effect: &[(String, OsString)]) -> Result<(), Failure> {
-    let has_one =
-        |variable: &&OsString| std::env::var_os(variable).is_some_and(|it| it.as_encoded_bytes().ends_with(b"\r"));
-    in_effect.iter().map(|(_, variable)| variable).find(has_one).map_or(Ok(()), |variable| {
-        let variable = variable.display();
-        Err(Failure::usage(format!("{variable} ends with a carriage return: save its file with LF line ends")))
-    })
+/// The value of a variable, without the carriage return that a shell leaves if its file has CRLF line ends.
+fn value_of(variable: &OsStr) -> Option<OsString> {
+    without_carriage_return(variable).map(OsString::from).or_else(|| std::env::var_os(variable))
+}
+
+/// `None` unless the variable ends with a carriage return.
+fn without_carriage_return(variable: &OsStr) -> Option<String> {
+    std::env::var(variable).ok()?.strip_suffix('\r').map(str::to_owned)
+}
+
+/// Adds an option for each variable with a carriage return. clap reads variables itself, and options take precedence.
+fn with_trimmed_variables(
+    mut command: &Command,
+    arguments: &[OsString],
+    in_effect: &[(String, OsString)],
+) -> Vec<OsString> {
+    let mut names = arguments.len().min(1);
+    while let Some(inner) = arguments.get(names).and_then(|name| command.find_subcommand(name)) {
+        (command, names) = (inner, names + 1);
+    }
+    let options = in_effect.iter().filter_map(|(long, variable)| {
+        let value = without_carriage_return(variable)?;
+        let sets_flag = command.get_arguments().any(|option| is_flag(option) && option.get_env() == Some(variable))
+            && BoolishValueParser::new().parse_ref(command, None, value.as_ref()).is_ok_and(|is_on| is_on);
+        Some(OsString::from(if sets_flag { long.clone() } else { format!("{long}={value}") }))
+    });
+    arguments[..names].iter().cloned().chain(options).chain(arguments[names..].iter().cloned()).collect()
 }
 
 /// Moves the [`CONNECTION_OPTIONS`] that stand before the names of a command behind them.

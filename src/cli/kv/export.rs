@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
-use traitwire::RpcResult;
 use traitwire::log::Excerpt;
 use traitwire::stream::StreamExt;
+use traitwire::{Code, RpcError, RpcResult};
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::{KeyRange, RANGE_KEYS_MAX, Range};
 use traitwire_kv::services::watch::{Change, KvWatch as _};
@@ -17,11 +17,16 @@ use super::keys::{Keys, failed};
 use crate::cli::failure::Failure;
 use crate::cli::output::{escaped, note, print_text};
 
+/// What helps if an export ends early.
+const ADVICE: &str = "the export is incomplete. Run it again into a file, export smaller prefixes, or take a backup";
+
 /// Print keys and values for `kv import`.
 ///
 /// Each line is a JSON object `{"key","value"}`. All keys are as they were at one revision, in no particular order.
 /// Keys with a lease are left out, since they would stay forever after an import. The summary goes to standard error,
 /// and is an object `{"keys","leased","revision"}` with --json.
+///
+/// The export fails if its output is not read for 30 s, or if 16 MiB of changes are written before it ends.
 ///
 /// Exit codes: 0 done; 1 the call failed, and the output is incomplete; 2 wrong usage.
 #[derive(clap::Args)]
@@ -46,9 +51,10 @@ impl Export {
         let mut reports = kv.watcher().watch(vec![keys], None, true, false).await.map_err(failed)?;
         let progress = progress();
         let (mut keys, mut leased) = (0_u64, 0_u64);
-        let incomplete = || Failure::new("the connection broke before all keys were read: run the export again");
+        let incomplete =
+            || Failure::new(format!("the connection broke, or the output was not read for too long: {ADVICE}"));
         let revision = loop {
-            let report = reports.next().await.ok_or_else(incomplete)?.map_err(failed)?;
+            let report = reports.next().await.ok_or_else(incomplete)?.map_err(interrupted)?;
             if report.restart && keys + leased > 0 {
                 return Err(incomplete());
             }
@@ -111,6 +117,14 @@ impl Leased {
     }
 }
 
+/// The failure of the watch behind an export. The server's own advice is for watchers.
+fn interrupted(error: RpcError) -> Failure {
+    if error.code() != Code::OutOfRange {
+        return failed(error);
+    }
+    failed(RpcError::new(Code::OutOfRange, format!("the keys have changed faster than they were read: {ADVICE}")))
+}
+
 /// Counts the keys on a terminal, unless they go there too.
 fn progress() -> ProgressBar {
     if io::stdout().is_terminal() {
@@ -118,4 +132,15 @@ fn progress() -> ProgressBar {
     }
     let style = ProgressStyle::with_template("{spinner} {human_pos} keys, {elapsed}").expect("the template is valid");
     ProgressBar::no_length().with_style(style)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_overtaken_export_gets_advice_that_it_can_follow() {
+        let said = interrupted(RpcError::new(Code::OutOfRange, "begin again with `initial`")).to_string();
+        assert!(said.contains("smaller prefixes") && !said.contains("initial"), "{said}");
+    }
 }

@@ -1,38 +1,44 @@
 //! `traitwire kv import`: a thread reads lines into transactions, of which several are under way at a time.
 
+mod entries;
+
 use std::collections::{HashSet, VecDeque};
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, Read};
 use std::path::PathBuf;
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use traitwire::RpcResult;
-use traitwire_kv::services::kv::{KvStub, Operation, TXN_PARTS_MAX, Txn};
-use traitwire_schema::text::{BYTE_ORDER_MARK, is_utf16};
+use traitwire::log::Excerpt;
+use traitwire::{CallOptions, Code, Executed, RpcClient, RpcError, RpcResult};
+use traitwire_kv::services::kv::{KvStub, Operation, PutReply, TXN_PARTS_MAX, Txn};
 
+use self::entries::{Entries, Entry};
 use super::keys::write_failed;
-use super::{Options, STANDARD_INPUT, TEXT_BYTES_MAX, check_size};
-use crate::cli::arguments::key;
+use super::{Options, STANDARD_INPUT, TEXT_BYTES_MAX};
+use crate::cli::arguments::ETCD;
 use crate::cli::backup::progress;
 use crate::cli::failure::Failure;
 use crate::cli::output::{note, print_line};
 
-/// A transaction with several keys has at most this many bytes of lines. etcd accepts 1.5 MiB.
+/// A transaction with several keys has at most this many bytes of JSON. etcd accepts 1.5 MiB.
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// How many transactions are under way.
 const BATCHES_MAX: usize = 16;
-/// A line may spell out each character of its value as `\uXXXX`.
-const LINE_BYTES_MAX: usize = 6 * TEXT_BYTES_MAX;
+/// A larger entry may not fit into the log together with a transaction, a session and the name of its caller.
+const TRANSACTED_BYTES_MAX: usize = TEXT_BYTES_MAX - (2 << 10);
+/// How often the put of such an entry is tried, while others change its key.
+const PUTS_MAX: usize = 5;
 
 /// Write the keys of a file that `kv export` has printed.
 ///
-/// Each line is a JSON object `{"key","value"}`. Keys that exist are overwritten, and others stay. Of two lines with
-/// the same key, the later one counts. A file is checked completely before anything is written; standard input is
-/// written up to a line that is invalid. The import is not one transaction: if it fails, run it again.
+/// Each line is a JSON object `{"key","value"}`. The objects may also be indented, or form an array. The output of
+/// `kv list --json` and of `consul kv export` works too. Keys with a lease are left out.
+///
+/// Keys that exist are overwritten, and others stay. Of two lines with the same key, the later one counts. A file is
+/// checked completely before anything is written, and must not be empty; standard input is written up to a line that is
+/// invalid. The import is not one transaction: if it fails, run it again.
 ///
 /// Exit codes: 0 done; 1 a call failed; 2 wrong usage, or a line is invalid; 5 a call may or may not have been applied.
 /// With --json, the output is `{"keys"}`.
@@ -45,16 +51,14 @@ pub(in crate::cli) struct Import {
     options: Options,
 }
 
-/// A line of `kv export`, or of `kv list --json` for a key without a lease.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Line {
-    key: String,
-    value: String,
-    #[serde(default, rename = "version")]
-    _version: IgnoredAny,
-    #[serde(default, rename = "revision")]
-    _revision: IgnoredAny,
+/// What the user should know about a valid input.
+#[derive(Default)]
+struct Remarks {
+    is_blank: bool,
+    /// The number of keys that are left out, because they would outlive their leases.
+    leased: usize,
+    /// The number of keys that lose the flags that they had in Consul.
+    flagged: usize,
 }
 
 /// A file, or standard input.
@@ -69,8 +73,9 @@ struct Batch {
 }
 
 /// The transactions that are under way, each with its keys.
-struct Writer {
+struct Writer<'a> {
     kv: KvStub,
+    options: &'a Options,
     pending: VecDeque<(HashSet<String>, JoinHandle<RpcResult<()>>)>,
     written: usize,
 }
@@ -84,7 +89,12 @@ impl Import {
         // Reading may block, and the calls under way must not wait for that.
         let read = move || read_batches(&name, input, |batch| sender.blocking_send(batch).is_ok());
         let reader = std::thread::Builder::new().name("input".to_owned()).spawn(read).map_err(Failure::new)?;
-        let mut writer = Writer { kv: self.options.kv().stub().clone(), pending: VecDeque::new(), written: 0 };
+        let mut writer = Writer {
+            kv: self.options.kv().stub().clone(),
+            options: &self.options,
+            pending: VecDeque::new(),
+            written: 0,
+        };
         let written = async {
             while let Some(batch) = batches.recv().await {
                 writer.write(batch).await?;
@@ -95,7 +105,7 @@ impl Import {
         let written = written.await;
         progress.finish_and_clear();
         let keys = writer.written;
-        match written {
+        match written.map(|remarks| remarks.print()) {
             Err(failure) if self.options.json => return Err(failure.with("keys", keys)),
             Err(failure) => {
                 note(format_args!("imported the first {keys} keys"));
@@ -115,76 +125,67 @@ impl Import {
         let name = self.file.display().to_string();
         let open = || File::open(&self.file).map_err(|error| Failure::new(format!("cannot read {name}: {error}")));
         let bytes = self.file.metadata().ok().filter(|file| file.is_file()).map(|file| file.len());
-        if bytes.is_some() {
-            read_batches(&name, open()?, |_| true)?;
+        if bytes.is_some() && read_batches(&name, open()?, |_| true)?.is_blank {
+            let advice = "its export may have failed. If it is meant to have no keys, pass it on standard input";
+            return Err(Failure::usage(format!("{name} is empty: {advice}")));
         }
         Ok((Box::new(open()?), name, bytes))
     }
 }
 
-/// Passes the lines to `take` in batches, for as long as that returns true.
-fn read_batches(name: &str, input: impl Read, mut take: impl FnMut(Batch) -> bool) -> Result<(), Failure> {
-    let (mut input, mut line, mut batch) = (BufReader::new(input), Vec::new(), Batch::default());
-    let mut ended = Ok(());
-    for number in 1_u64.. {
-        line.clear();
-        let read = (&mut input).take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line);
-        if read.map_err(|error| Failure::new(format!("cannot read {name}: {error}")))? == 0 {
-            break;
-        }
-        let Line { key, value, .. } = match parse(&line) {
-            Ok(Some(parsed)) => parsed,
-            Ok(None) => continue,
-            Err(why) => {
-                ended = Err(Failure::usage(format!("{name}, line {number}: {why}")));
-                break;
-            }
+/// Passes the entries to `take` in batches, for as long as that returns true.
+fn read_batches(name: &str, input: impl Read, mut take: impl FnMut(Batch) -> bool) -> Result<Remarks, Failure> {
+    let (mut entries, mut batch, mut remarks) = (Entries::new(name, input), Batch::default(), Remarks::default());
+    let ended = loop {
+        let Entry { key, value, lease, flags, bytes, .. } = match entries.read() {
+            Ok(Some(entry)) => entry,
+            Ok(None) => break Ok(Remarks { is_blank: entries.is_blank, ..remarks }),
+            Err(failure) => break Err(failure),
         };
-        let is_full = batch.puts.len() == TXN_PARTS_MAX || batch.bytes + line.len() > BATCH_BYTES_MAX;
-        if (is_full || batch.keys.contains(&key)) && !batch.puts.is_empty() && !take(std::mem::take(&mut batch)) {
-            return Ok(());
+        if lease.is_some() {
+            remarks.leased += 1;
+            continue;
         }
-        batch.bytes += line.len();
+        remarks.flagged += usize::from(flags.is_some_and(|flags| flags != 0));
+        let is_full = batch.puts.len() == TXN_PARTS_MAX || batch.bytes + bytes > BATCH_BYTES_MAX;
+        if (is_full || batch.keys.contains(&key)) && !batch.puts.is_empty() && !take(std::mem::take(&mut batch)) {
+            return Ok(remarks);
+        }
+        batch.bytes += bytes;
         batch.keys.insert(key.clone());
         batch.puts.push(Operation::Put { key, value, lease: None });
-    }
+    };
     if !batch.puts.is_empty() {
         take(batch);
     }
     ended
 }
 
-/// Reads a line, which may be empty.
-fn parse(line: &[u8]) -> Result<Option<Line>, String> {
-    if is_utf16(line) {
-        return Err("this is UTF-16: save it as UTF-8".to_owned());
+impl Remarks {
+    fn print(&self) {
+        if self.is_blank {
+            note("the input is empty");
+        }
+        if self.leased > 0 {
+            note(format_args!("keys left out because they have a lease: {}", self.leased));
+        }
+        if self.flagged > 0 {
+            note(format_args!("keys imported without their Consul flags: {}", self.flagged));
+        }
     }
-    if line.len() > LINE_BYTES_MAX {
-        return Err(format!("a line has at most {LINE_BYTES_MAX} bytes"));
-    }
-    // Files that were joined have the mark in the middle.
-    let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii();
-    let line = std::str::from_utf8(line).map_err(|_| "this is not UTF-8: save it as UTF-8")?;
-    if line.is_empty() {
-        return Ok(None);
-    }
-    let expected = r#"write each key on a line of its own, as {"key":"a","value":"1"}"#;
-    if !line.starts_with('{') {
-        return Err(expected.to_owned());
-    }
-    let parsed: Line = serde_json::from_str(line).map_err(|error| {
-        let error = error.to_string();
-        format!("{}: {expected}", error.split(" at line ").next().unwrap_or_default())
-    })?;
-    key(&parsed.key)?;
-    if line.len() > BATCH_BYTES_MAX {
-        check_size(&parsed.key, &parsed.value).map_err(|failure| failure.to_string())?;
-    }
-    Ok(Some(parsed))
 }
 
-impl Writer {
-    async fn write(&mut self, Batch { puts, keys, .. }: Batch) -> Result<(), Failure> {
+impl Writer<'_> {
+    async fn write(&mut self, Batch { puts, keys, bytes }: Batch) -> Result<(), Failure> {
+        if let [Operation::Put { key, value, .. }] = &puts[..]
+            && bytes > TRANSACTED_BYTES_MAX
+        {
+            self.wait_until_pending(0).await?;
+            let named = |_: &RpcError| note(format_args!("cannot import `{}`", Excerpt(key)));
+            self.write_large(key, value).await.inspect_err(named).map_err(write_failed)?;
+            self.written += 1;
+            return Ok(());
+        }
         // Transactions may overtake each other.
         let repeats = self.pending.iter().any(|(earlier, _)| !earlier.is_disjoint(&keys));
         self.wait_until_pending(if repeats { 0 } else { BATCHES_MAX - 1 }).await?;
@@ -192,6 +193,26 @@ impl Writer {
         let written = tokio::spawn(async move { kv.txn(Txn { then: puts, ..Txn::default() }).await.map(drop) });
         self.pending.push_back((keys, written));
         Ok(())
+    }
+
+    /// Falls back to the smallest command that there is, with which the value may have been written: a put without a
+    /// session. A follower adds one, so each endpoint is tried.
+    async fn write_large(&self, key: &str, value: &str) -> RpcResult<()> {
+        let put = Operation::Put { key: key.to_owned(), value: value.to_owned(), lease: None };
+        let refusal = match self.kv.txn(Txn { then: vec![put], ..Txn::default() }).await {
+            Err(error) if error.code() == Code::InvalidArgument => error,
+            written => return written.map(drop),
+        };
+        let Options { endpoints, timeout, .. } = self.options;
+        for url in endpoints.urls().filter(|url| !url.starts_with(ETCD.scheme)) {
+            let node = endpoints.connect()(url).with(CallOptions::new().timeout(*timeout));
+            match overwrite(&node, key, value).await {
+                Err(error) if error.code() == Code::InvalidArgument || error.executed() == Executed::No => {}
+                written => return written,
+            }
+        }
+        let advice = "shorten the value, or add the leader's own URL to --endpoints";
+        Err(RpcError::invalid_argument(format!("{}: {advice}", refusal.message())).not_executed())
     }
 
     async fn wait_until_pending(&mut self, count: usize) -> Result<(), Failure> {
@@ -203,4 +224,14 @@ impl Writer {
         }
         Ok(())
     }
+}
+
+/// Puts a key whatever its version is. A refused put names the current one.
+async fn overwrite(node: &RpcClient, key: &str, value: &str) -> RpcResult<()> {
+    let mut put = json!({ "key": key, "value": value, "version": 0 });
+    for _ in 0..PUTS_MAX {
+        let PutReply { version, err: Some(_) } = node.try_call("put", &put).await? else { return Ok(()) };
+        put["version"] = version.into();
+    }
+    Err(RpcError::new(Code::Aborted, "others keep changing the key"))
 }

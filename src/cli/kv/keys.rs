@@ -11,6 +11,7 @@ use traitwire_kv::services::kv::{Fence, KeyRange, Txn};
 use traitwire_kv::services::watch::{Changes, KvWatch as _};
 use traitwire_schema::{Catalogue, SchemaViolation, check, text};
 
+use super::json::without_zero_fractions;
 use super::{Options, failure, lock_and_token, read_bounded, read_file};
 use crate::cli::failure::Failure;
 use crate::cli::output::print_line;
@@ -135,7 +136,7 @@ impl Transaction {
         if let Some(guard) = null_guard(&json) {
             return Err(invalid(&guard));
         }
-        let mut txn: Txn = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
+        let mut txn: Txn = serde_json::from_str(&without_zero_fractions(&text)).map_err(|error| invalid(&error))?;
         if txn.fence.is_some() && self.fence.is_some() {
             return Err(Failure::usage("the transaction has a `fence` already: remove it, or leave out --fence"));
         }

@@ -71,11 +71,11 @@ impl List {
                 .map(|()| 0);
         }
         if first != last {
-            let whole = if bytes > HELD_BYTES_MAX { Ok(None) } else { at_one_revision(&kv, keys, limit).await };
+            let whole = if bytes > HELD_BYTES_MAX { Ok(None) } else { at_one_revision(&kv, keys, &self).await };
             let mixes = format!("this list may mix the revisions {first} to {last}");
             match whole {
                 Ok(Some(whole)) => held = self.entries(&kv, whole, &held).await.map_err(failed)?,
-                Ok(None) => note(format_args!("{mixes}: its keys and values are too large for one")),
+                Ok(None) => note(format_args!("{mixes}: it is too large to hold; `kv export` always has one revision")),
                 Err(error) => note(format_args!("{mixes}: {}", Excerpt(&error.to_string()))),
             }
         }
@@ -96,7 +96,7 @@ impl List {
                 None if self.options.json => kv.entry(&key).await?.and_then(|entry| entry.lease),
                 lease => lease.flatten(),
             };
-            entries.push(KeyEntry { key, value: value.filter(|_| !self.keys_only), version, revision, lease });
+            entries.push(KeyEntry { key, value, version, revision, lease });
         }
         Ok(entries)
     }
@@ -112,11 +112,11 @@ impl List {
     }
 }
 
-/// The first `limit` of the current keys, as a watch begins with them. `None` if they are too many.
+/// The current keys that `list` asks for, as a watch begins with them. `None` if they are too many.
 async fn at_one_revision(
     kv: &ClusterKvClient,
     keys: KeyRange,
-    limit: u64,
+    list: &List,
 ) -> RpcResult<Option<BTreeMap<String, Change>>> {
     let mut reports = kv.watcher().watch(vec![keys], None, true, false).await?;
     let (mut keys, mut bytes) = (BTreeMap::new(), 0);
@@ -124,11 +124,12 @@ async fn at_one_revision(
         if report.restart {
             (keys, bytes) = (BTreeMap::new(), 0);
         }
-        for change in report.changes {
+        for mut change in report.changes {
+            change.value = change.value.filter(|_| !list.keys_only);
             bytes += size(&change.key, change.value.as_deref());
             keys.insert(change.key.clone(), change);
             // They come in any order.
-            if keys.len() as u64 > limit
+            if list.limit.is_some_and(|limit| keys.len() as u64 > limit)
                 && let Some((key, last)) = keys.pop_last()
             {
                 bytes -= size(&key, last.value.as_deref());

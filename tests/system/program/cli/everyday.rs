@@ -115,6 +115,39 @@ async fn an_export_is_imported_byte_for_byte() {
     assert!(sorted(&run(to.url(), "kv export").await.1) == sorted(&expected));
 }
 
+#[tokio::test]
+async fn imports_take_arrays_lists_and_exports_of_consul() {
+    let (server, folder) = (ServerProcess::start(["--memory"]).await, tempfile::tempdir().unwrap());
+    let path = folder.path().join("keys");
+    for (text, code, says) in [
+        (&b"[\n\t{\n\t\t\"key\": \"a\",\n\t\t\"flags\": 4,\n\t\t\"value\": \"w7w=\"\n\t}\n]"[..], 0, "Consul flags: 1"),
+        (br#"[{"key":"b","value":"w7w="},{"key":"c","value":"\"}\\"}]"#, 0, "imported 2 keys"),
+        (br#"{"key":"x","value":"","version":1,"revision":2,"lease":1}"#, 0, "have a lease: 1"),
+        (b"[]", 0, "imported 0 keys"),
+        (b"[{\"key\":\"x\",\n\"value\":\"\"},\n", 2, "line 3: the array has no `]`"),
+        (br#"[{"key":"x","flags":0,"value":"/w=="}]"#, 2, "`x`: the value is not UTF-8"),
+        (b"\x1f\x8b\x08\0", 2, "gzip -dc"),
+        (b"\r\n", 2, "is empty"),
+    ] {
+        std::fs::write(&path, text).unwrap();
+        let (ended, _, error) = run(server.url(), &format!("kv import {}", path.display())).await;
+        assert!(ended == code && error.contains(says), "{says}: {ended} {error}");
+    }
+    let expected = lines([("a", "ü"), ("b", "w7w="), ("c", "\"}\\")].map(|(key, value)| (key.into(), value.into())));
+    assert_eq!(sorted(&run(server.url(), "kv export").await.1), sorted(&expected));
+    assert_eq!(import(server.url(), b"").await.0, 0);
+}
+
+#[tokio::test]
+#[ignore = "writes values of 3 MiB"]
+async fn a_value_that_only_a_plain_put_can_write_is_imported() {
+    let (server, _folder) = server().await;
+    let value = "x".repeat(3_145_588);
+    let input = lines([("k".into(), "old".into()), ("k".into(), value.clone())]);
+    assert_eq!(import(server.url(), input.as_bytes()).await, (0, "imported 2 keys\n".to_owned()));
+    assert!(run(server.url(), "kv get k").await.1 == value);
+}
+
 /// Starts a relay that passes requests on, and no more replies once a request has named the key `doubt`.
 async fn relay(target: &str) -> String {
     let (listener, target) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), target.replace("http://", ""));

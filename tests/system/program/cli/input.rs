@@ -76,7 +76,7 @@ async fn misspelt_guards_and_filters_are_refused() {
     let txn = |guard: &str| format!(r#"{{"if":[{{"key":"k",{guard}}}],"then":[{{"delete":{{"key":"k"}}}}]}}"#);
     let (code, _, error) = traitwire(url, &["kv", "txn", &txn(r#""revision":null"#)]).await;
     assert!(code == 2 && error.contains("`if[0].revision` is null"), "{error}");
-    assert_eq!(traitwire(url, &["kv", "txn", &txn(r#""revision":null,"version":1"#)]).await.0, 0);
+    assert_eq!(traitwire(url, &["kv", "txn", &txn(r#""revision":null,"version":1.0"#)]).await.0, 0);
 }
 
 #[tokio::test]
@@ -88,7 +88,11 @@ async fn settings_that_would_found_the_wrong_cluster_are_refused() {
         ("TRAITWIRE_PEER", peers, &["--peers", peers], 0, "did you mean TRAITWIRE_PEERS?"),
         ("TRAITWIRE_DATA_DIR", "d", &[], 2, "did you mean TRAITWIRE_DATA?"),
         ("TRAITWIRE_DATA_DIR", "d", &["--data", "d"], 0, "TRAITWIRE_DATA_DIR is unknown"),
-        ("TRAITWIRE_DATA", "d\r", &[], 2, "TRAITWIRE_DATA ends with a carriage return"),
+        ("TRAITWIRE_DATA", "here\r", &[], 0, "here\""),
+        ("TRAITWIRE_CLUSTER", "a\r", &["--cluster", "b"], 0, "\"cluster\": \"b\""),
+        ("TRAITWIRE_DATA", "\r", &[], 2, "TRAITWIRE_DATA"),
+        ("TRAITWIRE_INSECURE", "true\r", &["--listen", "0.0.0.0:0"], 0, "\"id\": 1"),
+        ("TRAITWIRE_INSECURE", "false\r", &["--listen", "0.0.0.0:0"], 2, "--insecure"),
         ("TRAITWIRE_DATA", "~/d", &[], 2, "only a shell expands"),
         ("TRAITWIRE_DATA", "d # the data", &[], 2, "a comment"),
         ("TRAITWIRE_CLUSTER", "a\u{1b}b", &[], 2, "control character"),
