@@ -25,6 +25,7 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
         let node = node.clone();
         registry.register(name, help, Reading::gauge(move || read(&node)));
     };
+    gauge("id", "The id of the node", |node| count(node.rsm.raft().id()));
     gauge("has_leader", "Whether the node knows a leader", |node| truth(node.status().leader.is_some()));
     gauge("is_leader", "Whether the node leads", |node| truth(node.status().role == RaftRole::Leader));
     gauge("is_voter", "Whether the node votes; a learner does not", |node| truth(node.status().is_voter));

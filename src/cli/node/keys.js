@@ -7,15 +7,27 @@ const VALUE_SHOWN = 120;
 /** How many pages of 1,000 keys are searched for locks, and how many locks and leases are shown. */
 const LOCK_PAGES_MAX = 10;
 const HELD_SHOWN = 50;
+/** JSON is formatted up to this length, and indented up to this depth. */
+const FORMATTED_MAX = 2 ** 18;
+const INDENTS_MAX = 20;
 const LOCK_MARK = "traitwire-lock:";
 
 /** A text as it is, or as JSON if not all of it could be seen. */
 const visible = (text) => text.search(HIDDEN) >= 0 || text !== text.trim() || text === "" ? escapeAll(text) : text;
 
-function button(text, action, className = "") {
-  const made = element("button", { type: "button", textContent: text, className });
-  made.addEventListener("click", action);
-  return made;
+/** The link to a `key` or a `prefix`. It is a fragment, which no server or proxy logs. */
+const linkTo = (kind, name) => `#${kind}=${encodeURIComponent(name.toWellFormed())}`.replaceAll("%2F", "/");
+const folderLink = (text, prefix) => element("a", { href: linkTo("prefix", prefix), textContent: text, className: "folder" });
+
+function keyLink(text, entry) {
+  const link = element("a", { href: linkTo("key", entry.key), textContent: text });
+  link.addEventListener("click", (event) => {
+    if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+    // The list behind the editor stays as it is.
+    event.preventDefault();
+    edit(entry);
+  });
+  return link;
 }
 
 /** What the table is to show, and what it shows as JSON. */
@@ -44,9 +56,9 @@ async function readRows(prefix, count) {
 function row({ entry, folder }, from) {
   const cell = (...children) => element("td", {}, ...children);
   if (folder !== undefined) {
-    return element("tr", {}, cell(button(visible(folder.slice(from)), () => openPrefix(folder), "folder")), cell(), cell());
+    return element("tr", {}, cell(folderLink(visible(folder.slice(from)), folder)), cell(), cell());
   }
-  const name = cell(button(visible(entry.key.slice(from) || entry.key), () => edit(entry)));
+  const name = cell(keyLink(visible(entry.key.slice(from) || entry.key), entry));
   if (entry.lease) name.append(element("span", { className: "mark", textContent: isLock(entry) ? "lock" : "lease" }));
   const value = visible(entry.value.slice(0, VALUE_SHOWN)) + (entry.value.length > VALUE_SHOWN ? "…" : "");
   return element("tr", {}, name, cell(value), cell(String(entry.version)));
@@ -83,9 +95,25 @@ function openPrefix(prefix) {
   $("#prefix").value = prefix;
   const names = folderOf(prefix).split("/").slice(0, -1);
   const inner = names.map((name, place) =>
-    button(`${name && visible(name)}/`, () => openPrefix(`${names.slice(0, place + 1).join("/")}/`)));
-  $("#path").replaceChildren(button("All keys", () => openPrefix("")), ...inner);
+    folderLink(`${name && visible(name)}/`, `${names.slice(0, place + 1).join("/")}/`));
+  $("#path").replaceChildren(folderLink("All keys", ""), ...inner);
   return list();
+}
+
+/** Shows the prefix or the key that the URL names. */
+async function openLink() {
+  const { hash } = location;
+  // Unlike in a query, a plus does not stand for a space.
+  const { key, prefix = folderOf(key ?? "") } = Object.fromEntries(new URLSearchParams(hash.slice(1).replaceAll("+", "%2B")));
+  edited = null;
+  for (const dialog of [$("#confirm"), $("#editor")]) dialog.close();
+  $("#link-state").textContent = "";
+  openPrefix(prefix);
+  if (!key) return;
+  const { entries, message } = await call("range", { prefix: key, limit: 1 }).catch((error) => error);
+  if (hash !== location.hash) return;
+  if (entries?.[0]?.key === key) edit(entries[0]);
+  else $("#link-state").textContent = message ?? `The key ${visible(key)} does not exist.`;
 }
 
 // Leases and locks.
@@ -108,7 +136,7 @@ async function readLocks(prefix) {
 }
 
 function showHeld(name, items, describe, remark = "") {
-  const item = ([title, fact]) => element("li", {}, element("code", { textContent: title }),
+  const item = ([title, fact]) => element("li", {}, element("code", {}, title),
     element("span", { className: "fact", textContent: fact }));
   $(`#${name}`).replaceChildren(...items.slice(0, HELD_SHOWN).map((it) => item(describe(it))));
   const others = items.length > HELD_SHOWN ? `And ${number(items.length - HELD_SHOWN)} more.` : "";
@@ -119,7 +147,6 @@ function showHeld(name, items, describe, remark = "") {
 let locksFor = null;
 
 async function listHeld() {
-  const counted = (count, name) => `${number(count)} ${name}${count === 1 ? "" : "s"}`;
   try {
     const leases = await call("lease.list", {});
     showHeld("leases", leases, ({ lease, ttl_ms: ttl, keys, owner }) =>
@@ -130,8 +157,12 @@ async function listHeld() {
     const { locks, isComplete } = leases.length > 0 ? await readLocks(folder) : { locks: [], isComplete: true };
     // A waiter takes a free lock without a change of its lease.
     locksFor = locks.every(({ holder }) => holder) ? now : null;
-    showHeld("locks", locks, ({ name, holder, waiters }) => [visible(name),
-      `${holder ? `token ${holder.revision}, lease ${holder.lease}` : "free"}, ${counted(waiters, "waiter")}`],
+    const held = ({ lease, revision }) => {
+      const owner = leases.find((it) => it.lease === lease)?.owner;
+      return `held ${owner ? `by ${visible(owner)} ` : ""}with lease ${lease}, fencing token ${revision}`;
+    };
+    showHeld("locks", locks, ({ name, holder, waiters }) => [holder ? keyLink(visible(name), holder) : visible(name),
+      `${holder ? held(holder) : "free"}, ${counted(waiters, "waiter")}`],
     isComplete ? "" : "This folder has too many keys to search them all: open a smaller one.");
   } catch (error) {
     locksFor = null;
@@ -140,7 +171,7 @@ async function listHeld() {
 }
 
 async function followKeys() {
-  await openPrefix("");
+  await openLink();
   for (;;) {
     await listHeld();
     await pause(LOOK_EVERY_MS);
@@ -168,8 +199,51 @@ function formOf(value) {
   return { text: escapeAll(value), read: parse, remark: "It has control characters, and is shown as a JSON string." };
 }
 
+/** The tokens of a JSON text. Parsed values would round large numbers, and reorder fields. */
+function tokensOf(json) {
+  JSON.parse(json);
+  return json.match(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g);
+}
+
+function indented(json) {
+  let depth = 0;
+  const line = (step) => `\n${"  ".repeat(Math.min(depth += step, INDENTS_MAX))}`;
+  return tokensOf(json).map((token) => token === "{" || token === "[" ? token + line(1)
+    : token === "}" || token === "]" ? line(-1) + token
+    : token === "," ? token + line(0)
+    : token === ":" ? ": " : token).join("");
+}
+
+/** The formatted form of a JSON object or array on one line. Other values have none: they keep their layout. */
+function jsonFormOf(value) {
+  const line = value.replace(/\r?\n$/, "");
+  if (line.length > FORMATTED_MAX || !/^[[{]/.test(line) || line.search(HIDDEN) >= 0) return null;
+  try {
+    return { text: indented(line), read: (text) => tokensOf(text).join("") + value.slice(line.length), remark: "" };
+  } catch {
+    return null;
+  }
+}
+
+/** Switches between formatted and stored text. Changes are kept, as they are if they are not JSON. */
+function switchForm() {
+  const [{ entry, form }, text] = [edited, $("#value").value];
+  const formFor = $("#format").checked ? jsonFormOf : formOf;
+  edited.form = formFor(entry.value);
+  try {
+    $("#value").value = text === form.text ? edited.form.text : formFor(form.read(text))?.text ?? text;
+  } catch { /* Saving reports the mistake. */ }
+}
+
 function edit(entry) {
-  const form = formOf(entry?.value ?? "");
+  const json = jsonFormOf(entry?.value ?? "");
+  const form = json ?? formOf(entry?.value ?? "");
+  $("#format-label").hidden = json === null;
+  $("#format").checked = true;
+  if (entry !== null) {
+    $("#link").href = linkTo("key", entry.key);
+    history.replaceState(null, "", $("#link").href);
+  }
   const isHeld = entry !== null && isLock(entry);
   edited = { entry, form };
   $("#editor-title").textContent = entry === null ? "New key" : visible(entry.key);
@@ -179,10 +253,11 @@ function edit(entry) {
     isHeld ? "It is a lock that somebody holds: deleting it takes the lock away." : form.remark,
   ].join(" ");
   $("#key-label").hidden = $("#key").hidden = entry !== null;
-  $("#remove").hidden = entry === null;
+  $("#remove").hidden = $("#link").hidden = entry === null;
   $("#save").hidden = $("#value").readOnly = isHeld;
   $("#key").value = $("#prefix").value;
   $("#value").value = form.text;
+  $("#value").setSelectionRange(0, 0);
   $("#editor-state").textContent = "";
   $("#editor").showModal();
 }
@@ -204,7 +279,17 @@ async function change(operation) {
 }
 
 function setUpKeys() {
-  $("#search").addEventListener("submit", (event) => { event.preventDefault(); openPrefix($("#prefix").value); });
+  $("#search").addEventListener("submit", (event) => {
+    event.preventDefault();
+    history.pushState(null, "", linkTo("prefix", $("#prefix").value));
+    openLink();
+  });
+  addEventListener("hashchange", openLink);
+  $("#format").addEventListener("change", switchForm);
+  $("#editor").addEventListener("close", () => {
+    const isLinked = edited?.entry && location.href === $("#link").href;
+    if (isLinked && !$("#editor").open) history.replaceState(null, "", linkTo("prefix", view.prefix));
+  });
   $("#more").addEventListener("click", () => { view = { ...view, rows: view.rows + ROWS_PER_PAGE, shown: null }; list(); });
   $("#new").addEventListener("click", () => edit(null));
   $("#editor form").addEventListener("submit", (event) => {
@@ -225,6 +310,6 @@ function setUpKeys() {
 }
 
 TILES.splice(4, 0, ["Keys", (now) => sum(now, "traitwire_kv_keys"), number]);
-start(list);
+start(() => $("#editor").open ? list() : openLink());
 setUpKeys();
 followKeys();

@@ -13,7 +13,12 @@ use crate::replicated::event_streams_of;
 
 const PAGE: &str = include_str!("console/page.html");
 const STYLE: &str = include_str!("console/page.css");
-const SCRIPT: &str = include_str!("console/page.js");
+const SCRIPT: &str = concat!(
+    include_str!("console/page.js"),
+    include_str!("console/cluster.js"),
+    include_str!("console/metrics.js"),
+    include_str!("console/backup.js")
+);
 
 /// The part for a service that brings none of its own.
 const ANY_SERVICE: Console = Console {

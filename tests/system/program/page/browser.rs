@@ -1,5 +1,6 @@
 //! A headless Chromium, driven through chromedriver by the WebDriver protocol (<https://www.w3.org/TR/webdriver2/>).
 
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -41,7 +42,7 @@ pub(crate) struct Browser {
     http: Client,
     session: String,
     _driver: Child,
-    _profile: TempDir,
+    profile: TempDir,
 }
 
 impl Browser {
@@ -60,9 +61,8 @@ impl Browser {
         tokio::time::timeout(START_TIMEOUT, listens(&mut driver)).await.expect("chromedriver listens in time");
         let profile = tempfile::tempdir().unwrap();
         let http = Client::builder().no_proxy().timeout(START_TIMEOUT).build().unwrap();
-        let mut browser =
-            Self { http, session: format!("http://127.0.0.1:{port}/session"), _driver: driver, _profile: profile };
-        let profile = format!("--user-data-dir={}", browser._profile.path().display());
+        let mut browser = Self { http, session: format!("http://127.0.0.1:{port}/session"), _driver: driver, profile };
+        let profile = format!("--user-data-dir={}", browser.profile.path().display());
         let arguments: Vec<&str> = ARGUMENTS.into_iter().chain([profile.as_str()]).collect();
         let created = browser
             .send(
@@ -71,7 +71,10 @@ impl Browser {
                 json!({ "capabilities": { "alwaysMatch": {
                     // Those of the tests.
                     "acceptInsecureCerts": true,
-                    "goog:chromeOptions": { "args": arguments },
+                    "goog:chromeOptions": {
+                        "args": arguments,
+                        "prefs": { "download.default_directory": browser.downloads() },
+                    },
                     "goog:loggingPrefs": { "browser": "ALL" },
                 } } }),
             )
@@ -79,6 +82,11 @@ impl Browser {
         let id = created["sessionId"].as_str().unwrap_or_else(|| panic!("no browser has started: {created}"));
         browser.session = format!("{}/{id}", browser.session);
         browser
+    }
+
+    /// Where the browser saves files.
+    pub(crate) fn downloads(&self) -> PathBuf {
+        self.profile.path().join("downloads")
     }
 
     /// Ends the browser. Its driver ends when this is dropped.

@@ -7,16 +7,16 @@ use traitwire::RpcClient;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::LeasedLock;
 
-use super::{Browser, with_browser};
+use super::{Browser, open_form, with_browser};
 use crate::cluster::secure::Secured;
 use crate::common::machines::{Machines, PATIENCE, Program};
 
 /// An expression for whether the console of the store shows all figures of its node.
-const HAS_FIGURES: &str = "document.querySelectorAll('#tiles polyline:not([points=\"\"])').length === 8 \
+pub(super) const HAS_FIGURES: &str = "document.querySelectorAll('#tiles polyline:not([points=\"\"])').length === 8 \
     && document.querySelector('#space').textContent";
 
 /// An expression for whether an element shows a text.
-fn shows(selector: &str, text: &str) -> String {
+pub(super) fn shows(selector: &str, text: &str) -> String {
     format!("document.querySelector({}).textContent.includes({})", json!(selector), json!(text))
 }
 
@@ -62,7 +62,7 @@ async fn cluster(browser: Arc<Browser>) {
     browser.fill("#value", "<b>blue</b>").await;
     browser.click("#save").await;
     browser.until(&shows("#keys tbody", "<b>blue</b>")).await;
-    browser.click("#keys td button").await;
+    browser.click("#keys td a").await;
     // Somebody else changes the key in the meantime.
     machines.client(machines.ids()).try_put("colour", "green", 1, PATIENCE).await.unwrap();
     browser.fill("#value", "red").await;
@@ -70,12 +70,13 @@ async fn cluster(browser: Arc<Browser>) {
     browser.until(&shows("#editor-state", "Somebody else has changed")).await;
     browser.click("#close").await;
     browser.until(&shows("#keys tbody", "green")).await;
-    browser.click("#keys td button").await;
+    browser.click("#keys td a").await;
     browser.click("#remove").await;
     browser.click("#confirm .danger").await;
     browser.until(&shows("#keys-state", "No keys")).await;
     browser.until(&shows("#space", "and a quota of")).await;
     editor(&browser, &machines.client(machines.ids())).await;
+    links(&browser, &machines.client(machines.ids()), &machines.url(leader)).await;
 
     let follower = machines.ids().into_iter().find(|id| *id != leader).unwrap();
     machines.kill(follower).await;
@@ -93,6 +94,27 @@ async fn cluster(browser: Arc<Browser>) {
     browser.until(&shows("#health", "This node has a problem: the state has reached its quota")).await;
 }
 
+/// A link opens its key, and formatting changes neither the numbers of JSON nor the order of its fields.
+async fn links(browser: &Browser, kv: &ClusterKvClient, url: &str) {
+    let (key, link) = ("app/a+b &#ü", "#key=app/a%2Bb%20%26%23%C3%BC");
+    kv.try_put(key, r#"{"id":18446744073709551615,"1":["a, b",{}]}"#, 0, PATIENCE).await.unwrap();
+    browser.open("about:blank").await;
+    browser.open(&format!("{url}/{link}")).await;
+    let formatted = "{\n  \"id\": 18446744073709551615,\n  \"1\": [\n    \"a, b\",\n    {}\n  ]\n}";
+    browser.until(&format!("document.querySelector('#value').value === {}", json!(formatted))).await;
+    browser.fill("#value", "{").await;
+    browser.click("#save").await;
+    browser.until(&shows("#editor-state", "JSON")).await;
+    browser.fill("#value", &formatted.replace("{}", "1.0")).await;
+    browser.click("#save").await;
+    browser
+        .until(&format!("location.hash === '#prefix=app/' && document.querySelector('td a')?.hash === '{link}'"))
+        .await;
+    assert_eq!(kv.try_get(key, PATIENCE).await.unwrap().0, r#"{"id":18446744073709551615,"1":["a, b",1.0]}"#);
+    browser.open(&format!("{url}/#key=app/a")).await;
+    browser.until(&shows("#link-state", "The key app/a does not exist")).await;
+}
+
 /// The editor changes only what it shows.
 async fn editor(browser: &Browser, kv: &ClusterKvClient) {
     let guard = LeasedLock::new(kv.clone(), "job", PATIENCE).acquire().await.unwrap();
@@ -100,21 +122,21 @@ async fn editor(browser: &Browser, kv: &ClusterKvClient) {
     for (key, value) in [("db/a", "1"), ("db/a\r", "stray"), ("db/b", "x\r\ny"), ("db/c", "x\ry\n"), ("db/d/e", "")] {
         leased.try_put(key, value, 0, PATIENCE).await.unwrap();
     }
-    browser.until(&shows("#locks", &format!("jobtoken {}", guard.token()))).await;
+    browser.until(&shows("#locks", &format!("fencing token {}", guard.token()))).await;
     browser.until(&shows("#leases", "6 keys")).await;
-    browser.click("#keys button.folder").await;
-    let names = "[...document.querySelectorAll('#keys td button')].map((it) => it.textContent).join(' ')";
+    browser.click("#keys a.folder").await;
+    let names = "[...document.querySelectorAll('#keys td a')].map((it) => it.textContent).join(' ')";
     browser.until(&format!("{names} === {}", json!(r#"a "a\r" b c d/"#))).await;
     let closed = "!document.querySelector('dialog[open]')";
     for (row, text, key, expected) in [(3, "x\nz", "db/b", "x\r\nz"), (4, r#""x\rz""#, "db/c", "x\rz")] {
-        browser.click(&format!("#keys tr:nth-child({row}) td button")).await;
+        browser.click(&format!("#keys tr:nth-child({row}) td a")).await;
         browser.fill("#value", text).await;
         browser.click("#save").await;
         browser.until(&format!("{closed} && {}", shows(&format!("#keys tr:nth-child({row}) td + td"), "z"))).await;
         let entry = kv.entry(key).await.unwrap().unwrap();
         assert_eq!((entry.value.as_deref(), entry.lease), (Some(expected), Some(guard.lease().id())));
     }
-    browser.click("#keys tr:nth-child(2) td button").await;
+    browser.click("#keys tr:nth-child(2) td a").await;
     browser.click("#remove").await;
     browser.until(&shows("#doomed", r#""db/a\r""#)).await;
     browser.click("#confirm .danger").await;
@@ -147,6 +169,9 @@ async fn tokens(browser: Arc<Browser>) {
     browser.click("#search button").await;
     browser.until(&shows("#keys-state", "No keys")).await;
 
+    browser.click("#backup").await;
+    browser.until(&shows("#backup-state", "No backup")).await;
+
     // The page of the API has the same token, and its examples work as they are printed.
     let token = secured.add_token("grace", &["--admin"]).await;
     browser.click("nav a[href='_schema/docs']").await;
@@ -156,7 +181,7 @@ async fn tokens(browser: Arc<Browser>) {
     let leases = ["lease.grant", "lease.renew", "lease.list", "lease.revoke"];
     for method in [&keys[..], &leases, &["member.list", "backup.begin", "backup.read", "backup.end"]].concat() {
         let article = format!("[id='method-{method}']");
-        browser.click(&format!("{article} .try button")).await;
+        open_form(&browser, method).await;
         browser.click(&format!("{article} button[type=submit]")).await;
         browser.until(&format!("document.querySelector({})", json!(format!("{article} .state .good")))).await;
     }

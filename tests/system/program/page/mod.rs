@@ -1,6 +1,7 @@
 //! The page of documentation in a real browser: from a live server, and as a file.
 //!
 //! The tests run with `--ignored`, and need chromedriver (on Debian: `chromium chromium-driver`).
+mod balanced;
 mod browser;
 mod console;
 
@@ -40,6 +41,12 @@ async fn search(browser: &Browser, text: &str) -> Value {
     browser.run(SHOWN).await
 }
 
+/// Goes to a method by the contents, which unfolds it, and opens its form.
+async fn open_form(browser: &Browser, method: &str) {
+    browser.click(&format!("nav a[href='#method-{method}']")).await;
+    browser.click(&format!("[id='method-{method}'] .try button")).await;
+}
+
 /// Sends these arguments with the form of a method, and waits until all that is expected is shown.
 async fn call(browser: &Browser, method: &str, arguments: &str, expected: &[&str]) {
     let article = format!("#method-{method}");
@@ -72,6 +79,10 @@ async fn live(browser: Arc<Browser>) {
     let unnamed = "const fields = [...document.querySelectorAll('input, textarea')];
         return fields.filter((field) => !field.labels.length).length";
     assert_eq!(browser.run(unnamed).await, 0);
+
+    let text = browser.run("return document.querySelector('main').textContent").await.to_string();
+    assert!(text.contains("gRPC: traitwire.kv.v1.Kv") && !text.contains("kv.rs"));
+    browser.until("!document.querySelector('#method-put .messages').checkVisibility()").await;
 
     let all = browser.run(SHOWN).await;
     assert_eq!(search(&browser, "put").await, json!(["method-put", "type-KVError", "type-KvPutArgs", "type-PutReply"]));
@@ -139,7 +150,7 @@ async fn calls(browser: &Browser, url: &str) {
     let curl = browser.run("return document.querySelector('#method-get .shell').textContent").await;
     assert!(curl.as_str().unwrap().contains(url), "{curl}");
     for method in ["put", "get"] {
-        browser.click(&format!("#method-{method} .try button")).await;
+        open_form(browser, method).await;
     }
     let text = "</pre><script>throw 1</script>";
     let put = json!({ "key": "k", "value": text, "version": 0 }).to_string();
@@ -177,6 +188,7 @@ async fn offline(browser: Arc<Browser>) {
     assert!(export.await.unwrap().success());
     browser.open(&format!("file://{}", file.display())).await;
     assert_eq!(search(&browser, "append").await[0], "method-raft.append_entries");
+    browser.click("[id='method-raft.append_entries'] summary").await;
     browser.click("article[id='method-raft.append_entries'] a[href='#type-Sender']").await;
     browser.until("document.querySelector(':target').checkVisibility()").await;
     // Nobody is there to be called.

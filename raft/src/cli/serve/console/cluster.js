@@ -1,0 +1,204 @@
+
+// The cluster: its members, its health and its changes.
+
+/** How long a node without a leader waits for each of its peers. */
+const PROBE_MS = 1500;
+/** How long a node's problem is shown after that node has last answered. */
+const PROBLEM_MS = 30000;
+/** How many requests in a row must fail behind a load balancer, which may still send some to a dead node. */
+const BALANCED_TRIES = 4;
+
+let cluster = null;
+/** The nodes that have answered at this URL, by id: the problem of each, and when it has said so. */
+const seen = new Map();
+/** Without a leader: the node that has called its peers, and why each one that is down has failed. */
+let outage = null;
+/** The last known members, whose URLs help when this one is silent. */
+let lastMembers = [];
+let [answers, isAlone, needsToken] = [true, false, false];
+
+const isBalanced = () => seen.size > 1;
+/** The node behind this URL, if there is exactly one. */
+const ownId = () => seen.size === 1 ? [...seen.keys()][0] : null;
+const isBehind = (member) => (member.behind ?? 0) > 1000;
+const isDown = (member) => member.reachable === false;
+const named = (members) => `node${members.length === 1 ? "" : "s"} ${new Intl.ListFormat("en").format(members.map(({ id }) => `${id}`))}`;
+
+function problemOf(member) {
+  const said = seen.get(member.id);
+  return said && !isDown(member) && performance.now() - said.at < PROBLEM_MS ? said.problem : null;
+}
+
+/** What an operator should know first: a class and a few sentences. */
+function health({ leader, members, joint }) {
+  const voters = members.filter(({ role }) => role !== "learner");
+  const [lost, quorum] = [voters.filter(isDown), Math.floor(voters.length / 2) + 1];
+  if (leader === null) {
+    const down = lost.length > 0 && outage ? ` Node ${outage.node} cannot reach ${named(lost)}.` : "";
+    const needed = joint || voters.length < 2 ? "" : ` A quorum needs ${quorum} of the ${voters.length} voters.`;
+    return ["bad", `No leader: reads and writes fail.${down}${needed}`];
+  }
+  const degraded = (isBalanced() ? members : [{ id: ownId() }]).find(problemOf);
+  if (degraded) return ["bad", `${isBalanced() ? `Node ${degraded.id}` : "This node"} has a problem: ${problemOf(degraded)}`];
+  // Only the leader knows whom it reaches.
+  if (!members.find(({ id }) => id === leader)?.reachable) return ["warn", `The leader, node ${leader}, does not answer.`];
+  const down = lost.length > 0 ? `${lost.length} of ${voters.length} nodes cannot be reached: ${named(lost)}. ` : "";
+  // Two quorums decide then, and the list does not say who belongs to the old one.
+  if (joint) return ["warn", `${down}The members are changing.`];
+  const spare = voters.length - lost.length - quorum;
+  if (spare < 0) return ["bad", `${down}The quorum is lost: reads and writes fail.`];
+  if (down) {
+    return ["warn", `${down}The cluster still serves, ${spare > 0 ? `and survives ${counted(spare, "more failure")}` : "but survives no further failure"}.`];
+  }
+  const survives = `The cluster survives ${spare > 0 ? counted(spare, "failure") : "no failure"}.`;
+  if (members.some(isDown)) return ["warn", `A learner cannot be reached: ${named(members.filter(isDown))}. ${survives}`];
+  if (members.some(isBehind)) return ["warn", `Catching up: ${named(members.filter(isBehind))}. ${survives}`];
+  return ["good", `${voters.length === 1 ? "The node serves" : `All ${voters.length} nodes serve, and node ${leader} leads`}. ${survives}`];
+}
+
+function memberCard(member) {
+  const { id, url, role, behind, reachable, reason = "" } = member;
+  const card = element("li", { className: isDown(member) ? "down" : "" }, element("div", { className: "name" },
+    element("span", { textContent: id === ownId() ? `Node ${id}, this one` : `Node ${id}` }),
+    element("span", { className: `role ${role}`, textContent: role })));
+  if (url) card.append(id === ownId() ? element("span", { className: "fact", textContent: url })
+    : element("a", { href: url, textContent: url }));
+  const [className, fact] = isDown(member) ? ["fact bad", "cannot be reached"]
+    : behind === null || behind === undefined ? ["fact", reachable ? "running" : "progress unknown"]
+    : behind === 0 ? ["fact", "up to date"]
+    : [isBehind(member) ? "fact warn" : "fact", `${counted(behind, "entry", "entries")} behind`];
+  card.append(element("span", { className, textContent: fact }));
+  if (reason) card.append(element("span", { className: "fact", textContent: reason.replace("client error (Connect): ", "") }));
+  return card;
+}
+
+/** Reports what has changed since the last list. */
+function compare(before, now) {
+  if (before === null) return;
+  if (before.leader !== now.leader) {
+    report(now.leader === null ? "The cluster has lost its leader" : `Node ${now.leader} leads`);
+  }
+  const known = new Map(before.members.map((member) => [member.id, member]));
+  for (const member of now.members) {
+    const old = known.get(member.id);
+    known.delete(member.id);
+    if (old === undefined) report(`Node ${member.id} has joined`);
+    else if (old.reachable !== false && member.reachable === false) report(`Node ${member.id} cannot be reached`);
+    else if (old.reachable === false && member.reachable) report(`Node ${member.id} can be reached again`);
+    else if (old.role === "learner" && member.role !== "learner") report(`Node ${member.id} votes`);
+  }
+  for (const id of known.keys()) report(`Node ${id} has left`);
+}
+
+function report(text) {
+  const now = new Date();
+  const time = element("time", { dateTime: now.toISOString(), textContent: now.toLocaleTimeString() });
+  $("#events").prepend(element("li", {}, time, text));
+  while ($("#events").children.length > EVENTS_MAX) $("#events").lastChild.remove();
+  $("#no-events").hidden = true;
+}
+
+/** Screen readers repeat a status whenever it is set. */
+function announce(status, className, textContent) {
+  if (status.textContent !== textContent) Object.assign(status, { className, textContent });
+}
+
+function showHealth(className, text) {
+  announce($("#health"), `health ${className}`, text);
+  document.title = `${className === "good" ? "" : "! "}${cluster?.cluster ?? TITLE}`;
+}
+
+/** Replaces the children of an element unless they look the same, so that links keep the focus. */
+function update(parent, children) {
+  if (children.map((it) => it.outerHTML).join("") !== parent.innerHTML) parent.replaceChildren(...children);
+}
+
+/** Shows what is known now. What a node has said before it fell silent is not. */
+function show() {
+  const probed = (it) => ({ ...it, reachable: !outage.reasons.has(it.id), reason: outage.reasons.get(it.id) });
+  const members = (cluster?.members ?? []).map((it) => outage ? probed(it) : it);
+  const link = ({ url }) => element("li", {}, element("a", { href: url, textContent: url }));
+  document.body.classList.toggle("silent", !answers);
+  update($("#members"), answers ? members.map(memberCard) : lastMembers.filter(({ id, url }) => url && id !== ownId()).map(link));
+  $("#backup").hidden = isAlone;
+  if (!answers) {
+    showLive("bad", "No connection");
+    showHealth("bad", `${isBalanced() ? "No node answers at this URL" : "This node does not answer"}, so the state of the cluster is unknown`);
+  } else if (isAlone) {
+    showLive("good", "Connected");
+    showHealth("warn", "One server without replication");
+  } else if (cluster === null) {
+    showLive(needsToken ? "bad" : "", needsToken ? "A token is needed" : "Connecting");
+    showHealth("warn", needsToken ? "Log in with a token to see the cluster" : "The state of the cluster is unknown");
+  } else {
+    showLive("good", "Connected");
+    showHealth(...health({ ...cluster, members }));
+    $("#title").textContent = ownId() === null ? cluster.cluster : `${cluster.cluster}, node ${ownId()}`;
+  }
+}
+
+/** Whether a call was refused because its caller is unknown, or may not make it. */
+const isRefusal = ({ code }) => code === "unauthenticated" || code === "permission_denied";
+
+function showLive(className, text) {
+  announce($("#live"), `live ${className}`, text);
+}
+
+/** Notes the status of whichever node answers, and returns whether one has. */
+async function readStatus() {
+  // A server without replication has no status.
+  const response = await fetch(isAlone ? "livez" : "status", { signal: AbortSignal.timeout(STATUS_MS) }).catch(() => null);
+  const status = await response?.json().catch(() => null);
+  if (response?.ok && status?.id) seen.set(status.id, { problem: status.problem, at: performance.now() });
+  // A proxy in front of the node answers with these.
+  return response !== null && (Boolean(status?.code) || ![502, 503, 504].includes(response.status));
+}
+
+async function followStatus() {
+  for (;;) {
+    let hasAnswered = false;
+    for (let tries = isBalanced() ? BALANCED_TRIES : 1; tries > 0 && !hasAnswered; tries--) hasAnswered = await readStatus();
+    if (answers !== hasAnswered) report(hasAnswered ? "The connection is back" : "The connection is lost");
+    answers = hasAnswered;
+    show();
+    await pauseAbout(RETRY_MS);
+  }
+}
+
+/** Only a leader tracks its peers. Without one, the node that has listed the members calls them. */
+async function followOutage() {
+  for (;;) {
+    if (cluster?.leader === null) {
+      const found = await call("rsm.overview", { id: cluster.node, probe_ms: PROBE_MS }).catch(() => null);
+      if (found && cluster?.leader === null) {
+        outage = { node: found.status.id, reasons: new Map(found.unreachable.map(({ id, reason }) => [id, reason])) };
+        show();
+      }
+    }
+    await pause(RETRY_MS);
+  }
+}
+
+async function followCluster() {
+  let last = null;
+  while (!isAlone) {
+    try {
+      await follow("member.watch", (list) => {
+        compare(last, list);
+        last = cluster = list;
+        lastMembers = list.members;
+        if (list.leader !== null) outage = null;
+        needsToken = false;
+        show();
+      });
+    } catch (error) {
+      // A server without replication has no members.
+      isAlone = error.code === "unimplemented";
+      needsToken = isRefusal(error);
+      if (needsToken) $("#token").hidden = false;
+    }
+    cluster = outage = null;
+    show();
+    await pause(RETRY_MS);
+  }
+}

@@ -1,0 +1,163 @@
+
+// The metrics of one node.
+
+/** The samples of a text in the OpenMetrics format: name, labels, value. */
+function parseMetrics(text) {
+  const samples = [];
+  for (const line of text.split("\n")) {
+    const match = line.match(/^(\w+)(?:\{(.*)\})? (\S+)/);
+    if (!match) continue;
+    const labels = Object.fromEntries([...(match[2] ?? "").matchAll(/(\w+)="((?:[^"\\]|\\.)*)"/g)].map((it) => it.slice(1)));
+    samples.push({ name: match[1], labels, value: Number(match[3]) });
+  }
+  return samples;
+}
+
+/** The calls of clients, not those of the other nodes. */
+const isClients = ({ labels }) => labels.service !== "Raft";
+
+function sum(samples, name, wanted = () => true) {
+  return samples.filter((it) => it.name === name && wanted(it)).reduce((total, { value }) => total + value, 0);
+}
+
+/** How many observations each bucket of a histogram has, with all smaller ones. */
+function buckets(samples, name, wanted = () => true) {
+  const found = new Map();
+  for (const { labels, value } of samples.filter((it) => it.name === `${name}_bucket` && wanted(it))) {
+    const bound = labels.le === "+Inf" ? Infinity : Number(labels.le);
+    found.set(bound, (found.get(bound) ?? 0) + value);
+  }
+  return found;
+}
+
+/** The bound in seconds under which 99 of 100 observations between two looks are; null without observations. */
+function percentile99(before, now) {
+  const grown = [...now].map(([bound, count]) => [bound, count - (before.get(bound) ?? 0)]).sort(([a], [b]) => a - b);
+  const total = grown.at(-1)?.[1] ?? 0;
+  return total === 0 ? null : grown.find(([, count]) => count >= 0.99 * total)[0];
+}
+
+const number = (value) => value.toLocaleString("en", { maximumFractionDigits: value < 10 ? 1 : 0 });
+const rate = (value) => `${number(value)}/s`;
+const time = (value) => value === null ? "–" : value === Infinity ? "> 3 s" : `≤ ${number(value * 1000)} ms`;
+
+/** A number of bytes, as `status` writes it. */
+function size(bytes) {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
+  const power = Math.max(0, units.findLastIndex((_, power) => bytes >= 1024 ** power));
+  return `${(bytes / 1024 ** power).toFixed(power > 0 ? 2 : 0)} ${units[power]}`;
+}
+
+const handling = "traitwire_rpc_handling_seconds";
+const syncs = "traitwire_disk_wal_fsync_duration_seconds";
+/** Each tile: its name, its value from two looks and the seconds between them, and how it is written. */
+const TILES = [
+  ["Calls", (now, before, s) => (sum(now, "traitwire_rpc_handled_total", isClients)
+    - sum(before, "traitwire_rpc_handled_total", isClients)) / s, rate],
+  ["Call latency (p99)", (now, before) => percentile99(buckets(before, handling, isClients), buckets(now, handling, isClients)), time],
+  ["Entries applied", (now, before, s) => (sum(now, "traitwire_server_proposals_applied_total")
+    - sum(before, "traitwire_server_proposals_applied_total")) / s, rate],
+  ["Disk sync (p99)", (now, before) => percentile99(buckets(before, syncs), buckets(now, syncs)), time],
+  ["Memory", (now) => sum(now, "process_resident_memory_bytes"), size],
+  ["CPU", (now, before, s) => 100 * (sum(now, "process_cpu_seconds_total") - sum(before, "process_cpu_seconds_total")) / s,
+    (value) => `${number(value)} %`],
+  ["Connections", (now) => sum(now, "traitwire_rpc_connections"), number],
+];
+
+function curve(points) {
+  const shown = points.map((value) => value === null || value === Infinity ? 0 : value);
+  const top = Math.max(...shown, 1e-9);
+  const svg = document.createElementNS("http://www.w3.org/2000/svg", "svg");
+  const line = document.createElementNS("http://www.w3.org/2000/svg", "polyline");
+  svg.setAttribute("viewBox", `0 0 ${POINTS - 1} 20`);
+  svg.setAttribute("preserveAspectRatio", "none");
+  svg.setAttribute("aria-hidden", "true");
+  if (shown.length === 1) shown.push(shown[0]);
+  const step = (POINTS - 1) / (shown.length - 1);
+  line.setAttribute("points", shown.map((value, place) => `${step * place},${19 - 18 * value / top}`).join(" "));
+  svg.append(line);
+  return svg;
+}
+
+/** Shows the rate of each method that has ever run here. */
+function showMethods(now, before, seconds) {
+  const name = "traitwire_service_calls_total";
+  const used = now.filter((it) => it.name === name && it.value > 0);
+  $("#no-methods").hidden = used.length > 0;
+  $("#methods tbody").replaceChildren(...used.map(({ labels: { method }, value }) => {
+    const grown = value - sum(before, name, ({ labels }) => labels.method === method);
+    return element("tr", {}, element("td", { textContent: method }), element("td", { textContent: rate(grown / seconds) }));
+  }));
+}
+
+/** Shows the last value and the curve of each tile. One without values takes the same room. */
+function showTiles(history) {
+  $("#tiles").replaceChildren(...TILES.map(([name, , write], place) => {
+    const values = history[place];
+    return element("li", {}, element("span", { className: "fact", textContent: name }),
+      element("div", { className: "number", textContent: values.length > 0 ? write(values.at(-1)) : "–" }), curve(values));
+  }));
+}
+
+/** The last two looks at each node, and its curves. Counters of different nodes cannot be compared. */
+const looks = new Map();
+
+function noteLook(now) {
+  const id = sum(now, "traitwire_server_id");
+  // A server without replication has no id. Neither has a node of an earlier release, behind the same balancer.
+  if (id === 0 && !isAlone) return;
+  if (id > 0 && !seen.has(id)) seen.set(id, {});
+  if (!looks.has(id)) $("#node").add(new Option(`Node ${id}`, id), [...looks.keys()].filter((other) => other < id).length);
+  const { now: before, at, history = TILES.map(() => []) } = looks.get(id) ?? {};
+  const look = { now, history, at: performance.now() };
+  const started = "process_start_time_seconds";
+  // The counters of a node that has started again begin with 0.
+  if (before && sum(before, started) === sum(now, started)) {
+    Object.assign(look, { before, seconds: (look.at - at) / 1000 });
+    TILES.forEach(([, read], place) => { history[place] = [...history[place], read(now, before, look.seconds)].slice(-POINTS); });
+  }
+  looks.set(id, look);
+}
+
+const chosenId = () => Number($("#node").value);
+
+/** Shows the figures of the chosen node, and returns whether it has any. */
+function showNode() {
+  const look = looks.get(chosenId());
+  const isFresh = look?.before !== undefined && performance.now() - look.at < SILENT_MS * looks.size;
+  $("#node").hidden = !isBalanced();
+  $("#node-title").textContent = isBalanced() ? "Behind this URL" : "This node";
+  showTiles(isFresh ? look.history : TILES.map(() => []));
+  showMethods(isFresh ? look.now : [], look?.before, look?.seconds);
+  return isFresh;
+}
+
+/** Shows the release of the chosen node, and how much room it has. */
+async function showSpace() {
+  const id = chosenId();
+  if (cluster === null || id === 0) return;
+  const { space, versions, message = "" } = await call("rsm.overview", { id }).catch((error) => error);
+  if (id !== chosenId()) return;
+  const { state_bytes: state, quota_bytes: quota, disk_free_bytes: free, tables } = space ?? {};
+  $("#space").textContent = !space || !versions ? message : `Release ${versions.release}.`
+    + (typeof free === "number" ? ` The disk has ${size(free)} free.` : "")
+    + (tables ? ` Tables have ${counted(tables.rows, "row")} in ${size(tables.file_bytes)} of files.` : "")
+    + ` The state has ${size(state)}${quota ? `, and a quota of ${size(quota)}` : ""}.`;
+  $("#quota").hidden = !quota;
+  $("#quota meter").value = quota ? state / quota : 0;
+  $("#quota span").textContent = `${number(100 * state / quota)} % of the quota`;
+}
+
+async function followMetrics() {
+  $("#node").addEventListener("change", () => { showNode(); showSpace(); });
+  showNode();
+  for (;;) {
+    try {
+      const response = await fetch("metrics", { signal: AbortSignal.timeout(SILENT_MS) });
+      if (response.ok) noteLook(parseMetrics(await response.text()));
+    } catch { /* The state of the connection is shown at the top. */ }
+    const hasFigures = showNode();
+    await showSpace();
+    await pauseAbout(Math.max(FIRST_LOOK_MS, hasFigures || !answers ? LOOK_EVERY_MS / Math.max(1, looks.size) : 0));
+  }
+}

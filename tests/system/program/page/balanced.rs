@@ -1,0 +1,74 @@
+//! The console behind a load balancer, while its cluster loses one node after another.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderMap, Method, Response, StatusCode, Uri, header};
+use tokio::net::TcpListener;
+
+use super::console::{HAS_FIGURES, shows};
+use super::{Browser, with_browser};
+use crate::common::machines::{Machines, PATIENCE};
+use crate::common::process::new_command;
+use crate::common::wait::until;
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a browser"]
+async fn the_console_works_behind_a_balancer_and_names_dead_nodes() {
+    with_browser(balanced).await;
+}
+
+async fn balanced(browser: Arc<Browser>) {
+    let mut machines = Machines::founded(3).await;
+    browser.open(&balancer([1, 2, 3].map(|id| machines.url(id))).await).await;
+    browser.until(&shows("#health", "The cluster survives 1 failure.")).await;
+    browser.until(&format!("{} && !{}", shows("#node", "Node 1Node 2Node 3"), shows("#members", "this one"))).await;
+    for id in 1..=3 {
+        browser.click(&format!("#node option[value='{id}']")).await;
+        browser.until(HAS_FIGURES).await;
+    }
+    machines.client(machines.ids()).try_put("large", &"ü".repeat(700_000), 0, PATIENCE).await.unwrap();
+    backup(&browser).await;
+
+    machines.kill(3).await;
+    browser.until(&shows("#health", "node 3. The cluster still serves, but survives no further failure")).await;
+    machines.kill(2).await;
+    browser.until(&shows("#health", "Node 1 cannot reach nodes 2 and 3. A quorum needs 2 of the 3 voters")).await;
+    browser.until("[...document.querySelectorAll('#members li')].map((it) => it.className) == ',down,down'").await;
+    machines.kill(1).await;
+    browser.until(&shows("#health", "No node answers at this URL")).await;
+}
+
+/// The button saves a file that can be restored.
+async fn backup(browser: &Browser) {
+    browser.click("#backup").await;
+    browser.until(&shows("#backup-state", "Downloaded revision")).await;
+    let saved = async || {
+        let file = browser.downloads().read_dir().ok()?.next()?.ok()?.path();
+        (file.extension()? == "backup" && file.metadata().ok()?.len() > 0).then_some(file)
+    };
+    let (file, data) = (until(PATIENCE, "the download", saved).await, browser.downloads().join("restored"));
+    let mut restore = new_command(env!("CARGO_BIN_EXE_traitwire"));
+    let output = restore.arg("restore").arg(file).arg("--data").arg(data).output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Starts a proxy that sends each request to the next node that runs, and returns its URL.
+async fn balancer(nodes: [String; 3]) -> String {
+    let (http, turns) = (reqwest::Client::builder().no_proxy().build().unwrap(), Arc::new(AtomicUsize::new(0)));
+    let pass = move |method: Method, uri: Uri, mut headers: HeaderMap, body: Bytes| async move {
+        headers.remove(header::ACCEPT_ENCODING);
+        for node in nodes.iter().cycle().skip(turns.fetch_add(1, Ordering::Relaxed)).take(nodes.len()) {
+            let request = http.request(method.clone(), format!("{node}{uri}")).headers(headers.clone());
+            if let Ok(response) = request.body(body.clone()).send().await {
+                return Ok(Response::<reqwest::Body>::from(response).map(Body::new));
+            }
+        }
+        Err(StatusCode::SERVICE_UNAVAILABLE)
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(pass)).into_future());
+    url
+}
