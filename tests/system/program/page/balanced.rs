@@ -56,9 +56,11 @@ async fn backup(browser: &Browser) {
 
 /// Starts a proxy that sends each request to the next node that runs, and returns its URL.
 async fn balancer(nodes: [String; 3]) -> String {
-    let (http, turns) = (reqwest::Client::builder().no_proxy().build().unwrap(), Arc::new(AtomicUsize::new(0)));
+    let (http, turns) = (reqwest::Client::builder().no_proxy().build().unwrap(), Arc::<[AtomicUsize; 2]>::default());
     let pass = move |method: Method, uri: Uri, mut headers: HeaderMap, body: Bytes| async move {
         headers.remove(header::ACCEPT_ENCODING);
+        // Other requests must not keep those for metrics from a node by chance.
+        let turns = &turns[usize::from(uri == "/metrics")];
         for node in nodes.iter().cycle().skip(turns.fetch_add(1, Ordering::Relaxed)).take(nodes.len()) {
             let request = http.request(method.clone(), format!("{node}{uri}")).headers(headers.clone());
             if let Ok(response) = request.body(body.clone()).send().await {

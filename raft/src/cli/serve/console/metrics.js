@@ -58,7 +58,7 @@ const TILES = [
   ["Entries applied", (now, before, s) => (sum(now, "traitwire_server_proposals_applied_total")
     - sum(before, "traitwire_server_proposals_applied_total")) / s, rate],
   ["Disk sync (p99)", (now, before) => percentile99(buckets(before, syncs), buckets(now, syncs)), time],
-  ["Memory", (now) => sum(now, "process_resident_memory_bytes"), size],
+  ["Memory", (now) => sum(now, "process_resident_memory_bytes"), (bytes) => size(bytes).replace(/(?<=\d\d)\.\d+/, "")],
   ["CPU", (now, before, s) => 100 * (sum(now, "process_cpu_seconds_total") - sum(before, "process_cpu_seconds_total")) / s,
     (value) => `${number(value)} %`],
   ["Connections", (now) => sum(now, "traitwire_rpc_connections"), number],
