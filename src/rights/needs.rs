@@ -51,7 +51,7 @@ impl Needs {
 }
 
 /// Calls that need no keys.
-const WITHOUT_KEYS: [&str; 4] = ["member.list", "member.watch", "rsm.versions", "rsm.space"];
+const WITHOUT_KEYS: [&str; 5] = ["member.list", "member.watch", "rsm.versions", "rsm.space", "rsm.overview"];
 
 /// Finds out what a call of the caller `owner` needs.
 pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {

@@ -13,6 +13,9 @@ use traitwire::{Bytes, Call, CallContext, ClientCertificate, Code, Layer, Next, 
 use crate::program_name::program_name;
 use crate::services::raft::NodeId;
 
+/// The methods that only nodes may call, besides those of `raft`.
+const FOR_NODES: [&str; 2] = ["rsm.forward", "rsm.probe"];
+
 /// The owner of a certificate of a cluster. A URI in the certificate names it, as SPIFFE does.
 ///
 /// ```
@@ -89,7 +92,7 @@ impl Caller {
         let is_of = |service: &str| method.strip_prefix(service).is_some_and(|rest| rest.starts_with('.'));
         match self {
             Self::Node(_) => true,
-            Self::Admin(_) | Self::Client(_) if method == "rsm.forward" => false,
+            Self::Admin(_) | Self::Client(_) if FOR_NODES.contains(&method) => false,
             Self::Admin(_) => !is_of("raft"),
             Self::Client(_) if matches!(method, "rsm.retry_timers" | "rsm.reset_date") => false,
             Self::Client(_) => {
@@ -153,7 +156,7 @@ impl RequireCaller {
         if caller.may_call(method) {
             return Ok(());
         }
-        let needed = if method.starts_with("raft.") || method == "rsm.forward" { "nodes" } else { "admins" };
+        let needed = if method.starts_with("raft.") || FOR_NODES.contains(&method) { "nodes" } else { "admins" };
         let message = format!("{caller} may not call `{method}`: only {needed} may");
         Err(RpcError::new(Code::PermissionDenied, message).not_executed())
     }
@@ -225,6 +228,7 @@ mod tests {
             let refusals = ["spiffe://c/admin/ada", "spiffe://c/client/ada"].map(|uri| refusal(Some(uri), method));
             assert_eq!(refusals, [None, Some(Code::PermissionDenied)]);
         }
+        assert_eq!(refusal(Some("spiffe://c/admin/ada"), "rsm.probe"), Some(Code::PermissionDenied));
         // Only whole names of services count.
         assert_eq!(refusal(Some("spiffe://c/client/ada"), "members"), None);
     }

@@ -169,7 +169,7 @@ impl Member {
 
 impl Options {
     async fn list(&self) -> Result<u8, Failure> {
-        let list = self.calls().await?.list_with_leader().await.map_err(|error| match error {
+        let list = self.calls().await?.list().await.map_err(|error| match error {
             // A list changes nothing, whether it was answered or not.
             MemberErr::NoAnswer { message, cause, .. } => {
                 failure(MemberErr::NoAnswer { message, submitted: false, cause })

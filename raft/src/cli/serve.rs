@@ -6,6 +6,7 @@ mod metrics;
 mod mistakes;
 mod options;
 mod own_id;
+mod own_url;
 mod rights;
 mod security;
 mod settings;
@@ -28,7 +29,7 @@ pub(super) use self::options::NodeOptions;
 use self::options::{listen_address, peer};
 use self::security::{ClientAuth, RequireToken, refuse_token};
 use self::settings::check_writable;
-use self::socket::{bind, own_url, resolve, url};
+use self::socket::{bind, resolve, url};
 use self::stop::stop_requested;
 use self::tokens::{RecognizeTokens, TokenFile};
 use self::traces::Traces;
@@ -141,6 +142,7 @@ impl Serve {
         let tokens = self.tokens.clone().map(TokenFile::open).transpose()?;
         let address = resolve(&self.listen).await?;
         self.check_exposure(&address, tls.is_some())?;
+        self.check_own_url(&config, &address, tls.as_ref())?;
         if self.check {
             if !self.memory {
                 config.check_with_data().map_err(Failure::new)?;
@@ -158,7 +160,7 @@ impl Serve {
         // connect only to a node whose data is usable.
         let socket = bind(&self.listen, &address)?;
         let monitoring = self.monitoring().await?;
-        config.url = own_url(&socket, tls.is_some());
+        config.url = socket.local_addr().ok().and_then(|address| self.own_url(address, tls.as_ref()));
         let Started { mut server, node } =
             service.start((!self.memory).then(|| config.clone())).map_err(Failure::new)?;
         if self.memory && tls.is_some() {

@@ -1,21 +1,22 @@
 //! `status`: shows the state of each node.
 
+mod survey;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use indicatif::HumanBytes;
 use serde_json::json;
-use tokio::time::timeout;
-use traitwire::{Call, Code, RpcClient, RpcError};
 
-use super::application::application;
+use self::survey::{Answer, Survey};
 use super::arguments::{Endpoints, seconds};
 use super::failure::Failure;
 use super::output::{note, print_line, readable};
-use crate::services::member::{MemberInfo, Members as _, MembersStub};
 use crate::services::rsm::{
-    Agreement, Rsm, RsmStub, SpaceReply, StateCheck, StatusReply, TimerCount, VersionInfo, VersionsReply,
+    Agreement, OverviewReply, SpaceReply, StateCheck, StatusReply, TimerCount, UnreachablePeer, VersionInfo,
+    VersionsReply,
 };
+use crate::shared::contacts::reason;
 
 /// Show the role and the progress of each node.
 ///
@@ -35,7 +36,8 @@ pub(super) struct Status {
     /// How long to wait for the answer of each node, such as 5, 0.5 or 500ms.
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds)]
     timeout: Duration,
-    /// Also exit with 1 if any node has a problem or knows no leader, although the cluster serves.
+    /// Also exit with 1 if any node has a problem, knows no leader or cannot reach another member, although the
+    /// cluster serves.
     #[arg(long)]
     strict: bool,
     /// Print one JSON object per line.
@@ -43,107 +45,57 @@ pub(super) struct Status {
     json: bool,
 }
 
-/// The answer of a server.
-enum Answer {
-    /// A node, with its versions and sizes if its program reports them.
-    Node(Box<StatusReply>, Option<VersionsReply>, Option<SpaceReply>),
-    Memory,
-}
-
-/// The URLs of servers, and their answers.
-type Answers = Vec<(String, Result<Answer, RpcError>)>;
-
 impl Status {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         self.endpoints.refuse_foreign()?;
-        let given: Vec<_> = self.endpoints.clients(None).collect();
-        let mut answers = self.ask_all(given.clone()).await?;
-        let others = self.other_members(&given, &answers).await;
-        let knows_members = others.is_some() || nodes(&answers).next().is_none();
-        answers.extend(self.ask_all(others.unwrap_or_default()).await?);
-        self.print(&answers)?;
-        if let Some(versions) = versions(&answers).filter(|_| !self.json) {
+        let survey = self.survey().await;
+        self.print(&survey)?;
+        if let Some(versions) = versions(&survey).filter(|_| !self.json) {
             note(readable(&versions));
         }
-        if let Some(space) = leader(&answers).and_then(|(_, space)| space).filter(|_| !self.json) {
+        if let Some(space) = survey.leader().and_then(|leader| leader.space.as_ref()).filter(|_| !self.json) {
             note(sizes(space));
         }
-        if !knows_members {
+        if survey.is_partial() {
             note("warning: no node has listed the members in time, so some may be missing here");
         }
-        self.check(&answers, knows_members)?;
-        Ok(u8::from(!answers.iter().all(|(_, answer)| answer.is_ok())))
+        self.check(&survey)?;
+        Ok(u8::from(!survey.answers.iter().all(|(_, answer)| answer.is_ok())))
     }
 
     /// Fails if the cluster cannot serve, and with --strict for any problem.
-    fn check(&self, answers: &Answers, knows_members: bool) -> Result<(), Failure> {
+    fn check(&self, survey: &Survey) -> Result<(), Failure> {
         let fail = |code: &str, message: &str| Err(Failure::new(message).with("code", code));
-        let clusters: BTreeSet<_> = nodes(answers).filter_map(|status| status.cluster_id).collect();
-        let is_memory = answers.iter().any(|(_, answer)| matches!(answer, Ok(Answer::Memory)));
-        if !is_memory && nodes(answers).all(|status| status.leader.is_none()) {
-            return fail("no_leader", "no node knows a leader");
+        let clusters: BTreeSet<_> = survey.nodes().filter_map(|node| node.status.cluster_id).collect();
+        let is_memory = survey.answers.iter().any(|(_, answer)| matches!(answer, Ok(Answer::Memory)));
+        if !is_memory && survey.nodes().all(|node| node.status.leader.is_none()) {
+            return fail("no_leader", &why_no_leader(survey));
         }
         if clusters.len() > 1 {
             let message = "these nodes belong to different clusters, and a client of all of them would mix their data";
             return fail("several_clusters", message);
         }
-        match leader(answers) {
-            None if !knows_members => return fail("leader_unreachable", "the leader cannot be reached"),
-            Some((_, Some(space))) if space.refuses_growth => {
+        match survey.leader().map(|leader| &leader.space) {
+            None if survey.is_partial() => return fail("leader_unreachable", "the leader cannot be reached"),
+            Some(Some(space)) if space.refuses_growth => {
                 return fail("no_space", "the cluster accepts only writes that free space");
             }
             Some(_) | None => {}
         }
-        if self.strict && (!knows_members || nodes(answers).any(|it| it.leader.is_none() || !warning(it).is_empty())) {
+        let needs_attention = |OverviewReply { status, unreachable, .. }: &OverviewReply| {
+            status.leader.is_none()
+                || !warning(status).is_empty()
+                || !unreachable.is_empty()
+                || survey.is_outsider(status)
+        };
+        if self.strict && (survey.is_partial() || survey.nodes().any(needs_attention)) {
             return fail("problem", "a node needs attention");
         }
         Ok(())
     }
 
-    /// Asks all servers at the same time.
-    async fn ask_all(&self, servers: Vec<(String, RpcClient)>) -> Result<Answers, Failure> {
-        let mut asked = Vec::new();
-        for (url, client) in servers {
-            let time = self.timeout;
-            asked.push((url, tokio::spawn(async move { timeout(time, ask(client)).await })));
-        }
-        let mut answers = Vec::new();
-        for (url, asked) in asked {
-            let late = |_| RpcError::deadline_exceeded(format!("no answer within {:?}", self.timeout));
-            let answer = asked.await.map_err(Failure::new)?.map_err(late).flatten();
-            answers.push((url, answer));
-        }
-        Ok(answers)
-    }
-
-    /// The members of the cluster that are not among the given servers. `None` if no node lists them.
-    async fn other_members(
-        &self,
-        given: &[(String, RpcClient)],
-        answers: &Answers,
-    ) -> Option<Vec<(String, RpcClient)>> {
-        let id = |answer: &Result<Answer, RpcError>| match answer {
-            Ok(Answer::Node(status, ..)) => Some(status.id),
-            Ok(Answer::Memory) | Err(_) => None,
-        };
-        let ids: Vec<_> = answers.iter().filter_map(|(_, answer)| id(answer)).collect();
-        let nodes = given.iter().zip(answers).filter(|(_, (_, answer))| id(answer).is_some());
-        for ((_, client), _) in nodes {
-            let list = timeout(self.timeout, MembersStub::new(client.clone()).list()).await;
-            let Ok(Ok(list)) = list else { continue };
-            let is_other = |member: &MemberInfo| {
-                let is_given = given.iter().any(|(url, _)| member.url.as_ref() == Some(url));
-                !ids.contains(&member.id) && !is_given
-            };
-            let others = list.members.into_iter().filter(is_other).filter_map(|member| member.url);
-            return Some(others.map(|url| (url.clone(), self.endpoints.client(&url).build())).collect());
-        }
-        None
-    }
-
-    fn print(&self, answers: &Answers) -> Result<(), Failure> {
-        let newest = nodes(answers).map(|status| status.last_log_index).max();
-        let widths = Widths::new(answers, newest);
+    fn print(&self, survey: &Survey) -> Result<(), Failure> {
+        let widths = Widths::new(survey);
         let Widths { index: width, lag: lag_width } = widths;
         if !self.json {
             print_line(format_args!(
@@ -151,12 +103,19 @@ impl Status {
                 "id", "role", "term", "leader", "commit", "applied", "lag"
             ))?;
         }
-        for (url, answer) in answers {
+        for (url, answer) in &survey.answers {
             match answer {
-                Ok(Answer::Node(status, versions, space)) if self.json => {
+                Ok(Answer::Node(node)) if self.json => {
+                    let OverviewReply { status, versions, space, unreachable } = &**node;
                     let mut line = serde_json::to_value(status).map_err(Failure::new)?;
                     line["url"] = json!(url);
-                    line["lag"] = json!(lag(status, newest));
+                    line["lag"] = json!(lag(status, survey));
+                    if survey.is_outsider(status) {
+                        line["member"] = json!(false);
+                    }
+                    if !unreachable.is_empty() {
+                        line["unreachable"] = json!(unreachable);
+                    }
                     if let Some(VersionsReply { versions, holds_version, release, timers, .. }) = versions {
                         line["timers"] = json!(timers);
                         line["release"] = json!(release);
@@ -165,8 +124,10 @@ impl Status {
                     space.iter().for_each(|space| line["space"] = json!(space));
                     print_line(line)?;
                 }
-                Ok(Answer::Node(status, ..)) => {
-                    print_line(format_args!("{}{url}{}", row(status, newest, widths), warning(status)))?;
+                Ok(Answer::Node(node)) => {
+                    let (row, warning) = (row(&node.status, survey, widths), warning(&node.status));
+                    let peers: String = node.unreachable.iter().map(cannot_reach).collect();
+                    print_line(format_args!("{row}{url}{warning}{}", readable(&peers)))?;
                 }
                 Ok(Answer::Memory) if self.json => print_line(json!({ "url": url, "role": "memory" }))?,
                 Ok(Answer::Memory) => print_line(format_args!("{:<4}{:<2$}  {url}", "-", "memory", widths.row() - 4))?,
@@ -183,21 +144,17 @@ impl Status {
     }
 }
 
-/// The nodes that have answered.
-fn nodes(answers: &Answers) -> impl Iterator<Item = &StatusReply> {
-    answers.iter().filter_map(|(_, answer)| match answer {
-        Ok(Answer::Node(status, ..)) => Some(&**status),
-        Ok(Answer::Memory) | Err(_) => None,
-    })
+/// Says that there is no leader, with the first error, which may be the cause.
+fn why_no_leader(survey: &Survey) -> String {
+    let what = if survey.nodes().next().is_some() { "no node knows a leader" } else { "no node answers" };
+    match survey.answers.iter().find_map(|(url, answer)| Some((url, answer.as_ref().err()?))) {
+        Some((url, error)) => format!("{what}; {url}: {}", readable(reason(error.message()))),
+        None => what.to_owned(),
+    }
 }
 
-/// The node that leads in the latest term, if it has answered.
-fn leader(answers: &Answers) -> Option<(&StatusReply, Option<&SpaceReply>)> {
-    let leaders = answers.iter().filter_map(|(_, answer)| match answer {
-        Ok(Answer::Node(status, _, space)) if status.leader == Some(status.id) => Some((&**status, space.as_ref())),
-        Ok(Answer::Node(..) | Answer::Memory) | Err(_) => None,
-    });
-    leaders.max_by_key(|(status, _)| status.term)
+fn cannot_reach(UnreachablePeer { id, url, reason }: &UnreachablePeer) -> String {
+    format!("  (cannot reach node {id} at {url}: {reason})")
 }
 
 fn sizes(space: &SpaceReply) -> String {
@@ -212,29 +169,9 @@ fn sizes(space: &SpaceReply) -> String {
     )
 }
 
-async fn ask(client: RpcClient) -> Result<Answer, RpcError> {
-    let stub = RsmStub::new(client.clone());
-    match stub.status().await {
-        Ok(status) => {
-            let (versions, space) = tokio::join!(stub.versions(), stub.space());
-            Ok(Answer::Node(Box::new(status), versions.ok(), space.ok()))
-        }
-        Err(error) if error.code() == Code::Unimplemented => {
-            if let Some((method, arguments)) = application().extras.probe {
-                client.forward(Call::new(method, arguments)).await?;
-            }
-            Ok(Answer::Memory)
-        }
-        Err(error) => Err(error),
-    }
-}
-
 /// The versions of the cluster, and what keeps it from raising them.
-fn versions(answers: &Answers) -> Option<String> {
-    let nodes = answers.iter().filter_map(|(_, answer)| match answer {
-        Ok(Answer::Node(status, versions, _)) => Some((status, versions.as_ref())),
-        Ok(Answer::Memory) | Err(_) => None,
-    });
+fn versions(survey: &Survey) -> Option<String> {
+    let nodes = survey.nodes().map(|node| (&node.status, node.versions.as_ref()));
     let (_, furthest) = nodes.clone().filter(|(_, it)| it.is_some()).max_by_key(|(status, _)| status.applied_index)?;
     let describe = |VersionInfo { name, version, .. }: &VersionInfo| {
         let has_next = |it: &VersionsReply| it.versions.iter().any(|it| it.name == *name && it.newest > *version);
@@ -261,8 +198,12 @@ fn timers_line(TimerCount { method, pending, failed }: &TimerCount) -> String {
 }
 
 /// The number of entries that some node has and this one has yet to apply.
-fn lag(status: &StatusReply, newest: Option<u64>) -> u64 {
-    newest.unwrap_or(0).saturating_sub(status.applied_index)
+fn lag(status: &StatusReply, survey: &Survey) -> u64 {
+    if survey.is_outsider(status) { 0 } else { newest_index(survey).saturating_sub(status.applied_index) }
+}
+
+fn newest_index(survey: &Survey) -> u64 {
+    survey.nodes().map(|node| node.status.last_log_index).max().unwrap_or(0)
 }
 
 /// The reason why a node needs attention, if it does.
@@ -289,9 +230,10 @@ struct Widths {
 }
 
 impl Widths {
-    fn new(answers: &Answers, newest: Option<u64>) -> Self {
-        let width = |number: Option<u64>| number.unwrap_or(0).to_string().len() + 1;
-        Self { index: width(newest).max(10), lag: width(nodes(answers).map(|it| lag(it, newest)).max()).max(6) }
+    fn new(survey: &Survey) -> Self {
+        let width = |number: u64| number.to_string().len() + 1;
+        let lag = survey.nodes().map(|node| lag(&node.status, survey)).max().unwrap_or(0);
+        Self { index: width(newest_index(survey)).max(10), lag: width(lag).max(6) }
     }
 
     /// The width of all columns before the URL.
@@ -300,8 +242,9 @@ impl Widths {
     }
 }
 
-fn row(status: &StatusReply, newest: Option<u64>, Widths { index: width, lag: lag_width }: Widths) -> String {
+fn row(status: &StatusReply, survey: &Survey, Widths { index: width, lag: lag_width }: Widths) -> String {
     let role = format!("{:?}", status.role).to_lowercase();
+    let role = if survey.is_outsider(status) { "non-member" } else { &role };
     let leader = status.leader.map_or("-".to_owned(), |leader| leader.to_string());
     format!(
         "{:<4}{role:<12}{:>6}{leader:>8}{:>width$}{:>width$}{:>lag_width$}  ",
@@ -309,6 +252,6 @@ fn row(status: &StatusReply, newest: Option<u64>, Widths { index: width, lag: la
         status.term,
         status.commit_index,
         status.applied_index,
-        lag(status, newest)
+        lag(status, survey)
     )
 }

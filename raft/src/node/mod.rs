@@ -13,6 +13,7 @@ mod metrics;
 mod monitor;
 mod observations;
 mod others;
+mod overview;
 mod server;
 mod service;
 
@@ -230,7 +231,12 @@ impl DynNode {
         around: impl FnOnce(Arc<NodeService>) -> Arc<S>,
     ) -> Services {
         let Self { rsm, others, .. } = self;
-        let service = Arc::new(NodeService { rsm: rsm.clone(), leader: self.leader(), backups: Arc::default() });
+        let service = Arc::new(NodeService {
+            rsm: rsm.clone(),
+            leader: self.leader(),
+            others: others.clone(),
+            backups: Arc::default(),
+        });
         let members = MemberService { rsm: rsm.clone(), others: others.clone() };
         services
             .mount(rsm.raft().server())

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, OnceLock};
 
 use traitwire::sync::{Mutex, RwLock};
-use traitwire::{HttpClientSource, RpcClient, RpcResult};
+use traitwire::{HttpClientSource, RpcClient, RpcError, RpcResult};
 
 use crate::SenderRejection;
 use crate::access::cluster_header;
@@ -13,7 +13,7 @@ use crate::outbound::{node_client, only_to};
 use crate::rsm::NodeConfig;
 use crate::services::member::MembersStub;
 use crate::services::raft::{ClusterId, Membership, NodeId};
-use crate::services::rsm::{Rsm as _, RsmStub};
+use crate::services::rsm::{Rsm as _, RsmStub, StatusReply};
 use crate::storage::IdentityFile;
 
 /// The other nodes, as the membership names them.
@@ -118,17 +118,19 @@ impl Others {
         self.nodes.read().get(&node).map(|other| id.map_or_else(|| other.client.clone(), |id| other.in_cluster(id)))
     }
 
-    /// Asks a node for its status, and fails if it belongs to another cluster. `None` if the node is unknown.
+    /// Asks a node for its status, and fails if another node answers. `None` if the node is unknown.
     pub(super) fn probe(&self, node: NodeId) -> Option<impl Future<Output = RpcResult<()>> + use<>> {
-        let (own, stub) = (self.cluster_id(), RsmStub::new(self.nodes.read().get(&node)?.client.clone()));
-        Some(async move {
-            match own.zip(stub.status().await?.cluster_id) {
-                Some((own, other)) if own != other => {
-                    Err(SenderRejection::other_cluster(format!("it has the id {other}, and this one {own}")))
-                }
-                Some(_) | None => Ok(()),
-            }
-        })
+        Some(probe(self.unbound(node)?, node, self.cluster_id()))
+    }
+
+    /// The same for a node that this one need not know.
+    pub(super) fn probe_at(&self, node: NodeId, url: &str) -> impl Future<Output = RpcResult<()>> + use<> {
+        probe(RsmStub::new(self.connect(node, url).client), node, self.cluster_id())
+    }
+
+    /// The `rsm` methods at the URL of a node, whichever cluster answers there.
+    pub(super) fn unbound(&self, node: NodeId) -> Option<RsmStub> {
+        Some(RsmStub::new(self.nodes.read().get(&node)?.client.clone()))
     }
 
     /// The `rsm` methods of a node.
@@ -153,6 +155,21 @@ impl Others {
         let others = nodes.iter().filter_map(|(node, other)| Some((*node, other.url.clone()?)));
         others.chain(own).collect()
     }
+}
+
+async fn probe(stub: RsmStub, node: NodeId, own: Option<ClusterId>) -> RpcResult<()> {
+    let status = stub.status().await?;
+    match own.zip(status.cluster_id) {
+        Some((own, other)) if own != other => {
+            Err(SenderRejection::other_cluster(format!("it has the id {other}, and this one {own}")))
+        }
+        Some(_) | None => check_id(node, &status),
+    }
+}
+
+/// Fails if a status is not that of `node`.
+pub(super) fn check_id(node: NodeId, status: &StatusReply) -> RpcResult<()> {
+    if status.id == node { Ok(()) } else { Err(RpcError::unavailable(format!("node {} answers there", status.id))) }
 }
 
 #[cfg(test)]

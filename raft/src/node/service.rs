@@ -7,11 +7,14 @@ use traitwire::RpcResult;
 
 use super::backups::Backups;
 use super::leader::{DynLeaderClient, Route};
+use super::others::Others;
 use crate::core::RaftRole;
 use crate::rsm::DynRsm;
+use crate::services::raft::Member;
 use crate::services::rsm::{
-    BatchReply, NodeRole, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply,
-    SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, VersionsReply,
+    BatchReply, NodeRole, OverviewArgs, OverviewReply, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr,
+    Rsm, RsmStub, SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, UnreachablePeer,
+    VersionsReply,
 };
 
 /// Serves the state machine and its backups.
@@ -19,6 +22,7 @@ use crate::services::rsm::{
 pub(crate) struct NodeService {
     pub(super) rsm: Arc<DynRsm>,
     pub(super) leader: DynLeaderClient,
+    pub(super) others: Arc<Others>,
     pub(super) backups: Arc<Backups>,
 }
 
@@ -106,6 +110,14 @@ impl Rsm for NodeService {
 
     async fn space(&self) -> RpcResult<SpaceReply> {
         Ok(self.rsm.space())
+    }
+
+    async fn overview(&self, args: OverviewArgs) -> RpcResult<OverviewReply> {
+        self.overview_of(args).await
+    }
+
+    async fn probe(&self, members: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>> {
+        self.probe_members(members).await
     }
 
     async fn retry_timers(&self) -> RpcResult<()> {

@@ -18,13 +18,15 @@ use crate::access::caller_name;
 use crate::node::{DynLeaderClient, Request, Route};
 use crate::rsm::keys::LoggedKey;
 use crate::rsm::{DynRsm, Submission};
+use crate::services::raft::Member;
 use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome, read_replay, write_outcome, write_replay};
 use crate::services::replicated::forward_header::FORWARD;
 use crate::services::replicated::key_header::{self, KeyHeader, KeyRules};
 use crate::services::rsm::{
     BATCH_REPLY_BYTES, BatchOutcome, BatchReply, CommandOrigin, ForwardArgs, ForwardedCommand, NumberedCommand,
-    QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub, SessionReply, SpaceReply,
-    StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, Ticket, VersionsReply,
+    OverviewArgs, OverviewReply, QueryArgs, QueryBatchArgs, QueryReply, ReadIndexReply, ReplyErr, Rsm, RsmStub,
+    SessionReply, SpaceReply, StatusReply, SubmitArgs, SubmitBatchArgs, SubmitReply, Ticket, UnreachablePeer,
+    VersionsReply,
 };
 
 /// How many queries of a batch are answered at the same time.
@@ -305,6 +307,14 @@ impl<S: Rsm> Rsm for Layered<S> {
 
     async fn space(&self) -> RpcResult<SpaceReply> {
         self.inner.space().await
+    }
+
+    async fn overview(&self, args: OverviewArgs) -> RpcResult<OverviewReply> {
+        self.inner.overview(args).await
+    }
+
+    async fn probe(&self, members: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>> {
+        self.inner.probe(members).await
     }
 
     async fn retry_timers(&self) -> RpcResult<()> {

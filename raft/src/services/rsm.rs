@@ -3,6 +3,7 @@
 mod batch;
 mod forward;
 pub(crate) mod input;
+mod overview;
 mod space;
 mod versions;
 
@@ -11,13 +12,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use traitwire::{Code, Executed, RpcError, RpcResult};
 
-use super::raft::{ClusterId, Incarnation, Index, NodeId, Term};
+use super::raft::{ClusterId, Incarnation, Index, Member, NodeId, Term};
 
 pub use batch::{
     BATCH_ITEMS_MAX, BATCH_REPLY_BYTES, BatchOutcome, BatchReply, NumberedCommand, QueryBatchArgs, SubmitBatchArgs,
 };
 pub use forward::ForwardArgs;
 pub(crate) use forward::{CommandKey, CommandOrigin, ForwardedCommand};
+pub use overview::{OverviewArgs, OverviewReply, UnreachablePeer};
 pub use space::{SpaceReply, TableSpace};
 pub use versions::{TimerCount, VersionInfo, VersionsReply};
 
@@ -81,6 +83,22 @@ pub trait Rsm: Send + Sync {
     async fn forward(&self, args: ForwardArgs) -> Result<BatchReply, ReplyErr> {
         drop(args);
         Err(ReplyErr::Failed(RpcError::unimplemented("this node has no replicated services").not_executed()))
+    }
+
+    /// Describes this node, or asks another member for a caller that cannot reach it.
+    ///
+    /// Fails with `failed_precondition` if that member does not answer.
+    #[rpc(read_only, timeout = "10s")]
+    async fn overview(&self, args: OverviewArgs) -> RpcResult<OverviewReply> {
+        let _unread = args;
+        Err(RpcError::unimplemented("this node gives no overview"))
+    }
+
+    /// Returns the members that an empty node cannot reach. A leader asks before it adds the node. Only for nodes.
+    #[rpc(timeout = "10s")]
+    async fn probe(&self, members: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>> {
+        drop(members);
+        Err(RpcError::unimplemented("this node probes no members"))
     }
 }
 

@@ -1,15 +1,19 @@
-//! Calls the members of a cluster, one after the other, until one answers.
+//! Calls the members of a cluster until one answers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use serde_json::Value;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use traitwire::{Retry, RpcError};
 
 use crate::cli::arguments::Endpoints;
 use crate::cli::failure::{Failure, MAYBE, USAGE};
+use crate::client::routing::closing;
 use crate::services::member::{MemberErr, MemberList, Members as _, MembersStub};
+use crate::services::raft::ClusterId;
 
 /// The exit code for a change that was refused.
 pub(super) const REFUSED: u8 = 3;
@@ -27,8 +31,8 @@ pub(super) struct Calls {
     endpoints: Endpoints,
     given: Vec<MembersStub>,
     learned: BTreeMap<String, MembersStub>,
-    /// The index of the node that answered last.
-    current: usize,
+    /// The cluster whose members were learned.
+    cluster_id: Option<ClusterId>,
     /// How long a call may take altogether.
     limit: Duration,
     may_have_acted: bool,
@@ -36,12 +40,13 @@ pub(super) struct Calls {
 
 impl Calls {
     pub(super) fn new(endpoints: &Endpoints, time: Duration) -> Self {
-        let given = endpoints.clients(None).map(|(_, client)| MembersStub::new(client)).collect();
+        // On a new connection, a load balancer may choose another node.
+        let given = endpoints.clients(None).map(|(_, client)| MembersStub::new(client.with(closing()))).collect();
         Self {
             endpoints: endpoints.clone(),
             given,
             learned: BTreeMap::new(),
-            current: 0,
+            cluster_id: None,
             limit: time,
             may_have_acted: false,
         }
@@ -52,46 +57,29 @@ impl Calls {
         self.may_have_acted
     }
 
-    fn stubs(&self) -> Vec<MembersStub> {
-        self.given.iter().chain(self.learned.values()).cloned().collect()
-    }
-
     /// Sends a change to each node in turn until one answers.
     pub(super) async fn call<T, F>(&mut self, call: impl Fn(MembersStub) -> F) -> Result<T, MemberErr>
-    where
-        F: Future<Output = Result<T, MemberErr>>,
-    {
-        self.call_any(true, call).await
-    }
-
-    /// `acts` says whether a call without an answer may have taken effect.
-    async fn call_any<T, F>(&mut self, acts: bool, call: impl Fn(MembersStub) -> F) -> Result<T, MemberErr>
     where
         F: Future<Output = Result<T, MemberErr>>,
     {
         let began = Instant::now();
         let end = began + self.limit.min(ANSWER_TIME);
         loop {
-            let stubs = self.stubs();
             let mut last: Option<MemberErr> = None;
-            for step in 0..stubs.len() {
-                let place = (self.current + step) % stubs.len();
+            for stub in self.given.clone() {
                 let left = self.limit.saturating_sub(began.elapsed());
-                let Ok(outcome) = timeout(left, call(stubs[place].clone())).await else {
-                    self.may_have_acted |= acts;
+                let Ok(outcome) = timeout(left, call(stub)).await else {
+                    self.may_have_acted = true;
                     let late = || MemberErr::NoAnswer {
                         message: "no answer in time".to_owned(),
-                        submitted: acts,
+                        submitted: true,
                         cause: None,
                     };
                     return Err(self.in_doubt(last.unwrap_or_else(late)));
                 };
                 let error = match outcome {
                     Err(error) if is_worth_another(&error) => error,
-                    outcome => {
-                        self.current = place;
-                        return outcome.map_err(|error| self.in_doubt(error));
-                    }
+                    outcome => return outcome.map_err(|error| self.in_doubt(error)),
                 };
                 self.may_have_acted |= error.may_be_submitted();
                 last = Some(error);
@@ -119,29 +107,62 @@ impl Calls {
     }
 
     /// Lists the members, if possible as a node that knows the leader sees them.
-    pub(super) async fn list_with_leader(&mut self) -> Result<MemberList, MemberErr> {
-        let end = Instant::now() + self.limit.min(LEADER_TIME);
+    ///
+    /// The nodes are asked concurrently, each a little after the one before, because packets to any of them may vanish.
+    pub(super) async fn list(&mut self) -> Result<MemberList, MemberErr> {
+        let ask = |stub: MembersStub, source: Source, delay: Duration| async move {
+            sleep(delay).await;
+            (stub.list().await, stub, source)
+        };
+        let given = self.given.iter().map(|stub| (stub.clone(), Source::Given));
+        let stubs = given.chain(self.learned.values().map(|stub| (stub.clone(), Source::Learned)));
+        let mut asked: FuturesUnordered<_> =
+            stubs.zip(0..).map(|((stub, source), place)| ask(stub, source, PAUSE * place)).collect();
+        let began = Instant::now();
+        let mut best = Err(RpcError::deadline_exceeded("no answer in time").not_executed().into());
         loop {
-            let list = self.list().await?;
-            if list.leader.is_some() || Instant::now() + PAUSE >= end {
-                return Ok(list);
+            let end = began + self.limit.min(if best.is_ok() { LEADER_TIME } else { ANSWER_TIME });
+            let Ok(Some((answer, stub, source))) = timeout_at(end, asked.next()).await else {
+                return best.map_err(|error| self.in_doubt(error));
+            };
+            match (answer, source) {
+                (Ok(list), _) if source == Source::Given || list.cluster_id == self.cluster_id => {
+                    asked.extend(self.learn(&list).into_iter().map(|stub| ask(stub, Source::Learned, PAUSE)));
+                    if list.leader.is_some() {
+                        return Ok(list);
+                    }
+                    if best.is_err() || !list.members.is_empty() {
+                        best = Ok(list);
+                    }
+                }
+                (Err(error), Source::Given) if !is_worth_another(&error) => return Err(error),
+                (Err(error), Source::Given) => best = best.or(Err(error)),
+                (Ok(_), _) | (Err(_), Source::Learned) => {}
             }
-            self.current += 1;
-            sleep(PAUSE).await;
+            asked.push(ask(stub, source, PAUSE));
         }
     }
 
-    /// Lists the members as any node sees them.
-    pub(super) async fn list(&mut self) -> Result<MemberList, MemberErr> {
-        let list = self.call_any(false, |stub| async move { stub.list().await }).await?;
+    /// Notes the members of a list, and returns those that are new.
+    fn learn(&mut self, list: &MemberList) -> Vec<MembersStub> {
+        self.cluster_id = list.cluster_id.or(self.cluster_id);
+        let mut new = Vec::new();
         for url in list.members.iter().filter_map(|member| member.url.as_deref()) {
             if !self.learned.contains_key(url) {
-                let client = self.endpoints.client(url).retry(Retry::only_declared()).build();
-                self.learned.insert(url.to_owned(), MembersStub::new(client));
+                let stub = MembersStub::new(self.endpoints.client(url).retry(Retry::only_declared()).build());
+                self.learned.insert(url.to_owned(), stub.clone());
+                new.push(stub);
             }
         }
-        Ok(list)
+        new
     }
+}
+
+/// Where a URL comes from. From this machine, a learned one may lead nowhere, or to another cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Given,
+    Learned,
 }
 
 /// Whether another node may succeed. Repeating a change is harmless.

@@ -111,7 +111,7 @@ impl Progress {
         } else if member.reachable == Some(false) {
             format!("node {id} does not answer the leader")
         } else {
-            format!("node {id} is catching up: {behind} entries behind")
+            format!("node {id} is catching up: {behind} {} behind", if behind == 1 { "entry" } else { "entries" })
         };
         if io::stderr().is_terminal() {
             let style = ProgressStyle::with_template("{spinner} [{elapsed}] {bar:30} {msg}");

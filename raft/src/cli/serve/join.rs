@@ -8,6 +8,7 @@ use traitwire::log::Excerpt;
 
 use crate::cli::failure::Failure;
 use crate::cli::http::HttpClient;
+use crate::client::routing::closing;
 use crate::services::member::{MemberErr, MemberList, Members as _, MembersStub};
 use crate::services::raft::{ClusterId, NodeId};
 use crate::url::ServerUrl;
@@ -32,11 +33,13 @@ pub(super) async fn ask(
     cluster: Option<&str>,
     http: &HttpClient,
 ) -> Result<Joining, Failure> {
-    let stub = MembersStub::new(http.client(url.as_str()).retry(Retry::only_declared()).build());
+    let stub = MembersStub::new(http.client(url.as_str()).retry(Retry::only_declared()).build().with(closing()));
     let end = Instant::now() + ASK_TIME;
     let mut is_reported = false;
     loop {
         match stub.list().await {
+            // A load balancer may have chosen a node that waits to be added itself.
+            Ok(list) if list.members.is_empty() && Instant::now() + PAUSE < end => {}
             Ok(list) => {
                 return decide(&list, id, cluster)
                     .map_err(|problem| Failure::new(format!("--join {}: {problem}", Excerpt(url.as_str()))));

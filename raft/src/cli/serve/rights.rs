@@ -10,8 +10,16 @@ use crate::services::replicated::call::LoggedCall;
 use crate::services::rsm::{QueryArgs, QueryBatchArgs, SubmitArgs, SubmitBatchArgs};
 
 /// What a client needs to find the leader, and a console to show the cluster.
-const FOR_ALL: [&str; 7] =
-    ["rsm.open_session", "rsm.read_index", "rsm.status", "rsm.versions", "rsm.space", "member.list", "member.watch"];
+const FOR_ALL: [&str; 8] = [
+    "rsm.open_session",
+    "rsm.read_index",
+    "rsm.status",
+    "rsm.versions",
+    "rsm.space",
+    "rsm.overview",
+    "member.list",
+    "member.watch",
+];
 
 impl MethodRights {
     /// Refuses a call of the caller `name`, unless it may make it and all that are inside it.

@@ -33,13 +33,7 @@ pub(super) fn bind(name: &str, addresses: &[SocketAddr]) -> Result<TcpSocket, Fa
     Err(Failure::new(format!("cannot listen on {name}: {reason}")))
 }
 
-/// The URL of a socket, unless it listens on all addresses.
-pub(super) fn own_url(socket: &TcpSocket, has_certificates: bool) -> Option<String> {
-    let address = socket.local_addr().ok()?;
-    (!address.ip().is_unspecified()).then(|| url(address, has_certificates))
-}
-
-pub(super) fn url(address: SocketAddr, has_certificates: bool) -> String {
+pub(super) fn url(address: impl std::fmt::Display, has_certificates: bool) -> String {
     let scheme = if has_certificates { "https" } else { "http" };
     format!("{scheme}://{address}")
 }

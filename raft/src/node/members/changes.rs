@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use traitwire::log::Excerpt;
 use traitwire::{Code, RpcError};
 
 use super::MemberService;
@@ -15,6 +16,7 @@ use crate::services::member::{
     ChangeStep, MemberAddress, MemberChange, MemberErr, MemberIdArgs, MemberList, MemberReply, TransferReply,
 };
 use crate::services::raft::{Goal, IdentifyReply, Member, Membership, NodeId, Raft as _, RaftStub};
+use crate::services::rsm::{Rsm as _, RsmStub, UnreachablePeer};
 use crate::url::ServerUrl;
 
 /// How long a node may take to identify itself.
@@ -38,7 +40,10 @@ impl MemberService {
         let changed = match admission()? {
             Admission::IsMember(id) => return Ok(unchanged(id)),
             Admission::Returns(member) => self.change(member.id, MembershipChange::Rejoin(member)).await,
-            Admission::New(member) => self.change(member.id, MembershipChange::Add(member)).await,
+            Admission::New(member) => {
+                self.check_that_it_reaches_members(&member).await?;
+                self.change(member.id, MembershipChange::Add(member)).await
+            }
         };
         if matches!(changed, Err(MemberErr::InProgress(_)))
             && let Ok(Admission::IsMember(id)) = admission()
@@ -47,6 +52,31 @@ impl MemberService {
             return Ok(unchanged(id));
         }
         changed
+    }
+
+    /// Refuses a node that cannot call a live member. The cluster would look healthy until its leader changes.
+    async fn check_that_it_reaches_members(&self, new: &Member) -> Result<(), MemberErr> {
+        let (raft, list, mut members) = (self.rsm.raft(), self.local_list().await?, self.membership().members);
+        let is_alive = |id| list.members.iter().any(|it| it.id == id && it.reachable == Some(true));
+        members.retain(|member| is_alive(member.id) && new.goal != Goal::Replace(member.id));
+        let node = RsmStub::new(node_client(raft.profile().http.as_ref(), raft.id(), &new.url).build());
+        // A node of an earlier version cannot tell.
+        for UnreachablePeer { id, url, reason } in node.probe(members).await.unwrap_or_default() {
+            // A member that has just died is still listed as reachable.
+            if let Some(probe) = self.others.probe(id)
+                && probe.await.is_err()
+            {
+                continue;
+            }
+            let reason = format!(
+                "it cannot reach node {id} at {}: {}; fix the network or the certificate, or restart node {id} with \
+                 the right URL in `--peers`",
+                Excerpt(&url),
+                Excerpt(reason.trim_start_matches("client error (Connect): "))
+            );
+            return Err(MemberErr::Unsuitable { url: new.url.clone(), reason });
+        }
+        Ok(())
     }
 
     /// Makes a learner a voter as soon as it has caught up. Succeeds without a change if that was already the plan.

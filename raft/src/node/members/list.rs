@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::core::{Core, RaftRole};
 use crate::services::member::{ChangeStep, MemberAddress, MemberChange, MemberInfo, MemberList, MemberRole};
-use crate::services::raft::{Goal, Member, Membership, NodeId};
+use crate::services::raft::{Goal, Index, Member, Membership, NodeId};
 
 /// Lists show a member as unreachable if it has not answered the leader for this long.
 const REACHABLE_WITHIN: Duration = Duration::from_secs(1);
@@ -19,7 +19,7 @@ pub(super) fn list(cluster: String, core: &Core, url: impl Fn(NodeId) -> Option<
         let (behind, reachable) = match core.progress(id) {
             _ if leads && id == core.id() => (Some(0), Some(true)),
             Some((matched, _)) => (
-                Some(core.last_index().saturating_sub(matched)),
+                Some(entries_behind(core, matched)),
                 core.silent_us(id).map(|us| Duration::from_micros(us) < REACHABLE_WITHIN),
             ),
             None => (None, None),
@@ -44,6 +44,12 @@ pub(super) fn list(cluster: String, core: &Core, url: impl Fn(NodeId) -> Option<
         in_progress: in_progress(membership),
         members: membership.nodes().into_iter().map(info).collect(),
     }
+}
+
+/// For a member without entries, the snapshot counts as one: a restore skips trillions of indexes.
+fn entries_behind(core: &Core, matched: Index) -> u64 {
+    let from = if matched == 0 { core.base_index().saturating_sub(1) } else { matched };
+    core.last_index().saturating_sub(from)
 }
 
 fn role(membership: &Membership, leader: Option<NodeId>, id: NodeId) -> MemberRole {

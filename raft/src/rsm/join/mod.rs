@@ -122,12 +122,14 @@ impl Keeper {
             };
             if let MemberErr::NoMember { .. } = refused {
                 let add = self.url.as_deref().unwrap_or("URL");
+                let status = self.raft.status();
+                let has_data = status.term > 0 || status.last_index > 0;
+                let first = if has_data { ", after starting it with an empty folder and --join" } else { "" };
                 self.raft.problems().report(
                     self.id,
                     ProblemKind::Expelled,
                     format!(
-                        "the cluster {cluster} has no node {}: add this one with `{} member add {}`, after starting it \
-                     with an empty folder and --join",
+                        "the cluster {cluster} has no node {}: add this one with `{} member add {}`{first}",
                         self.id,
                         program_name(),
                         Excerpt(add)

@@ -1,0 +1,72 @@
+//! Describes this node or another member, and finds the members that this node cannot reach.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+use traitwire::{Code, RpcError, RpcResult};
+
+use super::others::check_id;
+use super::service::{NodeService, status};
+use crate::core::MEMBERS_MAX;
+use crate::services::raft::{Member, NodeId};
+use crate::services::rsm::{OverviewArgs, OverviewReply, UnreachablePeer};
+use crate::shared::contacts::reason;
+
+/// The longest wait for the answer to a probe.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
+
+impl NodeService {
+    pub(super) async fn overview_of(&self, OverviewArgs { id, probe_ms }: OverviewArgs) -> RpcResult<OverviewReply> {
+        if let Some(id) = id.filter(|id| *id != self.rsm.raft().id()) {
+            return self.relay(id, probe_ms).await;
+        }
+        let probes = self.others.urls().into_iter().filter_map(|(id, url)| {
+            let time = Duration::from_millis(probe_ms?.into()).min(PROBE_TIME_MAX);
+            Some(failure(id, url, time, self.others.probe(id)?))
+        });
+        let unreachable = join_all(probes).await.into_iter().flatten().collect();
+        let (versions, space) = (Some(self.rsm.versions()), Some(self.rsm.space()));
+        Ok(OverviewReply { status: status(&self.rsm), versions, space, unreachable })
+    }
+
+    async fn relay(&self, id: NodeId, probe_ms: Option<u32>) -> RpcResult<OverviewReply> {
+        let own = self.rsm.raft().id();
+        let unknown = || RpcError::unavailable(format!("node {own} knows no node {id}"));
+        let answer = OverviewReply::fetch(&self.others.unbound(id).ok_or_else(unknown)?, probe_ms).await;
+        answer.and_then(|overview| check_id(id, &overview.status).map(|()| overview)).map_err(|error| {
+            RpcError::new(Code::FailedPrecondition, format!("node {own} cannot reach it: {}", reason(error.message())))
+        })
+    }
+
+    /// Calls the members of the cluster that is about to add this node.
+    pub(super) async fn probe_members(&self, members: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>> {
+        if self.rsm.raft().status().last_index > 0 {
+            return Err(RpcError::new(Code::FailedPrecondition, "this node belongs to a cluster already"));
+        }
+        if members.len() > MEMBERS_MAX {
+            return Err(RpcError::invalid_argument(format!("a cluster has at most {MEMBERS_MAX} members")));
+        }
+        let mut own_urls = self.others.urls();
+        let probes = members.into_iter().map(|Member { id, url, .. }| {
+            let url = own_urls.remove(&id).unwrap_or(url);
+            let probe = self.others.probe_at(id, &url);
+            failure(id, url, PROBE_TIME_MAX, probe)
+        });
+        Ok(join_all(probes).await.into_iter().flatten().collect())
+    }
+}
+
+/// Why a probe has failed, if it has.
+async fn failure(
+    id: NodeId,
+    url: String,
+    time: Duration,
+    probe: impl Future<Output = RpcResult<()>>,
+) -> Option<UnreachablePeer> {
+    let reason = match timeout(time, probe).await {
+        Ok(answer) => reason(answer.err()?.message()).to_owned(),
+        Err(_) => format!("no answer within {time:?}"),
+    };
+    Some(UnreachablePeer { id, url, reason })
+}

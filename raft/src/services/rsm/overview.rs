@@ -1,0 +1,62 @@
+//! What `status` shows of a node, and which members a node cannot reach.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use traitwire::{Code, RpcResult};
+
+use super::{Rsm as _, RsmStub, SpaceReply, StatusReply, VersionsReply};
+use crate::services::raft::NodeId;
+
+/// Which node to describe.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(example = OverviewArgs::default())]
+#[non_exhaustive]
+pub struct OverviewArgs {
+    /// The member. By default, the node that receives the call.
+    #[serde(default)]
+    pub id: Option<NodeId>,
+    /// If set, the node calls each of its peers, and waits this many milliseconds for them, but at most 5,000.
+    #[serde(default)]
+    pub probe_ms: Option<u32>,
+}
+
+/// The status, versions and sizes of one node.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct OverviewReply {
+    /// Its role and progress.
+    pub status: StatusReply,
+    /// Its versions; null if it does not report them.
+    pub versions: Option<VersionsReply>,
+    /// Its sizes; null if it does not report them.
+    pub space: Option<SpaceReply>,
+    /// The peers that have failed the probe, if there was one.
+    pub unreachable: Vec<UnreachablePeer>,
+}
+
+/// A member that a node cannot reach.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct UnreachablePeer {
+    /// The member.
+    pub id: NodeId,
+    /// The URL that the node has tried.
+    pub url: String,
+    /// Why the call has failed.
+    pub reason: String,
+}
+
+impl OverviewReply {
+    /// Asks a node about itself. One without `rsm.overview` takes three calls, and probes nothing.
+    pub(crate) async fn fetch(node: &RsmStub, probe_ms: Option<u32>) -> RpcResult<Self> {
+        match node.overview(OverviewArgs { id: None, probe_ms }).await {
+            // A node denies a token the methods that it does not know.
+            Err(error) if matches!(error.code(), Code::Unimplemented | Code::PermissionDenied) => {
+                let status = node.status().await?;
+                let (versions, space) = tokio::join!(biased; node.versions(), node.space());
+                Ok(Self { status, versions: versions.ok(), space: space.ok(), unreachable: Vec::new() })
+            }
+            answer => answer,
+        }
+    }
+}
