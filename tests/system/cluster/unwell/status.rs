@@ -1,12 +1,14 @@
-//! `status` does not pass a cluster of which it has seen only a follower.
+//! `status` does not pass a cluster of which it has seen only a follower, or whose nodes cannot reach each other.
 
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
-use traitwire::{Bytes, Call, HttpServer, Layer, Next, RpcError, RpcResult};
+use traitwire::{Bytes, Call, HttpServer, Layer, Next, RpcClient, RpcError, RpcResult};
 use traitwire_kv::kv_raft::rsm::NodeConfig;
 use traitwire_kv::kv_raft::server;
 
 use super::status;
 use crate::common::machines::Machines;
+use crate::common::wait::{PATIENCE, until};
 
 /// Stands for a leader without a free connection, which a follower asks for the members in vain.
 struct NoMembers;
@@ -31,4 +33,19 @@ async fn a_follower_that_lists_no_members_does_not_vouch_for_its_cluster() {
     let (code, error) = status(&machines.url(3), &[]).await;
     // Between two leaders, it knows none.
     assert!(code == 1 && matches!(error.as_deref(), Some("leader_unreachable" | "no_leader")), "{code}: {error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_cannot_reach_a_peer_is_ready_and_fails_a_strict_status() {
+    let mut machines = Machines::founded(3).await;
+    machines.kill(3).await;
+    let peers = format!("1={}/elsewhere,{}", machines.url(1), machines.peers([2, 3]));
+    machines.start_with_peers(3, &peers, &["--election-timeout", "60s"]).await;
+    until(PATIENCE, "a ready node", async || (machines.readiness(3).await.0 == 200).then_some(())).await;
+    assert_eq!(status(&machines.url(2), &[]).await, (0, None));
+    assert_eq!(status(&machines.url(2), &["--strict"]).await, (1, Some("problem".to_owned())));
+
+    let (relay, args) = (RpcClient::builder(machines.url(2)).build(), json!({ "id": 3, "probe_ms": 5_000 }));
+    let overview: Value = relay.try_call("rsm.overview", &args).await.unwrap();
+    assert_eq!([&overview["status"]["id"], &overview["unreachable"][0]["id"]], [3, 1]);
 }

@@ -1,0 +1,1 @@
+"""Clusters with host names: slow and silent DNS, new addresses, and an operator who cannot reach the members."""
