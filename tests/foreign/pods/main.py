@@ -31,8 +31,9 @@ from .pod import Pod, build_image
 PAGE = Path(__file__).resolve().parents[3] / "docs/operating/kubernetes.md"
 INSTALL_COMMANDS_MAX = 4
 WRITES_PER_STEP = 5
-# Only a kubelet could answer `exec`. Pod security reports a faulty template as a warning.
-KUBECTL = """kubectl() {
+# Bash has its own `jobs`. Only a kubelet could answer `exec`. Pod security only warns of a faulty template.
+PRELUDE = """enable -n jobs
+kubectl() {
     case $1 in
     exec) sh "../pods/$2.exec" "${@:4}" ;;
     apply) command kubectl "$@" --validate=strict --warnings-as-errors ;;
@@ -81,14 +82,16 @@ class Operator:
         self.written -= 1
         self.check(3)
         self.scale_by_mistake()
+        first = self.pods(3)[0]
         self.follow_while_writing("Grow")
+        assert "the old one stays in use" not in first.log.read_text(), "a certificate for more nodes was refused"
         self.check(5)
         assert not any(self.scripts.values()), f"sections were not followed: {self.scripts}"
         self.validate_options()
 
     def shell(self, script: str) -> None:
         with (self.home / "commands.log").open("a") as log:
-            command = ["bash", "-euxo", "pipefail", "-c", KUBECTL + script]
+            command = ["bash", "-euxo", "pipefail", "-c", PRELUDE + script]
             subprocess.run(command, cwd=self.home, check=True, stdout=log, stderr=log, timeout=PATIENCE_SECONDS)
 
     def follow(self, section: str) -> None:
@@ -113,7 +116,7 @@ class Operator:
     def write(self) -> None:
         key = f"key-{self.written}"
         add = ["call", "jobs.add", json.dumps({"task": key}), f"--idempotency-key={key}"]
-        run(*self.client(*(add if self.program == "jobs" else ["kv", "put", key, "blue"])))
+        run(*self.client(*(add if self.program == "jobs" else ["kv", "put", key, "blue", "--json"])))
         self.written += 1
 
     def check(self, nodes: int) -> None:

@@ -18,6 +18,11 @@ const EXPIRY_LOG_INTERVAL: Duration = Duration::from_secs(DAY_SECS);
 const UNREADABLE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const DAY_SECS: u64 = 24 * 60 * 60;
 
+/// Whether two certificates name the same program. One that several nodes share gains URIs as their cluster grows.
+fn has_same_owner(old: &[String], new: &[String]) -> bool {
+    old.first() == new.first() && old.iter().all(|uri| new.contains(uri))
+}
+
 /// Reads the files again and again, as long as somebody uses them. `seen` is what they contained last, whether or not
 /// it could be used.
 pub(super) fn watch(shared: &Weak<Shared>, mut seen: Contents) {
@@ -34,7 +39,7 @@ pub(super) fn watch(shared: &Weak<Shared>, mut seen: Contents) {
             Ok(contents) if contents == seen && !has_expired => is_readable = true,
             Ok(contents) => {
                 match load(&shared, &contents) {
-                    Ok(new) if new.uris() != shared.current.read().uris() => {
+                    Ok(new) if !has_same_owner(&shared.current.read().uris(), &new.uris()) => {
                         tracing::error!("the new certificate names another program, so the old one stays in use");
                     }
                     Ok(new) => {
