@@ -16,7 +16,6 @@ use crate::services::rsm::{
     Agreement, OverviewReply, SpaceReply, StateCheck, StatusReply, TimerCount, UnreachablePeer, VersionInfo,
     VersionsReply,
 };
-use crate::shared::contacts::reason;
 
 /// Show the role and the progress of each node.
 ///
@@ -147,8 +146,8 @@ impl Status {
 /// Says that there is no leader, with the first error, which may be the cause.
 fn why_no_leader(survey: &Survey) -> String {
     let what = if survey.nodes().next().is_some() { "no node knows a leader" } else { "no node answers" };
-    match survey.answers.iter().find_map(|(url, answer)| Some((url, answer.as_ref().err()?))) {
-        Some((url, error)) => format!("{what}; {url}: {}", readable(reason(error.message()))),
+    match survey.answers.iter().find_map(|(_, answer)| answer.as_ref().err()) {
+        Some(error) => format!("{what}; {}", readable(error.message())),
         None => what.to_owned(),
     }
 }

@@ -35,7 +35,7 @@ impl NodeService {
         let unknown = || RpcError::unavailable(format!("node {own} knows no node {id}"));
         let answer = OverviewReply::fetch(&self.others.unbound(id).ok_or_else(unknown)?, probe_ms).await;
         answer.and_then(|overview| check_id(id, &overview.status).map(|()| overview)).map_err(|error| {
-            RpcError::new(Code::FailedPrecondition, format!("node {own} cannot reach it: {}", reason(error.message())))
+            RpcError::new(Code::FailedPrecondition, format!("node {own} cannot reach node {id}: {}", cause(&error)))
         })
     }
 
@@ -57,6 +57,11 @@ impl NodeService {
     }
 }
 
+/// The message of an error, without the layers of the HTTP client that it has passed.
+fn cause(error: &RpcError) -> &str {
+    reason(error.message()).trim_start_matches("client error (Connect): ").trim_start_matches("tcp connect error: ")
+}
+
 /// Why a probe has failed, if it has.
 async fn failure(
     id: NodeId,
@@ -65,7 +70,7 @@ async fn failure(
     probe: impl Future<Output = RpcResult<()>>,
 ) -> Option<UnreachablePeer> {
     let reason = match timeout(time, probe).await {
-        Ok(answer) => reason(answer.err()?.message()).to_owned(),
+        Ok(answer) => cause(&answer.err()?).to_owned(),
         Err(_) => format!("no answer within {time:?}"),
     };
     Some(UnreachablePeer { id, url, reason })

@@ -72,7 +72,7 @@ impl MemberService {
                 "it cannot reach node {id} at {}: {}; fix the network or the certificate, or restart node {id} with \
                  the right URL in `--peers`",
                 Excerpt(&url),
-                Excerpt(reason.trim_start_matches("client error (Connect): "))
+                Excerpt(&reason)
             );
             return Err(MemberErr::Unsuitable { url: new.url.clone(), reason });
         }
