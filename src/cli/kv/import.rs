@@ -146,7 +146,7 @@ fn read_batches(name: &str, input: impl Read, mut take: impl FnMut(Batch) -> boo
             remarks.leased += 1;
             continue;
         }
-        remarks.flagged += usize::from(flags.is_some_and(|flags| flags != 0));
+        remarks.flagged += usize::from(flags == Some(true));
         let is_full = batch.puts.len() == TXN_PARTS_MAX || batch.bytes + bytes > BATCH_BYTES_MAX;
         if (is_full || batch.keys.contains(&key)) && !batch.puts.is_empty() && !take(std::mem::take(&mut batch)) {
             return Ok(remarks);

@@ -4,8 +4,8 @@ use std::io::{self, BufRead, BufReader, Read};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
 use traitwire::log::Excerpt;
 use traitwire_schema::text::{BYTE_ORDER_MARK, is_utf16};
 
@@ -35,8 +35,9 @@ pub(super) struct Entry {
     pub(super) key: String,
     pub(super) value: String,
     pub(super) lease: Option<u64>,
-    /// Only Consul writes this, and its values are base64.
-    pub(super) flags: Option<u64>,
+    /// Whether it has flags. Only Consul writes this field, and its values are base64.
+    #[serde(default, deserialize_with = "are_set")]
+    pub(super) flags: Option<bool>,
     /// The size of key and value as JSON.
     #[serde(skip)]
     pub(super) bytes: usize,
@@ -140,6 +141,11 @@ fn parse(text: &[u8]) -> Result<Entry, String> {
     }
     entry.bytes = check_size(&entry.key, &entry.value).map_err(|failure| about_key(&failure.to_string()))?;
     Ok(entry)
+}
+
+/// Never `None`: null flags also mark a value as base64.
+fn are_set<'de, D: Deserializer<'de>>(flags: D) -> Result<Option<bool>, D::Error> {
+    Ok(Some(Option::<f64>::deserialize(flags)?.is_some_and(|flags| flags > 0.0)))
 }
 
 /// What to do with input that begins with these bytes.

@@ -125,7 +125,7 @@ async fn imports_take_arrays_lists_and_exports_of_consul() {
         (br#"{"key":"x","value":"","version":1,"revision":2,"lease":1}"#, 0, "have a lease: 1"),
         (b"[]", 0, "imported 0 keys"),
         (b"[{\"key\":\"x\",\n\"value\":\"\"},\n", 2, "line 3: the array has no `]`"),
-        (br#"[{"key":"x","flags":0,"value":"/w=="}]"#, 2, "`x`: the value is not UTF-8"),
+        (br#"[{"key":"x","flags":null,"value":"/w=="}]"#, 2, "`x`: the value is not UTF-8"),
         (b"\x1f\x8b\x08\0", 2, "gzip -dc"),
         (b"\r\n", 2, "is empty"),
     ] {
