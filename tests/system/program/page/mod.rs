@@ -121,7 +121,7 @@ async fn streams(browser: Arc<Browser>) {
     assert_eq!(browser.run("return document.querySelector('#bar').value").await, 40);
 
     browser.open(&format!("{url}/api/_schema/docs")).await;
-    browser.click("[id='method-jobs.follow'] .try button").await;
+    open_form(&browser, "jobs.follow").await;
     let answer = "document.querySelector('[id=\"method-jobs.follow\"] .answer').textContent";
     browser.fill("[id='method-jobs.follow'] textarea", r#"{"job":0,"after":37}"#).await;
     browser.click("[id='method-jobs.follow'] button[type=submit]").await;
