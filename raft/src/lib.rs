@@ -34,11 +34,11 @@
 //! - `core/` is the algorithm as a value: [`Core::step`](core::Core::step) takes an input and returns what must be
 //!   done. It has no clock, no tasks and no I/O, so that a simulator can run it under every fault.
 //! - `storage/` keeps the log, the term and the vote: [`storage::Storage`].
-//! - `transport` sends messages to the other nodes, and `service` receives theirs. The messages are declared in
+//! - `outbound/` sends messages to the other nodes, and `inbound/` receives theirs. The messages are declared in
 //!   [`services::raft`].
 //! - `driver/` carries out what the core asks for: one task owns the core, one thread the disk, and each peer has its
 //!   own calls.
-//! - `raft` is the handle that a program holds, [`RaftHandle`].
+//! - `handle/` is what an application holds, [`RaftHandle`].
 //! - `rsm/` runs a state machine on the log, and `node/` is a whole node of it, with its services and health checks.
 //! - `replicated` makes a node from an annotated trait, and `client/` finds the leader for its callers.
 //! - `table/`, with the feature `tables`, is state on disk, and `rows/` stores it.
