@@ -1,5 +1,6 @@
 //! The README and the guide work as printed.
 
+mod commands;
 mod guide;
 mod operating;
 mod readme;
