@@ -9,31 +9,29 @@ use crate::common::wait::soon;
 async fn the_commands_of_the_readme_work_in_order() {
     let readme = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md")).unwrap();
     let port = free_ports(3);
-    let script = local_script(&readme, port);
-    for command in ["demo", "cluster", "kv put", "lock", "status"] {
-        assert!(script.contains(&format!("traitwire {command}")), "{command} is not in the README: {script}");
-    }
+    // The reader starts the cluster in one terminal, and calls it from another once it is ready.
+    let cluster = "\"$COUNTER\" cluster --port 7101 &\n\
+        curl --retry 9 --retry-connrefused --retry-all-errors http://127.0.0.1:7102/readyz";
+    let call = readme.lines().find(|line| line.starts_with("curl ")).unwrap();
+    let commands = readme
+        .replace("cargo run -- demo", "traitwire demo")
+        .replace("cargo run --example counter -- cluster", cluster)
+        .replace(call, &format!("echo \"replies: $({call}) $({call}).\"\nkill $! && wait $!"));
+    let script = format!("COUNTER='{}'\n{}", example("counter").display(), local_script(&commands, port));
     let folder = tempfile::tempdir().unwrap();
     let (out, err) = run_script(&script, folder.path(), port).await;
-    for part in [r#""value":"blue""#, "token ", "leader"] {
-        assert!(out.contains(part), "{part} is not in\n{out}\n---\n{err}");
-    }
+    assert!(out.contains("replies: 2 2."), "{out}\n---\n{err}");
     same_demo(&readme, &out);
     std::net::TcpListener::bind(("127.0.0.1", port)).expect("nothing is left running");
 }
 
-/// The output of `demo` in the README is what it prints, except for numbers and what `…` leaves out.
+/// `demo` prints the lines that the README quotes, in their order, except for numbers.
 fn same_demo(readme: &str, out: &str) {
-    let (_, printed) = readme.split_once("```text\n1. ").unwrap();
-    let (printed, _) = printed.split_once("\n```").unwrap();
-    let mut lines = out.lines();
-    for line in format!("1. {printed}").lines() {
-        let found = lines.next().unwrap_or_else(|| panic!("`demo` does not print `{line}`: {out}"));
-        let (expected, found) = (without_numbers(line), without_numbers(found));
-        match expected.strip_suffix('…') {
-            Some(start) => assert!(found.starts_with(start), "{found}"),
-            None => assert_eq!(expected, found),
-        }
+    let (_, quoted) = readme.split_once("```text\n").unwrap();
+    let (quoted, _) = quoted.split_once("\n```").unwrap();
+    let mut printed = out.lines().map(without_numbers);
+    for line in quoted.lines() {
+        assert!(printed.any(|found| found == without_numbers(line)), "`demo` does not print `{line}`: {out}");
     }
 }
 
