@@ -1,5 +1,5 @@
-//! A replicated service in several releases, for the page "Change a replicated service" of the guide. A real service
-//! has one program for each release. Here they share one, so that a cluster can go from each to the next:
+//! A replicated service in several releases, with a migration of its state and two mistakes. A real service has one
+//! binary for each release. Here they share one, so that a cluster can go from each to the next:
 //!
 //! `seats FOLDER ID URL.. [--release=NAME] [--hold-version]`
 

@@ -121,7 +121,7 @@ def main(work: Path, kills: int) -> None:
     counter, store = Cluster("counter", work / "counter", "--command"), start_store(work / "store")
     page.write_files(counter)
     replies = page.run_commands(counter)
-    report("the commands of the page", replies == ["1", "1 true", "1 true", "1 true", "1", "1 true"], replies)
+    report("the commands of the page", replies == ["1", "1 true", "1 true", "1 true", "1 true", "1"], replies)
 
     callers = start_callers(counter)
     callers += [StoreWriter(f"grpcio-{it}-no-keys", store, f"python without_keys.py {it}") for it in ("txn", "put")]

@@ -1,6 +1,7 @@
 """The files and commands of docs/other-languages.md. Only their addresses are changed."""
 
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -31,6 +32,7 @@ def blocks(cluster: Cluster) -> list[tuple[str, str]]:
 
 def write_files(cluster: Cluster) -> None:
     """A block that is not `sh` is a file, whose first line is a comment with its name."""
+    shutil.copytree(PAGE.parents[1] / "examples/callers", cluster.directory, dirs_exist_ok=True)
     for language, text in blocks(cluster):
         if language != "sh":
             (cluster.directory / text.split()[1]).write_text(text)

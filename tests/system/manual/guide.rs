@@ -69,29 +69,13 @@ async fn clients() {
 #[tokio::test(flavor = "multi_thread")]
 async fn change_a_service() {
     let (page, port, folder) = (read("docs/change-a-service.md"), free_ports(3), tempfile::tempdir().unwrap());
-    let path = format!("PATH={}:$PATH\n", example("seats").parent().unwrap().display());
+    assert!(page.contains(&read("examples/counter_v2.rs")), "copy examples/counter_v2.rs into the page");
+    let [old, new] = ["counter", "counter_v2"].map(|name| example(name).parent().unwrap().display().to_string());
+    let path = format!("PATH={old}:{new}:$PATH\n");
     let (out, _) = run_script(&(path + &local_script(&page, port)), folder.path(), port).await;
-    let mut rest = out.as_str();
-    for part in [
-        r#"{"seats":8}"#,
-        "To many seats",
-        "Too many seats",
-        "other replies than those that were recorded for `seats.book` in entr",
-        r#"{"seats":6,"price":7500}"#,
-        "seats 1 (nodes that know the next: 1, 2, 3; held by: 1, 2, 3)",
-        "Too many seats",
-        "the data has version 2 of `seats`, and this program has version 1",
-        "Ada has 8 seats",
-        "`seats.divide` has panicked",
-        "Ada still has 8 seats",
-    ] {
-        rest = rest.split_once(part).unwrap_or_else(|| panic!("{part} is not in its place in\n{out}")).1;
-    }
-    let trimmed = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
-    let sources = trimmed(&(read("examples/seats/second.rs") + &read("examples/seats/third.rs")));
-    for block in page.split("```rust,ignore\n").skip(1).map(|rest| rest.split_once("\n```").unwrap().0) {
-        assert!(sources.contains(&trimmed(block)), "{block} is not in the example");
-    }
+    let replies: Vec<i64> = out.lines().filter_map(|line| line.parse().ok()).collect();
+    assert_eq!(replies, [-5, -10, 0, 0], "{out}");
+    assert_contains(&out, &["held by: ", "the data has version 2 of `counter`"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -194,8 +178,14 @@ fn links_lead_somewhere() {
 
 #[test]
 fn the_job_queue_is_printed_as_it_is_compiled() {
-    let program = format!("```rust,no_run\n{}```\n", read("examples/jobs.rs"));
-    assert!(read("docs/job-queue.md").contains(&program), "copy examples/jobs.rs into docs/job-queue.md");
+    let trimmed = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
+    let (page, source) = (read("docs/job-queue.md"), trimmed(&read("examples/jobs.rs")));
+    let (tour, _) = page.split_once("## Start three secured nodes").unwrap();
+    let excerpts: Vec<_> = tour.split("```rust,ignore\n").skip(1).collect();
+    assert!(!excerpts.is_empty());
+    for (excerpt, _) in excerpts.iter().map(|rest| rest.split_once("\n```").unwrap()) {
+        assert!(source.contains(&trimmed(excerpt)), "{excerpt} is not in examples/jobs.rs");
+    }
 }
 
 #[test]
