@@ -42,7 +42,7 @@ def check_balancer(site: Site, kind: str, puts: int) -> None:
 
     def watched() -> list[str]:
         lines = Path(f"{kind}.watch").read_text().split("\n")[:-1]
-        return sorted(word for line in lines for word in line.split() if word.startswith(f"{kind}/"))
+        return sorted(change["key"] for change in map(json.loads, lines) if "key" in change)
 
     with open(f"{kind}.watch", "w") as out:
         watch = subprocess.Popen(site.command(site.outside, url, "kv", "watch", f"{kind}/", "--initial"), stdout=out)
@@ -91,7 +91,7 @@ def measure_tunnel(site: Site) -> None:
                 began = time.monotonic()
                 site.run(host, url, *command.split())
                 times.append(time.monotonic() - began)
-        tunnel, direct = map(statistics.median, seconds)
+        tunnel, direct = (statistics.median(times) for times in seconds)
         print(f"tunnel: `{command}` takes {tunnel / direct:.2f} times {direct * 1000:.0f} ms", flush=True)
 
 

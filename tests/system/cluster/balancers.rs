@@ -86,7 +86,8 @@ async fn commands_run_once_and_only_probes_go_to_urls_that_have_never_answered()
 async fn a_client_leaves_connections_to_a_node_without_a_leader() {
     let mut machines = Machines::new(2).await;
     machines.start(1, &[]).await;
-    machines.start(2, &["--join"]).await;
+    machines.leader_of(&[1]).await;
+    machines.start(2, &["--join", &machines.url(1)]).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let kv = ClusterKvClient::new([format!("http://{}", listener.local_addr().unwrap())], 1);
     let [ready, unready] = [1, 2].map(|id| machines.url(id).replace("http://", ""));

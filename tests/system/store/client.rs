@@ -147,7 +147,7 @@ async fn calls_end_at_their_deadline() {
         (&[PointAt(9), Hang, Hang], true),
         (&[PointAt(2), Hang], true),
         (&[PointAt(2), PointAt(1)], false),
-        (&[PointAt(1)], false),
+        (&[PointAt(1)], true),
         (&[KnowNoLeader, KnowNoLeader], true),
         (&[HangAtSessions], true),
         (&[ForgetSessions], true),
