@@ -1,7 +1,8 @@
 //! `debug recover`: makes a new cluster from the data of the last node that is left, or lets a node pass over
 //! a command that it cannot apply.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde_json::json;
 use traitwire::log::Excerpt;
@@ -36,7 +37,8 @@ pub(crate) struct Recover {
     /// Confirm that the old cluster is given up.
     #[arg(long, conflicts_with = "skip_entry")]
     force_new_cluster: bool,
-    /// If the log is damaged, keep it up to the damage. All later writes are lost, even acknowledged ones.
+    /// If the log is damaged, keep it up to the damage. All later writes are lost, even acknowledged ones. The
+    /// files that this changes are first copied to a subdirectory.
     #[arg(long, conflicts_with = "skip_entry")]
     truncate_log: bool,
     /// Pass over the command with this index in the log, and change nothing else.
@@ -100,8 +102,11 @@ impl Recover {
             return Err(Failure::new(format!("{} {why}", self.folder.display())));
         }
         let disk = RealDisk::new(&self.folder).map_err(Failure::new)?;
-        if let Some((file, offset)) = truncate_at_damage(&disk).map_err(Failure::new)? {
+        let copies = self.folder.join(format!("damaged-log-{:08x}", fastrand::u32(..)));
+        let keep = |name: &str| copy_once(&self.folder.join(name), &copies);
+        if let Some((file, offset)) = truncate_at_damage(&disk, keep).map_err(Failure::new)? {
             note(format_args!("dropped the log from byte {offset} of {} on", file.display()));
+            note(format_args!("{} has the files as they were: delete it once the node works", copies.display()));
         }
         Ok(())
     }
@@ -120,4 +125,14 @@ impl Recover {
         print_line("Do the same for every other node of the cluster before you start them")?;
         Ok(0)
     }
+}
+
+/// Copies a file into a directory and syncs it, unless it is there already.
+fn copy_once(file: &Path, directory: &Path) -> io::Result<()> {
+    let copy = directory.join(file.file_name().unwrap_or_default());
+    if !copy.exists() {
+        fs::create_dir_all(directory)?;
+        fs::copy(file, &copy)?;
+    }
+    [copy.as_path(), directory].into_iter().try_for_each(|path| fs::File::open(path)?.sync_all())
 }

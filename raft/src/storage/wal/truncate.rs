@@ -1,5 +1,6 @@
 //! Gives up the end of a damaged log, for `debug recover --truncate-log`.
 
+use std::io;
 use std::path::PathBuf;
 
 use super::super::folder::SnapshotScan;
@@ -10,10 +11,14 @@ use super::salvage::first_sound_segment;
 use super::segments::{file_name, number, numbers, scrub};
 
 /// Drops the log from its first damage on, and returns that file and offset. `None` if there is no need.
+/// `keep` gets the name of each file before it is changed or removed.
 ///
 /// The node forgets votes and entries that it has promised to keep. So the folder is marked first, and opens again only
 /// after a recovery has made it a new cluster.
-pub(crate) fn truncate_at_damage(disk: &dyn Disk) -> Result<Option<(PathBuf, u64)>, StorageError> {
+pub(crate) fn truncate_at_damage(
+    disk: &dyn Disk,
+    mut keep: impl FnMut(&str) -> io::Result<()>,
+) -> Result<Option<(PathBuf, u64)>, StorageError> {
     let _lock = lock(disk)?;
     if Unfinished::read(disk)? == Some(Unfinished::Restore) {
         Unfinished::refuse(disk)?;
@@ -32,6 +37,9 @@ pub(crate) fn truncate_at_damage(disk: &dyn Disk) -> Result<Option<(PathBuf, u64
         if is_repeated || offset == 0 && numbers(disk, ..segment)?.is_empty() {
             let advice = "The log cannot be truncated here: restore a backup";
             return Err(StorageError::Damaged { path, offset, what, advice });
+        }
+        for name in numbers(disk, segment..)?.into_iter().map(file_name) {
+            keep(&name).map_err(StorageError::io(disk, &name))?;
         }
         truncate(disk, segment, offset as usize)?;
     }

@@ -29,6 +29,8 @@ async fn a_damaged_log_is_kept_up_to_the_damage() {
     }
     let (code, _, error) = desk.traitwire(&recover).await;
     assert!(code == 0 && error.contains("dropped the log from byte"), "{error}");
+    let copies = error.split_whitespace().find(|word| word.contains("damaged-log-")).unwrap();
+    assert!(fs::read(desk.path(copies).join(path.file_name().unwrap())).unwrap() == bytes);
     let node = desk.serve("node", "1").await;
     desk.endpoints = node.url().to_owned();
     assert_eq!(desk.traitwire(&["kv", "list"]).await.1, "before\t1\tv\n");
