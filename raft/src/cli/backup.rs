@@ -1,7 +1,7 @@
 //! `backup`: saves the state of a running cluster.
 
 mod download;
-mod series;
+pub(super) mod series;
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
@@ -75,9 +75,13 @@ impl Backup {
                 self.out.display()
             )));
         }
+        let directory = self.out.clone();
+        if let Err(error) = series::remove_abandoned(&directory) {
+            note(format_args!("traitwire: unfinished backups cannot be deleted: {error}"));
+        }
         self.out.push(series::name(SystemTime::now()));
         self.write().await?;
-        series::prune(&self.out, keep).map_err(|error| {
+        series::prune(&directory, &self.out, keep).map_err(|error| {
             Failure::new(format!("the backup is complete, but older ones cannot be deleted: {error}"))
         })?;
         Ok(0)
@@ -207,6 +211,7 @@ impl Backup {
 fn failed(url: &str, error: &RpcError) -> Failure {
     let hint = match error.code() {
         Code::Unimplemented => ": the server keeps its state in memory, or runs an earlier version",
+        Code::NotFound => ". With nodes of an earlier release, use the URL of one node, not of an HTTP load balancer",
         _ => "",
     };
     Failure::new(format!("{url}: {error}{hint}")).with("code", error.code().as_str())

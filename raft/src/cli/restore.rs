@@ -52,7 +52,10 @@ pub(super) struct Restore {
 impl Restore {
     pub(super) fn run(mut self, service: &dyn Service) -> Result<u8, Failure> {
         if self.file != Path::new(STANDARD) {
-            if let Some(newest) = newest_in(&self.file) {
+            if let Ok(mut backups) = super::backup::series::list(&self.file) {
+                let none =
+                    || Failure::new(format!("{} has no backup of `backup --keep`: name a file", self.file.display()));
+                let newest = backups.pop().ok_or_else(none)?;
                 note(format_args!("restoring {}", newest.display()));
                 self.file = newest;
             }
@@ -104,10 +107,4 @@ impl Restore {
         }
         Ok(0)
     }
-}
-
-/// The last of the backups in a directory that are named by their times.
-fn newest_in(directory: &Path) -> Option<PathBuf> {
-    let names = fs::read_dir(directory).ok()?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    names.filter(|name| name.ends_with("Z.backup")).max().map(|name| directory.join(name))
 }

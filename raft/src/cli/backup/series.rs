@@ -1,7 +1,7 @@
 //! A directory of backups that are named after their times, of which the newest are kept.
 
 use std::num::NonZeroUsize;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
@@ -18,25 +18,29 @@ pub(super) fn name(time: SystemTime) -> String {
     format!("{}T{hour:02}{minute:02}{second:02}.{milli:03}Z.backup", time.date())
 }
 
-/// Deletes the oldest backups beside `latest`, which stays even if the clock was set back.
-pub(super) fn prune(latest: &Path, keep: NonZeroUsize) -> io::Result<()> {
+/// The backups of a directory, oldest first. Files with other names are not part of the series.
+pub(in crate::cli) fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let shape = |name: &str| name.replace(|it: char| it.is_ascii_digit(), "0");
-    let mut others = Vec::new();
-    for entry in fs::read_dir(latest.with_file_name("."))? {
-        let entry = entry?;
-        let (file, Ok(metadata)) = (entry.file_name(), entry.metadata()) else { continue };
-        let Some(text) = file.to_str().filter(|_| metadata.is_file() && Some(&*file) != latest.file_name()) else {
-            continue;
-        };
-        if shape(text) == shape(&name(UNIX_EPOCH)) {
-            others.push(entry.path());
-        } else if text.starts_with(UNFINISHED) && metadata.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)
-        {
-            fs::remove_file(entry.path())?;
-        }
-    }
-    others.sort();
-    others.iter().rev().skip(keep.get() - 1).try_for_each(fs::remove_file)
+    files(directory, |file| shape(file) == shape(&name(UNIX_EPOCH)))
+}
+
+/// Deletes the oldest backups but `latest`, which stays even if the clock was set back.
+pub(super) fn prune(directory: &Path, latest: &Path, keep: NonZeroUsize) -> io::Result<()> {
+    list(directory)?.iter().rev().filter(|file| *file != latest).skip(keep.get() - 1).try_for_each(fs::remove_file)
+}
+
+/// Deletes what killed processes have left.
+pub(super) fn remove_abandoned(directory: &Path) -> io::Result<()> {
+    let age = |file: &Path| file.metadata().ok()?.modified().ok()?.elapsed().ok();
+    let unfinished = files(directory, |file| file.starts_with(UNFINISHED))?;
+    unfinished.iter().filter(|file| age(file) > Some(ABANDONED_AFTER)).try_for_each(fs::remove_file)
+}
+
+fn files(directory: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
+    let mut files = fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    files.retain(|file| file.file_name().and_then(|name| name.to_str()).is_some_and(&is_wanted) && file.is_file());
+    files.sort();
+    Ok(files)
 }
 
 #[cfg(test)]
@@ -48,11 +52,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let day = |day: u64| name(UNIX_EPOCH + Duration::from_millis(day * 86_400_000 + 3_723_004));
         assert_eq!(day(31), "1970-02-01T010203.004Z.backup");
-        let kept = [format!("{UNFINISHED}new"), day(1), day(10), day(400), "mine.backup".to_owned()];
+        let kept = [format!("{UNFINISHED}new"), day(1), day(10), day(400), format!("mine-{}", day(3))];
         let create = |name: &String| fs::File::create(directory.path().join(name)).unwrap();
         kept.iter().chain(&[day(2), day(9)]).for_each(|name| drop(create(name)));
         create(&format!("{UNFINISHED}old")).set_modified(UNIX_EPOCH).unwrap();
-        prune(&directory.path().join(day(1)), NonZeroUsize::new(3).unwrap()).unwrap();
+        assert!(list(directory.path()).unwrap().last().unwrap().ends_with(day(400)));
+        remove_abandoned(directory.path()).unwrap();
+        prune(directory.path(), &directory.path().join(day(1)), NonZeroUsize::new(3).unwrap()).unwrap();
         let mut left: Vec<_> =
             fs::read_dir(&directory).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap()).collect();
         left.sort();
