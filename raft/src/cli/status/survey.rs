@@ -3,9 +3,11 @@
 //! A given URL may lead to another node with each request, and the members' own URLs may be out of reach.
 
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
-use tokio::time::timeout;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::{sleep, timeout};
 use traitwire::{Call, Code, RpcClient, RpcError, RpcResult};
 
 use super::Status;
@@ -15,8 +17,9 @@ use crate::services::member::{MemberList, Members as _, MembersStub};
 use crate::services::raft::NodeId;
 use crate::services::rsm::{OverviewArgs, OverviewReply, Rsm as _, RsmStub, StatusReply};
 
-/// How often a URL is asked for the members while it leads to nodes that know none.
-const LIST_ATTEMPTS_MAX: usize = 8;
+/// How often the only URL is asked while it gives no good answer, and the time between the requests.
+const ATTEMPTS_MAX: u32 = 6;
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The answer of a server.
 pub(super) enum Answer {
@@ -64,7 +67,10 @@ fn node(answer: &RpcResult<Answer>) -> Option<&OverviewReply> {
 impl Status {
     pub(super) async fn survey(&self) -> Survey {
         let given: Vec<_> = self.endpoints.clients(None).map(|(url, client)| (url, client.with(closing()))).collect();
-        let asked = given.iter().map(|(url, client)| async { (url.clone(), self.in_time(self.ask(client)).await) });
+        let knows_leader = |answer: &Answer| !matches!(answer, Answer::Node(node) if node.status.leader.is_none());
+        let asked = given
+            .iter()
+            .map(|(url, client)| async move { (url.clone(), self.best(|| self.ask(client), knows_leader).await) });
         let mut answers = join_all(asked).await;
         let nodes = given.iter().zip(&answers).filter_map(|((_, client), (_, it))| Some((client, &node(it)?.status)));
         let Some((relay, list)) = self.list(nodes.collect()).await else { return Survey { answers, list: None } };
@@ -85,14 +91,14 @@ impl Status {
         nodes.sort_by_key(|(_, status)| status.leader.is_none());
         let mut empty = None;
         for (client, _) in nodes {
-            for _ in 0..LIST_ATTEMPTS_MAX {
-                let Ok(Ok(list)) = timeout(self.timeout, MembersStub::new(client.clone()).list()).await else { break };
-                let relay = RsmStub::new(client.clone());
-                if !list.members.is_empty() {
-                    return Some((relay, list));
-                }
-                empty = Some((relay, list));
+            let members = MembersStub::new(client.clone());
+            let list = || async { Ok(members.list().await?) };
+            let Ok(list) = self.best(list, |list: &MemberList| !list.members.is_empty()).await else { continue };
+            let relay = RsmStub::new(client.clone());
+            if !list.members.is_empty() {
+                return Some((relay, list));
             }
+            empty = Some((relay, list));
         }
         empty
     }
@@ -114,10 +120,11 @@ impl Status {
     async fn ask_member(&self, id: NodeId, url: &str, relay: &RsmStub, list: &MemberList) -> RpcResult<Answer> {
         let client = self.endpoints.client(url).build();
         let direct = pin!(self.in_time(self.ask(&client)));
-        let relayed = pin!(self.in_time(async {
+        let relayed = || async move {
             let node = relay.overview(OverviewArgs { id: Some(id), probe_ms: self.probe_ms() }).await?;
             Ok(Answer::Node(Box::new(node)))
-        }));
+        };
+        let relayed = pin!(self.best(relayed, |_| true));
         // From this machine, the member's URL may lead to another server.
         let is_member = |node: &OverviewReply| (node.status.id, node.status.cluster_id) == (id, list.cluster_id);
         let answers = match select(direct, relayed).await {
@@ -141,7 +148,29 @@ impl Status {
         self.strict.then(|| u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX))
     }
 
-    async fn in_time(&self, answer: impl Future<Output = RpcResult<Answer>>) -> RpcResult<Answer> {
+    /// The first good answer to a request, or else the first answer, or else the first error. A load balancer may pick
+    /// a node that hangs, so later requests do not wait for earlier ones.
+    async fn best<T, F: Future<Output = RpcResult<T>>>(
+        &self,
+        ask: impl Fn() -> F,
+        is_good: impl Fn(&T) -> bool,
+    ) -> RpcResult<T> {
+        let (ask, attempts) = (&ask, if self.endpoints.urls().count() == 1 { ATTEMPTS_MAX } else { 1 });
+        let attempt = |number| async move {
+            sleep(ATTEMPT_INTERVAL * number).await;
+            self.in_time(ask()).await
+        };
+        let (mut running, mut ended): (FuturesUnordered<_>, _) = ((0..attempts).map(attempt).collect(), Vec::new());
+        while let Some(answer) = running.next().await {
+            if answer.as_ref().is_ok_and(&is_good) {
+                return answer;
+            }
+            ended.push(answer);
+        }
+        ended.into_iter().min_by_key(Result::is_err).expect("there was an attempt")
+    }
+
+    async fn in_time<T>(&self, answer: impl Future<Output = RpcResult<T>>) -> RpcResult<T> {
         // A node that probes its peers waits for them first.
         let time = self.timeout.saturating_mul(if self.strict { 2 } else { 1 });
         let late = |_| Err(RpcError::deadline_exceeded(format!("no answer within {time:?}")));
