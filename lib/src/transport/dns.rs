@@ -12,12 +12,11 @@ use std::time::{Duration, Instant};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::sync::{Notify, Semaphore};
 
-use super::http_client::CONNECT_TIMEOUT;
 use crate::log::Excerpt;
 use crate::sync::Mutex;
 
-/// How long a connection waits for a lookup. This is less than its own limit, whose error would not name DNS.
-const WAIT_MAX: Duration = CONNECT_TIMEOUT.saturating_sub(Duration::from_millis(100));
+/// How long a connection waits for a lookup. This is less than `CONNECT_TIMEOUT`, whose error would not name DNS.
+const WAIT_MAX: Duration = Duration::from_millis(2_900);
 
 /// A call refreshes kept addresses of this age.
 const CALL_REFRESH_AGE: Duration = Duration::from_secs(2);

@@ -279,10 +279,12 @@ impl Serve {
         let Some(url) = &self.join else {
             let host = own_id::host_name().filter(|_| self.id.is_none() && (certified.is_none() || is_shared));
             let of_host = host.map_or(Ok(None), |host| own_id::among_peers(&host, &self.listen, items(&self.peers)));
+            // Without a shared certificate, node 1 may have any host name.
+            let of_host = of_host.or_else(|error| if is_shared { Err(error) } else { Ok(None) });
             let (id, cluster) = certified.unwrap_or_else(|| (1, program_name().to_owned()));
             return Ok(identity(of_host.map_err(Failure::usage)?.unwrap_or(id), cluster));
         };
-        let certified_id = certified.map(|(id, _)| id);
+        let certified_id = certified.filter(|_| !is_shared).map(|(id, _)| id);
         let Joining { id, cluster, cluster_id } =
             join::ask(url, self.id.or(certified_id), self.cluster.as_deref(), &HttpClient::with(tls)).await?;
         Ok(Identity { id, cluster, join: Some(cluster_id) })

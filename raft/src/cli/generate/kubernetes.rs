@@ -13,6 +13,7 @@ use crate::Caller;
 use crate::cli::application::variable_prefix;
 use crate::cli::cert::{self, Files};
 use crate::cli::failure::Failure;
+use crate::cli::output::note;
 use crate::program_name::program_name;
 
 const PORT: u16 = 7101;
@@ -77,7 +78,7 @@ pub(in crate::cli) struct Kubernetes {
     #[arg(long, value_parser = image)]
     image: String,
     /// Issue new certificates from the CA in this directory, and print them and their keys as the Secrets NAME-node-tls
-    /// and NAME-backup-tls. Without this option, you provide these Secrets.
+    /// and NAME-backup-tls. They replace their earlier files there. Without this option, you provide these Secrets.
     #[arg(long, value_name = "DIR")]
     certs: Option<PathBuf>,
     /// The name of the Service for clients, with which the other names begin. The default is that of this binary.
@@ -119,6 +120,9 @@ impl Kubernetes {
         if let Some(file) = &self.restore {
             values.insert("backup", if file == NEWEST { String::new() } else { file.clone() });
             return Ok(fill(include_str!("restore.yaml"), &values));
+        }
+        if self.nodes < 3 {
+            note("traitwire: with fewer than three nodes, the cluster is unavailable whenever a pod restarts");
         }
         let secrets = self.certs.as_deref().map(|directory| self.secrets(directory)).transpose()?;
         Ok(secrets.unwrap_or_default() + &fill(include_str!("cluster.yaml"), &values))

@@ -11,7 +11,7 @@ pub(super) fn host_name() -> Option<String> {
     Some(name.trim().to_ascii_lowercase())
 }
 
-/// The id of the only peer with this host name and with the port of `listen`.
+/// The id of the only peer with this host name and with the port of `listen`, if any peer has that port.
 ///
 /// Fails for a host that is numbered like the peers and is none of them, such as an extra pod of their template. By
 /// default it would claim to be node 1.
@@ -28,7 +28,8 @@ pub(super) fn among_peers<'a>(
         return Err(format!("--peers has no entry for this host, `{host}`: add one, or name the node with --id"));
     }
     let port = listen.rsplit(':').next().and_then(|port| port.parse().ok());
-    let mut own = peers.iter().filter(|(_, url)| is_here(url) && url.port_or_known_default() == port);
+    let is_mapped = peers.iter().all(|(_, url)| url.port_or_known_default() != port);
+    let mut own = peers.iter().filter(|(_, url)| is_here(url) && (is_mapped || url.port_or_known_default() == port));
     Ok(own.next().filter(|_| own.next().is_none()).map(|(id, _)| *id))
 }
 
@@ -64,6 +65,7 @@ mod tests {
             ("b.example.com", "a:7101 b:7101", Some(2)),
             ("db.west", "db.east:7101 db.west:7101", Some(2)),
             ("a", "a:7100 a:7101", Some(2)),
+            ("b", "a:8000 b:8000", Some(2)),
             ("db", "db.east:7101 db.west:7101", None),
             ("a", "127.0.0.1:7101 a:7102", None),
             ("10", "a:7101 10.0.0.2:7101", None),
