@@ -1,5 +1,8 @@
 //! Where each request goes, and how replies and errors become HTTP responses.
+//!
+//! The futures of all but a single call are boxed, because each request would otherwise copy room for them.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::body::{Body, HttpBody as _};
@@ -89,14 +92,16 @@ async fn route(
     head: Parts,
     body: Body,
 ) -> Result<Response<Body>, Rejection> {
-    let path = content::decode_path(head.uri.path())?.into_owned();
+    let path = content::decode_path(head.uri.path())?;
     if state.is_only_monitoring() {
         return monitor(state, &path, &head).ok_or_else(|| nothing_at(&path));
     }
     let connect = state.documents().connect_method(&path).map(ConnectCall);
     // From here on, such a call has the name of the method, by which everything else judges it.
-    let path = connect.as_ref().map_or(path, |call| call.method().name.to_owned());
+    let path = connect.as_ref().map_or(path, |call| call.method().name.into());
     let descriptor = state.method(&path);
+    let name = descriptor.map(|method| method.name).filter(|name| *name == path);
+    let path: Cow<'static, str> = name.map_or_else(|| Cow::Owned(path.into_owned()), Cow::Borrowed);
     if head.method == Method::GET
         && descriptor.is_some_and(MethodDescriptor::is_read_only)
         && let Some(query) = head.uri.query()
@@ -109,7 +114,7 @@ async fn route(
         Method::GET if path.is_empty() && websocket::is_requested(&head.headers) => {
             return websocket::upgrade(state, source, head);
         }
-        Method::GET | Method::HEAD => return get(state, &path, &head).await,
+        Method::GET | Method::HEAD => return Box::pin(get(state, &path, &head)).await,
         _ => return Err(not_allowed(descriptor)),
     }
     if let Some(method) = descriptor.filter(|it| state.takes_stream(it) && content::is_lines(&head.headers)) {
@@ -132,7 +137,7 @@ async fn route(
         let arguments = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
         return call(state, source, (path, descriptor, connect), (arguments, None), head).await;
     }
-    json_rpc(state, source, head, body, is_peer).await
+    Box::pin(json_rpc(state, source, head, body, is_peer)).await
 }
 
 /// Answers `POST /`.
@@ -178,7 +183,7 @@ async fn json_rpc(
 async fn call(
     state: &ServerState,
     source: RequestSource<'_>,
-    (path, descriptor, connect): (String, Option<&'static MethodDescriptor>, Option<ConnectCall>),
+    (path, descriptor, connect): (Cow<'static, str>, Option<&'static MethodDescriptor>, Option<ConnectCall>),
     (arguments, input): (Bytes, Option<StreamSlot>),
     head: Parts,
 ) -> Result<Response<Body>, Rejection> {
@@ -186,7 +191,7 @@ async fn call(
     let reply_headers = ReplyHeaders::default();
     let is_event_source = head.method == Method::GET && streams::accepts_events(&head.headers);
     let call = Call {
-        method: path.into(),
+        method: path,
         descriptor,
         arguments,
         deadline,
@@ -198,7 +203,7 @@ async fn call(
         input,
     };
     let mut response = match descriptor.and_then(|method| method.stream) {
-        Some(stream) => streams::answer(state, is_event_source, stream, call, connect).await,
+        Some(stream) => Box::pin(streams::answer(state, is_event_source, stream, call, connect)).await,
         None => single_reply(state, call, connect).await,
     };
     add_headers(&mut response, &reply_headers, !descriptor.is_some_and(MethodDescriptor::is_stream));
