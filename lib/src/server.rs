@@ -1,5 +1,6 @@
 //! The server's side of a call: from an HTTP request to a handler and back.
 
+mod accept;
 mod admission;
 mod connection;
 mod http;

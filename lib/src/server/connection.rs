@@ -32,6 +32,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::admission::access::LocalAddress;
@@ -66,9 +67,15 @@ impl Served {
     }
 }
 
-/// Serves a connection until it closes.
-pub(super) async fn serve_connection<S>(socket: S, info: ConnectionInfo, open: OpenConnection, state: ServerState)
-where
+/// Serves a connection until it closes. The WebSocket of a peer moves to the runtime `for_peers`, where its messages
+/// do not wait behind the calls of clients.
+pub(super) async fn serve_connection<S>(
+    mut socket: Socket<S>,
+    info: ConnectionInfo,
+    open: OpenConnection,
+    state: ServerState,
+    for_peers: Option<Handle>,
+) where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let connection = &open.connection;
@@ -78,11 +85,10 @@ where
         connection: Arc::clone(connection),
         extensions: Arc::new(info.extensions),
     });
-    let mut socket = Socket::new(socket, Arc::clone(connection), state.limits().write_timeout);
     match speaks_http2(&mut socket, &served).await {
         #[cfg(feature = "grpc")]
         Some(true) => Box::pin(http2::serve(socket, served)).await,
-        Some(_) => serve_http1(socket, &served, &open).await,
+        Some(_) => serve_http1(socket, &served, open, for_peers).await,
         None => {}
     }
 }
@@ -104,7 +110,7 @@ async fn speaks_http2<S: AsyncRead + Unpin>(socket: &mut Socket<S>, served: &Ser
     begun.ok()?.ok()
 }
 
-async fn serve_http1<S>(socket: Socket<S>, served: &Arc<Served>, open: &OpenConnection)
+async fn serve_http1<S>(socket: Socket<S>, served: &Arc<Served>, open: OpenConnection, for_peers: Option<Handle>)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -167,14 +173,19 @@ where
             }
         }
     }
-    if let Some(continuation) = connection.take_continuation() {
-        let _active = connection.begin_request();
-        continue_connection(connection, continuation).await;
+    match (connection.take_continuation(), for_peers.filter(|_| connection.is_peer())) {
+        (Some(continuation), Some(runtime)) => {
+            connection.note_move();
+            runtime.spawn(continue_connection(open, continuation));
+        }
+        (Some(continuation), None) => continue_connection(open, continuation).await,
+        (None, _) => {}
     }
 }
 
 /// Runs another protocol until it ends, which it does by itself when the server shuts down.
-async fn continue_connection(connection: &Connection, mut continuation: BoxFuture<'static, ()>) {
+async fn continue_connection(open: OpenConnection, mut continuation: BoxFuture<'static, ()>) {
+    let (connection, _active) = (&open.connection, open.connection.begin_request());
     loop {
         tokio::select! {
             () = &mut continuation => return,

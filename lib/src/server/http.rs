@@ -1,10 +1,9 @@
-//! The server that a user starts: its settings, and the loop that accepts connections.
+//! The server that a user starts: its settings, its start and its shutdown.
 
 use std::fmt;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use bytes::Bytes;
@@ -12,27 +11,20 @@ use http::{Extensions, HeaderMap, HeaderValue, StatusCode};
 use serde::Serialize;
 use tokio::net::TcpListener;
 
+use super::accept::accept_connections;
 use super::admission::access::Access;
 use super::admission::address::{AllowedHost, AllowedOrigin};
 use super::admission::limits::Limits;
-use super::connection::serve_connection;
 use super::pages::documents::DocumentInfo;
 use super::pages::health::{HealthChecks, Probe};
 use super::response::{Rejection, json};
 use super::service::HttpService;
-use super::sockets::descriptors;
 use super::sockets::listener::Listener;
+use super::sockets::pool::Pool;
 use super::state::{Endpoints, ServerParts, ServerState};
 use crate::dispatch::Server;
 use crate::error::{RpcError, RpcResult};
 use crate::layer::Layer;
-use crate::log::LogThrottle;
-
-/// How long the server waits before it accepts again if it can neither accept a connection nor close one.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-/// How often refused connections are logged. A flood of connections must not become a flood of log lines.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Serves `server` on `listener` until `shutdown` completes, and then finishes the calls that are under way.
 ///
@@ -85,6 +77,7 @@ pub struct HttpServer {
     parts: ServerParts,
     /// See [`HttpServer::monitoring_on`].
     monitoring: Option<TcpListener>,
+    threads: usize,
 }
 
 impl HttpServer {
@@ -105,6 +98,7 @@ impl HttpServer {
                 metrics: None,
             },
             monitoring: None,
+            threads: 0,
         }
     }
 
@@ -126,6 +120,17 @@ impl HttpServer {
     #[must_use]
     pub fn limits(mut self, limits: Limits) -> Self {
         self.parts.limits = limits;
+        self
+    }
+
+    /// Lets [`HttpServer::serve`] run connections on up to 256 threads of its own. Its runtime then only accepts them,
+    /// and keeps the WebSockets of [peers](HttpServer::reserve_for_peers). The default is 0: all stay there.
+    ///
+    /// Each connection stays on one thread, and the limits cover all threads together. Tasks that a handler spawns run
+    /// on its thread, and end when the server stops.
+    #[must_use]
+    pub fn threads(mut self, threads: usize) -> Self {
+        self.threads = threads;
         self
     }
 
@@ -305,21 +310,22 @@ impl HttpServer {
     /// calls that are under way have [`Limits::shutdown_timeout`] to finish.
     ///
     /// # Errors
-    /// If the numbers of a gRPC service are invalid, or missing from its file.
+    /// If the numbers of a gRPC service are invalid, or missing from its file, or if a thread cannot be started.
     pub async fn serve(self, listener: impl Listener, shutdown: impl Future<Output = ()>) -> io::Result<()> {
         #[cfg(feature = "grpc")]
         traitwire_schema::grpc::Package::all_in_use(&self.parts.server.services()).map_err(io::Error::other)?;
         let state = ServerState::new(self.parts);
+        let pool = Pool::start(self.threads)?;
         let mut shutdown = pin!(shutdown);
         let for_monitoring = state.for_monitoring();
         let monitoring = async {
             match &self.monitoring {
-                Some(listener) => accept_connections(listener, &for_monitoring).await,
+                Some(listener) => accept_connections(listener, &for_monitoring, &pool).await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
-            () = accept_connections(&listener, &state) => {}
+            () = accept_connections(&listener, &state, &pool) => {}
             () = monitoring => {}
             () = &mut shutdown => {}
         }
@@ -341,46 +347,7 @@ impl fmt::Debug for HttpServer {
     }
 }
 
-/// Accepts connections without end, and serves each in a task of its own.
-async fn accept_connections(listener: &impl Listener, state: &ServerState) {
-    let limits = state.limits();
-    let (reserved, pending) = (limits.reserved_descriptors, listener.max_pending());
-    let max_connections = limits.connections.min(descriptors::for_connections(reserved).saturating_sub(pending).max(1));
-    descriptors::preallocate(max_connections.saturating_add(pending).saturating_add(reserved));
-    loop {
-        match listener.accept().await {
-            Ok((socket, info)) => match state.connections().add(max_connections) {
-                Some(open) => {
-                    tokio::spawn(serve_connection(socket, info, open, state.clone()));
-                }
-                None => log_refused("all connections are in use"),
-            },
-            // Either the peer has gone already, or the process has no file descriptors left. Both are temporary.
-            Err(error) => {
-                log_refused(&error.to_string());
-                if !is_out_of_descriptors(&error) || !state.connections().make_room() {
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
-        // Open connections are served between any two new ones, so that a flood does not get ahead of them.
-        tokio::task::yield_now().await;
-    }
-}
-
 /// The path of an endpoint as requests are matched with it: without a slash at its beginning.
 fn relative(path: impl Into<String>) -> String {
     path.into().trim_start_matches('/').to_owned()
-}
-
-fn log_refused(why: &str) {
-    static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);
-    if let Some(suppressed) = THROTTLE.permit() {
-        tracing::warn!(suppressed, "cannot accept a connection: {why}");
-    }
-}
-
-/// Whether the process or the system has no file descriptors left (EMFILE or ENFILE).
-fn is_out_of_descriptors(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(24 | 23))
 }

@@ -4,5 +4,6 @@ pub(crate) mod descriptors;
 #[cfg(feature = "grpc")]
 mod flush;
 pub(super) mod listener;
+pub(super) mod pool;
 pub(super) mod socket;
 pub(super) mod table;

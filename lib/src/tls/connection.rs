@@ -35,6 +35,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
         Self { expires: caller_expires(&stream), stream, tls, accepted_by }
     }
 
+    pub(super) fn socket(&mut self) -> &mut S {
+        self.stream.get_mut().0
+    }
+
     /// Checks the certificate of the caller again if it has expired, or if the files have changed and may revoke it.
     fn check(&mut self) -> Result<()> {
         let current = self.tls.current();

@@ -98,6 +98,10 @@ impl<L: Listener> Listener for TlsListener<L> {
         self.max_handshakes + self.inner.max_pending()
     }
 
+    fn register_here(connection: &mut Self::Connection) -> io::Result<()> {
+        L::register_here(connection.socket())
+    }
+
     async fn accept(&self) -> io::Result<Accepted<L::Connection>> {
         static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);
         let mut handshakes = self.handshakes.lock().await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::net::TcpListener;
-use traitwire::{CallOptions, Code, RpcClient, RpcResult};
+use traitwire::{CallOptions, Code, HttpServer, Limits, RpcClient, RpcResult};
 
 use crate::common::soon;
 
@@ -100,4 +100,63 @@ async fn a_server_that_hangs_is_left_out() {
     assert_eq!(failed().await, 5);
     // At most the one that finds out whether it is back.
     assert!(failed().await <= 1);
+}
+
+async fn until(is_true: impl AsyncFn() -> bool) {
+    while !is_true().await {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[traitwire::service(prefix = "peer")]
+trait Place: Send + Sync {
+    /// The name of the handler's thread.
+    async fn thread(&self) -> RpcResult<String>;
+}
+
+#[traitwire::service]
+impl Place for Worker {
+    async fn thread(&self) -> RpcResult<String> {
+        Ok(std::thread::current().name().unwrap().to_owned())
+    }
+}
+
+#[tokio::test]
+async fn the_threads_of_a_server_work_side_by_side_share_its_limits_and_end_with_it() {
+    let (listener, worker) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::<Worker>::default());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let server = HttpServer::new(WorkServer::from_arc(worker.clone())).limits(Limits::default().concurrent_calls(3));
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let serving = tokio::spawn(server.threads(4).serve(listener, async { _ = stopped.await }));
+    let stubs = [(); 3].map(|()| WorkStub::connect(&url).with(CallOptions::new().timeout(Duration::from_secs(60))));
+    let calls = stubs.map(|stub| tokio::spawn(async move { stub.meet(4, 60_000).await }));
+    soon(until(async || *worker.met.0.lock().unwrap() == 3)).await;
+    assert_eq!(WorkStub::connect(&url).count().await.unwrap_err().code(), Code::ResourceExhausted);
+    drop(stop);
+    tokio::task::yield_now().await;
+    worker.meet(4, 0).await.unwrap();
+    for call in calls {
+        assert_eq!(call.await.unwrap(), Ok(true));
+    }
+    soon(serving).await.unwrap().unwrap();
+    soon(until(async || Arc::strong_count(&worker) == 1)).await;
+}
+
+#[tokio::test]
+async fn the_websocket_of_a_peer_returns_to_the_runtime_of_the_server() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, worker) = (format!("http://{}", listener.local_addr().unwrap()), Arc::<Worker>::default());
+    let client = RpcClient::builder(&url).websockets(1);
+    let services = traitwire::Services::new().mount(WorkServer::from_arc(worker.clone()));
+    let server =
+        HttpServer::new(services.mount(PlaceServer::new(Worker::default()))).reserve_for_peers("peer.").threads(1);
+    tokio::spawn(server.serve(listener, std::future::pending()));
+    let peer = PlaceStub::new(client.header(traitwire::PEER.clone(), 1.into()).build());
+    assert_eq!(peer.thread().await.unwrap(), "connections-0", "the first call goes over HTTP");
+    let here = Worker::default().thread().await;
+    soon(until(async || peer.thread().await == here)).await;
+    tokio::spawn(async move { WorkStub::connect(url).meet(2, 60_000).await });
+    soon(until(async || *worker.met.0.lock().unwrap() == 1)).await;
+    assert_eq!(peer.thread().await, here);
+    worker.meet(2, 0).await.unwrap();
 }

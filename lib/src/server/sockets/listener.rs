@@ -2,6 +2,8 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+#[cfg(unix)]
+use std::os::fd::AsFd as _;
 
 use axum::extract::ConnectInfo;
 use http::Extensions;
@@ -52,6 +54,16 @@ pub trait Listener: Send + Sync {
     /// leaves file descriptors for them.
     fn max_pending(&self) -> usize {
         0
+    }
+
+    /// Registers a connection with the current runtime, after a server with [threads](crate::HttpServer::threads) has
+    /// moved it there. Without this, the runtime that has accepted it passes on each of its events, which is slower.
+    ///
+    /// # Errors
+    /// If it stays registered where it was.
+    fn register_here(connection: &mut Self::Connection) -> io::Result<()> {
+        let _ = connection;
+        Ok(())
     }
 }
 
@@ -104,6 +116,12 @@ impl Listener for TcpListener {
         extensions.insert(ConnectInfo::<SocketAddr>(peer));
         Ok((socket, ConnectionInfo { local_address, extensions }))
     }
+
+    #[cfg(unix)]
+    fn register_here(socket: &mut Self::Connection) -> io::Result<()> {
+        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
+    }
 }
 
 #[cfg(unix)]
@@ -118,5 +136,10 @@ impl Listener for tokio::net::UnixListener {
             extensions.insert(ConnectInfo(credentials));
         }
         Ok((socket, ConnectionInfo { local_address: None, extensions }))
+    }
+
+    fn register_here(socket: &mut Self::Connection) -> io::Result<()> {
+        *socket = tokio::net::UnixStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
     }
 }

@@ -22,6 +22,9 @@ const LINGER: Duration = Duration::from_secs(1);
 /// How many bytes are read at once while lingering.
 const LINGER_BYTES: usize = 8 << 10;
 
+/// Pieces of up to this size together are copied and sent at once, because `send` costs less than `writev`.
+const JOINED_BYTES_MAX: usize = 512;
+
 /// A socket that reports to its [`Connection`].
 pub(in crate::server) struct Socket<S> {
     socket: S,
@@ -32,6 +35,7 @@ pub(in crate::server) struct Socket<S> {
     linger: Option<Pin<Box<Sleep>>>,
     /// What was read to learn the protocol, and is read again.
     read_ahead: Vec<u8>,
+    register_here: fn(&mut S) -> io::Result<()>,
 }
 
 struct Stall {
@@ -42,7 +46,30 @@ struct Stall {
 
 impl<S> Socket<S> {
     pub(in crate::server) fn new(socket: S, connection: Arc<Connection>, write_timeout: Duration) -> Self {
-        Self { socket, connection, write_timeout, stall: None, linger: None, read_ahead: Vec::new() }
+        Self {
+            socket,
+            connection,
+            write_timeout,
+            stall: None,
+            linger: None,
+            read_ahead: Vec::new(),
+            register_here: |_| Ok(()),
+        }
+    }
+
+    /// Sets how the socket follows its task to another runtime.
+    pub(in crate::server) fn movable(self, register_here: fn(&mut S) -> io::Result<()>) -> Self {
+        Self { register_here, ..self }
+    }
+
+    #[cold]
+    fn follow_task(&mut self, context: &Context<'_>) {
+        self.connection.has_moved.store(false, Ordering::Relaxed);
+        if let Err(error) = (self.register_here)(&mut self.socket) {
+            tracing::debug!(%error, "a socket stays registered with another thread");
+        }
+        // A write may be waiting for the old registration.
+        context.waker().wake_by_ref();
     }
 
     fn note_unwritten(&self, bytes: usize) {
@@ -91,6 +118,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.connection.has_moved.load(Ordering::Relaxed) {
+            self.follow_task(context);
+        }
         if self.read_ahead.is_empty() {
             return Pin::new(&mut self.socket).poll_read(context, buffer);
         }
@@ -130,9 +160,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        let bytes = slices.iter().map(|slice| slice.len()).sum();
+        if bytes <= JOINED_BYTES_MAX {
+            let mut joined = [0; JOINED_BYTES_MAX];
+            let copied = io::Write::write_vectored(&mut &mut joined[..], slices)?;
+            return self.poll_write(context, &joined[..copied]);
+        }
         let written = Pin::new(&mut self.socket).poll_write_vectored(context, slices);
         if written.is_pending() {
-            self.note_unwritten(slices.iter().map(|slice| slice.len()).sum());
+            self.note_unwritten(bytes);
         }
         self.check_progress(context, written)
     }

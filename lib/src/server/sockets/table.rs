@@ -75,6 +75,8 @@ pub(in crate::server) struct Connection {
     is_quiet: AtomicBool,
     /// Whether a shutdown may close it without a word once it is idle.
     is_released: AtomicBool,
+    /// Whether its task has gone to another runtime, and its socket has yet to follow.
+    pub(super) has_moved: AtomicBool,
     is_aborted: AtomicBool,
     close_requested: Notify,
     /// What the connection does after HTTP.
@@ -190,7 +192,7 @@ impl Connections {
 
 /// Closes up to `count` of the connections that matter least, and at least one. Returns `false` if none may be closed.
 fn evict(open: &mut HashMap<u64, Arc<Connection>>, count: usize) -> bool {
-    let peers = open.values().filter(|one| one.is_peer.load(Ordering::Relaxed)).count();
+    let peers = open.values().filter(|one| one.is_peer()).count();
     let protects_peers = peers <= PROTECTED_PEERS_MAX;
     // Connections without a successful call go first, so that strangers displace each other and not the clients.
     let rank = |one: &Connection| Some((one.has_succeeded.load(Ordering::Relaxed), one.eviction_rank(protects_peers)?));
@@ -239,6 +241,7 @@ impl Connection {
             has_unread_body: AtomicBool::new(false),
             is_quiet: AtomicBool::new(false),
             is_released: AtomicBool::new(false),
+            has_moved: AtomicBool::new(false),
             is_aborted: AtomicBool::new(false),
             close_requested: Notify::new(),
             continuation: Mutex::default(),
@@ -271,6 +274,14 @@ impl Connection {
 
     pub(in crate::server) fn set_peer(&self) {
         self.is_peer.store(true, Ordering::Relaxed);
+    }
+
+    pub(in crate::server) fn note_move(&self) {
+        self.has_moved.store(true, Ordering::Relaxed);
+    }
+
+    pub(in crate::server) fn is_peer(&self) -> bool {
+        self.is_peer.load(Ordering::Relaxed)
     }
 
     pub(in crate::server) fn set_unread_body(&self) {
@@ -336,7 +347,7 @@ impl Connection {
 
     /// What closing this connection would cost: lower ranks are closed first. `None` if it must not be closed.
     fn eviction_rank(&self, protects_peers: bool) -> Option<(Evictable, u64)> {
-        if protects_peers && self.is_peer.load(Ordering::Relaxed) {
+        if protects_peers && self.is_peer() {
             return None;
         }
         let active_us = self.active_us.load(Ordering::Relaxed);

@@ -1,0 +1,66 @@
+//! The loop that accepts connections.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+
+use super::connection::serve_connection;
+use super::sockets::descriptors;
+use super::sockets::listener::Listener;
+use super::sockets::pool::Pool;
+use super::sockets::socket::Socket;
+use super::state::ServerState;
+use crate::log::LogThrottle;
+
+/// How long the server waits before it accepts again if it can neither accept a connection nor close one.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// How often refused connections are logged. A flood of connections must not become a flood of log lines.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Accepts connections without end, and serves each in a task of its own.
+pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &ServerState, pool: &Pool) {
+    let limits = state.limits();
+    let (reserved, pending) = (limits.reserved_descriptors.saturating_add(pool.descriptors()), listener.max_pending());
+    let max_connections = limits.connections.min(descriptors::for_connections(reserved).saturating_sub(pending).max(1));
+    descriptors::preallocate(max_connections.saturating_add(pending).saturating_add(reserved));
+    loop {
+        match listener.accept().await {
+            Ok((socket, info)) => match state.connections().add(max_connections) {
+                Some(open) => {
+                    let socket =
+                        Socket::new(socket, open.connection.clone(), limits.write_timeout).movable(L::register_here);
+                    if let Some(seat) = pool.seat() {
+                        open.connection.note_move();
+                        seat.serve(serve_connection(socket, info, open, state.clone(), Some(Handle::current())));
+                    } else {
+                        tokio::spawn(serve_connection(socket, info, open, state.clone(), None));
+                    }
+                }
+                None => log_refused("all connections are in use"),
+            },
+            // Either the peer has gone already, or the process has no file descriptors left. Both are temporary.
+            Err(error) => {
+                log_refused(&error.to_string());
+                if !is_out_of_descriptors(&error) || !state.connections().make_room() {
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+        // Open connections are served between any two new ones, so that a flood does not get ahead of them.
+        tokio::task::yield_now().await;
+    }
+}
+
+fn log_refused(why: &str) {
+    static THROTTLE: LogThrottle = LogThrottle::new(LOG_INTERVAL);
+    if let Some(suppressed) = THROTTLE.permit() {
+        tracing::warn!(suppressed, "cannot accept a connection: {why}");
+    }
+}
+
+/// Whether the process or the system has no file descriptors left (EMFILE or ENFILE).
+fn is_out_of_descriptors(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(24 | 23))
+}

@@ -1,0 +1,77 @@
+//! Threads that serve connections.
+//!
+//! Each has a runtime of its own, and a connection stays on one. So the calls of a connection begin in the order in
+//! which they arrive, and the threads share neither a scheduler nor timers.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+
+/// The most threads of a server.
+const THREADS_MAX: usize = 256;
+
+/// What Linux gives the main thread, so that a handler which fits there fits here.
+const STACK_BYTES: usize = 8 << 20;
+
+/// The file descriptors of a runtime: its poller twice, its waker, and a pipe for signals.
+const DESCRIPTORS_PER_THREAD: usize = 4;
+
+/// The threads end with their tasks when this is dropped.
+pub(in crate::server) struct Pool {
+    threads: Vec<(Seat, oneshot::Sender<()>)>,
+    /// Where the search for a thread begins, so that short connections take turns.
+    turn: AtomicUsize,
+}
+
+/// Assigns a connection to a thread. The clones count the connections of that thread.
+#[derive(Clone)]
+pub(in crate::server) struct Seat(Arc<Handle>);
+
+impl Pool {
+    pub(in crate::server) fn start(threads: usize) -> io::Result<Self> {
+        let start = |number| {
+            let (started, runtime) = std::sync::mpsc::sync_channel(1);
+            let (running, ended) = oneshot::channel();
+            // The runtime is built there, because it must not be dropped within another one.
+            let run = move || match Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => {
+                    let _awaited = started.send(Ok(runtime.handle().clone()));
+                    let _dropped = runtime.block_on(ended);
+                }
+                Err(error) => _ = started.send(Err(error)),
+            };
+            std::thread::Builder::new().name(format!("connections-{number}")).stack_size(STACK_BYTES).spawn(run)?;
+            Ok((Seat(Arc::new(runtime.recv().map_err(io::Error::other)??)), running))
+        };
+        let threads = (0..threads.min(THREADS_MAX)).map(start).collect::<io::Result<_>>();
+        let explain = |error: io::Error| {
+            io::Error::new(error.kind(), format!("cannot start the threads for connections: {error}"))
+        };
+        Ok(Self { threads: threads.map_err(explain)?, turn: AtomicUsize::new(0) })
+    }
+
+    pub(in crate::server) fn descriptors(&self) -> usize {
+        self.threads.len() * DESCRIPTORS_PER_THREAD
+    }
+
+    /// A seat on the thread with the fewest connections, if there are threads.
+    pub(in crate::server) fn seat(&self) -> Option<Seat> {
+        let first = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(self.threads.len())?;
+        let seats = self.threads[first..].iter().chain(&self.threads[..first]).map(|(seat, _)| seat);
+        seats.min_by_key(|seat| Arc::strong_count(&seat.0)).cloned()
+    }
+}
+
+impl Seat {
+    /// Runs a connection on its thread.
+    pub(in crate::server) fn serve(self, connection: impl Future<Output = ()> + Send + 'static) {
+        let connection = Box::pin(connection);
+        Handle::clone(&self.0).spawn(async move {
+            connection.await;
+            drop(self);
+        });
+    }
+}
