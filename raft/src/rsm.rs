@@ -37,14 +37,14 @@ mod upkeep;
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use traitwire::CallContext;
-use traitwire::sync::Mutex;
 
+use self::apply::lock::StateLock;
 use self::apply::replay::open_rows;
 use self::apply::sessions::SessionNames;
 use self::apply::state::Replica;
@@ -107,7 +107,7 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(7);
 pub(crate) struct DynRsm {
     machine_type: &'static MachineType,
     raft: Arc<RaftHandle>,
-    replica: Arc<Mutex<Replica>>,
+    replica: Arc<StateLock<Replica>>,
     waiters: Waiters,
     sessions: SessionNames,
     session_key: (u64, u64),
@@ -315,10 +315,6 @@ fn hash_of(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()
-}
-
-fn locked(replica: &Mutex<Replica>) -> MutexGuard<'_, Replica> {
-    replica.lock()
 }
 
 fn refused(error: RaftError) -> ReplyErr {

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use traitwire::{RpcError, RpcResult};
 
 use crate::core::{ChangeResult, Core, EntrySpan, MembershipChange, ProposalResult, ReadResult, Reply, Request, Sent};
 use crate::services::raft::{Command, Entry, Index, Membership, NodeId, SnapshotMeta};
+use crate::shared::answers::Answer;
 use crate::storage::StorageError;
 
 /// The greatest number of messages that wait for the driver.
@@ -42,7 +44,7 @@ pub(crate) enum Inbound {
     /// A caller proposes commands. The driver reports the outcome directly, which saves a wake-up.
     Propose { commands: Vec<Command>, callback: ProposalCallback },
     /// A caller wants to read.
-    Read { answer: oneshot::Sender<ReadResult> },
+    Read { answer: Answer<ReadResult> },
     /// A snapshot is on the disk. Entries up to `obsolete` must not stay in the log for nodes that are behind.
     SnapshotSaved { snapshot: SnapshotMeta, obsolete: Index, kept_log_bytes: usize },
     /// The received part of a snapshot has been removed from the disk.
@@ -61,15 +63,28 @@ pub(crate) enum Inbound {
 
 /// The sending side of a driver's inbox.
 #[derive(Clone)]
-pub(crate) struct Inbox(pub(super) mpsc::Sender<Inbound>);
+pub(crate) struct Inbox {
+    messages: mpsc::Sender<Inbound>,
+    /// The proposals and reads of other threads. The driver decides when they wake it.
+    remote_calls: mpsc::Sender<Inbound>,
+    /// Where the driver runs.
+    pub(crate) runtime: Handle,
+}
+
+/// The driver's side of an inbox.
+pub(crate) struct Receivers {
+    pub(super) messages: mpsc::Receiver<Inbound>,
+    pub(super) remote_calls: mpsc::Receiver<Inbound>,
+    /// For the results of the driver's own requests.
+    pub(super) own: mpsc::WeakSender<Inbound>,
+}
 
 impl Inbox {
-    /// Creates an inbox and the driver's side of it: the receiver, and a weak sender for the results of its own
-    /// requests. The node stops when the last inbox is dropped.
-    pub(crate) fn new() -> (Self, (mpsc::WeakSender<Inbound>, mpsc::Receiver<Inbound>)) {
-        let (sender, receiver) = mpsc::channel(INBOX_MAX);
-        let weak = sender.downgrade();
-        (Self(sender), (weak, receiver))
+    /// Creates an inbox for a driver on the current runtime. The node stops when the last inbox is dropped.
+    pub(crate) fn new() -> (Self, Receivers) {
+        let (messages, remote_calls) = (mpsc::channel(INBOX_MAX), mpsc::channel(INBOX_MAX));
+        let receivers = Receivers { own: messages.0.downgrade(), messages: messages.1, remote_calls: remote_calls.1 };
+        (Self { messages: messages.0, remote_calls: remote_calls.0, runtime: Handle::current() }, receivers)
     }
 
     /// Passes on the request of another node and waits for the reply.
@@ -77,7 +92,7 @@ impl Inbox {
         let (answer, answered) = oneshot::channel();
         // A full inbox refuses at once: the other node knows better when to try again.
         let full_or_ended = |_| RpcError::unavailable("this node cannot accept messages now").not_executed();
-        self.0.try_send(Inbound::Request { from, request, answer }).map_err(full_or_ended)?;
+        self.messages.try_send(Inbound::Request { from, request, answer }).map_err(full_or_ended)?;
         match tokio::time::timeout(ANSWER_TIMEOUT, answered).await {
             Ok(Ok(reply)) => Ok(reply),
             Ok(Err(_)) => Err(RpcError::unavailable("this node is stopping")),
@@ -90,7 +105,10 @@ impl Inbox {
     /// An `async fn` would make every waiting put and get keep room for several copies of a message, which only a
     /// full inbox needs.
     pub(crate) fn send(&self, message: Inbound) -> impl Future<Output = bool> {
-        let sent = self.0.try_send(message).map_err(|refused| Box::pin(self.0.send(refused.into_inner())));
+        let is_remote = matches!(message, Inbound::Propose { .. } | Inbound::Read { .. })
+            && Handle::try_current().is_ok_and(|runtime| runtime.id() != self.runtime.id());
+        let queue = if is_remote { &self.remote_calls } else { &self.messages };
+        let sent = queue.try_send(message).map_err(|refused| Box::pin(queue.send(refused.into_inner())));
         async move {
             match sent {
                 Ok(()) => true,

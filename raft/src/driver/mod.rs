@@ -12,6 +12,7 @@ mod disk;
 mod inbox;
 mod peers;
 mod proposals;
+mod remote;
 mod state_log;
 mod status;
 
@@ -27,19 +28,20 @@ use self::alarm::Alarm;
 use self::changes::MembershipWatch;
 use self::clock::Clock;
 use self::disk::Disk;
-use self::inbox::Consumer;
+use self::inbox::{Consumer, Receivers};
 use self::peers::{Bounds, Peers};
 use self::proposals::Proposals;
+use self::remote::RemoteCalls;
 use self::state_log::{StateLog, log_received, log_space};
-use self::status::status_of;
+use self::status::{committed_by, status_of};
 use super::KnownMembership;
 use super::core::{
-    ChangeResult, Committed, Core, DiskSpace, Effects, Event, Input, Persist, RaftRole, ReadResult, Reply, Request,
-    Token,
+    ChangeResult, Committed, Core, DiskSpace, Effects, Event, Input, Persist, RaftRole, ReadResult, Reply, Token,
 };
 use super::storage::{EntryAccess, SnapshotAccess, StorageError};
 use crate::outbound::PeerTransport;
 use crate::services::raft::{Index, NodeId};
+use crate::shared::answers::Answer;
 use crate::shared::contacts::Contacts;
 use crate::shared::metrics::RaftMetrics;
 use crate::shared::problems::Problems;
@@ -57,6 +59,7 @@ pub(super) struct Driver {
     core: Core,
     clock: Clock,
     inbox: mpsc::Receiver<Inbound>,
+    remote_calls: RemoteCalls,
     own_inbox: mpsc::WeakSender<Inbound>,
     disk: Disk,
     entries: EntryAccess,
@@ -77,7 +80,7 @@ pub(super) struct Driver {
     /// Names the next request or read.
     next_token: Token,
     answers: BTreeMap<Token, oneshot::Sender<Reply>>,
-    reads: BTreeMap<Token, Vec<oneshot::Sender<ReadResult>>>,
+    reads: BTreeMap<Token, Vec<Answer<ReadResult>>>,
     /// The callers that wait until this node does not lead.
     transfers: Vec<oneshot::Sender<()>>,
     /// The callers that wait for the end of a change of the membership.
@@ -98,7 +101,7 @@ pub(super) struct Parts {
     pub(super) storage: Box<dyn super::storage::Storage>,
     pub(super) snapshots: SnapshotAccess,
     pub(super) transport: Arc<dyn PeerTransport>,
-    pub(super) inbox: (mpsc::WeakSender<Inbound>, mpsc::Receiver<Inbound>),
+    pub(super) inbox: Receivers,
     pub(super) apply_stream: mpsc::Sender<Committed>,
     pub(super) origin: Instant,
     pub(super) contacts: Arc<Contacts>,
@@ -108,7 +111,7 @@ pub(super) struct Parts {
 impl Driver {
     /// Creates a driver, and receivers that follow the node's status and membership.
     pub(super) fn new(parts: Parts) -> std::io::Result<(Self, watch::Receiver<Status>, MembershipWatch)> {
-        let Parts { core, storage, inbox: (sender, inbox), metrics, .. } = parts;
+        let Parts { core, storage, inbox, metrics, .. } = parts;
         let entries = EntryAccess::new(&*storage);
         let disk = Disk::start(storage, metrics.clone())?;
         let state_log = StateLog::new(core.id());
@@ -120,8 +123,9 @@ impl Driver {
         let mut driver = Self {
             core,
             clock,
-            inbox,
-            own_inbox: sender.clone(),
+            inbox: inbox.messages,
+            remote_calls: RemoteCalls::new(inbox.remote_calls),
+            own_inbox: inbox.own.clone(),
             disk,
             entries,
             disk_space,
@@ -129,7 +133,7 @@ impl Driver {
             state_log,
             metrics,
             last_leader: None,
-            peers: Peers::new(parts.transport, parts.snapshots, sender, parts.contacts),
+            peers: Peers::new(parts.transport, parts.snapshots, inbox.own, parts.contacts),
             problems: parts.problems,
             status,
             apply_stream: parts.apply_stream,
@@ -170,11 +174,15 @@ impl Driver {
             self.carry_out();
             let apply_stream = self.apply_stream.clone();
             let has_room = self.disk.has_room();
-            let follows_disk = self.disk.has_changed() || !has_room || !self.core.awaits_followers();
+            let awaits_followers = self.core.awaits_followers();
+            let follows_disk = self.disk.has_changed() || !has_room || !awaits_followers;
+            if !has_room || (!awaits_followers && self.reads.is_empty()) {
+                self.remote_calls.stop_gathering();
+            }
             // If there is room although entries are left, a snapshot must reach the disk first, and waiting for room
             // would not end.
             let awaited_slots = self.slots_needed().filter(|slots| *slots > apply_stream.capacity());
-            let latest = self.clock.begin_wait(self.core.next_deadline());
+            let latest = self.remote_calls.due_by(self.clock.begin_wait(self.core.next_deadline()));
             let mut received = None;
             tokio::select! {
                 // In this order: the disk reports at most once a batch, and each round checks the deadline.
@@ -190,10 +198,14 @@ impl Driver {
                     }
                 }
                 count = self.inbox.recv_many(&mut round, MESSAGES_PER_ROUND), if has_room => received = Some(count),
+                () = self.remote_calls.arrived(), if has_room => {}
                 _ = apply_stream.reserve_many(awaited_slots.unwrap_or(1)), if awaited_slots.is_some() => {}
                 () = alarm.by(latest) => {}
             }
             proposals::gather(&mut self.inbox, &mut round).await;
+            if has_room {
+                self.remote_calls.join(&mut round);
+            }
             self.clock.end_wait();
             let flow = if received == Some(0) { Break(Ok(())) } else { self.take(&mut round) };
             if let Break(result) = flow {
@@ -332,11 +344,7 @@ impl Driver {
                 let _gone = answer.send(reply);
             }
         }
-        for (token, outcome) in reads {
-            for answer in self.reads.remove(&token).into_iter().flatten() {
-                let _gone = answer.send(outcome);
-            }
-        }
+        self.answer_reads(reads);
         self.answer_changes(changes);
         for event in events {
             match event {
@@ -375,14 +383,5 @@ impl Driver {
                 let _gone = waiting.send(());
             }
         }
-    }
-}
-
-/// The last committed index according to this request, if its sender leads.
-fn committed_by(request: &Request) -> Index {
-    match request {
-        Request::Append(args) => args.commit,
-        Request::Snapshot(args) => args.snapshot.last_index,
-        Request::PreVote(_) | Request::Vote(_) | Request::TimeoutNow(_) => 0,
     }
 }

@@ -5,8 +5,9 @@ use traitwire::task::after_others;
 
 use super::inbox::ProposalCallback;
 use super::{Driver, Inbound, MESSAGES_PER_ROUND};
-use crate::core::{ClientRefusal, Input, ProposalResult};
+use crate::core::{ClientRefusal, Input, ProposalResult, ReadResult, Token};
 use crate::services::raft::Command;
+use crate::shared::answers::Answer;
 
 /// Proposals that are made in one step.
 pub(super) struct Proposals {
@@ -38,6 +39,14 @@ pub(super) async fn gather(inbox: &mut mpsc::Receiver<Inbound>, round: &mut Vec<
 }
 
 impl Driver {
+    pub(super) fn answer_reads(&mut self, reads: Vec<(Token, ReadResult)>) {
+        if !reads.is_empty() {
+            Answer::send_all(reads.into_iter().flat_map(|(token, result)| {
+                self.reads.remove(&token).into_iter().flatten().map(move |answer| (answer, result))
+            }));
+        }
+    }
+
     pub(super) fn propose(&mut self, proposals: Proposals) {
         let now = self.clock.now();
         let effects = self.core.step(now, Input::Propose(proposals.commands));

@@ -1,6 +1,6 @@
 //! The status of a node, as the rest of the program sees it.
 
-use crate::core::{Core, DiskSpace, RaftRole};
+use crate::core::{Core, DiskSpace, RaftRole, Request};
 use crate::services::raft::{Index, NodeId, Term};
 
 /// The role, term and progress of a node.
@@ -52,5 +52,14 @@ pub(super) fn status_of(core: &Core, disk: DiskSpace, leader_commit_index: Index
         is_voter: core.is_voter(),
         membership_index: core.membership_index(),
         disk,
+    }
+}
+
+/// The last committed index according to this request, if its sender leads.
+pub(super) fn committed_by(request: &Request) -> Index {
+    match request {
+        Request::Append(args) => args.commit,
+        Request::Snapshot(args) => args.snapshot.last_index,
+        Request::PreVote(_) | Request::Vote(_) | Request::TimeoutNow(_) => 0,
     }
 }

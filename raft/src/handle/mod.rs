@@ -19,6 +19,7 @@ use crate::error::{ChangeError, FatalError, RaftError};
 use crate::inbound::{OwnedCheck, RaftService, Reporter, ServiceParts};
 use crate::outbound::PeerTransport;
 use crate::services::raft::{Command, Index, Membership, NodeId, Payload, RaftServer, Term};
+use crate::shared::answers::Answer;
 use crate::shared::contacts::Contacts;
 use crate::shared::membership::KnownMembership;
 use crate::shared::metrics::RaftMetrics;
@@ -221,7 +222,12 @@ impl RaftHandle {
     /// # Errors
     /// If this node does not lead.
     pub async fn read_index(&self) -> Result<Index, RaftError> {
-        match self.inbox.request(|answer| Inbound::Read { answer }).await.ok_or(RaftError::Stopped)? {
+        match self
+            .inbox
+            .request(|answer| Inbound::Read { answer: Answer::new(answer) })
+            .await
+            .ok_or(RaftError::Stopped)?
+        {
             ReadResult::Ready(index) => Ok(index),
             ReadResult::Refused(refusal) => Err(RaftError::Refused(refusal)),
         }

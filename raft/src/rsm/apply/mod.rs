@@ -9,6 +9,7 @@ pub(super) mod dyn_machine;
 mod halt;
 mod head;
 mod ledger;
+pub(super) mod lock;
 mod outcome;
 mod panics;
 pub(super) mod parts;
@@ -28,11 +29,11 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
-use traitwire::sync::Mutex;
 
 use self::answers::Answers;
 use self::halt::Halt;
 use self::ledger::Standing;
+use self::lock::StateLock;
 use self::rebuild::{Initial, Stuck};
 use self::saver::Saver;
 pub(super) use self::start::Start;
@@ -41,7 +42,7 @@ use super::large::LARGE_BYTES;
 use super::log::decision::Decision;
 use super::progress::Progress;
 use super::progress::waiters::Waiters;
-use super::{RsmConfig, deposed, locked, stopping};
+use super::{RsmConfig, deposed, stopping};
 use crate::core::{Committed, RaftRole};
 use crate::services::raft::{self, Index, Payload, Term};
 use crate::services::rsm::{Agreement, StateCheck};
@@ -63,7 +64,7 @@ pub(super) type StopRequest = oneshot::Sender<()>;
 /// The task.
 pub(super) struct Applier {
     raft: Arc<RaftHandle>,
-    pub(super) replica: Arc<Mutex<Replica>>,
+    pub(super) replica: Arc<StateLock<Replica>>,
     waiters: Waiters,
     pub(super) progress: Arc<Progress>,
     saver: Saver,
@@ -99,7 +100,7 @@ impl Applier {
         let saver = Saver::new(raft.clone(), config, &replica);
         let applier = Self {
             raft,
-            replica: Arc::new(Mutex::new(replica)),
+            replica: Arc::new(StateLock::new(replica)),
             waiters,
             progress,
             saver,
@@ -113,7 +114,7 @@ impl Applier {
             leads_in: None,
             stopping: None,
         };
-        applier.publish(&locked(&applier.replica));
+        applier.publish(&applier.replica.lock());
         applier
     }
 
@@ -222,7 +223,7 @@ impl Applier {
     /// Applies those of the entries that are new to the state, until one panics. Heartbeats and the first replies leave
     /// in between.
     async fn apply_in_turns(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
-        let applied = locked(&self.replica).applied;
+        let applied = self.replica.lock().applied;
         let known = (applied + 1).checked_sub(first).expect("the state has all entries before these");
         let mut done = entries.len().min(usize::try_from(known).unwrap_or(usize::MAX));
         loop {
@@ -245,7 +246,7 @@ impl Applier {
         let mut outcomes = Vec::with_capacity(entries.len());
         let (mut count, mut bytes, mut halt) = (0, 0, None);
         let answered = self.progress.applied.index();
-        let mut replica = locked(&self.replica);
+        let mut replica = self.replica.lock();
         let ends_at = replica.tables.totals().map(|_| Instant::now() + TURN_TIME);
         let upcoming: Vec<_> = entries.iter().map(Upcoming::new).collect();
         replica.prefetch(&upcoming);
@@ -312,7 +313,7 @@ impl Applier {
 
     /// Notes the replies and takes a snapshot, as far as that is due.
     fn follow_up(&mut self) {
-        let replica = locked(&self.replica);
+        let replica = self.replica.lock();
         // The next start must find every decision that the state depends on among the entries that it has applied.
         let is_whole = !self.progress.is_rebuilding() && replica.applied >= self.last_void_at;
         match &mut self.answers {
@@ -347,7 +348,7 @@ impl Applier {
         let Some((requests, _)) = self.stopping.take_if(is_ready) else { return };
         if let Some(mut answers) = self.answers.take() {
             {
-                let replica = locked(&self.replica);
+                let replica = self.replica.lock();
                 if !self.progress.is_rebuilding() && replica.applied >= self.last_void_at {
                     answers.note_now(&replica, self.leads_in.is_some());
                 }

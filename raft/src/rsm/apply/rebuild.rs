@@ -10,7 +10,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Applier;
 use super::state::Replica;
-use crate::rsm::locked;
 use crate::rsm::log::decision::Decision;
 use crate::services::raft::{self, Index, NodeId};
 use crate::shared::problems::Trouble;
@@ -64,7 +63,7 @@ impl Applier {
         if !self.knows_history {
             let committed = self.raft.status().leader_commit_index;
             self.knows_history = committed > 0 || self.leads_in.is_some();
-            let known = &mut locked(&self.replica).known;
+            let known = &mut self.replica.lock().known;
             known.history_end = known.history_end.max(committed);
         }
         let mut needs_rebuild = self.drop_replaced_entries(first, entries);
@@ -86,7 +85,7 @@ impl Applier {
     /// them, they leave the state. Returns whether that is so.
     fn drop_replaced_entries(&mut self, first: Index, entries: &[raft::Entry]) -> bool {
         let Some(ahead) = self.progress.applied.index().checked_sub(first) else { return false };
-        let replica = locked(&self.replica);
+        let replica = self.replica.lock();
         let is_replaced = match entries.get(usize::try_from(ahead).unwrap_or(usize::MAX)) {
             Some(entry) => entry.term != replica.applied_term,
             None => entries.last().is_some_and(|entry| entry.term > replica.applied_term),
@@ -101,7 +100,7 @@ impl Applier {
 
     /// Notes that the entry at `place` declares a command void. Returns whether the state contains some of its effect.
     fn learn_void(&mut self, place: Index, index: Index, nodes: Vec<NodeId>) -> Result<bool, FatalError> {
-        let mut replica = locked(&self.replica);
+        let mut replica = self.replica.lock();
         self.last_void_at = place;
         if index <= replica.restored_at || !replica.known.void.insert(index) {
             return Ok(false);
@@ -143,7 +142,7 @@ impl Applier {
         self.raft.problems().set(self.raft.id(), Trouble::Panic, None);
         self.stuck = None;
         let last = self.seen.max(self.progress.applied.index());
-        locked(&self.replica).known.revisited_to = self.progress.applied.index();
+        self.replica.lock().known.revisited_to = self.progress.applied.index();
         // A newer snapshot may replace the one that is read, or the entries after it.
         'again: loop {
             let restored = match had_panicked.filter(|_| !rules::rebuilds_after_a_panic()) {
@@ -186,16 +185,16 @@ impl Applier {
             }
             None => (Box::new(io::Cursor::new(self.initial.bytes().map_err(failed)?)), None),
         };
-        // First, so that no reader on this thread waits for the lock.
+        // First, so that no query waits for the lock.
         self.progress.set_rebuilding(true);
         let replica = self.replica.clone();
-        let restore = move || locked(&replica).restore((index, term), io::BufReader::new(state));
+        let restore = move || replica.lock().restore((index, term), io::BufReader::new(state));
         match self.raft.with_disk(restore).await.map_err(io::Error::other).flatten() {
             Ok(()) => {}
             Err(_) if superseded.is_some_and(|superseded| superseded.get()) => return Ok(None),
             Err(error) => return Err(failed(error)),
         }
-        let mut replica = locked(&self.replica);
+        let mut replica = self.replica.lock();
         replica.known.void = replica.known.void.split_off(&index);
         self.saver.restored(&replica);
         self.publish(&replica);

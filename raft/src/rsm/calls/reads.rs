@@ -11,7 +11,7 @@ use traitwire::codegen::{Unwritten, Verbatim};
 
 use crate::rsm::apply::state::Replica;
 use crate::rsm::large::{LargeAnswers, written};
-use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, locked, refused, stopping, undecodable};
+use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, refused, stopping, undecodable};
 use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
@@ -115,9 +115,8 @@ impl DynRsm {
     }
 
     pub(super) fn whole(&self) -> Option<MutexGuard<'_, Replica>> {
-        let is_whole = || !self.progress.is_rebuilding();
         // Another thread holds the lock for as long as it restores a snapshot.
-        is_whole().then(|| locked(&self.replica)).filter(|_| is_whole())
+        self.replica.lock_for_query(|| !self.progress.is_rebuilding())
     }
 
     pub(crate) async fn read_index(&self) -> Result<Index, ReplyErr> {
@@ -152,7 +151,11 @@ impl DynRsm {
 
     /// Waits briefly for this node to apply the log up to `index`. Returns whether it has, and can take part.
     pub(crate) async fn catches_up(&self, index: Index) -> bool {
-        let caught_up = tokio::time::timeout(CATCH_UP_TIME, self.progress.applied.reach(index)).await == Ok(true);
+        self.catches_up_within(CATCH_UP_TIME, index).await
+    }
+
+    pub(crate) async fn catches_up_within(&self, time: Duration, index: Index) -> bool {
+        let caught_up = tokio::time::timeout(time, self.progress.applied.reach(index)).await == Ok(true);
         caught_up && self.raft.problems().own().is_none()
     }
 
@@ -161,7 +164,7 @@ impl DynRsm {
     }
 
     pub(crate) fn peek_at<T>(&self, look: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T) -> T {
-        let replica = locked(&self.replica);
+        let replica = self.replica.lock();
         look(&replica.context(), &*replica.machine)
     }
 

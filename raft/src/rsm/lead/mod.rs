@@ -14,7 +14,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use traitwire::sync::Mutex;
 
 use self::poll::Poll;
 use super::apply::state::Replica;
@@ -24,6 +23,7 @@ use super::machine::version::{MACHINERY, TABLE, Versions};
 use super::progress::Progress;
 use super::{deadline, deposed, refused, stopping};
 use crate::core::RaftRole;
+use crate::rsm::apply::lock::StateLock;
 use crate::services::raft::{Index, NodeId, NodeReport, Term};
 use crate::services::rsm::ReplyErr;
 use crate::{RaftHandle, rules};
@@ -51,7 +51,7 @@ pub(super) struct Lead {
     raft: Arc<RaftHandle>,
     progress: Arc<Progress>,
     clock: LogClock,
-    replica: Arc<Mutex<Replica>>,
+    replica: Arc<StateLock<Replica>>,
     beginning: tokio::sync::Mutex<()>,
 }
 
@@ -60,7 +60,7 @@ impl Lead {
         raft: Arc<RaftHandle>,
         progress: Arc<Progress>,
         clock: LogClock,
-        replica: Arc<Mutex<Replica>>,
+        replica: Arc<StateLock<Replica>>,
     ) -> Self {
         Self { raft, progress, clock, replica, beginning: tokio::sync::Mutex::default() }
     }

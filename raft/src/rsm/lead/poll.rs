@@ -40,10 +40,10 @@ impl<'a> Poll<'a> {
         let mut awaited = BTreeSet::from_iter(raft.membership().borrow().membership.nodes());
         awaited.remove(&raft.id());
         let (answer, answers) = mpsc::channel(awaited.len().max(1));
-        let mut calls = JoinSet::new();
+        let (mut calls, runtime) = (JoinSet::new(), &raft.inbox.runtime);
         for node in awaited.iter().copied() {
             let (raft, answer) = (raft.clone(), answer.clone());
-            calls.spawn(async move {
+            let call = async move {
                 let mut pause = PAUSE_FIRST;
                 loop {
                     sleep(pause).await;
@@ -52,7 +52,9 @@ impl<'a> Poll<'a> {
                     let report = timeout(ANSWER_TIME, raft.report_of(node)).await.unwrap_or_else(late);
                     let _dropped = answer.send((node, report)).await;
                 }
-            });
+            };
+            // A WebSocket to a peer serves only the runtime that has opened it.
+            calls.spawn_on(call, runtime);
         }
         let (reports, unable, failed) = Default::default();
         Self { raft, progress, answers, reports, unable, awaited, failed, _calls: calls }

@@ -29,7 +29,7 @@ struct Reign {
     term: Term,
     began: Instant,
     from_ms: u64,
-    /// When the clock was last read. `None` unless it is read regularly.
+    /// The last tick, or the end of the last pause. Other threads also read the clock while the node's own is stalled.
     read_at: Option<Instant>,
 }
 
@@ -51,16 +51,18 @@ impl LogClock {
 
     /// The stamp for a new entry of this node, which leads in `term`.
     pub(in crate::rsm) fn stamp(&self, term: Term) -> u64 {
-        let now = Instant::now();
         let mut reign = self.reign.lock();
+        // Another thread may have come first, with a later time or term.
+        let now = Instant::now();
         let current = match &mut *reign {
-            Some(reign) if reign.term == term => reign,
+            Some(reign) if reign.term >= term => reign,
             other => other.insert(Reign { term, began: now, from_ms: self.applied_ms(), read_at: None }),
         };
         if let Some(read_at) = &mut current.read_at {
-            let unread = now.saturating_duration_since(std::mem::replace(read_at, now));
+            let unread = now.saturating_duration_since(*read_at);
             if unread >= PAUSE_MIN {
                 current.began += unread - TICK;
+                *read_at = now;
             }
         }
         let passed = now.saturating_duration_since(current.began).as_millis();
@@ -78,7 +80,7 @@ impl LogClock {
         loop {
             self.stamp(term);
             if let Some(reign) = &mut *self.reign.lock() {
-                reign.read_at.get_or_insert_with(Instant::now);
+                reign.read_at = Some(Instant::now());
             }
             tokio::time::sleep(TICK).await;
         }
@@ -98,6 +100,11 @@ mod tests {
         assert_eq!(clock.stamp(1), 5_100);
         tokio::time::advance(3 * TICK).await;
         assert_eq!(clock.stamp(1), 5_400);
+        for _ in 0..97 {
+            tokio::time::advance(TICK).await;
+            clock.stamp(1);
+        }
+        assert_eq!(clock.stamp(1), 6_100, "ten seconds with stamps, and without ticks");
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::services::raft::Term;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
+use crate::shared::answers::Answer;
 
 /// The greatest number of waiting callers.
 const WAITERS_MAX: usize = 65_536;
@@ -61,7 +62,7 @@ struct Waiter {
     /// The outcomes so far, and their size.
     outcomes: Vec<BatchOutcome>,
     bytes: usize,
-    sender: oneshot::Sender<Outcomes>,
+    sender: Answer<Outcomes>,
 }
 
 /// The place of a waiting caller. Dropping it ends the wait.
@@ -98,6 +99,7 @@ impl Waiters {
             return Err(NoPlace::Full);
         }
         let (sender, outcomes) = oneshot::channel();
+        let sender = Answer::new(sender);
         state.by_id.insert(id, Waiter { term: None, outcomes: Vec::with_capacity(ids.len()), ids, bytes: 0, sender });
         state.batched += batched;
         Ok(Place { waiters: self.clone(), id, batched, outcomes })
@@ -112,7 +114,7 @@ impl Waiters {
 
     /// Passes on the outcomes of entries, in the order of the log. Only those for which a caller waits are computed.
     pub(in crate::rsm) fn resolve(&self, applied: impl IntoIterator<Item = (u64, impl FnOnce() -> Outcome)>) {
-        let mut state = self.lock();
+        let (mut state, mut finished) = (self.lock(), Vec::new());
         for (id, outcome) in applied {
             // Another leader may have replaced the rest of a caller's entries.
             let is_next = |first: &u64| state.by_id.get(first).is_some_and(|it| it.ids[it.outcomes.len()] == id);
@@ -125,17 +127,18 @@ impl Waiters {
             let is_finished = waiter.outcomes.len() == waiter.ids.len();
             if is_finished {
                 let Waiter { sender, outcomes, .. } = place.remove();
-                // The caller may give up at this moment.
-                let _left = sender.send(Ok(outcomes));
+                finished.push((sender, Ok(outcomes)));
             }
             state.unfinished = (!is_finished).then_some(first);
         }
+        drop(state);
+        Answer::send_all(finished);
     }
 
     /// Ends the wait for entries that did not get into the log.
     pub(in crate::rsm) fn refuse(&self, id: u64, why: ReplyErr) {
         if let Some(waiter) = self.lock().by_id.remove(&id) {
-            let _left = waiter.sender.send(Err(why));
+            waiter.sender.send(Err(why));
         }
     }
 
@@ -148,7 +151,7 @@ impl Waiters {
             state.by_id.extract_if(is_over).collect()
         };
         for (_, waiter) in ended {
-            let _left = waiter.sender.send(Err(why.clone()));
+            waiter.sender.send(Err(why.clone()));
         }
     }
 
@@ -160,7 +163,7 @@ impl Waiters {
             std::mem::take(&mut state.by_id)
         };
         for (_, waiter) in ended {
-            let _left = waiter.sender.send(Err(why.clone()));
+            waiter.sender.send(Err(why.clone()));
         }
     }
 

@@ -1,0 +1,61 @@
+//! Answers for many callers at once. Those that wait on another thread cross to it together, with one wake-up.
+
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+/// Where the answer to one caller goes.
+pub(crate) struct Answer<T> {
+    sender: oneshot::Sender<T>,
+    /// The runtime of the caller.
+    runtime: Option<Handle>,
+}
+
+impl<T: Send + 'static> Answer<T> {
+    /// For the current task.
+    pub(crate) fn new(sender: oneshot::Sender<T>) -> Self {
+        Self { sender, runtime: Handle::try_current().ok() }
+    }
+
+    pub(crate) fn send(self, value: T) {
+        let _given_up = self.sender.send(value);
+    }
+
+    /// Wakes the callers of each runtime in this order.
+    pub(crate) fn send_all(answers: impl IntoIterator<Item = (Self, T)>) {
+        let here = Handle::try_current().ok().map(|runtime| runtime.id());
+        let mut elsewhere: Vec<(Handle, Vec<(Self, T)>)> = Vec::new();
+        for (answer, value) in answers {
+            match answer.runtime.as_ref().filter(|runtime| Some(runtime.id()) != here) {
+                None => answer.send(value),
+                Some(runtime) => match elsewhere.iter_mut().find(|(known, _)| known.id() == runtime.id()) {
+                    Some((_, batch)) => batch.push((answer, value)),
+                    None => elsewhere.push((runtime.clone(), vec![(answer, value)])),
+                },
+            }
+        }
+        for (runtime, batch) in elsewhere {
+            runtime.spawn(async { batch.into_iter().for_each(|(answer, value)| answer.send(value)) });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answers_for_another_runtime_cross_in_one_task() {
+        let runtimes = [(); 3].map(|()| tokio::runtime::Builder::new_current_thread().build().unwrap());
+        let (answers, receivers): (Vec<_>, Vec<_>) = (0..30)
+            .map(|number| {
+                let (_there, (sender, receiver)) = (runtimes[number % 3].enter(), oneshot::channel());
+                ((Answer::new(sender), number), receiver)
+            })
+            .unzip();
+        runtimes[0].block_on(async { Answer::send_all(answers) });
+        assert_eq!(runtimes.each_ref().map(|it| it.metrics().num_alive_tasks()), [0, 1, 1]);
+        for (number, receiver) in receivers.into_iter().enumerate() {
+            assert_eq!(runtimes[number % 3].block_on(receiver), Ok(number));
+        }
+    }
+}
