@@ -100,7 +100,7 @@ impl Attempt<'_> {
         command: &RawValue,
         maybe_executed: &mut bool,
     ) -> Result<Box<RawValue>, ReplyErr> {
-        let (_counted, ticket) = (self.batcher.map(Counted::new), Some(ticket));
+        let (_counted, ticket) = (self.batcher.map(Batcher::count), Some(ticket));
         if let Some(result) = self.in_batch(ticket, None, command, maybe_executed).await {
             return result;
         }
@@ -115,7 +115,7 @@ impl Attempt<'_> {
         command: &RawValue,
         maybe_executed: &mut bool,
     ) -> Result<Result<Box<RawValue>, ReplyErr>, ReplyErr> {
-        let _counted = self.batcher.map(Counted::new);
+        let _counted = self.batcher.map(Batcher::count);
         if let Some(result) = self.in_batch(ticket, origin, command, maybe_executed).await {
             return Ok(result);
         }
@@ -126,7 +126,7 @@ impl Attempt<'_> {
 
     /// Sends a query.
     pub(super) async fn ask(&self, question: &RawValue) -> Result<Bytes, ReplyErr> {
-        let _counted = self.batcher.map(Counted::new);
+        let _counted = self.batcher.map(Batcher::count);
         if let Some(result) = self.in_batch(None, None, question, &mut false).await {
             return result.map(bytes_of);
         }
@@ -172,6 +172,10 @@ fn answer_in(reply: &Bytes) -> Result<Bytes, ReplyErr> {
 impl Batcher {
     pub(crate) fn forwarding() -> Self {
         Self { is_forwarding: true, ..Self::default() }
+    }
+
+    fn count(&self) -> Counted<'_> {
+        Counted::new(&self.calls)
     }
 
     /// Adds an item to the open batch, or to a new one. `None` if it should be sent alone.
@@ -288,12 +292,12 @@ async fn send(stub: &RsmStub, mut items: Vec<Item>, call: fn(&RsmStub, Vec<Forwa
 }
 
 /// Counts a call until it ends.
-struct Counted<'a>(&'a AtomicUsize);
+pub(crate) struct Counted<'a>(&'a AtomicUsize);
 
 impl<'a> Counted<'a> {
-    fn new(batcher: &'a Batcher) -> Self {
-        batcher.calls.fetch_add(1, Ordering::Relaxed);
-        Self(&batcher.calls)
+    pub(crate) fn new(calls: &'a AtomicUsize) -> Self {
+        calls.fetch_add(1, Ordering::Relaxed);
+        Self(calls)
     }
 }
 

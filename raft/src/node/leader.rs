@@ -1,6 +1,7 @@
 //! Calls the leader of the cluster, which may be this node or another one.
 
 mod commands;
+mod reads;
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use traitwire::{Call, CallOptions, RpcError};
 
 use self::commands::Forwarder;
 pub(crate) use self::commands::Request;
+use self::reads::SharedReads;
 use super::currency::Currency;
 use super::others::Others;
 use crate::access::caller_name;
@@ -144,6 +146,7 @@ pub(crate) struct DynLeaderClient {
     others: Arc<Others>,
     currency: Arc<Currency>,
     forwarder: Arc<Forwarder>,
+    reads: Arc<SharedReads>,
 }
 
 /// Where a call to the leader goes.
@@ -156,7 +159,7 @@ pub(crate) enum Route<Stub> {
 
 impl DynLeaderClient {
     pub(super) fn new(rsm: Arc<DynRsm>, others: Arc<Others>, currency: Arc<Currency>) -> Self {
-        Self { rsm, others, currency, forwarder: Arc::new(Forwarder::new()) }
+        Self { rsm, others, currency, forwarder: Arc::new(Forwarder::new()), reads: Arc::default() }
     }
 
     pub(crate) async fn call<T, F: Future<Output = Result<T, ReplyErr>>>(

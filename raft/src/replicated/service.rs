@@ -72,13 +72,25 @@ impl Followed for ReplicaService {
 
 impl ReplicaService {
     async fn query(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
+        let began = Instant::now();
+        // The usual case needs neither retries nor their timer.
+        let confirmed = if self.rsm.raft().get_state().1 { Some(self.rsm.confirm_read().await) } else { None };
+        let answer = match confirmed {
+            Some(Ok(())) => self.answer(name, args).await,
+            Some(Err(ReplyErr::WrongLeader { .. })) | None => Box::pin(self.query_any_leader(name, args)).await,
+            Some(Err(error)) => Err(error),
+        };
+        answer.map_err(|error| failure(error, began))
+    }
+
+    async fn query_any_leader(&self, name: &str, args: &Bytes) -> Result<Bytes, ReplyErr> {
+        let _counted = self.leader.count_query();
         let ask = |route: Route<RsmStub>| async move {
             let (rsm, query) = (&self.rsm, (name, args));
-            let look =
-                |cx: &ApplyContext, machine: &dyn DynMachine| (self.access.answer)(machine, cx, name, text(args)?);
             match route {
                 Route::Local => rsm.confirm_read().await?,
                 // This node has the same state once it has applied the same entries, and need not fetch the answer.
+                Route::Remote(_) if self.leader.catches_up_with_others().await => {}
                 Route::Remote(stub)
                     if rsm.large().expects(&query) && rsm.catches_up(stub.read_index().await?.index).await => {}
                 Route::Remote(stub) => {
@@ -88,10 +100,14 @@ impl ReplicaService {
                     return Ok(answer);
                 }
             }
-            rsm.answer(&query, look).await?.flatten().map(Bytes::from).map_err(ReplyErr::Failed)
+            self.answer(name, args).await
         };
-        let began = Instant::now();
-        self.leader.call(0, ask).await.map_err(|error| failure(error, began))
+        self.leader.call(0, ask).await
+    }
+
+    async fn answer(&self, name: &str, args: &Bytes) -> Result<Bytes, ReplyErr> {
+        let look = |cx: &ApplyContext, machine: &dyn DynMachine| (self.access.answer)(machine, cx, name, text(args)?);
+        self.rsm.answer(&(name, args), look).await?.flatten().map(Bytes::from).map_err(ReplyErr::Failed)
     }
 
     /// Answers a query from the state of this node, which may be behind.
@@ -101,8 +117,7 @@ impl ReplicaService {
         if let Some(reason) = problem.or_else(is_empty) {
             return Err(RpcError::unavailable(reason).not_executed());
         }
-        let look = |cx: &ApplyContext, machine: &dyn DynMachine| (self.access.answer)(machine, cx, name, text(args)?);
-        self.rsm.answer(&(name, args), look).await?.flatten().map(Bytes::from)
+        Ok(self.answer(name, args).await?)
     }
 
     /// Runs a command whose arguments were checked.

@@ -168,7 +168,7 @@ impl DynLeaderClient {
     }
 
     /// Waits for a call until `end`, or until a later term has a leader. The one that was called may be silent.
-    async fn during<T>(
+    pub(super) async fn during<T>(
         &self,
         term: u64,
         end: Instant,
