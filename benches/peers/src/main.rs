@@ -6,6 +6,7 @@
 //! - `streams`: replies that are streams, compared with those of others.
 //! - `keys`, `failover`: the key-value store with more keys, and without its leader.
 //! - `growth`: how the cost of an operation grows.
+//! - `threads`: how the work of a node is spread over its threads.
 
 mod failover;
 mod growth;
@@ -14,6 +15,7 @@ mod keys;
 mod kv;
 mod rpc;
 mod streams;
+mod threads;
 
 use std::process::ExitCode;
 
@@ -34,6 +36,11 @@ enum Bench {
     Failover(failover::Arguments),
     /// How the cost of an operation grows.
     Growth(growth::Arguments),
+    /// The CPU time that a call takes in a node, and in its busiest thread.
+    Threads(threads::Arguments),
+    /// Serves for `threads`, which starts it.
+    #[command(hide = true)]
+    ServeHyper,
     /// Serves for `kv`, which starts it.
     #[command(hide = true)]
     ServeBare(kv::bare::Serve),
@@ -52,6 +59,8 @@ fn main() -> ExitCode {
         Bench::Keys(arguments) => keys::run(&arguments),
         Bench::Failover(arguments) => failover::run(&arguments),
         Bench::Growth(arguments) => growth::run(&arguments),
+        Bench::Threads(arguments) => threads::run(&arguments),
+        Bench::ServeHyper => threads::fixed::serve(),
         Bench::ServeBare(serve) => kv::bare::serve(&serve),
         Bench::ServeRpc(serve) => rpc::serve(&serve),
         Bench::Streams(arguments) => streams::run(&arguments),

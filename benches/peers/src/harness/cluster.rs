@@ -15,6 +15,7 @@ use traitwire_testkit::process::{Process, free_ports};
 
 use super::link::Links;
 use super::server::{self, temporary_folder};
+use super::tls::Certificates;
 
 /// How often to ask for a status while waiting for a node.
 const ASK_EVERY: Duration = Duration::from_millis(5);
@@ -63,12 +64,16 @@ pub struct Shape {
     pub snapshot_log_bytes: Option<usize>,
     /// What the links between nodes add to a round trip. Clients connect directly.
     pub round_trip: Duration,
+    /// The option `--threads`; `None` for the default.
+    pub threads: Option<usize>,
+    /// Whether nodes and clients have certificates.
+    pub has_tls: bool,
 }
 
 impl Shape {
     /// This number of nodes, with default settings and direct connections.
     pub fn with_nodes(nodes: usize) -> Self {
-        Self { nodes, snapshot_log_bytes: None, round_trip: Duration::ZERO }
+        Self { nodes, snapshot_log_bytes: None, round_trip: Duration::ZERO, threads: None, has_tls: false }
     }
 
     /// Three nodes with round trips of this number of milliseconds between them.
@@ -84,6 +89,8 @@ pub struct Cluster {
     peers: String,
     shape: Shape,
     _links: Links,
+    /// Set if its shape has TLS.
+    pub tls: Option<Certificates>,
     // After the nodes: the folder is removed when no process writes to it any more.
     folder: tempfile::TempDir,
 }
@@ -101,13 +108,19 @@ impl Cluster {
     /// Starts nodes with nothing in them and waits until one leads and all know it.
     pub async fn start(program: &Program, folder: &Path, shape: Shape) -> Result<Self> {
         let first_port = free_ports(u16::try_from(shape.nodes)?);
+        let folder = temporary_folder(folder)?;
+        let tls =
+            shape.has_tls.then(|| Certificates::create(&program.traitwire, folder.path(), shape.nodes)).transpose()?;
         let mut links = Links::new(shape.round_trip);
         let mut nodes: BTreeMap<NodeId, Node> = BTreeMap::new();
         for (id, port) in (1..).zip((first_port..).take(shape.nodes)) {
-            let url = format!("http://127.0.0.1:{port}");
+            let url = format!("{}://127.0.0.1:{port}", if shape.has_tls { "https" } else { "http" });
             let peer_url = links.open(&url).await?;
-            let client = RpcClient::builder(url.clone()).retry(Retry::only_declared()).build();
-            nodes.insert(id, Node { url, peer_url, stub: RsmStub::new(client), process: None });
+            let mut client = RpcClient::builder(url.clone()).retry(Retry::only_declared());
+            if let Some(tls) = &tls {
+                client = client.http_client(tls.http_client()?);
+            }
+            nodes.insert(id, Node { url, peer_url, stub: RsmStub::new(client.build()), process: None });
         }
         let peers: Vec<_> = nodes.iter().map(|(id, node)| format!("{id}={}", node.peer_url)).collect();
         let mut cluster = Self {
@@ -115,7 +128,8 @@ impl Cluster {
             peers: peers.join(","),
             shape,
             _links: links,
-            folder: temporary_folder(folder)?,
+            tls,
+            folder,
             nodes,
         };
         for id in cluster.ids() {
@@ -164,12 +178,14 @@ impl Cluster {
     /// Starts a node that does not run, and waits until it listens.
     pub async fn start_node(&mut self, id: NodeId) -> Result<()> {
         let mut command = Command::new(&self.program);
-        let address = self.nodes[&id].url.trim_start_matches("http://");
+        let address = self.nodes[&id].url.rsplit('/').next().unwrap_or_default();
         command.args(["serve", "--listen", address, "--peers", &self.peers, "--id", &id.to_string()]);
         command.arg("--data").arg(self.data(id));
         if let Some(bytes) = self.shape.snapshot_log_bytes {
             command.args(["--snapshot-log-bytes", &bytes.to_string()]);
         }
+        command.args(self.shape.threads.map(|threads| format!("--threads={threads}")));
+        command.args(self.tls.iter().flat_map(|tls| tls.options(id)));
         let mut process = server::start(&mut command)?;
         server::first_line(&mut process).await.with_context(|| format!("node {id}"))?;
         self.node(id).process = Some(process);

@@ -8,6 +8,7 @@ pub mod load;
 pub mod sample;
 pub mod server;
 pub mod table;
+pub mod tls;
 pub mod turns;
 pub mod workload;
 

@@ -14,7 +14,10 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
 
+use crate::harness::tls::Certificates;
 use crate::harness::workload::{CALL_TIME, Store};
 
 /// The room for each read.
@@ -39,18 +42,22 @@ pub struct Client {
 }
 
 struct Connection {
-    socket: TcpStream,
+    socket: Either<TcpStream, TlsStream<TcpStream>>,
     host: String,
     buffer: Vec<u8>,
 }
 
 impl Client {
     /// Opens `count` connections to the node at this URL.
-    pub async fn connect(api: Api, url: &str, count: usize) -> Result<Vec<Self>> {
-        let (host, mut clients) = (url.trim_start_matches("http://"), Vec::new());
+    pub async fn connect(api: Api, url: &str, count: usize, tls: Option<&Certificates>) -> Result<Vec<Self>> {
+        let (host, mut clients) = (url.rsplit('/').next().unwrap_or(url), Vec::new());
         for _ in 0..count {
             let socket = TcpStream::connect(host).await?;
             socket.set_nodelay(true)?;
+            let socket = match tls {
+                Some(tls) => Either::Right(tls.connect(socket).await?),
+                None => Either::Left(socket),
+            };
             let connection = Connection { socket, host: host.to_owned(), buffer: Vec::new() };
             clients.push(Self { api, connection: Arc::new(Mutex::new(connection)) });
         }

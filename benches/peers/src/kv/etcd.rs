@@ -107,6 +107,11 @@ impl Cluster {
         self.members.iter().map(Process::pid).collect()
     }
 
+    /// The process of the member at this URL.
+    pub fn pid_at(&self, url: &str) -> Option<u32> {
+        self.urls.iter().position(|it| it == url).map(|place| self.members[place].pid())
+    }
+
     /// The URLs of the members, once all follow one leader. That of the leader comes first.
     pub async fn leader_first(&mut self) -> Result<Vec<String>> {
         let end = Instant::now() + ELECTION_TIME;

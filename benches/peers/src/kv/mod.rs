@@ -2,8 +2,8 @@
 
 pub mod api;
 pub mod bare;
-mod by_grpc;
-mod by_http;
+pub mod by_grpc;
+pub mod by_http;
 pub mod etcd;
 
 use std::path::PathBuf;
@@ -279,7 +279,7 @@ impl Stores {
     async fn measure_apart(&self, case: &Case, shape: Shape, loads: &[Load]) -> Result<Vec<Sample>> {
         let run = async |api, urls: Vec<String>, servers: Vec<u32>| {
             let url = &urls[usize::from(case.callers == Callers::AtFollower)];
-            run_loads(loads, &by_http::Client::connect(api, url, case.concurrency).await?, &servers).await
+            run_loads(loads, &by_http::Client::connect(api, url, case.concurrency, None).await?, &servers).await
         };
         if matches!(case.system, System::Ours | System::Baseline) {
             let cluster = self.start_ours(shape).await?;
