@@ -106,7 +106,7 @@ fn run(service: Box<dyn Service>, read_own: Option<ReadOwnCommand>) -> ExitCode 
     for unknown in variables::unknown().iter().filter(|unknown| is_node || unknown.meant.is_some()) {
         tracing::warn!("{unknown}");
     }
-    // A single thread is faster: a call takes less time than waking another thread for it (see `bench rpc`).
+    // One thread for consensus and commands. `serve` starts those for connections.
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return output::report(Failure::new(format_args!("cannot start: {error}")), json),

@@ -166,7 +166,7 @@ impl Serve {
         if self.memory && tls.is_some() {
             server = server.outer_layer(RequireCaller::new(&config.cluster));
         }
-        let server = console::add(self.options.allow(server));
+        let server = console::add(self.options.allow(server).threads(self.options.threads()));
         let server = security::watch_expiry(server, tls.clone(), node.as_ref().map(|node| node.raft.clone()));
         let mut server = server.metrics(|registry| metrics::register(registry, tls.clone()));
         let info = DocumentInfo::new().title(console::title()).version(application().version);

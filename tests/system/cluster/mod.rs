@@ -11,4 +11,5 @@ mod member;
 pub(crate) mod secure;
 mod synced;
 mod tables;
+mod threads;
 mod unwell;

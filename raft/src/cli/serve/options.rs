@@ -11,8 +11,12 @@ use traitwire::{AllowedHost, AllowedOrigin, HttpServer};
 use crate::cli::arguments::{List, ListOf, bytes, items, seconds};
 use crate::cli::logging::LogOptions;
 use crate::core::LOG_CACHE_BYTES;
-use crate::rsm::RsmConfig;
+use crate::rsm::{RsmConfig, memory_limit};
 use crate::url::ServerUrl;
+
+/// The default has at most this many threads for connections, and one for this much memory.
+const DEFAULT_THREADS_MAX: u64 = 16;
+const MEMORY_PER_THREAD: u64 = 256 << 20;
 
 /// Options that are the same for all nodes of a cluster. `cluster` passes them on to its nodes.
 #[derive(clap::Args, Clone)]
@@ -34,6 +38,11 @@ pub(in crate::cli) struct NodeOptions {
     /// lowest quota of all nodes applies, and 0 means none. The default follows the memory that the node may use.
     #[arg(long, value_name = "BYTES", value_parser = bytes::<u64>)]
     pub(super) quota_bytes: Option<u64>,
+    /// Serve connections on this many threads, beside the one for consensus and commands. With 0, that one does
+    /// everything, which is the default on up to two cores. On more, the default is one less than the cores that the
+    /// node may use, up to 16, and at most one for each 256 MiB of memory.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=256))]
+    threads: Option<u16>,
     /// Allow web pages of this origin to call the node, such as https://example.com. By default only the pages of the
     /// node itself are allowed. Can be repeated.
     #[arg(long, value_name = "ORIGIN,…", value_parser = ListOf(AllowedOrigin::from_str))]
@@ -69,7 +78,9 @@ impl NodeOptions {
             ("--heartbeat", time(self.heartbeat)),
         ];
         let quota = self.quota_bytes.map(|bytes| ("--quota-bytes", bytes.to_string()));
-        let options = options.into_iter().chain(quota).flat_map(|(name, value)| [name.into(), value.into()]);
+        let threads = self.threads.map(|threads| ("--threads", threads.to_string()));
+        let options =
+            options.into_iter().chain(quota).chain(threads).flat_map(|(name, value)| [name.into(), value.into()]);
         let mut arguments: Vec<OsString> = options.collect();
         arguments.extend(self.hold_version.then(|| "--hold-version".into()));
         arguments.extend(self.log.arguments().into_iter().map(OsString::from));
@@ -89,12 +100,19 @@ impl NodeOptions {
             "snapshot_ratio": self.snapshot_ratio,
             "log_cache_bytes": self.log_cache_bytes,
             "quota_bytes": self.quota_bytes,
+            "threads": self.threads(),
             "election_timeout_ms": self.election_timeout.as_millis(),
             "heartbeat_ms": self.heartbeat.as_millis(),
             "hold_version": self.hold_version,
             "allow_origin": items(&self.allow_origin).map(ToString::to_string).collect::<Vec<_>>(),
             "allow_host": items(&self.allow_host).map(ToString::to_string).collect::<Vec<_>>(),
         })
+    }
+
+    pub(super) fn threads(&self) -> usize {
+        // This knows the CPU quota of a control group.
+        let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
+        self.threads.map_or_else(|| default_threads(cores, memory_limit()) as usize, usize::from)
     }
 
     /// Allows the listed origins and hosts.
@@ -107,6 +125,12 @@ impl NodeOptions {
         }
         server
     }
+}
+
+/// A single thread for connections would add the cost of crossing threads, and take on nearly all the work.
+fn default_threads(cores: u64, memory: Option<u64>) -> u64 {
+    let threads = (cores - 1).min(DEFAULT_THREADS_MAX).min(memory.unwrap_or(u64::MAX) / MEMORY_PER_THREAD);
+    if threads > 1 { threads } else { 0 }
 }
 
 /// Parses an entry of `--peers`.
@@ -158,5 +182,11 @@ mod tests {
             let error = peer(text).unwrap_err();
             assert!(error.contains(reason), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn the_default_threads_follow_the_cores_and_the_memory() {
+        assert_eq!([1, 2, 3, 8, 64].map(|cores| default_threads(cores, None)), [0, 0, 2, 7, 16]);
+        assert_eq!([256, 512, 1024].map(|mib| default_threads(64, Some(mib << 20))), [0, 2, 4]);
     }
 }
