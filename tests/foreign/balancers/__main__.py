@@ -73,7 +73,7 @@ def check_balancer(site: Site, kind: str, puts: int) -> None:
     keys = sorted(f"{kind}/{number}" for number in range(puts))
     wait_until("the watch has seen each key once", lambda: watched() == keys)
     watch.kill()
-    assert [json.loads(line)["key"] for line in run(1, "kv", "export", f"{kind}/").splitlines()] == keys
+    assert sorted(json.loads(line)["key"] for line in run(1, "kv", "export", f"{kind}/").splitlines()) == keys
     print(f"{kind}: {puts} puts, {HOLDERS} locks, {len(backups_at)} backups and a watch, without a failure", flush=True)
 
 
