@@ -13,6 +13,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{note, print_line};
 use crate::cli::restore::keeping_owner;
 use crate::storage::RealDisk;
+use crate::storage::folder::SnapshotScan;
 use crate::storage::wal::{remains, truncate_at_damage};
 
 /// Turn a node's data folder into a new cluster of one node. Use this only if a majority of the nodes is lost forever.
@@ -102,6 +103,8 @@ impl Recover {
             return Err(Failure::new(format!("{} {why}", self.folder.display())));
         }
         let disk = RealDisk::new(&self.folder).map_err(Failure::new)?;
+        // A log is of no use without its snapshot.
+        SnapshotScan::all(&disk).map_err(Failure::new)?;
         let copies = self.folder.join(format!("damaged-log-{:08x}", fastrand::u32(..)));
         let keep = |name: &str| copy_once(&self.folder.join(name), &copies);
         if let Some((file, offset)) = truncate_at_damage(&disk, keep).map_err(Failure::new)? {

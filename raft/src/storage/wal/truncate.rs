@@ -3,7 +3,6 @@
 use std::io;
 use std::path::PathBuf;
 
-use super::super::folder::SnapshotScan;
 use super::super::{Disk, StorageError, Unfinished, lock, read_all, remove};
 use super::read::walk;
 use super::recovery::Recovery;
@@ -23,8 +22,6 @@ pub(crate) fn truncate_at_damage(
     if Unfinished::read(disk)? == Some(Unfinished::Restore) {
         Unfinished::refuse(disk)?;
     }
-    // A log is of no use without its snapshot.
-    SnapshotScan::all(disk)?;
     let mut end = None;
     // A missing segment is reported before damage in earlier ones.
     while let Err(damage) = walk(disk, None, &mut Recovery::default()) {
