@@ -201,6 +201,8 @@ async fn ten_commands_suffice_for_a_secured_cluster() {
 fn the_limits_on_their_page_are_those_of_the_program() {
     let page = include_str!("../../../docs/operating/limits.md").replace(',', "");
     let limits = traitwire::Limits::default();
+    let bodies = format!("Allow bodies of {} MiB", limits.body_bytes >> 20);
+    assert!(include_str!("../../../docs/operating/balancers.md").contains(&bodies));
     for (row, limit) in [
         ("streams", limits.streams),
         ("connections", limits.connections),
