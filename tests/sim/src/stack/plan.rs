@@ -170,6 +170,19 @@ impl StackPlan {
         self.in_front.duplicate == 0
     }
 
+    /// Clients that know one node each, and partitions that outlast their deadlines.
+    pub(crate) fn long_partitions(seed: u64) -> Self {
+        Self {
+            faults: vec![Isolate, IsolateLeader],
+            fault_gap_us: Span::new(SECOND_US, 12 * SECOND_US),
+            busy_us: 16 * SECOND_US,
+            in_front: Profile::U10,
+            single_clients: 9,
+            keys: 30,
+            ..Self::calm(seed)
+        }
+    }
+
     /// Three nodes without load and without faults.
     pub fn calm(seed: u64) -> Self {
         Self {
