@@ -1,4 +1,4 @@
-//! A versioned key-value store and a lock, replicated by Raft, and the Raft that replicates them.
+//! A versioned key-value store and a distributed lock, replicated by Raft, and the Raft that replicates them.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -25,7 +25,7 @@
 //! # Where to look
 //!
 //! - The store: [`kv_raft::client::ClusterKvClient`], and [`services::kv`] for its contract.
-//! - The lock: [`lock::LeasedLock`].
+//! - The distributed lock: [`lock::LeasedLock`].
 //! - The same on etcd: [`etcd`].
 //! - To replicate a state of your own: [`traitwire_raft::replicated`], as [`services::kv::Kv`] does for the store.
 //! - A replicated log alone: [`kv_raft::raft`], which also explains the algorithm.

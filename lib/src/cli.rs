@@ -86,8 +86,8 @@ use self::failure::Failure;
 /// ```
 #[derive(Debug, Args)]
 #[command(
-    about = "Document the services of this program, and check them for compatibility",
-    long_about = "Document the services of this program, and check them for compatibility.\n\nExit codes: 0 done; 1 a \
+    about = "Document the services of this binary, and check them for compatibility",
+    long_about = "Document the services of this binary, and check them for compatibility.\n\nExit codes: 0 done; 1 a \
                   promise of compatibility is broken, or a file cannot be written; 2 wrong usage, or an input cannot \
                   be read."
 )]

@@ -1,6 +1,6 @@
-//! Traitwire turns an annotated Rust trait into an RPC service: a server, a typed client, a mock, and documents such as
-//! OpenAPI. Messages are JSON over HTTP, so anything that can send a `POST` can call a service. With the feature
-//! `grpc`, so can any gRPC client.
+//! Traitwire turns an annotated Rust trait into an RPC service: a server, a typed client, a mock, and API descriptions
+//! such as OpenAPI. Messages are JSON over HTTP, so anything that can send a `POST` can call a service. With the
+//! feature `grpc`, so can any gRPC client.
 //!
 //! ```
 //! use traitwire::RpcResult;
@@ -89,15 +89,15 @@
 //!
 //! - `client`, enabled by default: calls over HTTP.
 //! - `server`, enabled by default: [`HttpServer`] and [`serve()`].
-//! - `documents`, enabled by default: the server answers `GET /_schema` and `rpc.discover` with the documents of its
-//!   services.
+//! - `documents`, enabled by default: the server answers `GET /_schema` and `rpc.discover` with the API descriptions of
+//!   its services.
 //! - `cli`: the commands `schema list`, `show`, `export`, `diff`, `check` and `bless` for the services of an
 //!   application.
 //! - `grpc`: gRPC, gRPC-Web and Connect in binary for services with the option `grpc`, HTTP/2, gzip, and
 //!   `GrpcTransport`.
 //! - `metrics`: `HttpServer::metrics`, which answers `GET /metrics` for Prometheus.
 //! - `tls`: `Tls`, for servers and clients with certificates of their own, and `https://` URLs. Without certificates of
-//!   its own, a client trusts the authorities that the system trusts.
+//!   its own, a client trusts the system's certificate authorities (CAs).
 //! - `testing`: mocks of annotated traits; `FaultyTransport`, which loses and delays calls; and `Network`, which
 //!   replaces sockets.
 

@@ -19,8 +19,9 @@ pub enum FatalError {
     Disk(Arc<StorageError>),
     /// Another process runs with a copy of its data folder.
     #[error(
-        "another process runs as this node with a copy of its data folder, at {url}: two nodes must not share a \
-         folder. Start this one with an empty folder; if it is to take the place of the other one, stop that one first"
+        "another process runs as this node with a copy of its data directory, at {url}: two nodes must not share a \
+         directory. Start this one with an empty directory; if it is to take the place of the other one, stop that one \
+         first"
     )]
     Copied {
         /// Where the other process is.
@@ -32,9 +33,9 @@ pub enum FatalError {
     /// The state of this node differs from that of a majority.
     #[error(
         "up to index {index} the replies of this node's state machine differ from those of the nodes {agreed:?}, which \
-         are a majority: its state cannot be trusted. If it runs another program than they do, start theirs: a command \
-         may change its rules only with a new `version` of its service. Otherwise start it again, and with an empty \
-         folder if it ends again"
+         are a majority: its state cannot be trusted. If it runs a different binary from theirs, start theirs: a \
+         command may change its rules only with a new `version` of its service. Otherwise start it again, and with an \
+         empty directory if it exits again"
     )]
     Diverged {
         /// The index at which the digests differ.
@@ -44,8 +45,8 @@ pub enum FatalError {
     },
     /// This program does not understand a command that others have accepted.
     #[error(
-        "the command at index {index} cannot be applied: {reason}. Start a version of this program that understands \
-         it: the cluster needs only a majority of nodes"
+        "the command at index {index} cannot be applied: {reason}. Start a version of this binary that understands \
+         it: the cluster needs only a quorum of nodes"
     )]
     Command {
         /// The index of the command.
@@ -55,7 +56,7 @@ pub enum FatalError {
     },
     /// A snapshot cannot be restored.
     #[error(
-        "snapshot {index} cannot be restored: {error}. If the program has changed, start the previous one: a new one \
+        "snapshot {index} cannot be restored: {error}. If the binary has changed, start the previous one: a new one \
          must still read the old state. Otherwise bring back the file as it was written, or leave this node out"
     )]
     Snapshot {
@@ -66,7 +67,7 @@ pub enum FatalError {
     },
     /// A command has panicked here and not on a majority, or before the cluster could declare commands void.
     #[error(
-        "the command at index {index} has panicked: {command}. Start a version of this program in which it does not \
+        "the command at index {index} has panicked: {command}. Start a version of this binary in which it does not \
          panic. If it has stopped every node, each can also skip it: `{} debug recover DIR --skip-entry {index}`",
         program_name()
     )]

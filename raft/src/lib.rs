@@ -9,7 +9,7 @@
 //! Nodes that apply the same commands in the same order are in the same state. This crate puts commands in one order
 //! and never takes one back: once an entry is *committed*, every node will have it at that index. Crashes, networks
 //! that lose, repeat, delay and reorder messages, and disks that lose what was not synced do not change that. New
-//! entries are committed as long as a majority of the nodes can talk to each other.
+//! entries are committed as long as a *quorum* (a majority) of the nodes can talk to each other.
 //!
 //! The algorithm is Raft (Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", extended
 //! version; Ongaro's dissertation "Consensus: Bridging Theory and Practice" for pre-votes, leadership transfer and
@@ -17,17 +17,17 @@
 //!
 //! # How it works
 //!
-//! Time is divided into *terms*. A term has at most one leader, because a leader needs the votes of a majority and a
+//! Time is divided into *terms*. A term has at most one leader, because a leader needs the votes of a quorum and a
 //! node votes once in a term. Clients send commands to the leader, which appends them to its log and replicates them.
 //! Each message names the entry before the first one it carries, and a follower accepts it only if its own log contains
 //! that entry. Therefore two logs that share an entry also share everything before it. An entry of the leader's own
-//! term is committed once a majority has it on disk; all entries before it are committed with it.
+//! term is committed once a quorum has it on disk; all entries before it are committed with it.
 //!
 //! A follower that does not hear from a leader for an election timeout first asks whether the others would vote for it
-//! (a *pre-vote*). If a majority would, it starts the next term and asks for their votes. A node does not vote for a
+//! (a *pre-vote*). If a quorum would, it starts the next term and asks for their votes. A node does not vote for a
 //! candidate whose log ends before its own, so a new leader has every committed entry. Nor does it vote while its
 //! leader is alive, so a node that has only lost its own links deposes nobody. A leader that loses contact with the
-//! majority steps down.
+//! quorum steps down.
 //!
 //! # Where things are
 //!
@@ -55,7 +55,7 @@
 //! - *Replies identify themselves.* A reply names its term and round, so the core can tell a late or repeated one from
 //!   one that matters.
 //! - *Reads need no entry, but a round of messages.* A leader may have been deposed without knowing it. It therefore
-//!   asks the others after a read arrives, and answers once a majority has confirmed that it still leads.
+//!   asks the others after a read arrives, and answers once a quorum has confirmed that it still leads.
 //! - *A failed sync stops the node.* The content of the disk is unknown then. Only a restart, from what the disk really
 //!   holds, is safe.
 //!
@@ -64,12 +64,12 @@
 //! The newest membership in the log applies, committed or not. Neither the command line nor a file beside the log can
 //! change it. [`RaftHandle::found`] creates a cluster and [`RaftHandle::change`] changes it, one change at a time.
 //!
-//! - A new node receives the log as a *learner*, which does not count in any majority. It becomes a voter once it has
+//! - A new node receives the log as a *learner*, which does not count in any quorum. It becomes a voter once it has
 //!   caught up.
-//! - Voters change through a *joint configuration*, in which decisions need a majority of the old voters and one of the
+//! - Voters change through a *joint configuration*, in which decisions need a quorum of the old voters and of the
 //!   new voters. The leader leaves it once it is committed. If that leader fails, the next one does.
-//! - A voter is an id together with an *incarnation*, which a data folder receives when it is created. A node whose
-//!   folder was wiped has another incarnation, so its votes do not count as those of the old one. It returns as a
+//! - A voter is an id together with an *incarnation*, which a data directory receives when it is created. A node whose
+//!   directory was wiped has another incarnation, so its votes do not count as those of the old one. It returns as a
 //!   learner.
 //! - A node campaigns only if a committed membership names it as a voter, so a node that replays old history cannot
 //!   elect itself.

@@ -163,7 +163,7 @@ impl DynRsm {
             };
             leading.abort();
             if let Err(error) = &result {
-                tracing::error!("the state machine has ended: {error}");
+                tracing::error!("the state machine has stopped: {error}");
             }
             ended_in.send_replace(Some(result));
         });

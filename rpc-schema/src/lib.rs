@@ -1,5 +1,5 @@
-//! What RPC services are, as data: descriptors of annotated traits, JSON Schema of their messages, and the documents
-//! and checks that are made from these.
+//! What RPC services are, as data: descriptors of annotated traits, JSON Schema of their messages, and the API
+//! descriptions and checks that are made from these.
 //!
 //! The attribute `#[traitwire::service]` on a trait `Greeter` generates a [`ServiceDescriptor`], the static
 //! `GREETER_SERVICE`. Start from there:
@@ -7,7 +7,7 @@
 //! - [`Catalogue`] collects the services of a program and makes OpenAPI, OpenRPC, TypeScript, Markdown and HTML.
 //! - [`Contract`] is what two programs must agree on, [`diff`] compares two contracts and says which programs a change
 //!   breaks, and [`ContractLock`] remembers the contract that was approved last.
-//! - [`testing`] keeps exported documents and the contract up to date from a test in three lines.
+//! - [`testing`] keeps exported API descriptions and the contract up to date from a test in three lines.
 //! - [`check()`] explains why a JSON value is not valid against a schema, and [`example()`] makes a value that is:
 //!
 //! ```

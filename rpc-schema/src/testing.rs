@@ -28,7 +28,7 @@ use crate::{BlessError, Catalogue, Contract, ContractLock};
 /// The command that fixes what an assertion reports.
 const COMMAND: &str = "cargo run -- schema";
 
-/// Checks that `folder` contains the current documents of the services, as `schema export FOLDER` writes them, and no
+/// Checks that `folder` contains the current documents of the services, as `schema export DIR` writes them, and no
 /// documents of methods and types that no longer exist. The fields in `.proto` files have the numbers of the lock at
 /// [`ContractLock::default_path`], if there is one.
 ///
@@ -62,7 +62,7 @@ pub fn assert_documents_are_fresh_except(
     let stale: Vec<_> = checked.filter(is_stale).map(|(path, _)| folder.join(path)).collect();
     assert!(
         stale.is_empty(),
-        "these documents are missing or out of date:{}\nrun `{COMMAND} export {}`",
+        "these API descriptions are missing or out of date:{}\nrun `{COMMAND} export {}`",
         list(&stale),
         folder.display()
     );
@@ -106,7 +106,7 @@ fn read_lock(path: &Path) -> ContractLock {
     let text = match crate::text::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            panic!("there is no lock {name}: create it with `{COMMAND} bless --lock {name}`")
+            panic!("there is no lock file {name}: create it with `{COMMAND} bless --lock {name}`")
         }
         Err(error) => panic!("cannot read {name}: {error}"),
     };

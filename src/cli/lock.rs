@@ -33,9 +33,9 @@ const UNCONFIRMED_MAX: Duration = Duration::from_secs(30);
 /// How long the release may take after a signal or a lost lock.
 const HASTY_RELEASE_TIME: Duration = Duration::from_secs(5);
 
-/// Run a command while holding a lock.
+/// Run a command while holding a distributed lock.
 ///
-/// Waits until the lock is free, runs the command, and releases the lock when all its processes have ended: those
+/// Waits until the lock is free, runs the command, and releases the lock when all its processes have exited: those
 /// of its process group, which a process leaves with `setsid`.
 ///
 /// The lock is the key NAME of the store, which exists while somebody holds it. A key with a value of your own is
@@ -46,16 +46,16 @@ const HASTY_RELEASE_TIME: Duration = Duration::from_secs(5);
 /// noticing.
 ///
 /// Lost locks: the lock is confirmed every 2 s. If it was broken, the command gets TERM, and KILL 5 s later. The same
-/// happens if the store cannot be reached, early enough for the command to end before anybody else can get the lock.
+/// happens if the store cannot be reached, early enough for the command to exit before anybody else can get the lock.
 /// If `lock` is killed by KILL, the command keeps running, and the lock is free after --ttl; only fencing protects
 /// against that.
 ///
-/// Signals: HUP, INT, QUIT and TERM are forwarded to the command. `lock` waits until the command has ended, releases
+/// Signals: HUP, INT, QUIT and TERM are forwarded to the command. `lock` waits until the command has exited, releases
 /// the lock and exits with 128 + n for signal n. A signal during the wait for the lock ends the wait. USR1, USR2 and
 /// ALRM are only forwarded. HUP is ignored under nohup. Ctrl-Z suspends `lock` and the command, and the lock is not
 /// renewed meanwhile; the command continues only if it is still held.
 ///
-/// Exit codes: the code of the command, or 128 + n if signal n has ended the command or was sent to `lock`; 2 wrong
+/// Exit codes: the code of the command, or 128 + n if signal n has killed the command or was sent to `lock`; 2 wrong
 /// usage; 5 --break may or may not have freed the lock; 75 the lock was lost or could not be confirmed; 125 `lock`
 /// itself failed; 126 the command cannot be executed; 127 the command was not found.
 #[derive(clap::Args)]

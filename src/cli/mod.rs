@@ -28,10 +28,10 @@ enum Command {
     Lock(lock::LockCommand),
     #[command(subcommand)]
     Bench(bench::Bench),
-    /// Try everything in a few seconds: a cluster, reads and writes, a killed leader, and the lock.
+    /// Try everything in a few seconds: a cluster, reads and writes, a killed leader, and the distributed lock.
     ///
-    /// The three nodes are processes on this machine. They keep their data in a temporary folder, which is removed at
-    /// the end.
+    /// The three nodes are processes on this machine. They keep their data in a temporary directory, which is removed
+    /// at the end.
     ///
     /// Exit codes: 0 all steps succeeded; 1 a step failed; 2 wrong usage.
     Demo,

@@ -234,7 +234,7 @@ impl Reports {
             }
             searched = self.read.len();
             let chunk = next_chunk(&mut self.response).await?;
-            let chunk = chunk.ok_or_else(|| RpcError::unavailable("etcd has ended the watch"))?;
+            let chunk = chunk.ok_or_else(|| RpcError::unavailable("etcd has closed the watch"))?;
             append(&mut self.read, &chunk)?;
         };
         let line: Vec<u8> = self.read.drain(..=end).collect();
@@ -253,7 +253,7 @@ impl Reports {
             WatchReply { canceled: true, cancel_reason, .. } => {
                 let is_denied = DENIALS.iter().any(|denial| cancel_reason.contains(denial));
                 let code = if is_denied { Code::PermissionDenied } else { Code::Unavailable };
-                Err(RpcError::new(code, format!("etcd has ended the watch: {cancel_reason}")))
+                Err(RpcError::new(code, format!("etcd has closed the watch: {cancel_reason}")))
             }
             report => Ok(report),
         }

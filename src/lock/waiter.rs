@@ -175,7 +175,7 @@ impl Waiter<'_> {
                     return Ok(Seen { at: revision, revision, value: value.unwrap_or_default(), version });
                 }
             }
-            Err(RpcError::unavailable("the stream has ended"))
+            Err(RpcError::unavailable("the stream has closed"))
         };
         let changed = tokio::select! {
             biased;

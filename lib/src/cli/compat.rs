@@ -9,7 +9,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde_json::Value;
 use traitwire_schema::diff::{Finding, History, Report, Style, compare};
 use traitwire_schema::grpc::Package;
-use traitwire_schema::{Allowance, BlessError, Contract, ContractLock};
+use traitwire_schema::{
+    Allowance, BlessError, Catalogue, Contract, ContractLock, ProtoGap, SchemaError, ServiceDescriptor,
+};
 
 use super::application::{Application, sibling};
 use super::arguments::server_url;
@@ -31,8 +33,8 @@ const CONTRACT_PATH: &str = "_schema/contract.json";
 pub(super) enum Compat {
     /// Compare two contracts, and report what each change breaks.
     ///
-    /// OLD and NEW are each a file (a contract or a lock), the URL of a running server, or `self` for the services of
-    /// this program.
+    /// OLD and NEW are each a file (a contract or a lock file), the URL of a running server, or `self` for the services
+    /// of this binary.
     ///
     /// `B` marks a change that breaks old clients of a new server, `F` one that breaks new clients of an old server. A
     /// service with `compat = "full"` promises to have neither, one with `compat = "backward"` promises to have no `B`,
@@ -49,25 +51,25 @@ pub(super) enum Compat {
         #[command(flatten)]
         output: Output,
     },
-    /// Compare the services of this program with the lock.
+    /// Compare the services of this binary with the lock file.
     ///
     /// Also lists the places where Protobuf has no type for exactly the JSON of a message, which breaks nothing.
     ///
-    /// Exit codes: 0 no promise is broken; 1 a promise is broken; 2 wrong usage, or the lock cannot be read.
+    /// Exit codes: 0 no promise is broken; 1 a promise is broken; 2 wrong usage, or the lock file cannot be read.
     Check {
         #[command(flatten)]
         lock: LockFile,
         #[command(flatten)]
         output: Output,
     },
-    /// Record the services of this program in the lock. Later versions are checked against it.
+    /// Record the services of this binary in the lock file. Later versions are checked against it.
     ///
     /// The numbers of gRPC fields also go to the files that the option `numbers` of the services names.
     ///
-    /// A breaking change must be allowed explicitly, by its rule and path, with a reason that the lock keeps: `--allow
-    /// R07:put.arguments.ttl --reason "no client was released yet"`.
+    /// A breaking change must be allowed explicitly, by its rule and path, with a reason that the lock file keeps:
+    /// `--allow R07:put.arguments.ttl --reason "no client was released yet"`.
     ///
-    /// Exit codes: 0 done; 1 a breaking change is not allowed; 2 wrong usage, or the lock cannot be read.
+    /// Exit codes: 0 done; 1 a breaking change is not allowed; 2 wrong usage, or the lock file cannot be read.
     Bless {
         #[command(flatten)]
         lock: LockFile,
@@ -77,11 +79,11 @@ pub(super) enum Compat {
         /// The reason for all allowed changes; or one reason for each, in the same order.
         #[arg(long)]
         reason: Vec<String>,
-        /// The release that the contract belongs to. By default, the version of this program.
+        /// The release that the contract belongs to. By default, the version of this binary.
         #[arg(long)]
         release: Option<String>,
     },
-    /// Compare the services of a running server with those of this program, as if this program were to replace it.
+    /// Compare the services of a running server with those of this binary, as if this binary were to replace it.
     ///
     /// Exit codes: 0 no promise is broken; 1 a promise is broken; 2 wrong usage, or the server does not answer.
     Probe {
@@ -106,8 +108,8 @@ pub(super) struct Fetch {
 
 #[derive(Debug, Args)]
 pub(super) struct LockFile {
-    /// The lock file. By default `rpc.lock.json` or `rpc-schema/rpc.lock.json` in the current folder, or in the nearest
-    /// folder above it that has one.
+    /// The lock file. By default `rpc.lock.json` or `rpc-schema/rpc.lock.json` in the current directory, or in the
+    /// nearest directory above it that has one.
     #[arg(
         long = "lock",
         value_name = "FILE",
@@ -173,7 +175,7 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
     let (known, own) = (lock.read()?, application.contract());
     let Some(known) = known else {
         return Err(unreadable(format!(
-            "there is no lock {}: run this command in the repository that has one, name the file with --lock, or \
+            "there is no lock file {}: run this command in the repository that has one, name the file with --lock, or \
              create it with `{}`",
             lock.path.display(),
             sibling("bless")
@@ -182,9 +184,9 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
     let code = output.print(&known.check(&own), application)?;
     if code == 0 && known.contract != own {
         let bless = sibling("bless");
-        note(format_args!("the services have compatible changes that the lock lacks: record them with `{bless}`"));
+        note(format_args!("the services have compatible changes that the lock file lacks: record them with `{bless}`"));
     }
-    let mut gaps = application.catalogue.proto_gaps();
+    let mut gaps = connect_gaps(application.catalogue.services()).map_err(unreadable)?;
     for table in packages.into_iter().flat_map(|package| package.tables) {
         if let Some(field) = table.unrecorded.first() {
             let (name, bless) = (table.service.name, sibling("bless"));
@@ -201,6 +203,13 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
         ));
     }
     Ok(code)
+}
+
+/// The untyped places in the `.proto` files for Connect. Services with the option `grpc` are left out: their clients
+/// use the gRPC files, which have more exact types.
+fn connect_gaps(services: &[&'static ServiceDescriptor]) -> Result<Vec<ProtoGap>, SchemaError> {
+    let without_grpc: Vec<_> = services.iter().copied().filter(|it| it.extensions().grpc().is_none()).collect();
+    Ok(Catalogue::new(&without_grpc)?.proto_gaps())
 }
 
 fn bless(
@@ -230,7 +239,7 @@ fn bless(
             for (path, text) in numbers {
                 write(&path, &text)?;
                 print_line(format_args!(
-                    "recorded the numbers of fields in {}: build the program again",
+                    "recorded the numbers of fields in {}: build the binary again",
                     path.display()
                 ))?;
             }
@@ -260,7 +269,7 @@ fn probe(application: &Application<'_>, url: &str, fetch: &Fetch, output: &Outpu
     if theirs.fingerprint == own.fingerprint || (theirs.services.len() < services && findings.is_empty()) {
         match output.format {
             Format::Text => {
-                print_line(format_args!("{url} has the same schema as this program: {}", own.fingerprint))?;
+                print_line(format_args!("{url} has the same schema as this binary: {}", own.fingerprint))?;
             }
             Format::Json => print_line(format_args!("{:#}", Report::new(&[]).json()))?,
             Format::Line => {}
@@ -268,7 +277,7 @@ fn probe(application: &Application<'_>, url: &str, fetch: &Fetch, output: &Outpu
         return Ok(0);
     }
     if matches!(output.format, Format::Text) {
-        print_line(format_args!("{url} has schema {}, this program has {}\n", theirs.fingerprint, own.fingerprint))?;
+        print_line(format_args!("{url} has schema {}, this binary has {}\n", theirs.fingerprint, own.fingerprint))?;
     }
     output.print(&findings, application)
 }
@@ -378,5 +387,29 @@ impl Fetch {
         };
         let document = fetch_blocking(&self.http, &url, self.timeout);
         document.map_err(|error| unreadable(format!("cannot fetch the contract: {error}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Catalogue, connect_gaps};
+    use crate::RpcResult;
+
+    #[crate::service(crate = "crate", grpc = "typed.v1")]
+    trait Typed: Send + Sync {
+        async fn rows(&self) -> RpcResult<(String, bool)>;
+    }
+
+    #[crate::service(crate = "crate")]
+    trait Plain: Send + Sync {
+        async fn columns(&self) -> RpcResult<(String, bool)>;
+    }
+
+    #[test]
+    fn gaps_of_the_connect_mapping_are_listed_only_for_services_without_grpc() {
+        let plain = Catalogue::new(&[&PLAIN_SERVICE]).unwrap().proto_gaps();
+        assert!(!plain.is_empty(), "the Connect mapping has no type for tuples");
+        assert_eq!(connect_gaps(&[&TYPED_SERVICE, &PLAIN_SERVICE]).unwrap(), plain);
+        assert!(connect_gaps(&[&TYPED_SERVICE]).unwrap().is_empty());
     }
 }

@@ -15,20 +15,20 @@ const STANDARD_OUTPUT: &str = "-";
 const FILES: [&str; 9] =
     ["grpc", "html", "markdown", "openapi", "openapi_3_0", "openapi_3_1", "openrpc", "proto", "typescript"];
 
-/// Write the documents of this program's services to files.
+/// Write the API descriptions of this binary's services to files.
 ///
-/// With FOLDER, all documents are written to that folder. An option writes a single document to FILE, or to standard
-/// output if FILE is missing or `-`. The fields in `.proto` files have the numbers that the lock keeps, if there is a
-/// lock.
+/// With DIR, all API descriptions are written to that directory. An option writes a single one to FILE, or to standard
+/// output if FILE is missing or `-`. The fields in `.proto` files have the numbers that the lock file keeps, if there
+/// is one.
 ///
-/// Exit codes: 0 done; 1 a file cannot be written; 2 wrong usage, or the lock cannot be read.
+/// Exit codes: 0 done; 1 a file cannot be written; 2 wrong usage, or the lock file cannot be read.
 #[derive(Debug, clap::Args)]
 pub(super) struct Export {
-    /// The folder for all documents. It is created if it does not exist.
-    #[arg(required_unless_present_any = FILES)]
+    /// The directory for all API descriptions. It is created if it does not exist.
+    #[arg(value_name = "DIR", required_unless_present_any = FILES)]
     folder: Option<PathBuf>,
     /// Write the `.proto` files for gRPC clients, one for each package that the option `grpc` names.
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     grpc: Option<PathBuf>,
     /// Write the HTML page, a single file that works without a server.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
@@ -49,7 +49,7 @@ pub(super) struct Export {
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
     openrpc: Option<PathBuf>,
     /// Write the `.proto` files for Connect in JSON, one for each service, and the settings of `buf` for them.
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     proto: Option<PathBuf>,
     /// Write the TypeScript types and client.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]

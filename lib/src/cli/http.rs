@@ -16,13 +16,13 @@ use crate::{RpcClient, RpcClientBuilder};
 #[cfg(feature = "tls")]
 #[derive(Args, Clone, Debug, Default)]
 pub struct CertificateFiles {
-    /// The certificate with which this program identifies itself.
+    /// The certificate with which this process identifies itself.
     #[arg(id = "cert_file", long = "cert", value_name = "FILE", env = "TRAITWIRE_CERT", requires = "key_file")]
     pub cert: Option<PathBuf>,
     /// The private key of the certificate.
     #[arg(id = "key_file", long = "key", value_name = "FILE", env = "TRAITWIRE_KEY", requires = "cert_file")]
     pub key: Option<PathBuf>,
-    /// The authority that has signed the certificates of others. Without it, those that the system trusts count.
+    /// The certificate authority (CA) that signed the certificates of others. By default, the system's CAs.
     #[arg(id = "ca_file", long = "ca", value_name = "FILE", env = "TRAITWIRE_CA")]
     pub ca: Option<PathBuf>,
 }
@@ -42,7 +42,7 @@ impl CertificateFiles {
 /// The token of a command.
 #[derive(Args, Clone, Debug, Default)]
 struct TokenFile {
-    /// A file with the token that identifies the caller.
+    /// A file with the bearer token that identifies the caller.
     #[arg(id = "token_file", long = "token-file", value_name = "FILE", env = "TRAITWIRE_TOKEN_FILE")]
     path: Option<PathBuf>,
 }

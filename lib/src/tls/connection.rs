@@ -53,7 +53,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
             checked.map_err(|error| {
                 let message = format!("the certificate of the caller is no longer accepted: {error}");
                 if let Some(suppressed) = ENDED_LOG.permit() {
-                    tracing::warn!(suppressed, "ended a connection: {message}");
+                    tracing::warn!(suppressed, "closed a connection: {message}");
                 }
                 Error::new(ErrorKind::PermissionDenied, message)
             })?;

@@ -304,7 +304,7 @@ impl Certificates {
         let (Some(path), Some(authorities), Some(verifier), [own, intermediates @ ..]) =
             (&files.certificate, &files.authorities, &self.callers, self.chain())
         else {
-            return Err(TlsError::Incomplete("a peer needs a certificate, its key and authorities"));
+            return Err(TlsError::Incomplete("a peer needs a certificate, its key and a CA"));
         };
         let refused = |error| unusable(path, &format!("{} does not accept it ({error})", authorities.display()));
         verifier.verify_client_cert(own, intermediates, UnixTime::now()).map_err(refused)?;
@@ -360,7 +360,7 @@ fn check_validity(path: &Path, certificate: &CertificateDer<'_>) -> Result<(), T
     match problem(&parsed, UnixTime::now()) {
         Some(webpki::Error::CertExpired { .. }) => return Err(unusable(path, &"the certificate has expired")),
         Some(webpki::Error::InvalidCertValidity) => {
-            return Err(unusable(path, &"the certificate ends before it begins"));
+            return Err(unusable(path, &"the certificate expires before it becomes valid"));
         }
         Some(webpki::Error::CertNotValidYet { .. }) => {
             return Err(unusable(path, &"the certificate is not valid yet: check the clock"));
@@ -384,7 +384,7 @@ fn caller_verifier(
             verifier.build().map_err(|error| unusable(path, &error))
         }
         None if requires_certificates => {
-            Err(TlsError::Incomplete("to check the certificates of callers, a server needs authorities"))
+            Err(TlsError::Incomplete("to check the certificates of callers, a server needs a CA"))
         }
         None => Ok(WebPkiClientVerifier::no_client_auth()),
     }

@@ -51,8 +51,8 @@ const ADVICE: [(&str, &str); 7] = [
     ("alert: CertificateRequired", "the server needs a certificate of this client (`TlsFiles`, or --cert and --key)"),
     ("alert: CertificateExpired", "the certificate of this client has expired"),
     ("certificate: Expired", "the certificate of the server has expired"),
-    ("certificate: UnknownIssuer", "this client does not trust the authority of the server (`TlsFiles`, or --ca)"),
-    ("certificate: BadSignature", "this client does not trust the authority of the server (`TlsFiles`, or --ca)"),
+    ("certificate: UnknownIssuer", "this client does not trust the CA of the server (`TlsFiles`, or --ca)"),
+    ("certificate: BadSignature", "this client does not trust the CA of the server (`TlsFiles`, or --ca)"),
     ("invalid HTTP version", "the server may expect an https:// URL"),
     ("message of type InvalidContentType", "the server may expect an http:// URL"),
 ];

@@ -196,7 +196,7 @@ impl WatchPermit {
         tokio::select! {
             biased;
             // A stub reconnects after `unavailable`, and continues if it still has the rights.
-            _ = self.0.changed() => Err(RpcError::unavailable("the rights of the caller have changed")),
+            _ = self.0.changed() => Err(RpcError::unavailable("the permissions of the caller have changed")),
             ended = producer => ended,
         }
     }

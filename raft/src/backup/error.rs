@@ -18,7 +18,7 @@ pub enum BackupError {
     #[error("the file is not a backup: it does not begin with the signature of a backup file")]
     NotABackup,
     /// A newer version has written the file.
-    #[error("the file has version {version} of the format, which this program does not support: use a newer one")]
+    #[error("the file has version {version} of the format, which this binary does not support: use a newer one")]
     NewerFormat {
         /// The version of the format.
         version: u32,
@@ -43,11 +43,11 @@ pub enum BackupError {
     #[error("the file is neither a backup nor a snapshot: it does not begin with the signature of either")]
     NeitherKind,
     /// All checksums are correct, but the state is not valid.
-    #[error("the checksums of the file are correct, but this program cannot use its state: {0}")]
+    #[error("the checksums of the file are correct, but this binary cannot use its state: {0}")]
     State(io::Error),
     /// The folder for a restore is not empty.
     #[error(
-        "{path} is not empty: it contains `{entry}`. Name an empty folder, or one that does not exist",
+        "{path} is not empty: it contains `{entry}`. Name an empty directory, or one that does not exist",
         path = path.display()
     )]
     NotEmpty {
@@ -57,7 +57,7 @@ pub enum BackupError {
         entry: String,
     },
     /// The folder contains no log.
-    #[error("{path} contains no log: give the data folder of a node", path = path.display())]
+    #[error("{path} contains no log: give a node's data directory", path = path.display())]
     NoLog {
         /// The folder.
         path: PathBuf,
@@ -79,7 +79,8 @@ pub enum BackupError {
     },
     /// The folder contains an unfinished restore.
     #[error(
-        "{path}: a restore into this folder has not finished: run `{program} restore` again, with the same folder",
+        "{path}: a restore into this directory has not finished: run `{program} restore` again, with the same \
+         directory",
         program = program_name(),
         path = path.display()
     )]

@@ -34,7 +34,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Save the state of a running cluster to a file. The cluster stays available meanwhile.
 ///
 /// The backup is a consistent state that contains everything acknowledged before it began. It comes from a follower if
-/// there is one, to spare the leader. The file has a temporary name in the same folder until it is complete and synced.
+/// there is one, to spare the leader. The file has a temporary name in the same directory until it is complete and
+/// synced.
 ///
 /// Use `traitwire restore` to start a new cluster from a backup, and `traitwire debug snapshot` to check and describe
 /// one.

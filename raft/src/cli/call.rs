@@ -32,7 +32,7 @@ const STANDARD_INPUT: &str = "-";
 /// not sent; that includes unknown fields, which are most likely misspelled. If the server publishes no schemas, the
 /// call is sent unchecked.
 ///
-/// If the reply is a stream, each item is printed on a line of its own as it arrives. Ctrl-C ends the stream.
+/// If the reply is a stream, each item is printed on a line of its own as it arrives. Ctrl-C closes the stream.
 ///
 /// The nodes of --endpoints are tried one after the other until one can be reached. With --idempotency-key, the command
 /// of a replicated service is also retried while its outcome is unknown.

@@ -40,8 +40,8 @@ const NAME_BYTES_MAX: usize = 64;
 
 /// Create the certificates with which the nodes and clients of a cluster identify themselves.
 ///
-/// First create the authority with `cert ca`, and then a certificate for each node and each client. `serve` and all
-/// commands that call a cluster take the files as --ca, --cert and --key.
+/// First create the certificate authority (CA) with `cert ca`, and then a certificate for each node and each client.
+/// `serve` and all commands that call a cluster take the files as --ca, --cert and --key.
 ///
 /// Exit codes: 0 created; 1 not created; 2 wrong usage.
 #[derive(Subcommand)]
@@ -52,17 +52,17 @@ pub(super) enum Cert {
     Revoke(Revoke),
 }
 
-/// Create the authority of a cluster, which signs all other certificates.
+/// Create the certificate authority (CA) of a cluster, which signs all other certificates.
 ///
 /// Writes `ca.pem`, which every node and client needs, and `ca.key`, which signs certificates for anybody: keep it on a
 /// machine that is not a node.
 ///
-/// Exit codes: 0 created; 1 the folder already has an authority, or cannot be written; 2 wrong usage.
+/// Exit codes: 0 created; 1 the directory already has a CA, or cannot be written; 2 wrong usage.
 #[derive(Args)]
 pub(super) struct Ca {
     #[command(flatten)]
     common: Common,
-    /// How long the authority is valid.
+    /// How long the CA is valid.
     #[arg(long, default_value_t = AUTHORITY_DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
 }
@@ -72,7 +72,7 @@ pub(super) struct Ca {
 /// Writes `node-ID.pem` and `node-ID.key`. Copy both to the node, together with `ca.pem`. A running node uses new files
 /// within a second.
 ///
-/// Exit codes: 0 created; 1 there is no authority, or the folder cannot be written; 2 wrong usage.
+/// Exit codes: 0 created; 1 there is no CA, or the directory cannot be written; 2 wrong usage.
 #[derive(Args)]
 pub(super) struct Node {
     /// The id of the node. With several, such as 1,2,3, these nodes share the certificate `node-1-2-3.pem`.
@@ -94,7 +94,7 @@ pub(super) struct Node {
 /// Writes `NAME.pem` and `NAME.key`. A client may call all methods of the service. With --admin it may also change
 /// the members and take backups.
 ///
-/// Exit codes: 0 created; 1 there is no authority, or the folder cannot be written; 2 wrong usage.
+/// Exit codes: 0 created; 1 there is no CA, or the directory cannot be written; 2 wrong usage.
 #[derive(Args)]
 pub(super) struct Client {
     /// The name of the client: letters, digits, `.`, `_` and `-`.
@@ -115,7 +115,7 @@ pub(super) struct Client {
 /// Adds it to the list of revoked certificates in `ca.pem`. Copy that file to all nodes: within a second they refuse
 /// the certificate, also on connections that are open. They also stop sending to a node that has it.
 ///
-/// Exit codes: 0 revoked; 1 there is no authority, it has not issued the certificate, or the folder cannot be written;
+/// Exit codes: 0 revoked; 1 there is no CA, it has not issued the certificate, or the directory cannot be written;
 /// 2 wrong usage.
 #[derive(Args)]
 pub(super) struct Revoke {
@@ -127,11 +127,11 @@ pub(super) struct Revoke {
 
 #[derive(Args)]
 struct Common {
-    /// The folder with the authority, and for new files.
+    /// The directory with the CA, and for new files.
     #[arg(long, value_name = "DIR", default_value = "./traitwire-certs")]
     dir: PathBuf,
     /// The name of the cluster: letters, digits, `.`, `_` and `-`. Its nodes take it from their certificates. The
-    /// default is the cluster of the authority, or `traitwire`.
+    /// default is the cluster of the CA, or `traitwire`.
     #[arg(long, value_parser = name)]
     cluster: Option<String>,
     /// Print the paths of the files as a JSON object.
@@ -219,9 +219,7 @@ pub(super) fn create_authority(folder: &Path, cluster: &str, days: u32) -> Resul
     for path in [&files.certificate, &files.key] {
         if path.exists() {
             let path = path.display();
-            return Err(Failure::new(format!(
-                "{path} exists: create another authority in a folder of its own (--dir)"
-            )));
+            return Err(Failure::new(format!("{path} exists: create another CA in a directory of its own (--dir)")));
         }
     }
     DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| cannot_write(folder, &error))?;

@@ -31,18 +31,18 @@ const CERTIFICATES: &str = "certs";
 /// Each node is a process. Ctrl-C, SIGTERM, SIGHUP or SIGQUIT stops the cluster; a second signal kills the nodes. They
 /// also stop if this process is killed. The data is kept, and the next start continues with it.
 ///
-/// A node that ends by itself is restarted after one second. If it keeps ending, the delay grows to up to 30 seconds.
+/// A node that exits by itself is restarted after one second. If it keeps exiting, the delay grows to up to 30 seconds.
 /// The other nodes are not affected.
 ///
 /// Node N keeps its data in DIR/node-N and writes its log to DIR/node-N.log. RUST_LOG applies to all nodes.
 ///
-/// Exit codes: 0 after a signal; 1 a node cannot be started at first, or all nodes have ended; 2 wrong usage.
+/// Exit codes: 0 after a signal; 1 a node cannot be started at first, or all nodes have exited; 2 wrong usage.
 #[derive(clap::Args)]
 pub(super) struct Cluster {
     /// The number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=15))]
     nodes: u64,
-    /// The folder for the data and the logs of all nodes.
+    /// The directory for the data and the logs of all nodes.
     #[arg(long, value_name = "DIR", default_value = "./traitwire-data")]
     data: PathBuf,
     /// The port of the first node. The other nodes use the ports after it.
@@ -52,10 +52,10 @@ pub(super) struct Cluster {
     /// how to use them. Later starts need not repeat this option.
     #[arg(long)]
     secure: bool,
-    /// Do not restart nodes that have ended.
+    /// Do not restart nodes that have exited.
     #[arg(long)]
     no_restart: bool,
-    /// Stop when standard input is closed, which also happens when the process at its other end has ended.
+    /// Stop when standard input is closed, which also happens when the process at its other end has exited.
     #[arg(long)]
     stop_with_stdin: bool,
     #[command(flatten)]
@@ -112,7 +112,7 @@ impl Cluster {
         let mut restarts = Restarts::default();
         loop {
             if restarts.starting.is_empty() && nodes.running().next().is_none() {
-                return Failure::new("all nodes have ended");
+                return Failure::new("all nodes have exited");
             }
             tokio::select! {
                 ExitedNode { id, message } = nodes.next_exited() => {

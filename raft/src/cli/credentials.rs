@@ -65,7 +65,7 @@ impl Credentials {
             &format!(
                 r#"  curl --cacert "${prefix}_CA" --oauth2-bearer "$(cat {token})" -d '{arguments}' {url}/{path}"#
             ),
-            "Create a token with fewer rights, for --token-file:",
+            "Create a token with fewer permissions, for --token-file:",
             &format!("  (umask 077; {program} token add shop {rights} > shop.token)"),
             &format!("The console at {url}/ asks for a token, such as the one in {token}."),
         ]

@@ -27,13 +27,13 @@ use crate::storage::{IdentityFile, NodeIdentity, RealDisk, StorageError};
 pub(super) enum Debug {
     /// Print the log of a node, and what the node would do about damage when it starts.
     ///
-    /// Prints the identity of the node, one line per record, the last entry and a verdict, which covers the
+    /// Prints the identity of the node, one line per record, the last entry and the result, which covers the
     /// snapshot too. Changes nothing, and also works while the node is running; the end of the log may look damaged
     /// then.
     ///
     /// Exit codes: 0 the node would start; 1 it would not, or its log cannot be read; 2 wrong usage.
     Wal {
-        /// The data folder of the node.
+        /// The data directory of the node.
         #[arg(value_name = "DIR")]
         folder: PathBuf,
         /// Print one JSON object per line.
@@ -85,7 +85,7 @@ impl Debug {
             inspection.verdict = Verdict::Refused(error);
         }
         if lines == 0 && matches!(inspection.verdict, Verdict::Sound) {
-            return Err(Failure::new(format!("{} contains no log: give the data folder of a node", folder.display())));
+            return Err(Failure::new(format!("{} contains no log: give a node's data directory", folder.display())));
         }
         let written = written
             .and_then(|()| {

@@ -11,7 +11,7 @@ use super::failure::Failure;
 pub(super) fn replace(path: &Path, mode: u32, text: &str) -> Result<(), Failure> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if !folder.is_dir() {
-        return Err(Failure::new(format!("there is no folder {}", folder.display())));
+        return Err(Failure::new(format!("there is no directory {}", folder.display())));
     }
     let written = || -> io::Result<()> {
         let mut file = tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(folder)?;

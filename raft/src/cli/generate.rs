@@ -27,11 +27,12 @@ pub(super) enum Generate {
         /// The shell.
         shell: Shell,
     },
-    /// Write a man page for each command into a folder.
+    /// Write a man page for each command into a directory.
     ///
-    /// Exit codes: 0 written; 1 the folder cannot be written; 2 wrong usage.
+    /// Exit codes: 0 written; 1 the directory cannot be written; 2 wrong usage.
     Man {
-        /// The folder.
+        /// The directory.
+        #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
     Kubernetes(Box<kubernetes::Kubernetes>),

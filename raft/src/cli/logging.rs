@@ -173,7 +173,7 @@ fn filter(variable: Option<&std::ffi::OsStr>) -> (EnvFilter, Option<String>) {
     let shown = Excerpt(text);
     if let Some(word) = text.split(',').map(str::trim).find(|word| is_unknown(word)) {
         let problem = format!(
-            "RUST_LOG=`{shown}` is ignored: `{}` is neither a level ({}) nor a part of this program, such as \
+            "RUST_LOG=`{shown}` is ignored: `{}` is neither a level ({}) nor a part of this binary, such as \
              traitwire_raft=debug",
             Excerpt(word),
             LEVELS.join(", "),

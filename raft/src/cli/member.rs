@@ -44,7 +44,7 @@ pub(super) enum Member {
     },
     /// Add a node.
     ///
-    /// Start the node first, with an empty data folder and `traitwire serve --join URL`, where URL is that of any
+    /// Start the node first, with an empty data directory and `traitwire serve --join URL`, where URL is that of any
     /// member. The node becomes a learner, which copies the log, and votes once it has caught up. The command waits for
     /// that. If it is interrupted, the change continues, and the same command waits for it again. To cancel the change,
     /// remove the node.
@@ -79,8 +79,8 @@ pub(super) enum Member {
     },
     /// Remove a member, alive or dead.
     ///
-    /// The change is refused if less than a majority of the remaining voters can be reached. Afterwards, stop the
-    /// removed node and delete its data folder. A new node may then use its id.
+    /// The change is refused if less than a quorum of the remaining voters can be reached. Afterwards, stop the
+    /// removed node and delete its data directory. A new node may then use its id.
     ///
     /// Exit codes: 0 the member has left; 1 no answer; 2 wrong usage; 3 refused, and nothing has changed; 5 the change
     /// may or may not take effect.
@@ -183,7 +183,7 @@ impl Options {
         }
         match list.leader {
             Some(_) => Ok(0),
-            None => Err(Failure::new("no leader is known: a majority of the voters may be down or out of reach")
+            None => Err(Failure::new("no leader is known: a quorum of the voters may be down or out of reach")
                 .with("code", "no_leader")),
         }
     }
@@ -222,7 +222,7 @@ impl Options {
         if self.json {
             print_line(json!({ "id": id, "removed": true, "index": index }))?;
         } else {
-            print_line(format_args!("node {id} has left the cluster: stop it and delete its data folder"))?;
+            print_line(format_args!("node {id} has left the cluster: stop it and delete its data directory"))?;
         }
         Ok(0)
     }

@@ -19,9 +19,9 @@ use crate::program_name::program_name;
 
 /// Create a new cluster from a backup.
 ///
-/// Writes the data folder of the first node, which must be empty or not exist. Start the node with `traitwire serve
+/// Writes the data directory of the first node, which must be empty or not exist. Start the node with `traitwire serve
 /// --data DIR`; it forms a cluster of one node with the state of the backup. Add more nodes with
-/// `traitwire member add`; they start with empty folders.
+/// `traitwire member add`; they start with empty directories.
 ///
 /// The cluster has a new id, so that it cannot mix with the cluster that the backup came from. Its revisions, and with
 /// them all fencing tokens, continue far above those of the old cluster.
@@ -29,13 +29,13 @@ use crate::program_name::program_name;
 /// If the restore is interrupted, run it again before you start the node. Run by root, it gives the files to the owner
 /// of DIR, or of its parent if DIR is new.
 ///
-/// Exit codes: 0 the node can be started; 1 the backup or the folder cannot be used, and the folder is unchanged; 2
-/// wrong usage.
+/// Exit codes: 0 the node can be started; 1 the backup or the directory cannot be used, and the directory is unchanged;
+/// 2 wrong usage.
 #[derive(clap::Args)]
 pub(super) struct Restore {
     /// The backup, or `-` for standard input. In a directory of `backup --keep`, the newest backup is taken.
     file: PathBuf,
-    /// The data folder of the node.
+    /// The data directory of the node.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// The id of the node.

@@ -58,7 +58,7 @@ const BACKLOG: u32 = 1024;
 /// error; the environment variable RUST_LOG filters it, for example RUST_LOG=warn.
 ///
 /// SIGTERM, SIGINT, SIGQUIT and SIGHUP stop the node: it hands the leadership over, answers pending calls, and exits
-/// with code 0. A second signal n ends it at once with code 128 + n, which loses nothing that was acknowledged. Under
+/// with code 0. A second signal n stops it at once with code 128 + n, which loses nothing that was acknowledged. Under
 /// `nohup`, the node ignores SIGHUP.
 ///
 /// Every option has an environment variable: TRAITWIRE_ELECTION_TIMEOUT is --election-timeout. With
@@ -68,48 +68,49 @@ const BACKLOG: u32 = 1024;
 /// usage.
 #[derive(clap::Args)]
 pub(super) struct Serve {
-    /// The id of this node. An existing data folder contains it; otherwise the default is that of the certificate, or
-    /// that of the entry of --peers with this machine's host name and the port of --listen, or 1.
+    /// The id of this node. An existing data directory contains it; otherwise the default is that of the certificate,
+    /// or that of the entry of --peers with this machine's host name and the port of --listen, or 1.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     id: Option<u64>,
     /// The address to listen on. Port 0 selects a free port.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7101", value_parser = listen_address)]
     listen: String,
-    /// All nodes of a new cluster, including this one. The nodes found the cluster once all of them can be reached.
-    /// Without this option, the node founds a cluster of its own. Later starts need it only for nodes that have moved
-    /// to another URL, because the data folder contains the members.
+    /// All nodes of a new cluster, including this one. The nodes bootstrap the cluster once all of them can be reached.
+    /// Without this option, the node bootstraps a cluster of its own. Later starts need it only for nodes that have
+    /// moved to another URL, because the data directory contains the members.
     #[arg(long, value_name = "1=URL,2=URL,…", value_parser = ListOf(peer))]
     peers: Vec<List<(u64, ServerUrl)>>,
-    /// Found the cluster as soon as a majority of --peers is reachable and empty. The other nodes become members when
-    /// they appear. A node with data ignores this option. Remove it after the first start: if a majority of the data
-    /// folders is lost later, it founds a new, empty cluster. Without --peers, it founds a cluster of its own even if
-    /// another cluster takes it for a member.
+    /// Bootstrap the cluster as soon as a quorum (a majority) of --peers is reachable and empty. The other nodes become
+    /// members when they appear. A node with data ignores this option. Remove it after the first start: if a majority
+    /// of the data directories is lost later, it bootstraps a new, empty cluster. Without --peers, it bootstraps a
+    /// cluster of its own even if another cluster takes it for a member.
     #[arg(long)]
     bootstrap: bool,
-    /// The data folder of the node.
+    /// The data directory of the node.
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DATA)]
     data: PathBuf,
     /// Join the cluster of the node at this URL. The new node gets the name of the cluster and a free id, and then
     /// waits for `traitwire member add` or `replace`. A node with data ignores this option.
     #[arg(long, value_name = "URL", conflicts_with_all = ["peers", "bootstrap", "memory"])]
     join: Option<ServerUrl>,
-    /// The name of the cluster, the same on all nodes. An existing data folder contains it, and --join takes it from
+    /// The name of the cluster, the same on all nodes. An existing data directory contains it, and --join takes it from
     /// the cluster; otherwise the default is that of the certificate, or `traitwire`.
     #[arg(long)]
     cluster: Option<String>,
-    /// Keep the state only in memory. It is lost when the process ends. Only for a single server.
+    /// Keep the state only in memory. It is lost when the process exits. Only for a single server.
     #[arg(long, conflicts_with_all = ["peers", "data", "bootstrap"])]
     memory: bool,
-    /// Stop when standard input is closed, which also happens when the process at its other end has ended.
+    /// Stop when standard input is closed, which also happens when the process at its other end has exited.
     #[arg(long)]
     stop_with_stdin: bool,
     #[command(flatten)]
     certificates: CertificateFiles,
     /// Whether clients identify themselves by certificates; nodes always do. The default is `required`, or `optional`
-    /// with --tokens. Unless it is `required`, anybody can read health checks, metrics, the status and documents.
+    /// with --tokens. Unless it is `required`, anybody can read health checks, metrics, the status and API
+    /// descriptions.
     #[arg(long, value_enum, requires = "cert_file")]
     client_auth: Option<ClientAuth>,
-    /// Accept the tokens in this file, which `traitwire token` writes, from callers without a certificate.
+    /// Accept the bearer tokens in this file, which `traitwire token` writes, from callers without a certificate.
     #[arg(long, value_name = "FILE", requires = "cert_file")]
     tokens: Option<PathBuf>,
     /// Listen on an address that other machines can reach although there are no certificates. Anybody there can then
@@ -342,7 +343,7 @@ where
     S: Future<Output = ()> + Send,
 {
     let Some(RunningNode { stop, failed, .. }) = node else {
-        tracing::warn!("the state is only in memory, and is lost when this process ends");
+        tracing::warn!("the state is only in memory, and is lost when this process exits");
         return server.serve(listener, shutdown).await.map_err(Failure::new);
     };
     tokio::select! {

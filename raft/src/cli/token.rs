@@ -23,7 +23,7 @@ pub(super) const PREFIX: &str = "tw_";
 /// The random bytes of a token.
 const SECRET_BYTES: usize = 32;
 
-/// Manage the tokens of callers that have no certificate.
+/// Manage the bearer tokens of callers that have no certificate.
 ///
 /// `serve --tokens FILE` accepts them. Clients send a token with --token-file, or in the header `Authorization: Bearer
 /// TOKEN`. Copy the file to every node. A running node uses a new one within a second.
@@ -210,7 +210,7 @@ impl Tokens {
         let format = serde_json::from_str::<serde_json::Value>(text).ok().and_then(|file| file.get("format")?.as_u64());
         if let Some(format) = format.filter(|format| *format > FORMAT.into()) {
             return Err(format!(
-                "it has format {format}, and this program reads up to format {FORMAT}: use a newer one"
+                "it has format {format}, and this binary reads up to format {FORMAT}: use a newer one"
             ));
         }
         let parsed: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
@@ -280,7 +280,7 @@ impl Add {
     fn run(self) -> Result<(), Failure> {
         let Self { name, read, write, query, command, method: methods, admin, file, json } = self;
         if application().extras.key_rights.is_none() && !(read.is_empty() && write.is_empty()) {
-            return Err(Failure::usage("this program has no keys: use --query, --command or --method"));
+            return Err(Failure::usage("this binary has no keys: use --query, --command or --method"));
         }
         let mut tokens = Tokens::read_or_default(&file.path)?;
         if tokens.tokens.iter().any(|entry| entry.name == name) {
@@ -353,6 +353,6 @@ mod tests {
     fn a_file_of_a_newer_format_is_refused_by_its_number() {
         assert!(Tokens::parse(r#"{"tokens":[]}"#).is_ok() && Tokens::parse(r#"{"format":1,"tokens":[]}"#).is_ok());
         let refused = Tokens::parse(r#"{"groups":[],"format":3}"#).err().unwrap();
-        assert!(refused.contains("format 3, and this program reads up to format 2"), "{refused}");
+        assert!(refused.contains("format 3, and this binary reads up to format 2"), "{refused}");
     }
 }

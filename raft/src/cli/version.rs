@@ -10,10 +10,10 @@ use crate::PROTOCOL;
 use crate::program_name::program_name;
 use crate::services::rsm::VersionInfo;
 
-/// Print the version of this program.
+/// Print the version of this binary.
 ///
 /// With --json, also the protocol between nodes, the fingerprint of all services, and the oldest and the newest version
-/// of each service and of the machinery below them (`rsm`). Nodes of one cluster should have the same ones, except
+/// of each service and of Traitwire itself (`rsm`). Nodes of one cluster should have the same ones, except
 /// during an upgrade.
 ///
 /// Exit codes: 0 printed; 2 wrong usage.

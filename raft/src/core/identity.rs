@@ -86,7 +86,7 @@ pub enum SenderRefusal {
     },
     /// The message is for another incarnation of this node.
     #[error(
-        "node {id} does not have the data folder that the message is for (incarnation {meant}): it was wiped or \
+        "node {id} does not have the data directory that the message is for (incarnation {meant}): it was wiped or \
          replaced, and must rejoin the cluster"
     )]
     OtherIncarnation {

@@ -65,7 +65,7 @@ impl Driver {
             self.core.leader().map_or_else(|| "its leader".to_owned(), |leader| format!("its leader, node {leader}"));
         let text = format!(
             "this node has committed another entry at index {index} than {leader}: one of them has lost data, and this \
-             node cannot follow. Stop it, keep a copy of its folder, and start it with an empty one to let it rejoin"
+             node cannot follow. Stop it, keep a copy of its directory, and start it with an empty one to let it rejoin"
         );
         self.problems.report(self.core.id(), ProblemKind::Contradiction, text);
     }

@@ -137,7 +137,7 @@ impl RaftHandle {
             let result = driver.run().await.map_err(FatalError::Disk);
             let result = result.and_then(|()| reason.get().cloned().map_or(Ok(()), Err));
             if let Err(error) = &result {
-                tracing::error!("the node has ended: {error}");
+                tracing::error!("the node has stopped: {error}");
             }
             ended_in.send_replace(Some(result));
         });

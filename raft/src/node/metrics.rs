@@ -70,7 +70,7 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("quota_bytes", "How large the state may get", |node| {
         node.rsm.space().quota_bytes.map_or(f64::INFINITY, count)
     });
-    gauge("disk_free_bytes", "The free space on the disk of the data folder", |node| {
+    gauge("disk_free_bytes", "The free space on the disk of the data directory", |node| {
         node.rsm.space().disk_free_bytes.map_or(f64::INFINITY, count)
     });
     gauge("refuses_growth", "Whether the quota or the disk allows only commands that free space", |node| {
@@ -121,7 +121,7 @@ impl Collector for Versions {
             })
         };
         family("service_version", "The version by which the commands of a service run.", |it| it.version)?;
-        family("program_version", "The newest version of a service that this program has.", |it| it.newest)
+        family("program_version", "The newest version of a service that this binary has.", |it| it.newest)
     }
 }
 

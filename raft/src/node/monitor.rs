@@ -242,7 +242,7 @@ impl Monitor {
                     for_ms = millis(duration),
                     unreachable,
                     voters,
-                    "no leader: reads and writes fail until a majority of the voters can reach each other"
+                    "no leader: reads and writes fail until a quorum of the voters can reach each other"
                 );
             }
             QuorumChange::Back(after) => {
@@ -266,8 +266,8 @@ fn note_verdict(raft: &RaftHandle, (peer, url): (NodeId, &str), contacted: &Cont
                 // A node that still hears of a leader may have been refused by a peer that lags behind.
                 Some(SenderRejection::Expelled) if raft.status().leader.is_none() => {
                     let text = format!(
-                        "node {peer} ({url}) refuses this node: {said}; stop it, or start it with an empty folder and \
-                         `--join`"
+                        "node {peer} ({url}) refuses this node: {said}; stop it, or start it with an empty directory \
+                         and `--join`"
                     );
                     problems.report(raft.id(), ProblemKind::Refused, text);
                 }

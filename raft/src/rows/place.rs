@@ -122,5 +122,5 @@ impl Place {
 
 #[cfg(not(feature = "tables"))]
 fn no_engine() -> io::Error {
-    io::Error::other("the data has tables, and this program has none: use one that is built with the feature `tables`")
+    io::Error::other("the data has tables, and this binary has none: use one that is built with the feature `tables`")
 }

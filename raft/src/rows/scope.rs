@@ -138,7 +138,7 @@ pub(crate) fn resolve(reference: &str, key: &str, check: CheckRow) -> Option<Res
         if listed.key != key {
             let stored = traitwire::log::Excerpt(&listed.key);
             return Some(Err(format!(
-                "a table has keys of the kind `{stored}`, and this program expects `{key}`: keep its key type, and \
+                "a table has keys of the kind `{stored}`, and this binary expects `{key}`: keep its key type, and \
                  move the rows to a new table"
             )));
         }

@@ -180,7 +180,7 @@ fn log_recovery(id: NodeId, restored: &Restored) {
     let last_index = restored.last_index();
     let snapshot_index = restored.snapshot.as_ref().map(|snapshot| snapshot.last_index);
     if restored.term == 0 && last_index == 0 && snapshot_index.is_none() {
-        tracing::info!(id, "the data folder is new");
+        tracing::info!(id, "the data directory is new");
     } else {
         let term = restored.term;
         tracing::info!(id, term, last_index, snapshot_index, "recovered the log");

@@ -311,7 +311,7 @@ fn no_answer(message: &str, submitted: bool) -> String {
 fn not_leader(leader: Option<&MemberAddress>) -> String {
     match leader {
         Some(leader) => format!("{} leads, not the node that was asked", address(leader)),
-        None => "no leader is known: a majority of the voters may be down or out of reach".to_owned(),
+        None => "no leader is known: a quorum of the voters may be down or out of reach".to_owned(),
     }
 }
 
@@ -327,8 +327,8 @@ fn in_progress(change: &MemberChange) -> String {
 
 fn exists(id: NodeId, reason: &str) -> String {
     format!(
-        "node {id} is a member already: {}; start the new node with another `--id` and an empty folder, or remove node \
-         {id} first if it is gone",
+        "node {id} is a member already: {}; start the new node with another `--id` and an empty directory, or remove \
+         node {id} first if it is gone",
         Excerpt(reason)
     )
 }
@@ -336,7 +336,7 @@ fn exists(id: NodeId, reason: &str) -> String {
 fn no_majority(missing: &[MemberAddress]) -> String {
     let missing: Vec<_> = missing.iter().map(address).collect();
     format!(
-        "the change would leave less than a majority of the voters alive: {} cannot be reached; start or replace {} \
+        "the change would leave less than a quorum of the voters alive: {} cannot be reached; start or replace {} \
          first",
         missing.join(", "),
         if missing.len() == 1 { "it" } else { "them" }

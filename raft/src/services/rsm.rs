@@ -281,7 +281,7 @@ pub enum ReplyErr {
 fn wrong_leader(leader: Option<NodeId>) -> String {
     match leader {
         Some(leader) => format!("node {leader} leads, not the one that was asked"),
-        None => "no leader is known: a majority of the nodes may be down or out of reach".to_owned(),
+        None => "no leader is known: a quorum of the nodes may be down or out of reach".to_owned(),
     }
 }
 

@@ -273,7 +273,7 @@ fn regular(name: &str, kind: fs::FileType) -> io::Result<()> {
     let what = if kind.is_symlink() {
         "a symbolic link"
     } else if kind.is_dir() {
-        "a folder"
+        "a directory"
     } else {
         "a pipe, a socket or a device"
     };

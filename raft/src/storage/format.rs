@@ -9,9 +9,9 @@ use traitwire::log::Excerpt;
 /// Why stored JSON is refused. The text continues the name of what was read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FormatError {
-    #[error("has format {format}, and this program reads up to format {newest}: start a newer program")]
+    #[error("has format {format}, and this binary reads up to format {newest}: start a newer binary")]
     Newer { format: u64, newest: u32 },
-    #[error("has the field `{}`, which this program does not know: start a newer program", Excerpt(.0))]
+    #[error("has the field `{}`, which this binary does not know: start a newer binary", Excerpt(.0))]
     Unknown(String),
     #[error("is not valid: {0}")]
     Invalid(serde_json::Error),
@@ -64,7 +64,7 @@ mod tests {
         };
         assert_eq!((read("", ""), read(r#","format":1"#, "")), (Ok(()), Ok(())));
         assert!(
-            read(r#","format":2,"new":7"#, "").unwrap_err().contains("format 2, and this program reads up to format 1")
+            read(r#","format":2,"new":7"#, "").unwrap_err().contains("format 2, and this binary reads up to format 1")
         );
         assert!(read("", r#","witness":true"#).unwrap_err().contains("`membership.members.0.witness`"));
         assert!(read(",", "").unwrap_err().starts_with("is not valid"));

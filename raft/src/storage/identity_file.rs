@@ -20,8 +20,8 @@ const FORMAT: u32 = 1;
 /// The greatest length of the file. A node writes far less.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-const ADVICE: &str = "Bring back the file as it was written. If it is lost, move the whole folder away and start the \
-    node with an empty one: it rejoins its cluster and votes again once it has caught up. For the only node of \
+const ADVICE: &str = "Bring back the file as it was written. If it is lost, move the whole directory away and start \
+    the node with an empty one: it rejoins its cluster and votes again once it has caught up. For the only node of \
     a cluster, remove the file and use `debug recover --force-new-cluster` instead";
 
 /// The identity of a node, as its folder contains it.
@@ -243,6 +243,6 @@ fn newer(disk: &dyn Disk, text: &[u8]) -> Option<StorageError> {
 }
 
 fn foreign(disk: &dyn Disk, format: u32) -> StorageError {
-    let what = format!("written in format {format}; this version of the program knows format {FORMAT} only");
+    let what = format!("written in format {format}; this version of the binary knows format {FORMAT} only");
     StorageError::Foreign { path: disk.path(IDENTITY_NAME), what }
 }

@@ -43,8 +43,8 @@ impl Unfinished {
             return Ok(Some(known));
         }
         let what = match format::check(text.as_bytes(), 1) {
-            Err(newer) => format!("this mark of unfinished work {newer}"),
-            Ok(()) => format!("this mark names work that this program does not know: `{}`", Excerpt(text.trim_end())),
+            Err(newer) => format!("this marker of unfinished work {newer}"),
+            Ok(()) => format!("this marker names work that this binary does not know: `{}`", Excerpt(text.trim_end())),
         };
         Err(StorageError::Foreign { path: disk.path(MARK_NAME), what })
     }
@@ -88,10 +88,10 @@ impl Unfinished {
     pub(crate) fn refuse(disk: &dyn Disk) -> Result<(), StorageError> {
         let (what, command, how) = match Self::read(disk)? {
             None => return Ok(()),
-            Some(Self::Restore) => ("a restore into", "restore", ", with the same folder"),
+            Some(Self::Restore) => ("a restore into", "restore", ", with the same directory"),
             Some(Self::Recovery) => ("a recovery of", "debug recover", ""),
         };
-        let what = format!("{what} this folder has not finished: run `{} {command}` again{how}", program_name());
+        let what = format!("{what} this directory has not finished: run `{} {command}` again{how}", program_name());
         Err(StorageError::Foreign { path: disk.path(""), what })
     }
 }

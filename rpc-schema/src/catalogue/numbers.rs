@@ -90,9 +90,7 @@ impl NumbersFile {
         };
         let format = serde_json::from_str::<Value>(text).map_err(invalid)?.get("format").and_then(Value::as_u64);
         if let Some(found) = format.filter(|found| *found != u64::from(FORMAT)) {
-            return Err(SchemaError::Document(format!(
-                "{name} has format {found}; this program reads format {FORMAT}"
-            )));
+            return Err(SchemaError::Document(format!("{name} has format {found}; this binary reads format {FORMAT}")));
         }
         serde_json::from_str(text).map_err(invalid)
     }

@@ -216,7 +216,7 @@ pub(crate) fn check_format(document: &Value, kind: &str) -> Result<(), SchemaErr
     match document.get("format").and_then(Value::as_u64) {
         Some(found) if [CONTRACT_FORMAT, EXTENDED_FORMAT].map(u64::from).contains(&found) => Ok(()),
         Some(found) => Err(SchemaError::Document(format!(
-            "the {kind} has format {found}; this program reads format {CONTRACT_FORMAT} or {EXTENDED_FORMAT}"
+            "the {kind} has format {found}; this binary reads format {CONTRACT_FORMAT} or {EXTENDED_FORMAT}"
         ))),
         None => Err(SchemaError::Document(format!("it is not a {kind}: the number `format` is missing"))),
     }

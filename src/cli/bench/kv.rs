@@ -23,7 +23,7 @@ const CALL_TIME: Duration = Duration::from_secs(5);
 /// Exit codes: 0 done; 1 the cluster cannot be started or does not answer; 2 wrong usage.
 #[derive(clap::Args)]
 pub(crate) struct Kv {
-    /// The URLs of the nodes to measure. Without them, the command starts a cluster in a temporary folder below the
+    /// The URLs of the nodes to measure. Without them, the command starts a cluster in a temporary directory below the
     /// current one.
     #[arg(long, value_name = "URL,…", value_parser = ListOf(StringValueParser::new()))]
     endpoints: Vec<List<String>>,

@@ -57,7 +57,7 @@ fn cpu_time(process: &str) -> Result<Duration, Failure> {
     let after_name = stat.rsplit_once(')').map_or("", |(_, after)| after);
     // A process keeps its times until its parent waits for it.
     if after_name.starts_with(" Z ") {
-        return Err(Failure::new(format!("the server with the process id {process} has ended")));
+        return Err(Failure::new(format!("the server with the process id {process} has exited")));
     }
     let ticks = after_name.split_whitespace().skip(11).take(2).filter_map(|field| field.parse::<u32>().ok());
     Ok(TICK * ticks.sum::<u32>())

@@ -11,17 +11,17 @@ use crate::cli::arguments::seconds;
 use crate::cli::failure::Failure;
 use crate::cli::output::{note, print_line};
 
-/// Begin, renew and end leases.
+/// Grant, renew and revoke leases.
 ///
-/// Keys that were put with a lease disappear when it ends: if it is revoked, or not renewed in time.
+/// Keys that were put with a lease disappear when it is revoked, or expires because it is not renewed in time.
 ///
 /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have been
 /// applied.
 #[derive(clap::Subcommand)]
 pub(in crate::cli) enum Lease {
-    /// Begin a lease, and print its number for `traitwire kv put --lease`.
+    /// Grant a lease, and print its number for `traitwire kv put --lease`.
     ///
-    /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 5 a lease may have begun, and then ends by itself.
+    /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 5 a lease may have been granted, and then expires.
     Grant {
         /// How long it lasts without being renewed, such as 30, 0.5 or 10m.
         #[arg(value_parser = seconds)]
@@ -41,17 +41,17 @@ pub(in crate::cli) enum Lease {
     },
     /// Renew a lease again and again, until Ctrl-C.
     ///
-    /// The lease then ends by itself. If the store does not answer, the command goes on trying for as long as the lease
+    /// The lease then expires. If the store does not answer, the command goes on trying for as long as the lease
     /// may last.
     ///
-    /// Exit codes: 1 the lease has ended, or could not be renewed in time; 2 wrong usage.
+    /// Exit codes: 1 the lease was revoked, or could not be renewed in time; 2 wrong usage.
     KeepAlive {
         /// The lease.
         lease: u64,
         #[command(flatten)]
         options: Options,
     },
-    /// End a lease, and remove its keys.
+    /// Revoke a lease, and remove its keys.
     ///
     /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have
     /// been applied.
@@ -92,7 +92,7 @@ impl Lease {
             Self::KeepAlive { lease, options } => {
                 let kept = lock::Lease::keep_alive(options.kv().stub(), lease).await.map_err(failed)?;
                 kept.ends_within(Duration::ZERO).await;
-                return Err(Failure::new(format_args!("lease {lease} has ended, or could not be renewed in time")));
+                return Err(Failure::new(format_args!("lease {lease} was revoked, or could not be renewed in time")));
             }
             Self::Revoke { lease, options } => {
                 if !options.kv().stub().revoke_lease(lease, None).await.map_err(write_failed)? {

@@ -107,7 +107,7 @@ impl Running {
             }
             if since.elapsed() >= NOTE_AFTER && !std::mem::replace(&mut self.has_noted_others, true) {
                 from_background(|| {
-                    note("traitwire: the lock stays held until the command's other processes have ended");
+                    note("traitwire: the lock stays held until the command's other processes have exited");
                 });
             }
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -163,7 +163,7 @@ async function listHeld() {
     };
     showHeld("locks", locks, ({ name, holder, waiters }) => [holder ? keyLink(visible(name), holder) : visible(name),
       `${holder ? held(holder) : "free"}, ${counted(waiters, "waiter")}`],
-    isComplete ? "" : "This folder has too many keys to search them all: open a smaller one.");
+    isComplete ? "" : "This directory has too many keys to search them all: open a smaller one.");
   } catch (error) {
     locksFor = null;
     for (const name of ["leases", "locks"]) showHeld(name, [], null, error.code ? error.message : "Unknown");

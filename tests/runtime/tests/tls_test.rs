@@ -233,7 +233,7 @@ fn files_that_cannot_be_used_are_named_with_the_reason() {
     let (certificate, key) = (&*valid.0, &*valid.1);
     check(&expired.0, &expired.1, &authority.pem, "own.pem", "has expired");
     check(&early.0, &early.1, &authority.pem, "own.pem", "not valid yet");
-    check(&never.0, &never.1, &authority.pem, "own.pem", "ends before it begins");
+    check(&never.0, &never.1, &authority.pem, "own.pem", "expires before it becomes valid");
     check("", key, &authority.pem, "own.pem", "no certificate");
     check(key, key, &authority.pem, "own.pem", "no certificate");
     check(certificate, "x", &authority.pem, "own.key", "no private key");
@@ -243,7 +243,7 @@ fn files_that_cannot_be_used_are_named_with_the_reason() {
     let open = |files: TlsFiles| Tls::open(files).unwrap_err().to_string();
     let program = Program::new(&authority.pem, &valid);
     assert!(open(TlsFiles { key: None, ..program.files() }).contains("needed together"));
-    assert!(open(TlsFiles { authorities: None, ..program.files() }).contains("needs authorities"));
+    assert!(open(TlsFiles { authorities: None, ..program.files() }).contains("needs a CA"));
     let missing = Path::new("/nowhere/ca.pem");
     assert!(open(TlsFiles { authorities: Some(missing.into()), ..program.files() }).contains("/nowhere/ca.pem"));
 }
@@ -344,7 +344,7 @@ async fn the_dates_of_authorities_count() {
     let late = Program::new(&root.pem, &expired.sign("spiffe://test/client/ada", |_| {}));
     refused(who(late.client(), &server.serve().await).await, "a certificate of an expired root");
     let error = Tls::open(Program::new(&expired.pem, &own).files()).unwrap_err();
-    assert!(error.to_string().contains("the authority has expired"), "{error}");
+    assert!(error.to_string().contains("the CA has expired"), "{error}");
 
     let department = Authority::from_params(ending(named("department", 3), 2200), Some(&root));
     let (certificate, key) = department.sign("spiffe://test/node/1", |_| {});

@@ -83,7 +83,7 @@ fn a_contract_is_kept_until_a_service_changes() {
     let path = folder.path().join("rpc.lock.json");
     let kept = |methods: &[&'static MethodDescriptor]| message(|| assert_contract_is_kept(&[service(methods)], &path));
     let bless = format!("`cargo run -- schema bless --lock {}`", path.display());
-    check(&kept(&[&GET]), &["there is no lock", &bless]);
+    check(&kept(&[&GET]), &["there is no lock file", &bless]);
     let contract = Contract::new(&Catalogue::new(&[service(&[&GET])]).unwrap());
     fs::write(&path, ContractLock::new(contract, "1.0.0").to_text()).unwrap();
     check(&kept(&[&GET]), &[]);

@@ -118,7 +118,7 @@ async fn unreadable_contracts_are_reported_with_code_2() {
         ("no-such-file", "cannot read no-such-file"),
         (&absent, "cannot read http"),
         (&text, "is not JSON"),
-        (&newer, "has format 7; this program reads format 1"),
+        (&newer, "has format 7; this binary reads format 1"),
         (&other, "it is not a contract"),
     ] {
         let (code, _, error) = schema(&["diff", old, "self"]).await;

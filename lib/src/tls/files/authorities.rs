@@ -39,7 +39,7 @@ pub(super) fn authorities(file: File<'_>) -> Result<Authorities<'_>, TlsError> {
         }
     }
     if roots.is_empty() {
-        return Err(unusable(path, &"the authority has expired"));
+        return Err(unusable(path, &"the CA has expired"));
     }
     let (revoked, revoked_count) = newest_lists(file)?;
     Ok(Authorities { path, roots: Arc::new(roots), revoked, revoked_count, expire, trusted_until })

@@ -40,7 +40,7 @@ pub(super) fn watch(shared: &Weak<Shared>, mut seen: Contents) {
             Ok(contents) => {
                 match load(&shared, &contents) {
                     Ok(new) if !has_same_owner(&shared.current.read().uris(), &new.uris()) => {
-                        tracing::error!("the new certificate names another program, so the old one stays in use");
+                        tracing::error!("the new certificate names another identity, so the old one stays in use");
                     }
                     Ok(new) => {
                         let (authorities, revoked) = new.counts;
@@ -67,12 +67,12 @@ pub(super) fn watch(shared: &Weak<Shared>, mut seen: Contents) {
         if let Some(days) = days_left(expires)
             && own_log.permit().is_some()
         {
-            tracing::warn!(days, "the certificate of this program expires soon: replace its file");
+            tracing::warn!(days, "the certificate of this process expires soon: replace its file");
         }
         if let Some(days) = days_left(authorities_expire)
             && authority_log.permit().is_some()
         {
-            tracing::warn!(days, "an authority expires soon, and with it all certificates that it has signed");
+            tracing::warn!(days, "a CA expires soon, and with it all certificates that it has signed");
         }
     }
 }

@@ -39,7 +39,7 @@ impl Authority {
         let blocks = read(&path)?;
         let Some((block, name)) = blocks.iter().find_map(|block| Some((block, subject_with_key(block, &key)?))) else {
             let key = files.key.display();
-            return Err(unusable(&path, format!("it has no certificate for {key}: use both files of one authority")));
+            return Err(unusable(&path, format!("it has no certificate for {key}: use both files of one CA")));
         };
         let issuer = Issuer::from_ca_cert_pem(&block.to_pem(), key).map_err(|error| unusable(&path, error))?;
         let cluster = parse_x509_certificate(block.der()).ok().and_then(|(_, certificate)| {
@@ -92,10 +92,10 @@ impl Authority {
         let found = blocks.iter().find_map(|block| parse_x509_certificate(block.der()).ok());
         let (_, certificate) = found.ok_or_else(|| unusable(path, "there is no certificate in PEM format"))?;
         if certificate.is_ca() {
-            return Err(unusable(path, "an authority cannot be revoked: replace it"));
+            return Err(unusable(path, "a CA cannot be revoked: replace it"));
         }
         if certificate.issuer().as_raw() != self.name {
-            return Err(unusable(path, "another authority has issued it: name the folder of that one with --dir"));
+            return Err(unusable(path, "another CA has issued it: name the directory of that one with --dir"));
         }
         Ok(certificate.raw_serial().to_vec())
     }

@@ -16,23 +16,23 @@ use crate::storage::RealDisk;
 use crate::storage::folder::SnapshotScan;
 use crate::storage::wal::{remains, truncate_at_damage};
 
-/// Turn a node's data folder into a new cluster of one node. Use this only if a majority of the nodes is lost forever.
+/// Turn a node's data directory into a new cluster of one node. Use this only if a quorum of the nodes is lost forever.
 ///
-/// The new cluster keeps everything that the folder contains. Writes that were acknowledged but never reached this node
-/// are lost, so choose the folder with the newest entries; `traitwire debug wal` shows them. Nodes of the old cluster
-/// cannot join with their data: start them with empty folders.
+/// The new cluster keeps everything that the directory contains. Writes that were acknowledged but never reached this
+/// node are lost, so choose the directory with the newest entries; `traitwire debug wal` shows them. Nodes of the old
+/// cluster cannot join with their data: start them with empty directories.
 ///
-/// Stop the node first, and copy its folder in case you want to try something else later. If the recovery is
+/// Stop the node first, and copy its directory in case you want to try something else later. If the recovery is
 /// interrupted, run it again; the node does not start before.
 ///
 /// With --skip-entry, the cluster stays as it is, and the node passes over one command of the log. That is the way out
-/// if a command stops every node, and no program can run it. Stop all nodes, and run it with the same index for the
-/// folder of each: nodes that pass over different commands have different states, and end.
+/// if a command stops every node, and no binary can run it. Stop all nodes, and run it with the same index for the
+/// directory of each: nodes that pass over different commands have different states, and exit.
 ///
-/// Exit codes: 0 the node can be started; 1 the folder cannot be used; 2 wrong usage.
+/// Exit codes: 0 the node can be started; 1 the directory cannot be used; 2 wrong usage.
 #[derive(clap::Args)]
 pub(crate) struct Recover {
-    /// The data folder of the node.
+    /// The data directory of the node.
     #[arg(value_name = "DIR")]
     folder: PathBuf,
     /// Confirm that the old cluster is given up.
@@ -58,7 +58,7 @@ impl Recover {
         if !self.force_new_cluster {
             return Err(Failure::usage(
                 "this gives up the old cluster: writes that were acknowledged but never reached this node are lost, \
-                 and the other nodes cannot return with their data. If a majority of the nodes can still be started, \
+                 and the other nodes cannot return with their data. If a quorum of the nodes can still be started, \
                  start them instead. To continue, add --force-new-cluster",
             ));
         }
@@ -92,7 +92,7 @@ impl Recover {
         ))?;
         print_line(format_args!(
             "lost: everything that was acknowledged after index {last_index}. To add other nodes to the new cluster, \
-             start them with empty folders"
+             start them with empty directories"
         ))?;
         Ok(0)
     }

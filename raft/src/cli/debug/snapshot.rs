@@ -22,7 +22,7 @@ type Counted = (Option<u64>, Option<Outline>);
 
 /// Check and describe the file of a backup or a snapshot.
 ///
-/// Snapshots are in the data folder of a node. The command checks every byte of the file, and that this program
+/// Snapshots are in the data directory of a node. The command checks every byte of the file, and that this binary
 /// can read its state and its rows.
 ///
 /// Exit codes: 0 the file is intact; 1 it is damaged or cannot be read; 2 wrong usage.

@@ -49,7 +49,7 @@ pub(super) async fn ask(
                 let error = error.to_string();
                 let error = Excerpt(&error);
                 if is_final || Instant::now() + PAUSE >= end {
-                    let advice = "name a node that belongs to the cluster and runs this version of the program";
+                    let advice = "name a node that belongs to the cluster and runs this version of the binary";
                     let url = Excerpt(url.as_str());
                     return Err(Failure::new(format!("--join {url}: cannot list the members: {error}; {advice}")));
                 }
@@ -72,7 +72,7 @@ fn decide(list: &MemberList, id: Option<NodeId>, cluster: Option<&str>) -> Resul
         ));
     }
     let Some(cluster_id) = list.cluster_id else {
-        return Err("the cluster has no id yet: first start all its nodes with this version of the program".to_owned());
+        return Err("the cluster has no id yet: first start all its nodes with this version of the binary".to_owned());
     };
     let ids = || list.members.iter().map(|member| member.id);
     if let Some(id) = id.filter(|id| ids().any(|member| member == *id)) {

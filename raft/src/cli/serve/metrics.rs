@@ -8,7 +8,7 @@ use traitwire::{Reading, Tls};
 
 pub(super) fn register(registry: &mut Registry, tls: Option<Tls>) {
     let version = Info::new([("version", crate::cli::application().version)]);
-    registry.register("traitwire_build", "The version of the program", version);
+    registry.register("traitwire_build", "The version of the binary", version);
     let dropped = Reading::counter(|| crate::cli::logging::dropped_lines() as f64);
     registry.register("traitwire_log_lines_dropped", "Log lines that standard error did not take in time", dropped);
     let Some(tls) = tls else { return };
@@ -22,6 +22,6 @@ pub(super) fn register(registry: &mut Registry, tls: Option<Tls>) {
     };
     let help = "When the certificate of this node expires, in seconds since 1970";
     expiry("traitwire_certificate_expiry_time", help, Tls::expires);
-    let help = "When the first of the accepted authorities expires, in seconds since 1970";
+    let help = "When the first of the accepted CAs expires, in seconds since 1970";
     expiry("traitwire_authority_expiry_time", help, Tls::authorities_expire);
 }

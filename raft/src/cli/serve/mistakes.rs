@@ -37,6 +37,6 @@ impl Serve {
             _ => return Ok(()),
         };
         let data = Excerpt(&data);
-        Err(Failure::usage(format_args!("--data: `{data}`: {mistake}. If you mean this folder, create it first")))
+        Err(Failure::usage(format_args!("--data: `{data}`: {mistake}. If you mean this directory, create it first")))
     }
 }

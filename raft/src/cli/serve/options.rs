@@ -51,15 +51,15 @@ pub(in crate::cli) struct NodeOptions {
     /// address, `localhost` or the host of a member. Can be repeated.
     #[arg(long, value_name = "HOST,…", value_parser = ListOf(AllowedHost::from_str))]
     allow_host: Vec<List<AllowedHost>>,
-    /// How long a node waits for a sign of a leader before it starts an election. The actual time is random, between
-    /// this and twice this, and longer if round trips to a majority are slow.
+    /// How long a node waits for a leader's heartbeat before it starts an election. The actual time is random, between
+    /// this and twice this, and longer if round trips to a quorum are slow.
     #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = seconds)]
     pub(super) election_timeout: Duration,
     /// How often a leader sends a heartbeat. At most half the election timeout.
     #[arg(long, value_name = "TIME", default_value = "50ms", value_parser = seconds)]
     pub(super) heartbeat: Duration,
-    /// Keep the cluster from raising its versions, so that the previous program can still return. One node with this
-    /// option is enough. Start it without the option once all nodes run the new program well.
+    /// Keep the cluster from raising its versions, so that the previous binary can still return. One node with this
+    /// option is enough. Start it without the option once all nodes run the new binary well.
     #[arg(long)]
     pub(super) hold_version: bool,
     #[command(flatten)]

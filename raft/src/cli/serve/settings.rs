@@ -18,7 +18,7 @@ pub(super) fn check_writable(data: &Path) -> Result<(), Failure> {
     tempfile::tempfile_in(existing).map(drop).map_err(|error| {
         let (data, existing, reason) = (data.display(), existing.display(), error.kind());
         Failure::new(format!(
-            "--data: {data}: cannot create files in {existing} ({reason}): name a folder that this user can write to"
+            "--data: {data}: cannot create files in {existing} ({reason}): name a directory that this user can write to"
         ))
     })
 }

@@ -69,7 +69,7 @@ pub enum ChangeRefusal {
     #[error("the cluster would have too many members, or a URL is too long")]
     TooLarge,
     /// Less than a majority of the remaining voters has answered recently.
-    #[error("the remaining voters have no majority: the nodes {missing:?} do not answer")]
+    #[error("the remaining voters have no quorum: the nodes {missing:?} do not answer")]
     NoMajority {
         /// The voters that have not.
         missing: Vec<NodeId>,

@@ -52,7 +52,7 @@ pub(super) fn admit(
         )));
     }
     let Some(incarnation) = node.incarnation else {
-        return Err(unsuitable(format!("it has no data folder; start it with `{} serve --join`", program_name())));
+        return Err(unsuitable(format!("it has no data directory; start it with `{} serve --join`", program_name())));
     };
     // The incarnation names the data folder, and so the node itself, whatever its id and URL are.
     let members = &cluster.membership.members;
@@ -68,15 +68,15 @@ pub(super) fn admit(
     {
         return Err(unsuitable(format!(
             "it belongs to another cluster, {theirs}, and this one is {ours}; stop it, and start it with an empty \
-             data folder and \
+             data directory and \
              `--join`"
         )));
     }
     // A log of another cluster, or of an earlier time in this one, cannot be continued.
     if node.has_data {
         return Err(unsuitable(
-            "it has data of a cluster that it has founded or left; stop it, and start it with an empty data folder \
-             and `--join`"
+            "it has data of a cluster that it has bootstrapped or left; stop it, and start it with an empty data \
+             directory and `--join`"
                 .to_owned(),
         ));
     }
@@ -99,7 +99,7 @@ fn place(membership: &Membership, url: &ServerUrl, member: Member) -> Result<Adm
         return if known.incarnation.is_none() && is_same_url {
             Ok(Admission::Returns(member))
         } else {
-            Err(exists(member.id, format!("it has another data folder and runs at {}", known.url)))
+            Err(exists(member.id, format!("it has another data directory and runs at {}", known.url)))
         };
     }
     // A cluster of an earlier version has members without a record.
@@ -195,10 +195,10 @@ mod tests {
         for (url, node, reason) in [
             (url, IdentifyReply { protocol: PROTOCOL + 1, ..node(4) }, "uses version 2"),
             (url, IdentifyReply { cluster: "d".to_owned(), ..node(4) }, "the cluster `d`, and this is `c`"),
-            (url, IdentifyReply { incarnation: None, ..node(4) }, "no data folder"),
+            (url, IdentifyReply { incarnation: None, ..node(4) }, "no data directory"),
             (url, IdentifyReply { has_data: true, ..node(4) }, "it has data"),
             (url, IdentifyReply { cluster_id: Some(ClusterId(9)), ..node(4) }, "another cluster, 0000"),
-            (url, node(3), "node 3 is a member already: it has another data folder"),
+            (url, node(3), "node 3 is a member already: it has another data directory"),
             ("http://node-2:1", node(4), "node 2 is a member already: its URL is http://node-2:1"),
             (
                 "http://node-2:9",

@@ -184,7 +184,7 @@ impl MemberService {
         };
         let unsuitable = |reason: String| MemberErr::Unsuitable { url: url.to_string(), reason };
         if (node.id, node.incarnation) != (member.id, member.incarnation) || node.incarnation.is_none() {
-            return Err(unsuitable(format!("it is not node {} with that data folder", member.id)));
+            return Err(unsuitable(format!("it is not node {} with that data directory", member.id)));
         }
         if node.cluster != self.rsm.raft().cluster()
             || node.cluster_id.is_some_and(|theirs| Some(theirs) != membership.cluster_id)
@@ -229,7 +229,7 @@ impl MemberService {
         };
         // A node that was removed, and whose id belongs to a new one since. The new one may just be restarting.
         if was_removed {
-            let reason = format!("it has another data folder, and its URL is {}", known.url);
+            let reason = format!("it has another data directory, and its URL is {}", known.url);
             return Err(MemberErr::Exists { id: known.id, reason });
         }
         let Ok(old) = known.url.parse() else { return Ok(()) };
@@ -249,7 +249,7 @@ impl MemberService {
         let Ok(old) = known.url.parse() else { return Ok(()) };
         match identify(self.rsm.raft(), &old).await {
             Ok(there) if node.incarnation.is_some_and(|own| there.is_copy_of(own, node.run)) => {
-                let reason = format!("another process uses a copy of its data folder at {old}");
+                let reason = format!("another process uses a copy of its data directory at {old}");
                 Err(MemberErr::Exists { id: known.id, reason })
             }
             Ok(_) | Err(_) => Ok(()),
@@ -282,7 +282,7 @@ async fn identify(raft: &crate::RaftHandle, url: &ServerUrl) -> Result<IdentifyR
         match error.code() {
             Code::Unimplemented | Code::NotFound => MemberErr::Unsuitable {
                 url,
-                reason: "it is not a node of this version of traitwire with a data folder".to_owned(),
+                reason: "it is not a node of this version of traitwire with a data directory".to_owned(),
             },
             _ => MemberErr::Unreachable { url, reason: error.message().to_owned() },
         }

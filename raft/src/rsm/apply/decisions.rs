@@ -122,7 +122,7 @@ impl Replica {
         let described = Described { layout: state.parts.as_ref(), commands: None };
         self.parts.restore(&mut *self.machine, described, &mut &state.bytes.0[..]).map_err(|error| {
             format!(
-                "this program cannot read the state with which the cluster began: {error}. Keep old services and \
+                "this binary cannot read the state with which the cluster began: {error}. Keep old services and \
                  fields, and give new fields a default"
             )
         })?;

@@ -123,7 +123,7 @@ impl Ledger {
             }
             Finding::Disputed { field } => Some(format!(
                 "up to index {mark} the nodes have different replies (`{}`), and no majority has the same. No node \
-                 takes snapshots: start the missing nodes, or the program that all ran before, or restore a backup",
+                 takes snapshots: start the missing nodes, or the binary that all ran before, or restore a backup",
                 Excerpt(&field)
             )),
         };
@@ -151,7 +151,7 @@ fn judge_state(mark: Index, finding: Finding, own: &Sums) -> Option<(Agreement, 
             let field = Excerpt(difference(own, &sums)?);
             let text = format!(
                 "at index {mark} the state of this node differs in `{field}` from that of the nodes {nodes:?}, which \
-                 are a majority. {CAUSE}: correct that, and start this node with an empty folder"
+                 are a majority. {CAUSE}: correct that, and start this node with an empty directory"
             );
             (Agreement::Differs, text)
         }

@@ -108,7 +108,7 @@ impl Applier {
         let is_live = place > replica.known.history_end;
         if is_live {
             self.raft.metrics().void_commands.inc();
-            tracing::warn!(index, ?nodes, "a command has panicked on a majority of the nodes, and has no effect");
+            tracing::warn!(index, ?nodes, "a command has panicked on a quorum of the nodes, and has no effect");
         }
         match &self.stuck {
             // This node may have answered a caller otherwise. One that only catches up has not.

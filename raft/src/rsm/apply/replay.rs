@@ -126,8 +126,8 @@ pub(in crate::rsm) fn rehearse(
 ) -> Result<(), Unfit> {
     let changed = |calls: String| {
         Unfit::Refused(format!(
-            "this program gives other replies than those that were recorded for {calls}. Nothing was changed: start \
-             the previous program again. To change what a command does, raise `version` in `#[service]`, and keep the \
+            "this binary gives other replies than those that were recorded for {calls}. Nothing was changed: start \
+             the previous binary again. To change what a command does, raise `version` in `#[service]`, and keep the \
              old rule while `cx.version()` is lower"
         ))
     };
@@ -151,7 +151,7 @@ pub(in crate::rsm) fn rehearse(
 /// Checks that this program can read the first and the last rows of the tables in a restored state.
 pub(in crate::rsm) fn check_rows(replica: &Replica) -> Result<(), String> {
     let checked = replica.found.check_ends(&replica.tables.store, CHECKED_ROW_BYTES);
-    checked.map_err(|mistake| format!("{mistake}. Nothing was changed: start the previous program again"))
+    checked.map_err(|mistake| format!("{mistake}. Nothing was changed: start the previous binary again"))
 }
 
 /// The store for the rows of a node with this much memory, and whether the base of its newest snapshot has opened.

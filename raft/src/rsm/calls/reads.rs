@@ -120,11 +120,8 @@ impl DynRsm {
     }
 
     pub(crate) async fn read_index(&self) -> Result<Index, ReplyErr> {
-        let late = |_| ReplyErr::NoAnswer {
-            message: "no majority has answered in time".into(),
-            submitted: false,
-            cause: None,
-        };
+        let late =
+            |_| ReplyErr::NoAnswer { message: "no quorum has answered in time".into(), submitted: false, cause: None };
         tokio::time::timeout_at(deadline(0), self.raft.read_index()).await.map_err(late)?.map_err(refused)
     }
 
@@ -141,11 +138,8 @@ impl DynRsm {
                 Err(ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None })
             }
         };
-        let late = |_| ReplyErr::NoAnswer {
-            message: "no majority has answered in time".into(),
-            submitted: false,
-            cause: None,
-        };
+        let late =
+            |_| ReplyErr::NoAnswer { message: "no quorum has answered in time".into(), submitted: false, cause: None };
         tokio::time::timeout_at(deadline(0), confirmed).await.map_err(late)?
     }
 

@@ -178,7 +178,7 @@ impl DynRsm {
         let message = match Box::pin(tokio::time::timeout_at(deadline(0), self.lead.begin())).await {
             Ok(Err(ReplyErr::NoAnswer { message, .. })) => message,
             Ok(result) => return result,
-            Err(_) => "no majority has answered in time".into(),
+            Err(_) => "no quorum has answered in time".into(),
         };
         Err(ReplyErr::NoAnswer { message, submitted: false, cause: None })
     }

@@ -83,7 +83,7 @@ impl Unrunnable {
         match self.found.into_iter().map(describe).collect::<Vec<_>>().join(", ") {
             list if list.is_empty() => Ok(()),
             list => Err(format!(
-                "this program cannot run {list}. Keep the method and its arguments until `status` shows no such timers"
+                "this binary cannot run {list}. Keep the method and its arguments until `status` shows no such timers"
             )),
         }
     }

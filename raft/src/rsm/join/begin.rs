@@ -106,7 +106,7 @@ impl Keeper {
         if self.raft.found(Membership { cluster_id: Some(cluster_id), ..membership }).await {
             // The log is no longer empty, so an empty one will mean that it was lost.
             self.note(|identity| identity.standing = Standing::Member).await;
-            tracing::info!(id, %cluster_id, members, "founded the cluster");
+            tracing::info!(id, %cluster_id, members, "bootstrapped the cluster");
         }
     }
 
@@ -120,9 +120,9 @@ impl Keeper {
         let Some(cluster_id) = claim.cluster_id else { return };
         let node = claim.meant;
         let text = format!(
-            "the cluster {cluster_id} takes this node for its node {node}, but this node has founded a cluster of its \
-             own, and clients may write to both. If the data of node {node} was lost, stop this one, move its data \
-             folder away, and start it with `--id {node}` and the URLs of all members in --peers"
+            "the cluster {cluster_id} takes this node for its node {node}, but this node has bootstrapped a cluster of \
+             its own, and clients may write to both. If the data of node {node} was lost, stop this one, move its data \
+             directory away, and start it with `--id {node}` and the URLs of all members in --peers"
         );
         self.raft.problems().report(self.id, ProblemKind::OtherCluster(claim.from), text);
     }

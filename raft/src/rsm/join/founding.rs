@@ -93,13 +93,13 @@ impl fmt::Display for Wait {
         match self {
             Self::Unreachable(nodes) => write!(
                 formatter,
-                "this node is new and waits for nodes that cannot be reached: {}; a new cluster is founded once all \
-                 nodes of --peers can be reached and are empty; `--bootstrap` founds it as soon as a majority is",
+                "this node is new and waits for nodes that cannot be reached: {}; a new cluster is bootstrapped once \
+                 all nodes of --peers can be reached and are empty; `--bootstrap` bootstraps it as soon as a quorum is",
                 nodes.join(", ")
             ),
             Self::Claimed { folder, claim } => formatter.write_str(&claimed(folder, claim)),
             Self::Founder(node) => {
-                write!(formatter, "this node is new and waits for {node} to found the cluster")
+                write!(formatter, "this node is new and waits for {node} to bootstrap the cluster")
             }
             Self::Settling(missing) => formatter.write_str(&settling(missing)),
             Self::Several(waits) => {
@@ -118,8 +118,8 @@ impl fmt::Display for Wait {
             ),
             Self::SameFolder(node) => write!(
                 formatter,
-                "{node} has the data folder of this node, or a copy of it: check the URLs in --peers, and give each \
-                 node an empty folder of its own"
+                "{node} has the data directory of this node, or a copy of it: check the URLs in --peers, and give each \
+                 node an empty directory of its own"
             ),
             Self::OtherName { node, theirs, own } => write!(
                 formatter,
@@ -139,7 +139,7 @@ impl fmt::Display for Wait {
             Self::OtherCluster { own, others } => write!(
                 formatter,
                 "this node belongs to the cluster {own} and has none of its log, but {}: check the URLs in --peers; \
-                 to give it to another cluster, start it with an empty folder",
+                 to give it to another cluster, start it with an empty directory",
                 others.join(", ")
             ),
             Self::DifferentLists { own, others } => write!(
@@ -157,7 +157,7 @@ impl fmt::Display for Wait {
             Self::LogLost { cluster_id } => write!(
                 formatter,
                 "this node belongs to the cluster {cluster_id} and has none of its log, and no other node has data: \
-                 bring back a data folder, or move the folders of all nodes away to found a new cluster"
+                 bring back a data directory, or move the directories of all nodes away to bootstrap a new cluster"
             ),
         }
     }
@@ -165,13 +165,13 @@ impl fmt::Display for Wait {
 
 fn settling(missing: &[String]) -> String {
     let missing = missing.join(", ");
-    format!("this node founds the cluster in a few seconds, without nodes that cannot be reached: {missing}")
+    format!("this node bootstraps the cluster in a few seconds, without nodes that cannot be reached: {missing}")
 }
 
 fn claimed(folder: &Path, Claim { from, meant, cluster_id, .. }: &Claim) -> String {
     let cluster = cluster_id.map_or_else(|| "without an id".to_owned(), |id| id.to_string());
     format!(
-        "the data folder {} is new, but node {from} of the cluster {cluster} takes this node for its node {meant}: \
+        "the data directory {} is new, but node {from} of the cluster {cluster} takes this node for its node {meant}: \
          check --data; if the data of node {meant} is lost, start it with `--id {meant}` and the URLs of all members \
          in --peers; if a new cluster is to begin at this URL, add `--bootstrap`",
         folder.display()

@@ -44,12 +44,12 @@ pub(in crate::rsm) fn settle(
                 id,
                 %incarnation,
                 members,
-                "added an identity to this data folder from an earlier version"
+                "added an identity to this data directory from an earlier version"
             );
         }
     }
     if config.bootstrap && !is_empty(restored) {
-        tracing::warn!(id, "ignored --bootstrap: the node has data, so its cluster was founded before");
+        tracing::warn!(id, "ignored --bootstrap: the node has data, so its cluster was bootstrapped before");
     }
     // The identity is written again, because the last sync may have failed.
     Ok(IdentityFile::create(disk, identity)?)
@@ -69,7 +69,8 @@ fn begin(identity: &mut NodeIdentity, config: &NodeConfig) {
             identity.static_members.clear();
             tracing::error!(
                 id, %before, cluster_id,
-                "the log of this folder is gone: the node does not vote until it has rejoined its cluster and caught up"
+                "the log of this directory is gone: the node does not vote until it has rejoined its cluster and \
+                 caught up"
             );
         }
     }

@@ -124,7 +124,7 @@ impl Keeper {
                 let add = self.url.as_deref().unwrap_or("URL");
                 let status = self.raft.status();
                 let has_data = status.term > 0 || status.last_index > 0;
-                let first = if has_data { ", after starting it with an empty folder and --join" } else { "" };
+                let first = if has_data { ", after starting it with an empty directory and --join" } else { "" };
                 self.raft.problems().report(
                     self.id,
                     ProblemKind::Expelled,
@@ -235,7 +235,7 @@ impl Keeper {
         if self.was_member {
             let text = format!(
                 "this node is not a member of its cluster any more: it was removed. Stop it; to add it again, start it \
-                 with an empty folder and `--join`, and run `{} member add {}`",
+                 with an empty directory and `--join`, and run `{} member add {}`",
                 program_name(),
                 Excerpt(self.url.as_deref().unwrap_or("URL"))
             );

@@ -87,7 +87,7 @@ fn match_names(saved: &[&String], own: &[String]) -> io::Result<Vec<usize>> {
         let named = (0..own.len()).find(|place| own[*place] == **name && !places.contains(place));
         let is_renamed = saved.len() == own.len() && !saved.contains(&&own[position]);
         places.push(named.or(is_renamed.then_some(position)).ok_or_else(|| {
-            let message = format!("it holds the state of the service `{}`, which this program lacks", Excerpt(name));
+            let message = format!("it holds the state of the service `{}`, which this binary lacks", Excerpt(name));
             io::Error::new(io::ErrorKind::InvalidData, message)
         })?);
     }

@@ -101,8 +101,8 @@ impl Program {
         match self.0.iter().find(|(name, versions)| log.get(name) < *versions.start()) {
             None => Ok(()),
             Some((name, versions)) => Err(format!(
-                "the data holds version {} of `{name}`, and this program has dropped the rules before version {} \
-                 (`oldest`). Start a program that still has them, and let the cluster raise its version first",
+                "the data holds version {} of `{name}`, and this binary has dropped the rules before version {} \
+                 (`oldest`). Start a binary that still has them, and let the cluster raise its version first",
                 log.get(name),
                 versions.start()
             )),
@@ -113,7 +113,7 @@ impl Program {
     pub(crate) fn knows(&self, name: &str, version: u32) -> Result<(), String> {
         if self.1.others.contains(name) && !self.1.tables.contains(name) {
             return Err(format!(
-                "the data has `{name}` on disk, and this program has another type there. Start a program in which it \
+                "the data has `{name}` on disk, and this binary has another type there. Start a binary in which it \
                  is a `Table` or a `TableSet`: only a field with a new name can take the rows back into memory"
             ));
         }
@@ -125,8 +125,8 @@ impl Program {
         }
         let name = traitwire::log::Excerpt(name);
         Err(format!(
-            "the data has version {version} of `{name}`, and this program has version {newest}. A version cannot be \
-             taken back: start a program with version {version} or later"
+            "the data has version {version} of `{name}`, and this binary has version {newest}. A version cannot be \
+             taken back: start a binary with version {version} or later"
         ))
     }
 
@@ -165,10 +165,10 @@ mod tests {
         assert_eq!(program().can_run(&log(&[("seats", 2)])), Ok(()));
         assert_eq!(program().can_run(&program().newest()), Ok(()));
         for (versions, said) in [
-            (log(&[]), "version 1 of `seats`, and this program has dropped the rules before version 2"),
-            (log(&[("seats", 5)]), "version 5 of `seats`, and this program has version 4"),
-            (log(&[("seats", 2), ("rsm", 3)]), "version 3 of `rsm`, and this program has version 2"),
-            (log(&[("seats", 2), ("rooms", 2)]), "version 2 of `rooms`, and this program has version 1"),
+            (log(&[]), "version 1 of `seats`, and this binary has dropped the rules before version 2"),
+            (log(&[("seats", 5)]), "version 5 of `seats`, and this binary has version 4"),
+            (log(&[("seats", 2), ("rsm", 3)]), "version 3 of `rsm`, and this binary has version 2"),
+            (log(&[("seats", 2), ("rooms", 2)]), "version 2 of `rooms`, and this binary has version 1"),
         ] {
             let refused = program().can_run(&versions).unwrap_err();
             assert!(refused.contains(said), "{refused}");

@@ -188,7 +188,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     match bytes.split_first_chunk::<{ MAGIC.len() }>() {
         Some((&MAGIC, cbor)) => Ok(read::read(cbor)?),
         Some(([tag @ .., format], _)) if *tag == MAGIC[..MAGIC.len() - 1] => {
-            Err(Error(format!("the state has format {format}, and this program reads format 1").into()).into())
+            Err(Error(format!("the state has format {format}, and this binary reads format 1").into()).into())
         }
         _ => from_json(bytes),
     }

@@ -49,7 +49,7 @@ async fn act_on_damage(rsm: &DynRsm) {
         return raft.problems().set(raft.id(), Trouble::Rows, None);
     };
     let text = format!(
-        "{} is damaged ({what}). This node ends once the others have a quorum without it, and fetches their data at \
+        "{} is damaged ({what}). This node exits once the others have a quorum without it, and fetches their data at \
          its next start. If it is the only one, save what queries still return, and restore a backup",
         path.display()
     );

@@ -54,7 +54,7 @@ pub async fn start_over(
     if !is_own || urls.keys().all(|id| *id == config.id) {
         return Err(damage);
     }
-    tracing::error!(id = config.id, "the data folder is damaged, so the node asks the others for theirs: {damage}");
+    tracing::error!(id = config.id, "the data directory is damaged, so the node asks the others for theirs: {damage}");
     let Ok((cluster_id, urls)) = timeout(SEARCH_TIME, search(config, cluster_id, urls)).await else {
         if let StorageError::Damaged { what, .. } = &mut damage {
             *what += ", and the other nodes have no leader that can commit without this one";

@@ -63,7 +63,7 @@ fn close_to_others(folder: &Path) -> io::Result<()> {
         let folder = folder.display();
         tracing::warn!(
             "{folder} can be used by others and has files of others, so it stays open to them: give the node a \
-             folder of its own"
+             directory of its own"
         );
         return Ok(());
     }

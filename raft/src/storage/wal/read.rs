@@ -105,7 +105,7 @@ pub(super) fn header(
         Err(NoHeader::Invalid) => return Ok(None),
         Err(NoHeader::Version(version)) => {
             return foreign(format!(
-                "written in format {version}, which this program does not support: use a newer one"
+                "written in format {version}, which this binary does not support: use a newer one"
             ));
         }
     };

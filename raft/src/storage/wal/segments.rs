@@ -14,7 +14,7 @@ use crate::services::raft::{Index, NodeId};
 /// How to deal with a damaged folder.
 const ADVICE: &str = "If the cluster has other nodes, start this one while they have a leader: it then fetches their \
     data. Otherwise restore a backup, or keep the log up to the damage with `debug recover --truncate-log`. An older \
-    copy of the folder may break what this node has promised. The command `debug wal` shows what is there";
+    copy of the directory may break what this node has promised. The command `debug wal` shows what is there";
 
 /// A new segment is written in this many steps, each with a sync, so that none of them delays the log for long.
 const STEPS: u64 = 8;

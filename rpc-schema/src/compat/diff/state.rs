@@ -10,7 +10,7 @@ use crate::catalogue::extensions::{State, StateSchema};
 
 const NEW_FIELD: &str = "keep the field as it was, add another one with `#[serde(default)]`, and fill that in the \
     upgrade method of a new `version`";
-const OLD_CANNOT_READ: &str = "the old program cannot read new snapshots";
+const OLD_CANNOT_READ: &str = "the old binary cannot read new snapshots";
 
 impl Step<'_> {
     /// The changes of the state that matter. `path` names the state.
@@ -40,7 +40,7 @@ impl Step<'_> {
         }
         for name in self.new.timers.keys().filter(|name| !self.old.timers.contains_key(*name)) {
             let change = Change::new(Rule::CallChanged, Breaks::FORWARD, name, "the timer is new");
-            changes.push((change, self.needs_version(Severity::Note, "the old program neither sets nor runs it")));
+            changes.push((change, self.needs_version(Severity::Note, "the old binary neither sets nor runs it")));
         }
         changes
     }
@@ -61,12 +61,12 @@ impl Step<'_> {
     }
 
     fn judge_reading(&self, change: &Change) -> Option<Verdict> {
-        const UNREADABLE: &str = "the new program cannot read old snapshots";
+        const UNREADABLE: &str = "the new binary cannot read old snapshots";
         let breaks = change.effect.breaks();
         let error = |harm: &str, remedy: &str| Verdict::error(format!("{harm}: {remedy}"));
         Some(match change.rule {
             Rule::FieldRenamed => error(
-                "snapshots hold the name, and both programs must read them",
+                "snapshots hold the name, and both binaries must read them",
                 "keep it with `#[serde(rename = \"..\")]`",
             ),
             Rule::RequiredFieldAdded => error(UNREADABLE, "give the field `#[serde(default)]`"),
@@ -87,7 +87,7 @@ impl Step<'_> {
                 "keep the default, and set the value in the upgrade method of a new `version`",
             ),
             Rule::FormatChanged if change.detail != Detail::Range => {
-                error("the programs may read a snapshot differently", NEW_FIELD)
+                error("the binaries may read a snapshot differently", NEW_FIELD)
             }
             _ => return None,
         })
@@ -112,7 +112,7 @@ impl Step<'_> {
         let error = |remedy: &str| Verdict::error(format!("{OLD_CANNOT_READ}, whatever the version: {remedy}"));
         Some(match change.rule {
             // An open enum reads the variant, but forgets it.
-            Rule::VariantAdded => self.needs_version(Severity::Note, "the old program cannot read it in a snapshot"),
+            Rule::VariantAdded => self.needs_version(Severity::Note, "the old binary cannot read it in a snapshot"),
             _ if !change.effect.breaks().backward => return None,
             // The old program refuses unknown fields, and each of them is a finding of its own.
             Rule::Opened if change.detail == Detail::Presence => return None,
@@ -120,7 +120,7 @@ impl Step<'_> {
             Rule::MadeOptional if change.detail == Detail::Presence => error("always write the field"),
             Rule::TypeWidened if change.detail == Detail::NumberForm => error(NEW_FIELD),
             Rule::OptionalFieldAdded | Rule::MadeOptional | Rule::TypeWidened | Rule::BoundsLoosened => {
-                self.needs_version(Severity::Note, "the old program cannot read the new values in a snapshot")
+                self.needs_version(Severity::Note, "the old binary cannot read the new values in a snapshot")
             }
             _ => error(NEW_FIELD),
         })

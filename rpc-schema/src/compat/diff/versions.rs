@@ -72,9 +72,9 @@ impl<'a> Step<'a> {
             changes.push((change.was(old.version).became(new.version), Verdict::error(text)));
         }
         if !self.continues() {
-            let what = format!("`oldest` is above {}, the version of the old program", old.version);
+            let what = format!("`oldest` is above {}, the version of the old binary", old.version);
             let text = format!(
-                "no cluster of the old program can be upgraded: keep the rules of version {} for one more release",
+                "no cluster of the old binary can be upgraded: keep the rules of version {} for one more release",
                 old.version
             );
             let change = change(Rule::LevelLowered, "oldest", what).was(old.oldest).became(new.oldest);

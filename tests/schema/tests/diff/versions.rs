@@ -21,7 +21,7 @@ fn versions_rise_and_oldest_follows() {
     expect![[r#"
         error R29 Seats.version: `version` has gone down; a node refuses a log of version 3: keep `version = 3`, or raise it to return to an earlier rule
         error R29 Seats.version: `version` has gone down; a node refuses a log of version 2: keep `version = 2`, or raise it to return to an earlier rule
-        error R29 Seats.oldest: `oldest` is above 1, the version of the old program; no cluster of the old program can be upgraded: keep the rules of version 1 for one more release
+        error R29 Seats.oldest: `oldest` is above 1, the version of the old binary; no cluster of the old binary can be upgraded: keep the rules of version 1 for one more release
     "#]].assert_eq(&reports.concat());
 }
 

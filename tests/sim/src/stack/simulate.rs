@@ -41,10 +41,10 @@ const BEFORE_UPGRADE: Duration = Duration::from_secs(1);
 const RAISE_MAX: Duration = Duration::from_secs(30);
 
 /// What to do about an upgrade in which the programs disagree.
-const UPGRADE_ADVICE: &str = "If only the upgrade fails, the new program cannot take over from the old one. To \
+const UPGRADE_ADVICE: &str = "If only the upgrade fails, the new binary cannot take over from the old one. To \
     change what a command answers or stores, raise `version` in `#[service]`, and keep the old rule while \
     `cx.version()` is lower. Give new fields of the state `#[serde(default)]`, and keep `oldest` at most at the \
-    version of the old program";
+    version of the old binary";
 
 /// Simulates clusters of a replicated service, with clients that each repeat `work`. The state begins as `first`.
 ///

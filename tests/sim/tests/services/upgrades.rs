@@ -48,7 +48,7 @@ fn a_command_that_changes_without_a_version_fails() {
 
 #[test]
 fn a_program_without_the_rules_of_the_log_fails() {
-    assert_fails(upgrade::<Second, Reworded>(), &["version 2 of `seats`, and this program has version 1"]);
+    assert_fails(upgrade::<Second, Reworded>(), &["version 2 of `seats`, and this binary has version 1"]);
     assert_fails(upgrade::<Second, Fourth>(), &["version 2 of `seats`", "before version 3 (`oldest`)"]);
 }
 

@@ -65,7 +65,7 @@ async fn recovery_is_killed(desk: &Desk, call: &'static str) {
         let place = format!("killed at {call} {number}");
         let killed = is_killed(desk, call, &mut number, &recover).await;
         if let Some(refusal) = refusal(desk, &data).await {
-            let says = "a recovery of this folder has not finished: run `traitwire debug recover` again";
+            let says = "a recovery of this directory has not finished: run `traitwire debug recover` again";
             assert!(killed && refusal.contains(says), "{place}: {refusal}");
             // A restore would remove what the folder has.
             let (code, _, error) = desk.traitwire(&["restore", "b", "--data", &data]).await;

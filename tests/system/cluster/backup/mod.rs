@@ -365,7 +365,7 @@ async fn a_restore_that_is_killed_leaves_a_folder_that_does_not_open_and_is_run_
     let serve = ["serve", "--listen", "127.0.0.1:0", "--data", "data", "--check"];
     for arguments in [&serve[..5], &serve, &["debug", "wal", "data"]] {
         let (code, out, error) = desk.traitwire(arguments).await;
-        let says_why = (out + &error).contains("a restore into this folder has not finished");
+        let says_why = (out + &error).contains("a restore into this directory has not finished");
         assert!(code == 1 && says_why, "{arguments:?}: {error}");
     }
     let (code, _, error) = desk.traitwire(&["debug", "recover", "data", "--force-new-cluster"]).await;

@@ -110,7 +110,7 @@ async fn a_damaged_or_missing_identity_is_refused() {
         }
         let (code, error) = machines.fails_to_start(1, &[]).await;
         assert_eq!(code, 1, "{error}");
-        for part in ["identity.json", says, "move the whole folder away"] {
+        for part in ["identity.json", says, "move the whole directory away"] {
             assert!(error.contains(part), "`{part}` is not in {error}");
         }
         assert_eq!(std::fs::read_to_string(&path).ok().as_deref(), content, "the file was touched");

@@ -9,7 +9,7 @@ use crate::common::kv_cluster::{drained, load_at};
 use crate::common::machines::Machines;
 
 /// The message of a node that must not run beside its copy.
-const SAYS: &str = "another process runs as this node with a copy of its data folder, at ";
+const SAYS: &str = "another process runs as this node with a copy of its data directory, at ";
 
 /// How often a client begins a pair of a get and a put.
 const EVERY: Duration = Duration::from_millis(5);

@@ -33,7 +33,7 @@ async fn folders_of_an_earlier_version_are_migrated_once() {
     // Two of them go on without the third, and without the id of a cluster.
     for id in [1, 2] {
         machines.start_with_peers(id, &peers, &[]).await;
-        machines.process(id).logged(&["added an identity to this data folder"]).await;
+        machines.process(id).logged(&["added an identity to this data directory"]).await;
     }
     machines.leader().await;
     machines.write(&[1, 2], "earlier").await;

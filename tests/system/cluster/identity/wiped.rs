@@ -66,7 +66,7 @@ async fn a_cluster_that_was_founded_by_mistake_is_reported_and_mixed_with_no_oth
     assert!(mixed.to_string().contains("the servers belong to different clusters"), "{mixed}");
     assert_eq!(member(&machines, &[1, 2], &["remove", "3"]).await.code, 1, "it is refused");
     assert_eq!(voters(&machines, &[2]).await, [1, 2, 3]);
-    machines.problem(1, &["takes this node for its node 1", "move its data folder away", "`--id 1`"]).await;
+    machines.problem(1, &["takes this node for its node 1", "move its data directory away", "`--id 1`"]).await;
     machines.kill(1).await;
     machines.wipe(1);
     let peers = machines.peers([1, 2, 3]);
@@ -134,7 +134,7 @@ async fn a_node_that_has_lost_its_log_alone_rejoins_as_another_one() {
     machines.remove_files(2, "wal-");
     machines.remove_files(2, "snapshot-");
     machines.start(2, &["--peers", &machines.peers([1, 2, 3])]).await;
-    machines.process(2).logged(&["the log of this folder is gone"]).await;
+    machines.process(2).logged(&["the log of this directory is gone"]).await;
     machines.leader().await;
     machines.settled().await;
     let after = machines.status_of(2).await;

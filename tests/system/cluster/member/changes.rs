@@ -122,7 +122,7 @@ async fn a_removed_node_does_not_displace_the_new_one_that_has_its_id() {
     machines.kill(4).await;
     let peers = machines.peers([1, 2, 3]);
     machines.start_with_peers(3, &peers, &[]).await;
-    machines.problem(3, &["does not take this node back", "another data folder"]).await;
+    machines.problem(3, &["does not take this node back", "another data directory"]).await;
     machines.kill(3).await;
     machines.start(4, &[]).await;
     machines.settled().await;

@@ -53,7 +53,7 @@ async fn a_revoked_client_loses_its_open_connections() {
     revoke(&secured.credentials, "eve").await;
     in_use(&secured, 1).await;
     status().await.unwrap_err();
-    secured.machines.process(1).logged(&["ended a connection", "Revoked"]).await;
+    secured.machines.process(1).logged(&["closed a connection", "Revoked"]).await;
     assert!(!answers_ping(&mut socket).await);
     assert!(answers_ping(&mut other_socket).await);
     kv.try_put("secret", "", 0, PATIENCE).await.unwrap();
@@ -177,7 +177,7 @@ async fn revocations_hold_while_the_authority_is_replaced() {
     }
 
     let folder = both.parent().unwrap().to_str().unwrap();
-    for (file, reason) in [(&new.file("node-1.pem"), "another authority"), (&both, "cannot be revoked")] {
+    for (file, reason) in [(&new.file("node-1.pem"), "another CA"), (&both, "cannot be revoked")] {
         let (code, said) = secured.run("node-1", &["cert", "revoke", file.to_str().unwrap(), "--dir", folder]).await;
         assert!(code == Some(1) && said.contains(reason), "{said}");
     }

@@ -204,7 +204,7 @@ async fn a_service_joins_a_cluster_with_snapshots_and_can_leave_while_the_versio
         stop_saved(node).await;
     }
     let failure = soon(open::<First>(&config(folder.path())).0.node().failed()).await.to_string();
-    assert!(failure.contains("the service `likes`, which this program lacks"), "{failure}");
+    assert!(failure.contains("the service `likes`, which this binary lacks"), "{failure}");
 }
 
 #[tokio::test]

@@ -168,7 +168,7 @@ async fn versions_change_a_rule_and_the_state_and_refuse_programs_without_their_
     hall.upgrade("second").await;
     hall.reaches(2).await;
     let said = hall.refuses(1, "reworded").await;
-    assert!(said.contains("version 2 of `seats`, and this program has version 1"), "{said}");
+    assert!(said.contains("version 2 of `seats`, and this binary has version 1"), "{said}");
     hall.upgrade("third").await;
     hall.reaches(3).await;
     // The second verdict comes after the snapshots that the first has allowed.

@@ -100,7 +100,7 @@ async fn a_map_becomes_a_table_and_can_return_until_the_hold_ends() {
     let said = Replica::<InMemory>::open(&config, Book::default()).unwrap_err().to_string();
     assert!(said.contains("`table:notes.pages` on disk"), "{said}");
     let said = Replica::<Retyped>::open(&config, Book::default()).unwrap_err().to_string();
-    assert!(said.contains("the stored row (0) is not") && said.contains("previous program"), "{said}");
+    assert!(said.contains("the stored row (0) is not") && said.contains("previous binary"), "{said}");
 
     let counts = async |expected| {
         let (node, client) = open::<(VisitsCalls<BTreeMap<String, Table<u8, u64>>>, OnDisk)>(&config);

@@ -230,7 +230,7 @@ async fn a_state_machine_of_ones_own_has_versions_too() {
     assert_eq!(node.leader().submit(&1).await, Ok(800));
     node.stop().await;
     let refused = Node::open(&config, Sum::<1>(0)).unwrap_err().to_string();
-    assert!(refused.contains("version 2 of `state`, and this program has version 1"), "{refused}");
+    assert!(refused.contains("version 2 of `state`, and this binary has version 1"), "{refused}");
 }
 
 /// What the test of a release says about the histories in a folder.

@@ -100,7 +100,7 @@ fn damage_is_noticed_wherever_it_is() {
         if byte + 1 < bytes.len() {
             let error = refused(&bytes[..byte]).expect("a part of the file was taken for all of it");
             assert!(matches!(error, StorageError::Damaged { .. }), "{error}");
-            assert!(error.to_string().contains("move the whole folder away"), "{error}");
+            assert!(error.to_string().contains("move the whole directory away"), "{error}");
         }
     }
     for other in [&b"[]"[..], b"{}", b"null", &[0; 512], &[b' '; 70_000]] {

@@ -26,7 +26,7 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["member", "list"], &["{\"error\":{\"code\",\"message\"}}", "Examples:"]),
     (&["member", "add"], &["serve --join", "the same command waits for it again", "Examples:"]),
     (&["member", "promote"], &["Examples:"]),
-    (&["member", "remove"], &["less than a majority", "Examples:"]),
+    (&["member", "remove"], &["less than a quorum", "Examples:"]),
     (&["member", "transfer"], &["another node leads", "Examples:"]),
     (&["member", "replace"], &["alive or dead", "Examples:"]),
     (
@@ -77,7 +77,7 @@ const COMMANDS: &[(&[&str], &[&str])] = &[
     (&["generate", "kubernetes"], &["kubectl apply"]),
     (&["generate", "man"], &["each command"]),
     (&["version"], &["fingerprint"]),
-    (&["demo"], &["temporary folder"]),
+    (&["demo"], &["temporary directory"]),
 ];
 
 /// The long help text is longer than the short one, and lists the exit codes.

@@ -135,7 +135,7 @@ async fn without_restarts_a_dead_node_stays_down_until_none_is_left() {
     }
     assert_eq!(cluster.ended().await.code(), Some(1));
     let log = cluster.log.read_lines();
-    assert!(log.last().unwrap().contains("all nodes have ended"), "{log:#?}");
+    assert!(log.last().unwrap().contains("all nodes have exited"), "{log:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -158,14 +158,14 @@ fn of_several_nodes_that_declare_a_cluster_the_lowest_one_that_is_reachable_foun
     let flagged = |reply| said(IdentifyReply { bootstrap: true, ..reply });
     let third = Own { bootstrap: true, ..own(3, 1..=3) };
     let decision = decide_with(&third, [(1, unreachable()), (2, flagged(empty(2)))]);
-    waits(decision, &["node 2 (http://n2:1) to found"]);
+    waits(decision, &["node 2 (http://n2:1) to bootstrap"]);
     // Where all can be reached no declaration is needed, and the rule is the same for all.
     let decision = decide_with(&third, [(1, said(empty(1))), (2, flagged(empty(2)))]);
-    waits(decision, &["node 1 (http://n1:1) to found"]);
+    waits(decision, &["node 1 (http://n1:1) to bootstrap"]);
     // Without the option, a node does not found where some cannot be reached.
     let first = own(1, 1..=3);
     let decision = decide_with(&first, [(2, unreachable()), (3, flagged(empty(3)))]);
-    waits(decision, &["node 3 (http://n3:1) to found"]);
+    waits(decision, &["node 3 (http://n3:1) to bootstrap"]);
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn nodes_of_different_clusters_are_distinguished() {
     waits(decision, &["node 2", &CLUSTER.to_string(), "node 3", &ClusterId(0xd).to_string()]);
     let lost = Own { cluster_id: Some(CLUSTER), ..own(1, 1..=3) };
     let decision = decide_with(&lost, [(2, said(empty(2))), (3, said(other))]);
-    waits(decision, &["belongs to the cluster 0", "node 3", "empty folder"]);
+    waits(decision, &["belongs to the cluster 0", "node 3", "empty directory"]);
 }
 
 /// A folder whose log was deleted had one: nothing is founded in its place.
@@ -214,7 +214,7 @@ fn mistakes_of_operators_are_named() {
     check(IdentifyReply { cluster: "other".to_owned(), ..with_data(2) }, &["node 2", "`other`", "`name`"]);
     check(IdentifyReply { protocol: 9, ..empty(2) }, &["node 2", "version 9"]);
     let copy = IdentifyReply { incarnation: Some(Incarnation(1)), ..with_data(1) };
-    check(copy, &["node 2 (http://n2:1) has the data folder of this node, or a copy"]);
+    check(copy, &["node 2 (http://n2:1) has the data directory of this node, or a copy"]);
     let joins = IdentifyReply { joins: true, ..empty(2) };
     waits(decide_with(&own(1, 1..=3), [(2, said(joins)), (3, said(empty(3)))]), &["node 2", "--join"]);
     // All of them are, with whatever else is missing.

@@ -195,7 +195,7 @@ fn a_state_that_would_not_come_back_has_no_snapshot() {
 #[test]
 fn a_newer_format_is_refused_by_its_number() {
     let error = load::<u8>(&mut &b"\xd9\xd9\xf7\x83\x69traitwire\x02\x07"[..]).unwrap_err();
-    assert_eq!(error.to_string(), "the state has format 2, and this program reads format 1");
+    assert_eq!(error.to_string(), "the state has format 2, and this binary reads format 1");
 }
 
 proptest! {
