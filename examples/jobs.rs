@@ -14,14 +14,15 @@ use traitwire_raft::table::{Table, TableSet};
 #[traitwire::service(prefix = "jobs", replicated, events = JobEvent, grpc = "jobs.v1", numbers = "jobs.json")]
 trait Jobs {
     /// Adds a job and returns its number.
+    #[rpc(tool)]
     fn add(&mut self, cx: &JobsContext, task: String) -> u64;
 
     /// Takes the oldest free job. It becomes free again if it is not finished in time.
-    #[rpc(frees_space)]
+    #[rpc(frees_space, tool)]
     fn take(&mut self, cx: &JobsContext, seconds: u32) -> Option<Job>;
 
     /// Finishes a job. Only the worker that has it can.
-    #[rpc(frees_space)]
+    #[rpc(frees_space, tool)]
     fn finish(&mut self, cx: &JobsContext, number: u64, attempt: u32, result: String) -> Result<(), JobError>;
 
     /// Frees a job that is late.
@@ -29,7 +30,7 @@ trait Jobs {
     fn give_back(&mut self, cx: &JobsContext, number: u64);
 
     /// The number of jobs that are not finished.
-    #[rpc(live)]
+    #[rpc(live, tool)]
     fn open(&self) -> usize;
 
     /// The oldest results that the webhook has not received, by the numbers of their jobs.
