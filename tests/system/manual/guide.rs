@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use super::reader::{STOP_SERVER, follow_comments};
 use crate::common::process::{example, free_ports};
 use crate::common::script::{local_script, run_script};
 
@@ -49,7 +50,7 @@ async fn run(page: &str) -> String {
     let port = free_ports(3);
     let folder = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(root().join("rpc-schema"), folder.path().join("rpc-schema")).unwrap();
-    let script = local_script(&read(Path::new("docs").join(page)), port);
+    let script = local_script(&follow_comments(&read(Path::new("docs").join(page))), port) + STOP_SERVER;
     let (out, _) = run_script(&script, folder.path(), port).await;
     std::net::TcpListener::bind(("127.0.0.1", port)).expect("nothing is left running");
     out
@@ -72,7 +73,7 @@ async fn change_a_service() {
     assert!(page.contains(&read("examples/counter_v2.rs")), "copy examples/counter_v2.rs into the page");
     let [old, new] = ["counter", "counter_v2"].map(|name| example(name).parent().unwrap().display().to_string());
     let path = format!("PATH={old}:{new}:$PATH\n");
-    let (out, _) = run_script(&(path + &local_script(&page, port)), folder.path(), port).await;
+    let (out, _) = run_script(&(path + &local_script(&follow_comments(&page), port)), folder.path(), port).await;
     let replies: Vec<i64> = out.lines().filter_map(|line| line.parse().ok()).collect();
     assert_eq!(replies, [-5, -10, 0, 0], "{out}");
     assert_contains(&out, &["held by: ", "the data has version 2 of `counter`"]);
@@ -144,7 +145,9 @@ fn anchor(heading: &str) -> String {
 #[test]
 fn links_lead_somewhere() {
     let mut documents = documents_below("docs");
-    documents.extend(["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "benches/README.md"].map(PathBuf::from));
+    documents.extend(
+        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "benches/README.md", "tests/README.md"].map(PathBuf::from),
+    );
     let mut links_seen = 0;
     for document in documents {
         let text = read(&document);

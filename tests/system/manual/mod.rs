@@ -3,6 +3,7 @@
 mod commands;
 mod guide;
 mod operating;
+mod reader;
 mod readme;
 mod restore_page;
 mod tutorials;

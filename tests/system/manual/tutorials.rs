@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::guide::{assert_contains, read, root};
+use super::reader::follow_comments;
 use crate::common::process::free_ports;
 use crate::common::script::run_script_within;
 
@@ -14,6 +15,11 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(900);
 const CRATES: [(&str, &str); 3] =
     [("traitwire", "lib"), ("traitwire-schema", "rpc-schema"), ("traitwire-raft", "raft")];
 
+/// Waits until every node of the job queue has loaded the tokens, which takes less time than a reader needs.
+const AWAIT_TOKENS: &str = "for url in ${QUEUE_ENDPOINTS//,/ }; do
+    until queue call rsm.status --endpoints $url --token-file bob.token; do sleep 0.2; done
+done";
+
 /// A page as a script that does what it says: it writes the files into which the page puts its blocks, and runs the
 /// commands.
 fn script_of(page: &str) -> String {
@@ -22,7 +28,7 @@ fn script_of(page: &str) -> String {
     for (before, rest) in page.split("\n```").collect::<Vec<_>>().chunks_exact(2).map(|pair| (pair[0], pair[1])) {
         let (language, block) = rest.split_once('\n').unwrap();
         match language {
-            "sh" => script += &format!("{block}\n"),
+            "sh" => script += &follow_comments(block),
             "rust,ignore" => {}
             _ => {
                 // The sentence before a block ends with the name of the file.
@@ -89,12 +95,13 @@ async fn job_queue() {
     let features = format!("traitwire-features = {{ path = {:?} }}\nschemars =", root().join("tests/features"));
     let script = script_of("job-queue.md").replacen("schemars =", &features, 1);
     let script = script.replace("$PWD/target", target.to_str().unwrap());
+    let script = script.replace("> bob.token", &format!("> bob.token\n{AWAIT_TOKENS}"));
     let help = "queue --help; queue serve --help; queue token add --help\n";
     let (out, _) = run(script + help, "queue", &settings).await;
     let parts = [
         r#""task": "print the invoices""#,
         r#""worker": "ada""#,
-        "not Bob's job",
+        "does not have the job",
         "`ada` may not call `jobs.add`",
         r#""printed""#,
         "start the node with: queue serve",
