@@ -21,9 +21,10 @@ const PAGES: [&str; 8] = [
 /// The pages whose programs and commands make a crate of their own.
 const TUTORIALS: [&str; 2] = ["first-service.md", "job-queue.md"];
 /// Pages with commands that other tests run, or that run the tests.
-const ELSEWHERE: [&str; 12] = [
+const ELSEWHERE: [&str; 13] = [
     "testing.md",
     "grpc.md",
+    "mcp.md",
     "other-languages.md",
     "operating/install.md",
     "operating/kubernetes.md",
