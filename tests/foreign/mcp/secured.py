@@ -34,6 +34,14 @@ WRITERS = 6
 WRITER_IDLE_SECONDS = 0.02
 # After this many kills, a run without a retry shows that the test has missed the calls.
 KILLS_FOR_A_RETRY = 5
+# What a reader does, or takes long enough for, at these places of the page.
+READER = {
+    "# in a second terminal": "> exports &\nuntil grep -qs JOBS_KEY exports; do sleep 0.2; done; . ./exports",
+    "# for assistants that run on Node.js": """
+for url in ${JOBS_ENDPOINTS//,/ }; do
+    until curl -fs --cacert "$JOBS_CA" --oauth2-bearer "$TOKEN" -d '{}' "$url/jobs.open"; do sleep 0.5; done
+done""",
+}
 # Follows the commands of the page: a client on Node.js uses their configuration and environment, as an assistant would.
 ASSISTANT = """
 node -p 'JSON.stringify({...require("./.mcp.json").mcpServers.jobs,
@@ -103,6 +111,9 @@ def check_page(work: Path) -> str:
         "".join(re.findall(rf"^```{language}\n(.*?)^```", page, re.MULTILINE | re.DOTALL))
         for language in ("rust,ignore", "python", "sh")
     )
+    for comment, commands in READER.items():
+        assert comment in script, f"the page lacks `{comment}`"
+        script = script.replace(comment, commands)
     (work / "work.py").write_text(python)
     log = work / "page.log"
     shell = spawn(["bash", "-ec", script + ASSISTANT], log, start_new_session=True)
@@ -122,7 +133,7 @@ def check_page(work: Path) -> str:
 def check_store(work: Path) -> str:
     plain = Cluster("traitwire", work / "store", "--admin", size=1)
     assert Caller(plain, plain.addresses[0], plain.token).post("tools/list")[0] == 404
-    with patch.dict(os.environ, TRAITWIRE_SERVE_MCP="true"):
+    with patch.dict(os.environ, TRAITWIRE_MCP="true"):
         store = Cluster("traitwire", work / "store-mcp", "--write=notes/", size=1)
     writer, (reader,) = Caller(store, store.addresses[0], store.token), add_token(store, "reader", "--read=notes/")
     assert writer.tools() == ["delete", "get", "put", "range"], writer.tools()
