@@ -236,7 +236,7 @@ impl RpcError {
     }
 
     /// The JSON of the typed error, with all digits of its integers.
-    #[cfg(feature = "grpc")]
+    #[cfg(all(feature = "server", feature = "documents"))]
     pub(crate) fn typed_json(&self) -> Option<String> {
         self.inner.exact.clone().or_else(|| Some(self.typed_error()?.to_string()))
     }

@@ -32,7 +32,7 @@ const PANIC_LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// A server with the layers around it.
 pub(crate) struct Handler {
     server: Arc<dyn Server>,
-    layers: Arc<[Arc<dyn Layer>]>,
+    pub(crate) layers: Arc<[Arc<dyn Layer>]>,
     /// Those that see wrapped calls.
     wrapped: Arc<[Arc<dyn Layer>]>,
 }

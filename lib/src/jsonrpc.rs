@@ -100,7 +100,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for ObjectRequest<'a> {
 }
 
 /// A deserializer that reads structs from objects only.
-struct StructAsMap<D>(D);
+pub(crate) struct StructAsMap<D>(pub(crate) D);
 
 impl<'de, D: Deserializer<'de>> Deserializer<'de> for StructAsMap<D> {
     type Error = D::Error;
@@ -263,7 +263,7 @@ pub(crate) fn write_request(
     out.push(b'}');
 }
 
-fn write_json<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
+pub(crate) fn write_json<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
     serde_json::to_writer(out, value)
         .expect("strings, numbers and errors have a JSON form, and writing to a Vec cannot fail");
 }

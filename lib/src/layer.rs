@@ -48,6 +48,17 @@ pub trait Layer: Send + Sync {
     fn sees_wrapped_calls(&self) -> bool {
         true
     }
+
+    /// Whether the list at `/mcp` shows a tool to a caller. `call` has the method and the caller's headers, but no
+    /// arguments, and is never run. Inner layers see changes to it. This must not block.
+    ///
+    /// Hiding a tool does not protect it: [`Layer::call`] must refuse its calls.
+    ///
+    /// # Errors
+    /// An error, such as `unauthenticated`, refuses the whole request.
+    fn lists_tool(&self, _call: &mut Call) -> RpcResult<bool> {
+        Ok(true)
+    }
 }
 
 /// What is inside the innermost layer: a transport on the client, a server on the server.

@@ -26,6 +26,7 @@ mod info;
 mod merge;
 mod names;
 pub(crate) mod numbers;
+pub(crate) mod tools;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,6 +76,8 @@ pub struct Catalogue {
     heights: Heights,
     messages: BTreeMap<&'static str, Messages>,
     client_streams: Vec<&'static str>,
+    /// The tools that documents show. The contract has all.
+    pub(crate) offered_tools: Vec<tools::MarkedTool>,
     pub(crate) info: DocumentInfo,
 }
 
@@ -107,7 +110,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// Fails if two methods claim the same wire name, or if a wire name cannot be part of a URL. The error lists every
-    /// conflict with its place and a remedy.
+    /// conflict with its place and a remedy. It also fails if two tools have the same name.
     pub fn new(services: &[&'static ServiceDescriptor]) -> Result<Self, SchemaError> {
         let conflicts = wire_name_conflicts(services);
         if !conflicts.is_empty() {
@@ -122,7 +125,9 @@ impl Catalogue {
         services.sort_by_key(|service| service.is_internal);
         let heights = heights(&definitions);
         let client_streams = services.iter().flat_map(|it| it.extensions().client_streams()).copied().collect();
-        Ok(Self { services, types, heights, definitions, messages, client_streams, info: DocumentInfo::default() })
+        let (offered_tools, info) = (tools::marked(&services), DocumentInfo::default());
+        tools::check(&offered_tools, &services)?;
+        Ok(Self { services, types, heights, definitions, messages, client_streams, offered_tools, info })
     }
 
     /// The services in the order in which they were given, except that internal ones come last.

@@ -14,6 +14,8 @@ mod openrpc;
 mod outline;
 pub(crate) mod proto;
 mod text;
+#[allow(missing_docs, reason = "`Tool` is hidden")]
+mod tools;
 mod typescript;
 mod variants;
 
@@ -23,12 +25,14 @@ use crate::{Catalogue, StreamDescriptor};
 
 pub use html::html_policy;
 pub use proto::{ConnectMethod, ProtoGap};
+pub use tools::Tool;
 
 impl Catalogue {
     /// All documents as files, for people and programs that have no server to ask: the path and the text of each. These
     /// are `client.ts`, `docs.html`, `schema.md` and, as indented JSON, `index.json`, `openapi.json`,
     /// `openapi-3.0.json`, `openapi-3.1.json`, `openrpc.json` and `types/Name.json`, those of
     /// [`Catalogue::proto_files`] below `proto/`, and those of [`Catalogue::grpc_files`] below `grpc/` unless it fails.
+    /// A program with tools also has `tools.json`.
     pub fn files(&self) -> Vec<(String, String)> {
         let file = |path: &str, document: &Value| (path.to_owned(), text::pretty(document) + "\n");
         let mut files = vec![
@@ -41,6 +45,7 @@ impl Catalogue {
             file("openrpc.json", &self.openrpc()),
             ("schema.md".to_owned(), self.markdown()),
         ];
+        files.extend(self.tool_list().map(|tools| file("tools.json", &tools)));
         files.extend(self.proto_files().into_iter().map(|(path, text)| (format!("proto/{path}"), text)));
         files.extend(self.grpc_files().into_iter().flatten().map(|(path, text)| (format!("grpc/{path}"), text)));
         files.extend(self.document_names().into_iter().map(|name| {

@@ -30,6 +30,7 @@ pub struct ServiceExtensions {
     client_streams: &'static [&'static str],
     grpc: Option<GrpcOptions>,
     keep_keys: Duration,
+    tools: &'static [(&'static str, bool)],
 }
 
 /// For generated code: what a trait says about gRPC.
@@ -104,6 +105,19 @@ impl ServiceExtensions {
         self.grpc
     }
 
+    /// The wire names of the methods with the option `tool`, each with whether it is `"opt-in"`.
+    #[doc(hidden)]
+    pub fn tools(&self) -> &'static [(&'static str, bool)] {
+        self.tools
+    }
+
+    /// For generated code: sets the tools.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_tools(self, tools: &'static [(&'static str, bool)]) -> Self {
+        Self { tools, ..self }
+    }
+
     /// For generated code: sets the methods whose callers send a stream.
     #[doc(hidden)]
     #[must_use]
@@ -166,6 +180,7 @@ impl Default for ServiceExtensions {
             client_streams: &[],
             grpc: None,
             keep_keys: KEEP_KEYS_DEFAULT,
+            tools: &[],
         }
     }
 }

@@ -80,10 +80,10 @@ pub use descriptor::{
     StreamDescriptor, schema_of,
 };
 #[cfg(feature = "documents")]
-#[doc(hidden)]
-pub use documents::grpc;
-#[cfg(feature = "documents")]
 pub use documents::{ConnectMethod, ProtoGap, html_policy};
+#[cfg(feature = "documents")]
+#[doc(hidden)]
+pub use documents::{Tool, grpc};
 pub use error::{NameConflict, SchemaError};
 #[cfg(feature = "documents")]
 pub use example::example;

@@ -41,7 +41,7 @@ pub const LEASE_KEYS_MAX: usize = 20_000;
 )]
 pub trait Kv {
     /// Reads a key.
-    #[rpc(timeout = "2s")]
+    #[rpc(timeout = "2s", tool = "opt-in")]
     fn get(
         &self,
         cx: &ApplyContext,
@@ -52,7 +52,7 @@ pub trait Kv {
     ) -> GetReply;
 
     /// Writes a key if its version is the one given; 0 creates a key that does not exist.
-    #[rpc(timeout = "2s")]
+    #[rpc(timeout = "2s", tool = "opt-in")]
     fn put(
         &mut self,
         cx: &ApplyContext,
@@ -76,7 +76,7 @@ pub trait Kv {
     ) -> RpcResult<PutReply>;
 
     /// Removes a key if its version is the one given. If it is created again, its versions begin with 1.
-    #[rpc(timeout = "2s", frees_space)]
+    #[rpc(timeout = "2s", frees_space, tool = "opt-in")]
     fn delete(
         &mut self,
         cx: &ApplyContext,
@@ -94,7 +94,7 @@ pub trait Kv {
     ) -> RpcResult<DeleteReply>;
 
     /// Lists keys in order, as they are at one revision.
-    #[rpc(timeout = "2s")]
+    #[rpc(timeout = "2s", tool = "opt-in")]
     fn range(&self, cx: &ApplyContext, #[rpc(check = check_range)] range: Range) -> RangeReply;
 
     /// Carries out operations together if all conditions are met, and others if not. Nobody sees a part of them.

@@ -12,8 +12,8 @@ use super::output::print_text;
 const STANDARD_OUTPUT: &str = "-";
 
 /// The options that write a single document.
-const FILES: [&str; 9] =
-    ["grpc", "html", "markdown", "openapi", "openapi_3_0", "openapi_3_1", "openrpc", "proto", "typescript"];
+const FILES: [&str; 10] =
+    ["grpc", "html", "markdown", "openapi", "openapi_3_0", "openapi_3_1", "openrpc", "proto", "tools", "typescript"];
 
 /// Write the API descriptions of this binary's services to files.
 ///
@@ -51,6 +51,9 @@ pub(super) struct Export {
     /// Write the `.proto` files for Connect in JSON, one for each service, and the settings of `buf` for them.
     #[arg(long, value_name = "DIR")]
     proto: Option<PathBuf>,
+    /// Write the list of MCP tools.
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
+    tools: Option<PathBuf>,
     /// Write the TypeScript types and client.
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STANDARD_OUTPUT)]
     typescript: Option<PathBuf>,
@@ -67,6 +70,7 @@ impl Export {
             ("openapi-3.0.json", &self.openapi_3_0),
             ("openapi-3.1.json", &self.openapi_3_1),
             ("openrpc.json", &self.openrpc),
+            ("tools.json", &self.tools),
             ("client.ts", &self.typescript),
         ];
         let numbers = self.lock.read()?.map(|lock| lock.field_numbers);
@@ -74,6 +78,9 @@ impl Export {
         if catalogue.grpc_files().map_err(|error| Failure::usage(error.to_string()))?.is_empty() && self.grpc.is_some()
         {
             return Err(Failure::usage("no service has the option `grpc`: add `grpc = \"shop.v1\"` to its attribute"));
+        }
+        if self.tools.is_some() && catalogue.tool_list().is_none() {
+            return Err(Failure::usage("no method is a tool: add `#[rpc(tool)]` to one"));
         }
         let mut names = String::new();
         for (path, text) in catalogue.files() {

@@ -69,7 +69,7 @@ pub async fn serve(
 /// # }
 /// ```
 ///
-/// The server panics when it starts if two of its services claim the same wire name.
+/// The server panics when it starts if two of its services claim the same wire name or the same name of a tool.
 ///
 /// A handler runs on the task of its connection, and the calls of a batch share one task. Use
 /// [`spawn_blocking`](tokio::task::spawn_blocking) for long computations.
@@ -95,6 +95,7 @@ impl HttpServer {
                 peer_prefixes: Vec::new(),
                 peer_check: None,
                 document_info: DocumentInfo::default(),
+                has_opt_in_tools: false,
                 metrics: None,
             },
             monitoring: None,
@@ -173,6 +174,13 @@ impl HttpServer {
     #[must_use]
     pub fn document_info(mut self, info: DocumentInfo) -> Self {
         self.parts.document_info = info;
+        self
+    }
+
+    /// Sets whether `/mcp` also offers the methods with `#[rpc(tool = "opt-in")]`. By default it does not.
+    #[must_use]
+    pub fn opt_in_tools(mut self, are_offered: bool) -> Self {
+        self.parts.has_opt_in_tools = are_offered;
         self
     }
 

@@ -11,6 +11,9 @@ mod grpc;
 #[path = "protocols/no_grpc.rs"]
 mod grpc;
 mod input;
+#[cfg(feature = "documents")]
+mod mcp;
 pub(super) mod router;
 mod streams;
+mod text;
 mod websocket;

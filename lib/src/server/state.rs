@@ -122,6 +122,7 @@ pub(super) struct ServerParts {
     pub(super) peer_check: Option<PeerCheck>,
     /// What the documents say about the server.
     pub(super) document_info: DocumentInfo,
+    pub(super) has_opt_in_tools: bool,
     /// The metrics of the application, if `/metrics` is served.
     pub(super) metrics: Option<Registry>,
 }
@@ -149,7 +150,7 @@ impl ServerState {
             may_be_peer: true,
             has_succeeded: None,
             shared: Arc::new(Shared {
-                documents: Arc::new(Documents::new(&services, parts.document_info)),
+                documents: Arc::new(Documents::new(&services, parts.document_info, parts.has_opt_in_tools)),
                 metrics: parts.metrics.map(|registry| Metrics::new(registry, &services)),
                 take_streams: services.iter().flat_map(|it| it.extensions().client_streams()).copied().collect(),
                 #[cfg(feature = "grpc")]

@@ -169,6 +169,13 @@ impl Layer for RequireCaller {
         next.run(call).await
     }
 
+    fn lists_tool(&self, call: &mut Call) -> RpcResult<bool> {
+        match self.check(call) {
+            Err(error) if error.code() == Code::PermissionDenied => Ok(false),
+            checked => checked.map(|()| true),
+        }
+    }
+
     fn sees_wrapped_calls(&self) -> bool {
         false
     }

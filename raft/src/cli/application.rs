@@ -88,8 +88,17 @@ impl Application {
     /// Adds the settings to the commands that start nodes.
     pub(super) fn add_settings(&self, command: Command) -> Command {
         let options = || self.settings.iter().map(|(name, help)| Arg::new(*name).long(*name).help(*help));
-        let add = |command: Command| if starts_nodes(command.get_name()) { command.args(options()) } else { command };
+        let give_way =
+            |option: Arg| option.get_long().map(|long| self.own_option(long)).into_iter().fold(option, Arg::long);
+        let add = |command: Command| {
+            if starts_nodes(command.get_name()) { command.mut_args(give_way).args(options()) } else { command }
+        };
         command.mut_subcommands(add)
+    }
+
+    /// The name of a built-in option of nodes. A setting keeps its name when a later release adds such an option.
+    pub(super) fn own_option(&self, name: &str) -> String {
+        if self.settings.iter().any(|(setting, _)| *setting == name) { format!("node-{name}") } else { name.to_owned() }
     }
 
     pub(super) fn read_settings(&self, matches: &ArgMatches) {
@@ -102,4 +111,23 @@ impl Application {
 
 fn starts_nodes(command: &str) -> bool {
     matches!(command, "serve" | "cluster")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Args;
+
+    use super::*;
+    use crate::cli::serve::NodeOptions;
+
+    #[test]
+    fn settings_keep_the_names_of_newer_options() {
+        let application = Application { settings: vec![("threads", ""), ("mcp", "")], ..Application::default() };
+        let command = Command::new("jobs").subcommand(NodeOptions::augment_args(Command::new("serve")));
+        let line = "jobs serve --threads many --mcp url --node-threads 3";
+        let matches = application.add_settings(command).try_get_matches_from(line.split(' ')).unwrap();
+        let serve = matches.subcommand_matches("serve").unwrap();
+        assert_eq!(["threads", "mcp"].map(|name| serve.get_one::<String>(name).unwrap().as_str()), ["many", "url"]);
+        assert_eq!(serve.get_one("connection-threads"), Some(&3_u16));
+    }
 }

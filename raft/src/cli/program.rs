@@ -111,6 +111,8 @@ impl<R: Replicated> Program<R> {
 
     /// Adds an option with a value to `serve` and `cluster`, with a variable like the others. Tasks and layers read it
     /// with [`setting`](super::setting). Commands of the service must not, since nodes may have different values.
+    ///
+    /// If a setting is called `threads` or `mcp`, the built-in option becomes `--node-threads` or `--node-mcp`.
     pub fn setting(mut self, name: &'static str, help: &'static str) -> Self {
         self.application.settings.push((name, help));
         self

@@ -31,7 +31,7 @@ pub(super) fn wire_name_conflicts(services: &[&'static ServiceDescriptor]) -> Ve
 }
 
 /// A method in the words of an error message.
-fn method_place(service: &ServiceDescriptor, method: &MethodDescriptor) -> String {
+pub(super) fn method_place(service: &ServiceDescriptor, method: &MethodDescriptor) -> String {
     format!("method `{}` of service `{}` ({}:{})", method.name, service.name, service.file, service.line)
 }
 

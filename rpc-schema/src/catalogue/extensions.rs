@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::derive::decoded;
 use super::fingerprint::ordered;
+use super::tools;
 use crate::references::{JsonDefinitions, with_references};
 use crate::schema::DEFINITIONS;
 use crate::{Catalogue, MethodDescriptor, SchemaOf, ServiceDescriptor};
@@ -92,7 +93,10 @@ impl Catalogue {
             let extensions = serde_json::to_value(self.record(service)?).expect("all keys are strings");
             Some((RecordedExtensions::key(service.prefix, service.name), extensions))
         });
-        recorded.chain(self.recorded_protocols()).collect()
+        let tools = tools::marked(self.services()).into_iter().map(|tool| (tool.name, tool.method.name));
+        let tools = Some(tools.collect::<BTreeMap<_, _>>()).filter(|tools| !tools.is_empty());
+        let tools = tools.map(|tools| (tools::CONTRACT_KEY.to_owned(), serde_json::json!({ "methods": tools })));
+        recorded.chain(self.recorded_protocols()).chain(tools).collect()
     }
 
     fn record(&self, service: &ServiceDescriptor) -> Option<RecordedExtensions> {

@@ -68,6 +68,7 @@ const METHOD_OPTIONS: &[&str] = &[
     "timer",
     "live",
     "grpc",
+    "tool",
 ];
 
 /// The options of `#[rpc(..)]` on an error type and its variants.
@@ -105,6 +106,7 @@ fn usage(option: &str) -> &'static str {
         "go_package" => "`go_package = \"example.com/shop/v1\"` or `go_package = \"example.com/shop/v1;shopv1\"`",
         "java_package" => "`java_package = \"com.example.shop.v1\"`",
         "csharp_namespace" => "`csharp_namespace = \"Example.Shop.V1\"`",
+        "tool" => "`tool` or `tool = \"opt-in\"`",
         "field" => "`field = 7`",
         _ => "without a value",
     }
@@ -199,6 +201,15 @@ impl Setting {
             self.wrong_at(&self.name, diagnostics);
         }
         Some(self.name)
+    }
+
+    /// An option without a value, or with this one. Returns whether it has it.
+    fn flag_or(&self, word: &str, diagnostics: &mut Diagnostics) -> Option<bool> {
+        match self.literal() {
+            None if self.form == Form::Flag => Some(false),
+            Some(Lit::Str(text)) if text.value() == word => Some(true),
+            _ => self.wrong(diagnostics),
+        }
     }
 
     /// An option without a value, or set to `true` or `false`, as in `detach = false`.

@@ -63,6 +63,9 @@ fn canonical(service: &Service, extensions: &Extensions) -> String {
     fact("reserved", &joined(&service.reserved));
     for method in &service.methods {
         method_facts(method, &mut fact);
+        if let Some(is_opt_in) = extensions.tool(method) {
+            fact("tool", &is_opt_in);
+        }
     }
     text
 }

@@ -69,6 +69,8 @@ pub(crate) struct Extensions {
     pub(crate) upgrade: Option<Upgrade>,
     /// The wire names of the commands that stay allowed when space is short.
     pub(crate) freeing: Vec<String>,
+    /// The tools by their [`Method::index`], each with whether it is opt-in.
+    pub(crate) tools: Vec<(usize, bool)>,
     /// Which arguments a server refuses although they fit their types.
     pub(crate) screen: Screen,
     pub(crate) grpc: Grpc,
@@ -98,7 +100,12 @@ impl Extensions {
     pub(crate) fn extend_the_descriptor(&self, service: &Service) -> bool {
         let has_protocols = self.grpc.name.is_some() || service.methods.iter().any(|it| it.input_item().is_some());
         let has_state = self.state.is_some() || !self.timers.is_empty() || self.keep_keys_seconds.is_some();
-        self.version > 1 || has_state || has_protocols
+        self.version > 1 || has_state || has_protocols || !self.tools.is_empty()
+    }
+
+    /// If the method is a tool, whether it is opt-in. Methods with different `#[cfg]`s can share a name.
+    pub(crate) fn tool(&self, method: &Method) -> Option<bool> {
+        self.tools.iter().find(|(index, _)| index.to_string() == method.index.to_string()).map(|tool| tool.1)
     }
 
     pub(crate) fn is_timer(&self, method: &Method) -> bool {

@@ -107,6 +107,7 @@ fn parse_trait(attribute: TokenStream, mut item: ItemTrait, diagnostics: &mut Di
                 Some((method, flags)) => {
                     extensions.freeing.extend(flags.frees_space.then(|| method.wire_name.text.clone()));
                     extensions.timers.extend(flags.is_timer.then(|| method.wire_name.text.clone()));
+                    extensions.tools.extend(flags.tool.map(|is_opt_in| (index, is_opt_in)));
                     live.extend(flags.is_live.then(|| method.ident().clone()));
                     attributes.grpc.method_names.extend(flags.grpc.map(|name| (method.wire_name.text.clone(), name)));
                     methods.push(method);

@@ -9,10 +9,11 @@ use serde_json::Value;
 use crate::catalogue::extensions::RecordedExtensions;
 use crate::catalogue::fingerprint::ordered;
 use crate::catalogue::numbers::Protocols;
+use crate::catalogue::tools;
 use crate::{Catalogue, Compat, Idempotency, MethodDescriptor, Parameters, SchemaError, ServiceDescriptor};
 
 /// The format of a contract document. It is 2 if a service has a `version` above 1, a `state`, timers, streams from
-/// clients, or the option `grpc`.
+/// clients, tools, or the option `grpc`.
 pub const CONTRACT_FORMAT: u32 = 1;
 
 /// The format of a contract that records extensions, and of its lock. Programs that would ignore them refuse it.
@@ -31,6 +32,7 @@ pub struct Contract {
     ///
     /// In format 2, an entry such as `seats.Seats.service` is not a type: it has the versions and the state of the
     /// service with that prefix and name. `seats.Seats.protocols` has its streams from clients and its numbers in gRPC.
+    /// `mcp.tools` has the tools of all services.
     pub types: BTreeMap<String, Value>,
 }
 
@@ -132,7 +134,13 @@ impl Contract {
             contract.extensions(service).map_err(invalid)?;
             contract.protocols(service).map_err(invalid)?;
         }
+        contract.tools().map_err(invalid)?;
         Ok(contract)
+    }
+
+    /// The wire name of each tool, by its name.
+    pub(super) fn tools(&self) -> serde_json::Result<BTreeMap<&str, &str>> {
+        self.types.get(tools::CONTRACT_KEY).map_or(Ok(BTreeMap::new()), |it| BTreeMap::deserialize(&it["methods"]))
     }
 
     /// The extensions of one of the services.

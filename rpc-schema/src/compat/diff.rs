@@ -11,7 +11,7 @@
 //!   tighter.
 //! - For replicated services, `versions.rs` compares the versions. `commands.rs` and `state.rs` say what a change of a
 //!   message or of the state does to the nodes of a cluster.
-//! - `protocols.rs` compares the paths and the numbers of gRPC services.
+//! - `protocols.rs` compares tools, and the paths and the numbers of gRPC services.
 //! - `rule.rs` names the rules, `report.rs` writes reports.
 //!
 //! Two extensions say what JSON Schema cannot: `x-open-enum: true` on an enum with a variant for unknown values

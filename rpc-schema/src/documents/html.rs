@@ -28,7 +28,7 @@ const STYLE: &str = include_str!("html/page.css");
 
 /// What the page may do: run its own script and style, which the browser recognizes by their SHA-256, and call the
 /// server that it comes from. A test fails, and prints the new hashes, when `page.js` or `page.css` changes.
-const POLICY: &str = "default-src 'none'; script-src 'sha256-YT8sX0pwkOdoeLn83fKEf04NIslJFj2D91UBI542LoY='; \
+const POLICY: &str = "default-src 'none'; script-src 'sha256-cBykkCmis7DyYwcQZhVVUltlfvwUi2LjPbsL7Z1XCXc='; \
 style-src 'sha256-ZQeKYXuJzwFi+EueIY89jblt9UZEG/PEBph0Lsb6SL8='; img-src data:; connect-src 'self'; \
 base-uri 'none'; form-action 'none'";
 
@@ -81,9 +81,10 @@ impl Catalogue {
         let token = if self.info.security().is_some() { TOKEN_FIELD } else { "" };
         let has_grpc = self.services().iter().any(|service| service.extensions().grpc().is_some());
         let grpc = if has_grpc { " Methods with a gRPC name also take gRPC, gRPC-Web and Connect calls." } else { "" };
+        let tools = if self.offered_tools.is_empty() { String::new() } else { tools_address() };
         format!(
             "<header class=\"intro\"><h1>{}</h1>\n{}<p>{version}{}, {}, {}. Every method is \
-             <code>POST /method</code> with JSON arguments and a JSON reply.{grpc}</p>\n{token}\
+             <code>POST /method</code> with JSON arguments and a JSON reply.{grpc}</p>\n{tools}{token}\
              <p id=\"found\" class=\"found\" role=\"status\" hidden></p></header>",
             escape(&self.title()),
             description.unwrap_or_default(),
@@ -177,7 +178,7 @@ impl Catalogue {
             name = escape(method.name),
             search = escape(&search.to_lowercase()),
             data = refusal.unwrap_or_default() + stream + keyed,
-            badges = badges(&method_badges(service, method)),
+            badges = badges(&method_badges(service, method, self.tool_name(method))),
             deprecated = deprecated.unwrap_or_default(),
             docs = prose(method.docs),
             grpc = table.and_then(|table| grpc_name(table, method)).unwrap_or_default(),
@@ -256,6 +257,11 @@ impl Catalogue {
     }
 }
 
+/// The script replaces the URL with that of a live server.
+fn tools_address() -> String {
+    format!("<p>Assistants reach the tools by MCP at <code id=\"mcp\">{EXAMPLE_URL}/mcp</code>.</p>\n")
+}
+
 /// The paragraph with the full name of a method in gRPC.
 fn grpc_name(table: &Table, method: &MethodDescriptor) -> Option<String> {
     let name = table.methods.iter().find(|it| it.descriptor.name == method.name)?.names.first()?;
@@ -301,12 +307,17 @@ fn compat_badge(service: &ServiceDescriptor) -> (&'static str, String) {
 }
 
 /// The properties of a method in a few words, each with a CSS class for its colour.
-fn method_badges(service: &ServiceDescriptor, method: &MethodDescriptor) -> Vec<(&'static str, String)> {
+fn method_badges(
+    service: &ServiceDescriptor,
+    method: &MethodDescriptor,
+    tool: Option<&str>,
+) -> Vec<(&'static str, String)> {
     let mut badges = vec![match method.idempotency {
         Idempotency::None => ("changes", "changes state".to_owned()),
         Idempotency::Idempotent => ("idempotent", "idempotent".to_owned()),
         Idempotency::ReadOnly => ("read", "read only".to_owned()),
     }];
+    badges.extend(tool.map(|name| ("plain", format!("tool {name}"))));
     badges.extend(takes_key(service, method).then(|| ("plain", "takes an idempotency key".to_owned())));
     badges.extend(method.deprecated.map(|_| ("deprecated", "deprecated".to_owned())));
     badges.extend(method.stream.map(|stream| ("plain", stream_badge(stream))));

@@ -56,6 +56,9 @@ impl Catalogue {
         if self.takes_stream(method) {
             described["client_stream"] = json!(true);
         }
+        if let Some(name) = self.tool_name(method) {
+            described["tool"] = json!(name);
+        }
         if service.is_replicated && !method.is_read_only() {
             described["keep_keys_s"] = json!(service.extensions().keep_keys().as_secs());
         }

@@ -36,7 +36,7 @@ fn note(service: &ServiceDescriptor, carrier: &str, [key, replayed, lifetime]: [
 }
 
 /// A duration in the largest unit that divides it.
-fn in_words(duration: Duration) -> String {
+pub(super) fn in_words(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let mut units = [(86_400, "day"), (3_600, "hour"), (60, "minute")].into_iter();
     let (size, unit) = units.find(|(size, _)| seconds.is_multiple_of(*size)).unwrap_or((1, "second"));

@@ -165,65 +165,67 @@ impl From<RpcError> for DivisionError {
 #[traitwire::service(prefix = "shape")]
 trait Shape: Send + Sync {
     /// Returns a tree.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn tree(&self, tree: Tree) -> RpcResult<Tree>;
     /// Returns a page of points.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn points(&self, page: Page<Point>) -> RpcResult<Page<Point>>;
     /// Returns a page of trees.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn trees(&self, page: Page<Tree>) -> RpcResult<Page<Tree>>;
     /// Returns numbers.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn numbers(&self, numbers: Numbers) -> RpcResult<Numbers>;
     /// Returns collections.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn collections(&self, collections: Collections) -> RpcResult<Collections>;
     /// Returns fields.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn fields(&self, fields: Fields) -> RpcResult<Fields>;
     /// Returns a flattened struct.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn flat(&self, flat: Flat) -> RpcResult<Flat>;
     /// Returns a flattened map.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn open(&self, open: Open) -> RpcResult<Open>;
     /// Returns a list.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn route(&self, route: Route) -> RpcResult<Route>;
     /// Returns a color.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn color(&self, color: Color) -> RpcResult<Color>;
     /// Returns an externally tagged enum.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn external(&self, value: External) -> RpcResult<External>;
     /// Returns an internally tagged enum.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn internal(&self, value: Internal) -> RpcResult<Internal>;
     /// Returns an adjacently tagged enum.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn adjacent(&self, value: Adjacent) -> RpcResult<Adjacent>;
     /// Returns an untagged enum.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn untagged(&self, value: Untagged) -> RpcResult<Untagged>;
     /// Returns an object without fields.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn nothing(&self, nothing: Nothing) -> RpcResult<Nothing>;
     /// Takes nothing and returns a flag.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn flag(&self) -> RpcResult<bool>;
     /// Takes nothing and returns nothing.
+    #[rpc(tool)]
     async fn touch(&self) -> RpcResult<()>;
     /// Takes several parameters and returns a text.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn repeat(&self, text: String, times: Option<u8>) -> RpcResult<String>;
     /// Returns the numbers from `first` to `last`.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn range(&self, first: u8, last: u8) -> RpcResult<Vec<u8>>;
     /// Returns the length of a text, or nothing if it is empty.
-    #[rpc(read_only)]
+    #[rpc(read_only, tool)]
     async fn length(&self, text: String, limit: u64) -> RpcResult<Option<u64>>;
     /// Divides a number, or returns an error of its own.
+    #[rpc(tool)]
     async fn divide(&self, dividend: i64, divisor: i64) -> Result<i64, DivisionError>;
 }
 

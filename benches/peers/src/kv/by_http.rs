@@ -23,11 +23,19 @@ use crate::harness::workload::{CALL_TIME, Store};
 /// The room for each read.
 const READ_BYTES: usize = 4 << 10;
 
+/// What each request of MCP must have.
+const MCP_HEADERS: &str =
+    "Accept: application/json, text/event-stream\r\nMCP-Protocol-Version: 2026-07-28\r\nMcp-Method: tools/call\r\n";
+const MCP_META: &str =
+    r#"{"io.modelcontextprotocol/protocolVersion":"2026-07-28","io.modelcontextprotocol/clientCapabilities":{}}"#;
+
 /// The routes and messages of a store.
 #[derive(Clone, Copy)]
 pub enum Api {
     /// Ours.
     Traitwire,
+    /// Our tools, by the stateless revision of MCP.
+    Mcp,
     /// The gateway of etcd; a put is a transaction that compares the version.
     Etcd,
     /// The same; a put does not look at the version.
@@ -64,12 +72,25 @@ impl Client {
         Ok(clients)
     }
 
+    /// Calls one of our methods, by its path or as a tool.
+    async fn call(&self, path: &str, arguments: &str) -> Result<Reply> {
+        let (Api::Mcp, name) = (self.api, &path[1..]) else { return self.post(path, arguments).await };
+        let params = format!(r#"{{"name":"{name}","arguments":{arguments},"_meta":{MCP_META}}}"#);
+        let body = format!(r#"{{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{params}}}"#);
+        let reply: McpReply = self.post_with("/mcp", &format!("{MCP_HEADERS}Mcp-Name: {name}\r\n"), &body).await?;
+        Ok(reply.result.structured_content)
+    }
+
     async fn post<R: DeserializeOwned>(&self, path: &str, body: &str) -> Result<R> {
+        self.post_with(path, "", body).await
+    }
+
+    async fn post_with<R: DeserializeOwned>(&self, path: &str, headers: &str, body: &str) -> Result<R> {
         let mut connection = self.connection.lock().await;
         let Connection { socket, host, buffer } = &mut *connection;
         buffer.clear();
         write!(buffer, "POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\n")?;
-        write!(buffer, "Content-Length: {}\r\n\r\n{body}", body.len())?;
+        write!(buffer, "{headers}Content-Length: {}\r\n\r\n{body}", body.len())?;
         let call = async {
             socket.write_all(buffer).await?;
             buffer.clear();
@@ -113,6 +134,17 @@ struct Reply {
     err: Option<IgnoredAny>,
 }
 
+#[derive(Deserialize)]
+struct McpReply {
+    result: ToolResult,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ToolResult {
+    structured_content: Reply,
+}
+
 /// The reply of etcd to a transaction or a range.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -129,9 +161,9 @@ struct EtcdEntry {
 
 impl Store for Client {
     async fn put(&self, key: &str, value: &str, version: u64) -> Result<()> {
-        if let Api::Traitwire = self.api {
+        if let Api::Traitwire | Api::Mcp = self.api {
             let body = format!(r#"{{"key":"{key}","value":"{value}","version":{version}}}"#);
-            ensure!(self.post::<Reply>("/put", &body).await?.err.is_none(), "the version is another one");
+            ensure!(self.call("/put", &body).await?.err.is_none(), "the version is another one");
             return Ok(());
         }
         let key = STANDARD.encode(key);
@@ -146,8 +178,8 @@ impl Store for Client {
     }
 
     async fn get(&self, key: &str) -> Result<(String, u64)> {
-        if let Api::Traitwire = self.api {
-            let Reply { value, version, err } = self.post("/get", &format!(r#"{{"key":"{key}"}}"#)).await?;
+        if let Api::Traitwire | Api::Mcp = self.api {
+            let Reply { value, version, err } = self.call("/get", &format!(r#"{{"key":"{key}"}}"#)).await?;
             ensure!(err.is_none(), "there is no such key");
             return Ok((value, version));
         }

@@ -29,7 +29,7 @@ pub struct Arguments {
     #[arg(long, value_delimiter = ',', default_value = "0,4")]
     threads: Vec<usize>,
     /// How callers reach the cluster.
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "json,tls,grpc,follower")]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "json,mcp,tls,grpc,follower")]
     ways: Vec<Way>,
     /// Another build of `traitwire`, which runs with its default options.
     #[arg(long, value_name = "PATH")]
@@ -55,6 +55,8 @@ enum Way {
     Grpc,
     /// JSON at a follower.
     Follower,
+    /// Tool calls at the leader.
+    Mcp,
 }
 
 #[derive(Clone, Copy)]
@@ -123,7 +125,7 @@ impl Arguments {
         let of_way = |&way: &Way| {
             let ours = self.threads.iter().map(|&threads| System::Ours { threads });
             let others = [
-                self.baseline.as_ref().map(|_| System::Baseline),
+                self.baseline.as_ref().filter(|_| way != Way::Mcp).map(|_| System::Baseline),
                 (way == Way::Grpc).then_some(System::Etcd),
                 (way == Way::Json).then_some(System::Hyper),
             ];
@@ -133,7 +135,7 @@ impl Arguments {
     }
 
     async fn measure(&self, (system, way): (System, Way)) -> Result<Vec<Times>> {
-        let shape = Shape { has_tls: way == Way::Tls, ..Shape::with_nodes(3) };
+        let shape = Shape { has_tls: way == Way::Tls, has_mcp: way == Way::Mcp, ..Shape::with_nodes(3) };
         match system {
             System::Ours { threads } => {
                 self.measure_ours(&self.stores.program, Shape { threads: Some(threads), ..shape }, way).await
@@ -166,7 +168,8 @@ impl Arguments {
         let times = if way == Way::Grpc {
             self.load(&try_join_all((0..self.concurrency).map(|_| by_grpc::Client::connect(url))).await?, pid).await?
         } else {
-            self.load(&by_http::Client::connect(Api::Traitwire, url, self.concurrency, tls).await?, pid).await?
+            let api = if way == Way::Mcp { Api::Mcp } else { Api::Traitwire };
+            self.load(&by_http::Client::connect(api, url, self.concurrency, tls).await?, pid).await?
         };
         for url in cluster.urls().iter().filter(|_| way == Way::Tls && self.handshakes > 0) {
             let connect = |_| timeout(CALL_TIME, by_http::Client::connect(Api::Traitwire, url, 1, tls));

@@ -9,9 +9,10 @@ use std::sync::{Arc, OnceLock};
 use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
-use traitwire_schema::{Catalogue, ServiceDescriptor, html_policy};
+use traitwire_schema::{Catalogue, ServiceDescriptor, Tool, html_policy};
 pub(in crate::server) use traitwire_schema::{ConnectMethod, DocumentInfo};
 
 use crate::server::response;
@@ -23,6 +24,9 @@ const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 /// The documents of a server.
 pub(in crate::server) struct Documents {
     catalogue: Catalogue,
+    pub(in crate::server) tools: Vec<Tool>,
+    /// The name and the version of the server, for callers of tools.
+    pub(in crate::server) tool_server: Box<RawValue>,
     /// Those that have been written, by their paths.
     written: RwLock<HashMap<String, Document>>,
     /// Held while a document is written, so that many requests for it do not write it many times.
@@ -47,10 +51,16 @@ impl Documents {
     ///
     /// # Panics
     /// If wire names conflict. The message names the places and a remedy.
-    pub(in crate::server) fn new(services: &[&'static ServiceDescriptor], info: DocumentInfo) -> Self {
-        match Catalogue::new(services) {
+    pub(in crate::server) fn new(
+        services: &[&'static ServiceDescriptor],
+        info: DocumentInfo,
+        has_opt_in_tools: bool,
+    ) -> Self {
+        match Catalogue::new(services).map(|it| it.with_info(info).with_opt_in_tools(has_opt_in_tools)) {
             Ok(catalogue) => Self {
-                catalogue: catalogue.with_info(info),
+                tools: catalogue.tools(),
+                tool_server: to_raw_value(&catalogue.tool_server()).expect("it is JSON"),
+                catalogue,
                 written: RwLock::default(),
                 writing: tokio::sync::Mutex::default(),
                 protobuf: OnceLock::new(),
@@ -94,6 +104,7 @@ impl Documents {
             "_schema/openapi-3.0.json" => json(&catalogue.openapi_3_0()),
             "_schema/openapi-3.1.json" => json(&catalogue.openapi_3_1()),
             "_schema/contract.json" => json(&catalogue.contract()),
+            "_schema/tools.json" => json(&catalogue.tool_list()?),
             "_schema/fingerprint" => json(&json!({ "fingerprint": catalogue.fingerprint() })),
             "_schema/docs" => page(catalogue.html()),
             "_schema/client.ts" => plain("text/typescript; charset=utf-8", catalogue.typescript()),

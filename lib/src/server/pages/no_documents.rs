@@ -38,7 +38,15 @@ impl ConnectMethod {
 }
 
 impl Documents {
-    pub(in crate::server) fn new(_: &[&'static ServiceDescriptor], _: DocumentInfo) -> Self {
+    pub(in crate::server) fn new(
+        services: &[&'static ServiceDescriptor],
+        _: DocumentInfo,
+        has_opt_in_tools: bool,
+    ) -> Self {
+        let mut tools = services.iter().flat_map(|service| service.extensions().tools());
+        if let Some((name, _)) = tools.find(|(_, is_opt_in)| has_opt_in_tools || !is_opt_in) {
+            panic!("the tool `{name}` needs the feature `documents` of the crate `traitwire`: add it");
+        }
         Self
     }
 

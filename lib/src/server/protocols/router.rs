@@ -15,11 +15,13 @@ use traitwire_schema::MethodDescriptor;
 use super::batch;
 use super::batch::replies::Answer;
 use super::batch::requests::Envelope;
-use super::body;
 use super::connect::ConnectCall;
 use super::grpc::{self, GrpcRequest};
 use super::input::Input;
+#[cfg(feature = "documents")]
+use super::mcp;
 use super::streams;
+use super::text;
 use super::websocket;
 use crate::call::{Call, PEER, ReplyHeaders};
 use crate::error::{Code, RpcError};
@@ -77,6 +79,8 @@ pub(in crate::server) async fn respond(
 pub(in crate::server) fn refuse(state: &ServerState, head: &Parts, rejection: Rejection) -> Response<Body> {
     match GrpcRequest::recognize(state, head) {
         Some(grpc) => grpc.refuse(rejection),
+        #[cfg(feature = "documents")]
+        None if mcp::is_requested(state, head) => mcp::refuse(rejection),
         None => rejection.into_response(),
     }
 }
@@ -92,6 +96,10 @@ async fn route(
     head: Parts,
     body: Body,
 ) -> Result<Response<Body>, Rejection> {
+    #[cfg(feature = "documents")]
+    if mcp::is_requested(state, &head) {
+        return Ok(Box::pin(mcp::answer(state, source, head, body)).await);
+    }
     let path = content::decode_path(head.uri.path())?;
     if state.is_only_monitoring() {
         return monitor(state, &path, &head).ok_or_else(|| nothing_at(&path));
@@ -131,8 +139,7 @@ async fn route(
     } else {
         state.is_for_peers(&path)
     };
-    let body = body::receive(state, source, &head.headers, body, is_peer).await?;
-    let body = content::text(if is_gzip { Box::pin(grpc::decompress_body(state, body)).await? } else { body })?;
+    let body = text::receive(state, source, &head.headers, body, (is_gzip, is_peer)).await?;
     if !path.is_empty() {
         let arguments = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
         return call(state, source, (path, descriptor, connect), (arguments, None), head).await;

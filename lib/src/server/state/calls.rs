@@ -65,6 +65,13 @@ impl ServerState {
         ServerCall { handler: self.admit(call), measured, first_success }
     }
 
+    /// Whether all layers show the caller of `call` its tool.
+    #[cfg(feature = "documents")]
+    pub(in crate::server) fn lists_tool(&self, mut call: Call) -> RpcResult<bool> {
+        let mut verdicts = self.shared.handler.layers.iter().map(|layer| layer.lists_tool(&mut call));
+        verdicts.find(|verdict| !matches!(verdict, Ok(true))).unwrap_or(Ok(true))
+    }
+
     fn admit(&self, mut call: Call) -> RunningHandler {
         let refuse = |error: RpcError| RunningHandler::failed(error.for_method(call.descriptor));
         if call.method.starts_with('_') || call.method.starts_with("rpc.") {

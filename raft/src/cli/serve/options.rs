@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use traitwire::{AllowedHost, AllowedOrigin, HttpServer};
 
+use crate::cli::application::application;
 use crate::cli::arguments::{List, ListOf, bytes, items, seconds};
 use crate::cli::logging::LogOptions;
 use crate::core::LOG_CACHE_BYTES;
@@ -41,8 +42,13 @@ pub(in crate::cli) struct NodeOptions {
     /// Serve connections on this many threads, beside the one for consensus and commands. With 0, that one does
     /// everything, which is the default on up to two cores. On more, the default is one less than the cores that the
     /// node may use, up to 16, and at most one for each 256 MiB of memory.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(..=256))]
+    #[arg(id = "connection-threads", long = "threads", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u16).range(..=256))]
     threads: Option<u16>,
+    /// Offer the opt-in tools to assistants at /mcp, within the rights of each caller. `schema export --tools` lists
+    /// them.
+    #[arg(long = "mcp")]
+    opt_in_tools: bool,
     /// Allow web pages of this origin to call the node, such as https://example.com. By default only the pages of the
     /// node itself are allowed. Can be repeated.
     #[arg(long, value_name = "ORIGIN,…", value_parser = ListOf(AllowedOrigin::from_str))]
@@ -78,11 +84,12 @@ impl NodeOptions {
             ("--heartbeat", time(self.heartbeat)),
         ];
         let quota = self.quota_bytes.map(|bytes| ("--quota-bytes", bytes.to_string()));
-        let threads = self.threads.map(|threads| ("--threads", threads.to_string()));
-        let options =
-            options.into_iter().chain(quota).chain(threads).flat_map(|(name, value)| [name.into(), value.into()]);
+        let options = options.into_iter().chain(quota).flat_map(|(name, value)| [name.into(), value.into()]);
         let mut arguments: Vec<OsString> = options.collect();
         arguments.extend(self.hold_version.then(|| "--hold-version".into()));
+        let own = |name| application().own_option(name);
+        arguments.extend(self.threads.map(|threads| format!("--{}={threads}", own("threads")).into()));
+        arguments.extend(self.opt_in_tools.then(|| format!("--{}", own("mcp")).into()));
         arguments.extend(self.log.arguments().into_iter().map(OsString::from));
         for origin in items(&self.allow_origin) {
             arguments.extend(["--allow-origin".into(), origin.to_string().into()]);
@@ -104,6 +111,7 @@ impl NodeOptions {
             "election_timeout_ms": self.election_timeout.as_millis(),
             "heartbeat_ms": self.heartbeat.as_millis(),
             "hold_version": self.hold_version,
+            "mcp": self.opt_in_tools,
             "allow_origin": items(&self.allow_origin).map(ToString::to_string).collect::<Vec<_>>(),
             "allow_host": items(&self.allow_host).map(ToString::to_string).collect::<Vec<_>>(),
         })
@@ -115,7 +123,7 @@ impl NodeOptions {
         self.threads.map_or_else(|| default_threads(cores, memory_limit()) as usize, usize::from)
     }
 
-    /// Allows the listed origins and hosts.
+    /// Allows the listed origins and hosts, and the opt-in tools.
     pub(super) fn allow(&self, mut server: HttpServer) -> HttpServer {
         for origin in items(&self.allow_origin) {
             server = server.allow_origin(origin.clone());
@@ -123,7 +131,7 @@ impl NodeOptions {
         for host in items(&self.allow_host) {
             server = server.allow_host(host.clone());
         }
-        server
+        server.opt_in_tools(self.opt_in_tools)
     }
 }
 

@@ -122,9 +122,8 @@ pub(super) fn refuse_token(headers: &HeaderMap) -> RpcResult<()> {
 /// certificate. This refuses the calls that rely on that of a client or an admin.
 pub(super) struct RequireToken;
 
-#[traitwire::async_trait]
-impl Layer for RequireToken {
-    async fn call(&self, call: Call, next: Next<'_>) -> RpcResult<Bytes> {
+impl RequireToken {
+    fn check(call: &Call) -> RpcResult<()> {
         static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(1));
         let is_node = |certificate: &ClientCertificate| {
             let mut callers = certificate.uris().iter().filter_map(|uri| Caller::from_uri(uri));
@@ -132,13 +131,25 @@ impl Layer for RequireToken {
         };
         // Other layers check the token, and that the certificate names a node of this cluster.
         if call.headers.contains_key(AUTHORIZATION) || call.extensions.get().is_some_and(is_node) {
-            return next.run(call).await;
+            return Ok(());
         }
         if let Some(suppressed) = THROTTLE.permit() {
             tracing::warn!(suppressed, "refused a call without a token (--client-auth none)");
         }
         let message = "a token is needed, because this node runs with `--client-auth none`: see `traitwire token`";
         Err(RpcError::new(Code::Unauthenticated, named(message)).not_executed())
+    }
+}
+
+#[traitwire::async_trait]
+impl Layer for RequireToken {
+    async fn call(&self, call: Call, next: Next<'_>) -> RpcResult<Bytes> {
+        Self::check(&call)?;
+        next.run(call).await
+    }
+
+    fn lists_tool(&self, call: &mut Call) -> RpcResult<bool> {
+        Self::check(call).map(|()| true)
     }
 
     fn sees_wrapped_calls(&self) -> bool {

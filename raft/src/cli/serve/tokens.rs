@@ -69,6 +69,13 @@ impl Recognized {
         Self { caller, entry, keys, watches: Sender::new(()) }
     }
 
+    /// Whether the caller may make the call with some arguments.
+    fn may_try(&self, call: &Call) -> bool {
+        let Entry { name, allow, admin, read, write, .. } = &self.entry;
+        let has_keys = self.keys.is_some() && (!write.is_empty() || (call.is_read_only() && !read.is_empty()));
+        *admin || has_keys || allow.check(name, call, &application().services).is_ok()
+    }
+
     /// Returns the arguments with which the call of a client may go on.
     async fn check(&self, call: &Call) -> RpcResult<Bytes> {
         let Entry { name, allow, .. } = &self.entry;
@@ -192,6 +199,10 @@ impl Layer for RecognizeTokens {
             }
         }
         next.run(call).await
+    }
+
+    fn lists_tool(&self, call: &mut Call) -> RpcResult<bool> {
+        Ok(self.0.recognize(call)?.is_none_or(|recognized| recognized.may_try(call)))
     }
 
     /// The rights are checked on everything that a call wraps.

@@ -28,6 +28,8 @@ pub(crate) struct MethodAttributes {
     pub(crate) timer: Option<Ident>,
     pub(crate) live: Option<Ident>,
     pub(crate) grpc: Option<LitStr>,
+    /// The option `tool`, and whether it is `"opt-in"`.
+    pub(crate) tool: Option<(Ident, bool)>,
     /// The names of all known options that are set.
     pub(crate) names: Vec<Ident>,
     read_only: Option<Ident>,
@@ -132,6 +134,7 @@ impl MethodAttributes {
             "timer" => self.timer = setting.flag(diagnostics),
             "live" => self.live = setting.flag(diagnostics),
             "grpc" => self.grpc = setting.text(diagnostics).and_then(|name| grpc::method(name, diagnostics)),
+            "tool" => self.tool = setting.flag_or("opt-in", diagnostics).map(|is_opt_in| (setting.name, is_opt_in)),
             "resume" => {
                 self.resume = setting.pair(diagnostics).map(|(argument, item)| ResumeFields { argument, item });
             }

@@ -60,6 +60,7 @@ impl VersionAttributes {
             timers: Vec::new(),
             upgrade: None,
             freeing: Vec::new(),
+            tools: Vec::new(),
             screen: Screen::default(),
             grpc: Grpc::default(),
         }

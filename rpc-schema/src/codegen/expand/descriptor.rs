@@ -69,6 +69,11 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
     let streams = (!streams.is_empty()).then(|| quote! { .with_client_streams(&[#(#streams),*]) });
     let keep_keys =
         extensions.keep_keys_seconds.map(|it| quote! { .with_keep_keys(::core::time::Duration::from_secs(#it)) });
+    let tools = service.methods.iter().filter_map(|method| {
+        let (cfgs, name, is_opt_in) = (&method.cfgs, &method.wire_name.text, extensions.tool(method)?);
+        Some(quote! { #(#cfgs)* (#name, #is_opt_in) })
+    });
+    let tools = (!extensions.tools.is_empty()).then(|| quote! { .with_tools(&[#(#tools),*]) });
     let (needs_feature, grpc) = grpc(service, extensions).unzip();
     let quiet = super::quiet();
     quote! {
@@ -82,6 +87,7 @@ fn extensions(service: &Service, extensions: &Extensions) -> TokenStream {
                     #timers
                     #streams
                     #keep_keys
+                    #tools
                     #grpc
             }
         }

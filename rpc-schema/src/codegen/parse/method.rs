@@ -9,7 +9,7 @@ use syn::{
 use super::output::{is_stream, output, plain_output, without_tonic};
 use super::parameters::{is_message, parameters};
 use super::types::{Role, check_owned, owned, stream_item};
-use super::{Style, docs, effects};
+use super::{Style, docs, effects, is_computed_doc};
 use crate::Idempotency;
 use crate::codegen::attributes::{MethodAttributes, is_rpc, reject_conditional, text_value};
 use crate::codegen::cfg::cfgs;
@@ -33,6 +33,8 @@ pub(super) struct Flags {
     pub(super) is_timer: bool,
     pub(super) is_live: bool,
     pub(super) grpc: Option<LitStr>,
+    /// If it is a tool, whether it is opt-in.
+    pub(super) tool: Option<bool>,
 }
 
 /// Parses a method and removes what does not belong on the emitted trait. `None` if the signature is invalid. Invalid
@@ -82,16 +84,6 @@ pub(super) fn parse(
         diagnostics.report(&resume.argument, message);
         return None;
     }
-    let frees_space = attributes.frees_space.as_ref();
-    if let Some(option) = frees_space.filter(|_| style == Style::Async || !is_command) {
-        diagnostics.report(option, "`frees_space` is for the `&mut self` methods of replicated services: remove it");
-    }
-    let flags = Flags {
-        frees_space: frees_space.is_some(),
-        is_timer: attributes.timer.is_some() && style == Style::Replicated,
-        is_live: attributes.live.is_some() && is_valid,
-        grpc: attributes.grpc.clone(),
-    };
     let method = Method {
         index: proc_macro2::Literal::usize_unsuffixed(index),
         cfgs: cfgs(&item.attrs),
@@ -102,7 +94,7 @@ pub(super) fn parse(
         idempotency: if is_command { attributes.idempotency() } else { Idempotency::ReadOnly },
         detach: is_command && attributes.detach(),
         urgent: attributes.is_urgent(),
-        aliases: attributes.aliases,
+        aliases: attributes.aliases.clone(),
         timeout_ms: attributes.timeout_ms,
         retries: attributes.retries,
         hedge_ms: attributes.hedge_ms,
@@ -113,7 +105,33 @@ pub(super) fn parse(
         error,
         is_infallible,
     };
+    let frees_space = attributes.frees_space.as_ref();
+    if let Some(option) = frees_space.filter(|_| style == Style::Async || !is_command) {
+        diagnostics.report(option, "`frees_space` is for the `&mut self` methods of replicated services: remove it");
+    }
+    let flags = Flags {
+        frees_space: frees_space.is_some(),
+        is_timer: attributes.timer.is_some() && style == Style::Replicated,
+        is_live: attributes.live.is_some() && is_valid,
+        tool: attributes.tool.filter(|_| is_valid).map(|tool| check_tool(&method, tool, diagnostics)),
+        grpc: attributes.grpc,
+    };
     Some((method, flags))
+}
+
+/// Reports a method that cannot be a tool. Returns whether the tool is opt-in.
+fn check_tool(method: &Method, (option, is_opt_in): (Ident, bool), diagnostics: &mut Diagnostics) -> bool {
+    /// The limit of the common model APIs, which is below that of the protocol.
+    const NAME_BYTES_MAX: usize = 64;
+    if method.stream.is_some() || method.input_item().is_some() {
+        diagnostics.report(option, "a tool cannot take or return a stream: use a `Vec`, or remove `tool`");
+    } else if method.docs.is_empty() && !method.item.attrs.iter().any(is_computed_doc) {
+        diagnostics.report(option, "assistants choose a tool by its description: give the method a doc comment");
+    } else if method.wire_name.text.len() > NAME_BYTES_MAX {
+        let message = format_args!("a tool's name has at most {NAME_BYTES_MAX} characters: set a shorter `name`");
+        diagnostics.report(option, message);
+    }
+    is_opt_in
 }
 
 /// Reports parameters of an implementation that are borrowed, which those of the trait never are.

@@ -55,7 +55,8 @@ impl Comparison<'_> {
         let subject = Subject { service: &service.name, level: service.compat, method: None, step: None };
         self.level(subject, service);
         self.reserved(subject, service);
-        for change in super::protocols::changes(service, self.old, self.new) {
+        let tools = super::protocols::tool_changes(service, self.old, self.new);
+        for change in super::protocols::changes(service, self.old, self.new).into_iter().chain(tools) {
             self.report(subject, change);
         }
         let step = Step::new(service, self.old, self.new);

@@ -1,4 +1,4 @@
-//! Compares what gRPC callers depend on beyond the JSON: paths, and the numbers and types of fields.
+//! Compares what callers depend on beyond the JSON: the names of tools, and gRPC's paths, numbers and types.
 
 use std::collections::BTreeSet;
 
@@ -10,6 +10,23 @@ use crate::compat::contract::{Contract, ServiceContract};
 /// Pairs of types that read each other's values. The rules for JSON judge the bounds.
 const WIDENED: [[&str; 2]; 5] =
     [["int32", "int64"], ["uint32", "uint64"], ["uint32", "int64"], ["uint32", "int32"], ["sint32", "sint64"]];
+
+/// The tools that the methods of `service`, which belongs to `old`, have lost or gained. Other rules report methods
+/// that are gone or new.
+pub(super) fn tool_changes(service: &ServiceContract, old: &Contract, new: &Contract) -> Vec<Change> {
+    let [before, after] = [old, new].map(|contract| contract.tools().unwrap_or_default());
+    let stays = |name: &str| service.methods.iter().any(|it| it.name == name) && new.method(name).is_some();
+    let lost = before.iter().filter(|(tool, method)| stays(method) && !after.contains_key(*tool));
+    let lost = lost.map(|(tool, method)| {
+        Change::new(Rule::Removed, Breaks::BACKWARD, method, format!("the tool `{tool}` is gone")).was(tool)
+    });
+    let gained = after.iter().filter(|(tool, method)| stays(method) && !before.contains_key(*tool));
+    // Assistants ask a server for its tools, so they do not expect a new one of an old server.
+    let gained = gained.map(|(tool, method)| {
+        Change::new(Rule::Added, Breaks::default(), method, format!("the tool `{tool}` is new")).became(tool)
+    });
+    lost.chain(gained).collect()
+}
 
 /// What has changed for the gRPC callers of `service`, which belongs to `old`.
 pub(super) fn changes(service: &ServiceContract, old: &Contract, new: &Contract) -> Vec<Change> {

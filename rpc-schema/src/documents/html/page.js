@@ -407,6 +407,7 @@ function form(server, article) {
 }
 
 function setUpForms(server) {
+  $("#mcp")?.replaceChildren(`${server}/mcp`);
   const placeholder = $("pre.shell code")?.textContent.match(/'(https?:\/\/[^/']+)\//)?.[1];
   for (const article of $$("article.method")) {
     const code = $("pre.shell code", article);

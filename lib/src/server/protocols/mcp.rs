@@ -1,0 +1,202 @@
+//! `/mcp`: tools by the Model Context Protocol, over Streamable HTTP. Each request gets one JSON reply, and nothing is
+//! kept between requests, so any node of a cluster can answer any of them.
+
+mod arguments;
+mod reply;
+mod request;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::request::Parts;
+use http::{HeaderValue, Method, Response, StatusCode, header};
+use serde_json::{Value, json};
+use traitwire_schema::{Tool, nearest};
+
+use self::reply::{Failure, Reply};
+use self::request::{HANDSHAKE_REVISIONS, Params, REVISIONS, Request};
+use super::text;
+use crate::call::{Call, ReplyHeaders, TRACEPARENT};
+use crate::error::{Code, RpcError, RpcResult};
+use crate::idempotency::IDEMPOTENT_REPLAYED;
+use crate::jsonrpc::{INVALID_PARAMS, METHOD_NOT_FOUND};
+use crate::log::Excerpt;
+use crate::server::admission::content;
+use crate::server::admission::source::RequestSource;
+use crate::server::response::{Rejection, add_headers, json};
+use crate::server::state::ServerState;
+
+/// How long a client may keep the list of tools, which changes with its rights and with an upgrade.
+const LIST_TTL_MS: u64 = 60_000;
+
+/// Whether a request is one of this protocol.
+pub(super) fn is_requested(state: &ServerState, head: &Parts) -> bool {
+    !state.documents().tools.is_empty()
+        && head.uri.path().trim_matches('/') == "mcp"
+        && !state.is_only_monitoring()
+        && state.method("mcp").is_none()
+}
+
+pub(super) fn refuse(rejection: Rejection) -> Response<Body> {
+    Failure::from(rejection).into_response(None)
+}
+
+pub(super) async fn answer(state: &ServerState, source: RequestSource<'_>, head: Parts, body: Body) -> Response<Body> {
+    let is_gzip = match check(&head) {
+        Ok(is_gzip) => is_gzip,
+        Err(rejection) => return source.leave_unread(&body, refuse(rejection)),
+    };
+    let body = match text::receive(state, source, &head.headers, body, (is_gzip, false)).await {
+        Ok(body) => body,
+        Err(rejection) => return refuse(rejection),
+    };
+    match Request::parse(&body) {
+        Ok(request) => {
+            let served = serve(state, source, head, &request, &body).await;
+            served.unwrap_or_else(|failure| failure.into_response(request.id))
+        }
+        Err((id, failure)) => failure.into_response(id),
+    }
+}
+
+/// Returns whether the body is in gzip.
+fn check(head: &Parts) -> Result<bool, Rejection> {
+    if head.method != Method::POST {
+        let error = RpcError::unimplemented("this MCP server only accepts POST: it has no event stream or sessions");
+        return Err(Rejection::new(StatusCode::METHOD_NOT_ALLOWED, error).accepts(header::ALLOW, "POST"));
+    }
+    content::check(&head.headers, false)
+}
+
+async fn serve(
+    state: &ServerState,
+    source: RequestSource<'_>,
+    head: Parts,
+    request: &Request<'_>,
+    body: &Bytes,
+) -> Result<Response<Body>, Failure> {
+    let is_stateless = request.check_revision(&head.headers)?;
+    let Some(id) = request.id else {
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = StatusCode::ACCEPTED;
+        return Ok(response);
+    };
+    let reply = Reply { id, server: is_stateless.then_some(&*state.documents().tool_server) };
+    let call = Call {
+        method: "".into(),
+        descriptor: None,
+        arguments: Bytes::from_static(b"{}"),
+        deadline: content::deadline(&head.headers)?,
+        headers: Arc::new(head.headers),
+        extensions: source.extensions(head.extensions),
+        reply_headers: None,
+        shares_headers: false,
+        stream: None,
+        input: None,
+    };
+    if request.method == "tools/call" {
+        return call_tool(state, call, &request.params, body, reply).await;
+    }
+    let result = describe(state, request, &listed(state, &call)?, is_stateless)?;
+    Ok(json(StatusCode::OK, state.count_reply(reply.result(&result))?))
+}
+
+/// The tools that the layers show to the caller of `call`.
+fn listed<'a>(state: &'a ServerState, call: &Call) -> RpcResult<Vec<&'a Tool>> {
+    let listed =
+        |tool: &'a Tool| state.lists_tool(to_tool(call.clone(), tool)).map(|is_listed| is_listed.then_some(tool));
+    state.documents().tools.iter().filter_map(|tool| listed(tool).transpose()).collect()
+}
+
+fn to_tool(call: Call, tool: &Tool) -> Call {
+    Call { method: tool.method.name.into(), descriptor: Some(tool.method), ..call }
+}
+
+/// The result of any request but `tools/call`.
+fn describe(state: &ServerState, request: &Request<'_>, tools: &[&Tool], is_stateless: bool) -> Result<Value, Failure> {
+    let mut services: Vec<_> = tools.iter().map(|tool| tool.service_docs).filter(|docs| !docs.is_empty()).collect();
+    services.dedup();
+    let (capabilities, instructions) = (json!({ "tools": {} }), services.join("\n\n"));
+    let mut result = match (&*request.method, is_stateless) {
+        ("ping", false) => json!({}),
+        ("initialize", false) => {
+            let wanted =
+                request.params.protocol_version.as_deref().ok_or_else(|| invalid("`protocolVersion` is missing"))?;
+            json!({
+                "protocolVersion": if HANDSHAKE_REVISIONS.contains(&wanted) { wanted } else { HANDSHAKE_REVISIONS[0] },
+                "capabilities": capabilities,
+                "serverInfo": state.documents().tool_server,
+                "instructions": instructions,
+            })
+        }
+        ("server/discover", true) => {
+            json!({ "supportedVersions": REVISIONS, "capabilities": capabilities, "instructions": instructions })
+        }
+        ("tools/list", _) if request.params.cursor.as_ref().is_some_and(|cursor| !cursor.is_empty()) => {
+            return Err(invalid("the list has only one page: send no `cursor`"));
+        }
+        ("tools/list", _) => json!({ "tools": tools.iter().map(|tool| &tool.definition).collect::<Vec<_>>() }),
+        (other, _) => {
+            // To a client with a handshake, 404 would mean that its session has ended.
+            let status = if is_stateless { StatusCode::NOT_FOUND } else { StatusCode::OK };
+            let message = format!("there is no method `{}`: use `tools/list` and `tools/call`", Excerpt(other));
+            return Err(Failure::new(status, METHOD_NOT_FOUND, message));
+        }
+    };
+    if is_stateless {
+        result["ttlMs"] = json!(LIST_TTL_MS);
+        result["cacheScope"] = json!("private");
+    }
+    Ok(result)
+}
+
+async fn call_tool(
+    state: &ServerState,
+    call: Call,
+    params: &Params<'_>,
+    body: &Bytes,
+    reply: Reply<'_>,
+) -> Result<Response<Body>, Failure> {
+    let name = params.name.as_deref().ok_or_else(|| invalid("the tool's `name` is missing"))?;
+    let Some(tool) = state.documents().tools.iter().find(|tool| tool.name == name) else {
+        let near = nearest(name, listed(state, &call)?.into_iter().map(|tool| tool.name.as_str()));
+        let hint = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
+        return Err(invalid(format!("there is no tool `{}`{hint}", Excerpt(name))));
+    };
+    let added = ReplyHeaders::default();
+    let mut call = Call { reply_headers: Some(added.clone()), ..to_tool(call, tool) };
+    match params.arguments.map(|arguments| arguments.get()) {
+        Some(object) if object.starts_with('{') => call.arguments = body.slice_ref(object.as_bytes()),
+        Some(_) => return Err(invalid("`arguments` must be an object")),
+        None => {}
+    }
+    if let Some(trace) = params.meta.traceparent.as_deref().and_then(|trace| HeaderValue::from_str(trace).ok()) {
+        call.set_header(TRACEPARENT.clone(), trace);
+    }
+    let (has_key, result) = match arguments::translate(tool, &mut call) {
+        Ok(has_key) => (has_key, state.call(call).await),
+        Err(error) => (false, Err(error)),
+    };
+    let mut response = json(StatusCode::OK, Body::empty());
+    add_headers(&mut response, &added, true);
+    let is_replayed = has_key && response.headers().contains_key(&IDEMPOTENT_REPLAYED);
+    let written =
+        result.and_then(|value| state.count_reply(reply.success(tool, &state.count_reply(value)?, is_replayed)));
+    *response.body_mut() = Body::from(match written {
+        Ok(written) => written,
+        // A model cannot correct this, so it goes to the client.
+        Err(error) if error.code() == Code::Unauthenticated && error.typed_error().is_none() => {
+            return Err(error.into());
+        }
+        Err(error) => {
+            let counted = state.count_reply(reply.error(tool, &error, has_key));
+            counted.unwrap_or_else(|refused| reply.error(tool, &refused.with_executed_of(&error), has_key))
+        }
+    });
+    Ok(response)
+}
+
+fn invalid(message: impl Into<String>) -> Failure {
+    Failure::new(StatusCode::OK, INVALID_PARAMS, message)
+}

@@ -1,0 +1,84 @@
+//! Turns the arguments of a tool into those of its method. Values are copied as text, so numbers keep all digits.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::Deserializer as _;
+use serde::de::{Error as _, MapAccess, Visitor};
+use serde_json::value::RawValue;
+use traitwire_schema::Tool;
+
+use crate::call::Call;
+use crate::error::{RpcError, RpcResult};
+use crate::idempotency::{IDEMPOTENCY_KEY, header_value};
+use crate::jsonrpc::write_json;
+use crate::log::{Excerpt, brief};
+
+/// Unwraps the message of a call, and moves its idempotency key to the header. Returns whether it has a key.
+pub(super) fn translate(tool: &Tool, call: &mut Call) -> RpcResult<bool> {
+    if !tool.takes_key && !tool.wraps_arguments {
+        return Ok(false);
+    }
+    let split = Split { tool, message: Vec::with_capacity(call.arguments.len()) };
+    let (message, key) = serde_json::Deserializer::from_slice(&call.arguments)
+        .deserialize_map(split)
+        .map_err(|error| RpcError::invalid_argument(format!("invalid arguments: {}", brief(error))))?;
+    call.arguments = message.into();
+    let Some(key) = key else { return Ok(false) };
+    // If the request has another key as a header, the service refuses both.
+    Arc::make_mut(&mut call.headers).append(&IDEMPOTENCY_KEY, header_value(&key)?);
+    Ok(true)
+}
+
+struct Split<'a> {
+    tool: &'a Tool,
+    message: Vec<u8>,
+}
+
+impl<'de> Visitor<'de> for Split<'_> {
+    type Value = (Vec<u8>, Option<String>);
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<M: MapAccess<'de>>(self, mut members: M) -> Result<Self::Value, M::Error> {
+        let (Self { tool, mut message }, mut key) = (self, None);
+        let is_declared = |name: &str| tool.definition["inputSchema"]["properties"].get(name).is_some();
+        while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
+            if tool.takes_key && name == Tool::KEY {
+                let text = serde_json::from_str(value.get()).ok().filter(|_| key.is_none());
+                key = text.ok_or_else(|| M::Error::custom(format_args!("`{name}` must be one string")))?;
+                continue;
+            }
+            // The method would ignore it, and a retry would run again.
+            if tool.takes_key && letters(&name).eq(letters(Tool::KEY)) && !is_declared(&name) {
+                return Err(M::Error::custom(format_args!("write `{}` instead of `{}`", Tool::KEY, Excerpt(&name))));
+            }
+            if !tool.wraps_arguments {
+                message.push(if message.is_empty() { b'{' } else { b',' });
+                write_json(&mut message, &name);
+                message.push(b':');
+            } else if name != Tool::VALUE || !message.is_empty() {
+                return Err(M::Error::custom(format_args!(
+                    "expected one `{}`, found `{}`",
+                    Tool::VALUE,
+                    Excerpt(&name)
+                )));
+            }
+            message.extend_from_slice(value.get().as_bytes());
+        }
+        match (tool.wraps_arguments, message.is_empty()) {
+            (true, true) => return Err(M::Error::missing_field(Tool::VALUE)),
+            (true, false) => {}
+            (false, true) => message.extend_from_slice(b"{}"),
+            (false, false) => message.push(b'}'),
+        }
+        Ok((message, key))
+    }
+}
+
+/// A name without case and separators.
+fn letters(name: &str) -> impl Iterator<Item = u8> {
+    name.bytes().filter(u8::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase())
+}

@@ -1,0 +1,159 @@
+//! Reads a request, and checks its revision and its headers against its body.
+
+use std::borrow::Cow;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::reply::Failure;
+use crate::json::decode::present;
+use crate::jsonrpc::{INVALID_PARAMS, INVALID_REQUEST, PARSE_ERROR, StructAsMap};
+use crate::log::{Excerpt, brief};
+
+/// The revisions of the protocol, the newest first. Only the first is stateless.
+pub(super) const REVISIONS: [&str; 3] = ["2026-07-28", "2025-11-25", "2025-06-18"];
+/// Those whose clients begin with `initialize`.
+pub(super) const HANDSHAKE_REVISIONS: [&str; 2] = [REVISIONS[1], REVISIONS[2]];
+
+const HEADER_MISMATCH: i32 = -32020;
+const UNSUPPORTED_REVISION: i32 = -32022;
+
+/// Every reply repeats the id, even an error that no budget counts.
+const ID_BYTES_MAX: usize = 1 << 10;
+
+static REVISION: HeaderName = HeaderName::from_static("mcp-protocol-version");
+static METHOD: HeaderName = HeaderName::from_static("mcp-method");
+static NAME: HeaderName = HeaderName::from_static("mcp-name");
+
+/// A request, or without an id a notification.
+#[derive(Deserialize)]
+#[serde(expecting = "one request, as an object", bound = "P: Deserialize<'de> + Default")]
+pub(super) struct Request<'a, P = Params<'a>> {
+    #[serde(borrow, default)]
+    jsonrpc: Cow<'a, str>,
+    #[serde(borrow, default, deserialize_with = "present")]
+    pub(super) id: Option<&'a str>,
+    #[serde(borrow, default)]
+    pub(super) method: Cow<'a, str>,
+    #[serde(default, deserialize_with = "object")]
+    pub(super) params: P,
+}
+
+/// The parameters of all methods that the server has.
+#[derive(Default, Deserialize)]
+#[serde(expecting = "an object", rename_all = "camelCase")]
+pub(super) struct Params<'a> {
+    pub(super) name: Option<String>,
+    #[serde(borrow)]
+    pub(super) arguments: Option<&'a RawValue>,
+    pub(super) protocol_version: Option<String>,
+    pub(super) cursor: Option<String>,
+    #[serde(borrow, default, rename = "_meta", deserialize_with = "object")]
+    pub(super) meta: Meta<'a>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(expecting = "an object")]
+pub(super) struct Meta<'a> {
+    #[serde(rename = "io.modelcontextprotocol/protocolVersion")]
+    revision: Option<String>,
+    #[serde(borrow, rename = "io.modelcontextprotocol/clientCapabilities")]
+    capabilities: Option<&'a RawValue>,
+    pub(super) traceparent: Option<String>,
+}
+
+/// A struct that cannot be written as an array.
+struct Object<T>(T);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        T::deserialize(StructAsMap(deserializer)).map(Self)
+    }
+}
+
+/// Some clients send null for an object that they leave out.
+fn object<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
+    Ok(Option::deserialize(deserializer)?.map(|Object(object)| object).unwrap_or_default())
+}
+
+/// A failure, with the id of the request if that is valid.
+type Unreadable<'a> = (Option<&'a str>, Failure);
+
+impl<'a, P> Request<'a, P> {
+    fn check_envelope(self) -> Result<Self, Unreadable<'a>> {
+        let is_id = |id: &str| id.len() <= ID_BYTES_MAX && (id.starts_with('"') || id.parse::<i128>().is_ok());
+        if !self.id.is_none_or(is_id) {
+            let message = format!("`id` must be an integer, or a string of at most {ID_BYTES_MAX} bytes");
+            return Err((None, malformed(INVALID_REQUEST, message)));
+        }
+        if self.jsonrpc != "2.0" || self.method.is_empty() {
+            return Err((self.id, malformed(INVALID_REQUEST, r#"a request needs `"jsonrpc": "2.0"` and a `method`"#)));
+        }
+        Ok(self)
+    }
+}
+
+impl<'a> Request<'a> {
+    pub(super) fn parse(body: &'a [u8]) -> Result<Self, Unreadable<'a>> {
+        let text = str::from_utf8(body).map_err(|_| (None, malformed(PARSE_ERROR, "the body is not UTF-8")))?;
+        let error = match serde_json::from_str::<Object<Self>>(text) {
+            Ok(Object(request)) => return request.check_envelope(),
+            Err(error) => error,
+        };
+        let invalid = |code, what, error| malformed(code, format!("invalid {what}: {}", brief(error)));
+        serde_json::from_str::<IgnoredAny>(text).map_err(|error| (None, invalid(PARSE_ERROR, "JSON", error)))?;
+        let envelope = serde_json::from_str::<Object<Request<'a, IgnoredAny>>>(text);
+        let Object(envelope) = envelope.map_err(|error| (None, invalid(INVALID_REQUEST, "request", error)))?;
+        Err((envelope.check_envelope()?.id, invalid(INVALID_PARAMS, "`params`", error)))
+    }
+
+    /// Returns whether the request follows the stateless revision.
+    pub(super) fn check_revision(&self, headers: &HeaderMap) -> Result<bool, Failure> {
+        let Meta { revision: in_body, capabilities, .. } = &self.params.meta;
+        if let Some(revision) = in_body {
+            check_header(headers, &REVISION, revision, self.id.is_some())?;
+        }
+        // The handshake has yet to agree on a revision.
+        let header = headers.get(&REVISION).filter(|_| self.method != "initialize");
+        let revision = in_body.as_deref().or_else(|| Some(header?.to_str().unwrap_or_default()));
+        if let Some(other) = revision.filter(|revision| !REVISIONS.contains(revision)).map(Excerpt) {
+            let message = format!("the protocol version `{other}` is not supported: use {}", REVISIONS.join(" or "));
+            let data = json!({ "supported": REVISIONS, "requested": other.to_string() });
+            let error = json!({ "code": UNSUPPORTED_REVISION, "message": message, "data": data });
+            return Err(Failure::Protocol(StatusCode::BAD_REQUEST, error));
+        }
+        let is_stateless =
+            self.id.is_some() && revision.map_or(self.method == "server/discover", |it| it == REVISIONS[0]);
+        if is_stateless && (in_body.is_none() || !capabilities.is_some_and(|it| it.get().starts_with('{'))) {
+            let message = "`params._meta` needs `io.modelcontextprotocol/protocolVersion` and the object \
+                           `io.modelcontextprotocol/clientCapabilities`";
+            return Err(malformed(INVALID_PARAMS, message));
+        }
+        // A proxy may route or authorize by these, whatever the revision.
+        check_header(headers, &METHOD, &self.method, is_stateless)?;
+        if let Some(name) = self.params.name.as_deref().filter(|_| self.method == "tools/call") {
+            check_header(headers, &NAME, name, is_stateless)?;
+        }
+        Ok(is_stateless)
+    }
+}
+
+fn check_header(headers: &HeaderMap, name: &HeaderName, in_body: &str, is_required: bool) -> Result<(), Failure> {
+    let decoded = |value: &[u8]| STANDARD.decode(value.strip_prefix(b"=?base64?")?.strip_suffix(b"?=")?).ok();
+    let agrees = |value: &HeaderValue| {
+        value == in_body || (name == NAME && decoded(value.as_bytes()).is_some_and(|it| it == in_body.as_bytes()))
+    };
+    if headers.get_all(name).iter().map(agrees).min().unwrap_or(!is_required) {
+        return Ok(());
+    }
+    Err(malformed(HEADER_MISMATCH, format!("the header `{name}` must be `{}`, as in the body", Excerpt(in_body))))
+}
+
+fn malformed(code: i32, message: impl Into<String>) -> Failure {
+    Failure::new(StatusCode::BAD_REQUEST, code, message)
+}

@@ -1,0 +1,187 @@
+//! Methods as tools of the Model Context Protocol. Their schemas keep to what clients and model APIs commonly accept.
+
+use serde_json::{Map, Value, json};
+
+use super::keys::{in_words, takes_key};
+use crate::catalogue::tools::MarkedTool;
+use crate::references::{JsonDefinitions, reachable, references, subschemas_mut, target};
+use crate::{Catalogue, Idempotency, Message, MethodDescriptor};
+
+/// How many references one schema inlines. Types that each use the next one twice would make it grow exponentially.
+const INLINED_MAX: usize = 500;
+
+/// The formats that stay. Validators warn of others, such as `uint64`.
+const FORMATS: [&str; 10] =
+    ["date", "date-time", "duration", "email", "hostname", "ipv4", "ipv6", "time", "uri", "uuid"];
+
+/// The keywords that allow and forbid nothing.
+const ANNOTATIONS: [&str; 7] = ["default", "deprecated", "description", "examples", "readOnly", "title", "writeOnly"];
+
+/// A tool as a server needs it.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Tool {
+    pub name: String,
+    pub method: &'static MethodDescriptor,
+    /// The doc comment of its service.
+    pub service_docs: &'static str,
+    /// Whether the method's message is the argument [`Tool::VALUE`].
+    pub wraps_arguments: bool,
+    /// Whether the method's reply is the field `result`.
+    pub wraps_reply: bool,
+    /// Whether the tool has the argument [`Tool::KEY`], and the method does not.
+    pub takes_key: bool,
+    /// Its entry in `tools/list`.
+    pub definition: Value,
+}
+
+impl Tool {
+    pub const VALUE: &str = "value";
+    pub const KEY: &str = "idempotency_key";
+}
+
+impl Catalogue {
+    /// The methods with `#[rpc(tool)]` as the Model Context Protocol lists them; `None` if there are none.
+    pub fn tool_list(&self) -> Option<Value> {
+        let tools: Vec<_> = self.tools().into_iter().map(|tool| tool.definition).collect();
+        (!tools.is_empty()).then(|| json!({ "tools": tools }))
+    }
+
+    #[doc(hidden)]
+    pub fn tools(&self) -> Vec<Tool> {
+        self.offered_tools.iter().map(|marked| self.tool(marked)).collect()
+    }
+
+    /// The catalogue of a server, which has opt-in tools only on request.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_opt_in_tools(mut self, are_offered: bool) -> Self {
+        self.offered_tools.retain(|tool| are_offered || !tool.is_opt_in);
+        self
+    }
+
+    /// The name of `method` as a tool, if it is one.
+    pub(super) fn tool_name(&self, method: &MethodDescriptor) -> Option<&str> {
+        self.offered_tools.iter().find(|tool| tool.method.name == method.name).map(|tool| tool.name.as_str())
+    }
+
+    /// The name and the version of the server, if it has tools.
+    #[doc(hidden)]
+    pub fn tool_server(&self) -> Option<Value> {
+        let info = self.offered_tools.first().map(|_| self.info_object(None))?;
+        Some(json!({ "name": info["title"], "version": info["version"] }))
+    }
+
+    fn tool(&self, MarkedTool { name, service, method, .. }: &MarkedTool) -> Tool {
+        let messages = self.messages(method);
+        let (mut input, wraps_arguments) = self.object_schema(&messages.arguments, Tool::VALUE);
+        let (output, wraps_reply) = self.object_schema(&messages.reply, "result");
+        let takes_key = takes_key(service, method) && input["properties"].get(Tool::KEY).is_none();
+        if takes_key {
+            let description = format!(
+                "Makes retries safe: for {}, calls with the same key run only once. Choose a new random key for each \
+                 new action.",
+                in_words(service.extensions().keep_keys())
+            );
+            input["properties"][Tool::KEY] =
+                json!({ "type": "string", "minLength": 1, "maxLength": 255, "description": description });
+        }
+        let deprecated = method.deprecated.map(|reason| format!("\n\nDeprecated: {reason}")).unwrap_or_default();
+        let definition = json!({
+            "name": name,
+            "description": format!("{}{deprecated}", method.docs),
+            "inputSchema": input,
+            "outputSchema": output,
+            "annotations": {
+                "readOnlyHint": method.is_read_only(),
+                "idempotentHint": method.idempotency != Idempotency::None,
+            },
+        });
+        let (name, service_docs) = (name.clone(), service.docs);
+        Tool { name, method, service_docs, wraps_arguments, wraps_reply, takes_key, definition }
+    }
+
+    /// The schema of a message as a plain object, and whether the message had to become its `field` for that.
+    fn object_schema(&self, message: &Message, field: &str) -> (Value, bool) {
+        let mut inliner = Inliner { types: self.types(), left: INLINED_MAX };
+        let mut schema = inliner.adapt(self.json_schema(&message.document).unwrap_or(&message.schema).clone());
+        let is_wrapped = !is_plain_object(&schema);
+        if is_wrapped {
+            schema = json!({ "type": "object", "properties": { field: schema }, "required": [field] });
+        } else if schema.get("properties").is_none() {
+            schema["properties"] = json!({});
+        }
+        let is_missing = |schema: &Value, name: &str| schema["$defs"].get(name).is_none();
+        while let Some(name) = references(&schema).into_iter().find(|it| is_missing(&schema, it)).map(str::to_owned) {
+            let definition = inliner.adapt(self.types().get(&name).cloned().unwrap_or(Value::Bool(true)));
+            schema["$defs"][name] = definition;
+        }
+        (schema, is_wrapped)
+    }
+}
+
+/// Whether a schema describes an object by named fields alone.
+fn is_plain_object(schema: &Value) -> bool {
+    let others =
+        ["$ref", "additionalProperties", "allOf", "anyOf", "oneOf", "patternProperties", "unevaluatedProperties"];
+    schema["type"] == "object" && others.iter().all(|keyword| schema.get(keyword).is_none_or(|value| value == false))
+}
+
+struct Inliner<'a> {
+    types: &'a JsonDefinitions,
+    left: usize,
+}
+
+impl Inliner<'_> {
+    /// A schema that allows the same values, and refers only to recursive types.
+    fn adapt(&mut self, mut schema: Value) -> Value {
+        for part in subschemas_mut(&mut schema) {
+            *part = self.adapt(part.take());
+        }
+        let definition = target(&schema).and_then(|name| self.inline(name));
+        let mut keywords = match schema {
+            Value::Object(keywords) => keywords,
+            Value::Bool(true) => Map::new(),
+            other => return other,
+        };
+        keywords.retain(|keyword, value| {
+            !keyword.starts_with("x-") && (keyword != "format" || FORMATS.iter().any(|format| value == format))
+        });
+        match definition {
+            Some(Value::Object(mut definition)) if keywords.keys().all(|it| it == "$ref" || is_annotation(it)) => {
+                definition.extend(keywords.into_iter().filter(|(keyword, _)| keyword != "$ref"));
+                return Value::Object(definition);
+            }
+            Some(definition) => {
+                keywords.shift_remove("$ref");
+                let all = keywords.entry("allOf").or_insert_with(|| json!([]));
+                *all = all.as_array().into_iter().flatten().cloned().chain([definition]).collect();
+            }
+            None => {}
+        }
+        with_single_types(keywords)
+    }
+
+    fn inline(&mut self, name: &str) -> Option<Value> {
+        let definition = self.types.get(name).filter(|it| !reachable([*it], self.types).contains(name))?;
+        self.left = self.left.checked_sub(1)?;
+        Some(self.adapt(definition.clone()))
+    }
+}
+
+fn is_annotation(keyword: &str) -> bool {
+    ANNOTATIONS.contains(&keyword)
+}
+
+/// Turns a list of types into alternatives.
+fn with_single_types(keywords: Map<String, Value>) -> Value {
+    let Some(Value::Array(types)) = keywords.get("type").cloned() else { return Value::Object(keywords) };
+    let (mut annotations, rules): (Map<_, _>, Map<_, _>) = keywords.into_iter().partition(|(it, _)| is_annotation(it));
+    let alternative = |name: Value| {
+        let mut rules = if name == "null" { Map::new() } else { rules.clone() };
+        rules.insert("type".to_owned(), name);
+        Value::Object(rules)
+    };
+    annotations.insert("anyOf".to_owned(), types.into_iter().map(alternative).collect());
+    Value::Object(annotations)
+}
