@@ -265,6 +265,12 @@ impl CallContext {
         CURRENT.try_with(|context| context.deadline).ok().flatten()
     }
 
+    /// Reads the headers of the call that this task serves, without a copy of its context.
+    #[doc(hidden)]
+    pub fn read_headers<T>(read: impl FnOnce(&HeaderMap) -> T) -> Option<T> {
+        CURRENT.try_with(|context| read(&context.headers)).ok()
+    }
+
     pub(crate) fn current_layers() -> Option<Arc<dyn Any + Send + Sync>> {
         CURRENT.try_with(|context| context.wrapped.clone()).ok().flatten()
     }

@@ -53,6 +53,11 @@ impl ReplyHeaders {
         std::mem::take(&mut self.0.lock().trailers)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        let added = self.0.lock();
+        added.headers.is_empty() && added.trailers.is_empty()
+    }
+
     pub(crate) fn has_headers(&self) -> bool {
         !self.0.lock().headers.is_empty()
     }

@@ -1,6 +1,7 @@
 //! One connection: HTTP on a socket, until the caller closes it, another one needs its place, or the server shuts down.
 
 mod farewell;
+mod header_timer;
 #[cfg(feature = "grpc")]
 mod http2;
 #[cfg(feature = "grpc")]
@@ -30,7 +31,7 @@ use http::{Extensions, Request, Response};
 use hyper::body::{Frame, SizeHint};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -126,7 +127,7 @@ where
     });
     let (connection, limits) = (&served.connection, served.state.limits());
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new())
+    http.timer(header_timer::HeaderTimer::default())
         .header_read_timeout(limits.header_timeout)
         .max_buf_size(limits.header_bytes.max(HEADER_BYTES_MIN));
     let mut serving = http.serve_connection(TokioIo::new(socket), respond).with_upgrades();

@@ -103,6 +103,9 @@ pub(super) fn page(text: Bytes, policy: HeaderValue) -> Response<Body> {
 
 /// Adds the headers of a handler to its response. `is_whole` says that no trailers follow, so that they become headers.
 pub(super) fn add_headers(response: &mut Response<Body>, added: &ReplyHeaders, is_whole: bool) {
+    if added.is_empty() {
+        return;
+    }
     let mut headers = added.take();
     if is_whole {
         for (name, value) in &added.take_trailers() {

@@ -32,6 +32,9 @@ const DESCRIPTORS_PER_HANDSHAKE: usize = 4;
 /// How often failed handshakes are logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
+const CALLER_LEFT: [io::ErrorKind; 3] =
+    [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset, io::ErrorKind::BrokenPipe];
+
 /// Accepts connections that speak TLS; see [`Tls::listener`].
 ///
 /// Handlers and layers find the certificate of a caller as a [`ClientCertificate`] in the extensions of its calls.
@@ -121,6 +124,10 @@ impl<L: Listener> Listener for TlsListener<L> {
                 }
                 Some(ended) = handshakes.running.join_next() => match ended {
                     Ok(Ok(accepted)) => return Ok(accepted),
+                    // Health checks of load balancers, and clients that exit while they probe a node.
+                    Ok(Err(error)) if CALLER_LEFT.contains(&error.kind()) => {
+                        tracing::debug!("a caller left during the TLS handshake: {}", brief(error));
+                    }
                     // A failed handshake concerns one caller, so it is logged and the listener continues.
                     Ok(Err(error)) => {
                         if let Some(suppressed) = THROTTLE.permit() {
@@ -174,7 +181,7 @@ where
     };
     let caller = info.extensions.get::<ConnectInfo<SocketAddr>>();
     let stream = accepted.map_err(|error| match caller {
-        Some(ConnectInfo(address)) => io::Error::other(format!("{address}: {error}")),
+        Some(ConnectInfo(address)) => io::Error::new(error.kind(), format!("{address}: {error}")),
         None => error,
     })?;
     if let Some(certificate) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {

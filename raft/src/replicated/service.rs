@@ -185,7 +185,7 @@ impl Server for ReplicaService {
             // Boxed, or every query would allocate and copy room for it.
             return Box::pin(self.submit(method, &args)).await;
         }
-        let consistency = CallContext::current().map(|context| Consistency::from_headers(&context.headers));
+        let consistency = CallContext::read_headers(Consistency::from_headers);
         match consistency.transpose()?.unwrap_or_default() {
             Consistency::Linearizable => self.query(method.name, &args).await,
             Consistency::Stale => self.query_locally(method.name, &args).await,

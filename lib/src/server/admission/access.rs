@@ -97,18 +97,18 @@ impl Access {
     /// Accepts or rejects a request by its headers.
     pub(in crate::server) fn check(&self, address: LocalAddress, head: &Parts) -> Result<CorsHeaders, Rejection> {
         let hosts = hosts(head)?;
-        if hosts.is_empty() && head.version == Version::HTTP_11 && address != LocalAddress::Unknown {
+        if hosts == [None; 2] && head.version == Version::HTTP_11 && address != LocalAddress::Unknown {
             return Err(malformed("the header `Host` is missing"));
         }
-        let foreign_host = hosts.iter().find(|host| !self.allows_host(address, host));
+        let foreign_host = || hosts.iter().flatten().find(|host| !self.allows_host(address, host));
         let checks_host = match address {
             LocalAddress::Loopback => true,
             // Other machines reach this address by names that the server does not know.
             LocalAddress::Other => false,
             LocalAddress::Unknown => !self.hosts.is_empty(),
         };
-        if let Some(host) = foreign_host
-            && checks_host
+        if checks_host
+            && let Some(host) = foreign_host()
             && !HEALTH_PATHS.contains(&head.uri.path())
         {
             return Err(denied(format!(
@@ -117,7 +117,7 @@ impl Access {
                 Excerpt(host)
             )));
         }
-        self.check_origin(head, hosts.first().filter(|_| foreign_host.is_none()))
+        self.check_origin(head, || hosts[0].or(hosts[1]).filter(|_| foreign_host().is_none()))
     }
 
     /// Like [`Access::check`], for a call in native gRPC, whose host and metadata can be anything.
@@ -138,7 +138,11 @@ impl Access {
     }
 
     /// Accepts requests of allowed origins, of pages from `own_host`, and of programs that are not browsers.
-    fn check_origin(&self, head: &Parts, own_host: Option<&&str>) -> Result<CorsHeaders, Rejection> {
+    fn check_origin<'a>(
+        &self,
+        head: &Parts,
+        own_host: impl FnOnce() -> Option<&'a str>,
+    ) -> Result<CorsHeaders, Rejection> {
         let varies = !self.origins.is_empty();
         let mut origins = head.headers.get_all(header::ORIGIN).iter();
         let Some(origin) = origins.next() else {
@@ -151,7 +155,7 @@ impl Access {
             if self.origins.contains(&parsed) {
                 return Ok(CorsHeaders { allow_origin: Some(origin.clone()), varies: true });
             }
-            let own_host = own_host.and_then(|host| Authority::parse(host));
+            let own_host = own_host().and_then(Authority::parse);
             if own_host.is_some_and(|host| parsed.is_served_by(&host)) {
                 return Ok(CorsHeaders { allow_origin: None, varies });
             }
@@ -195,13 +199,13 @@ impl CorsHeaders {
 }
 
 /// The hosts that a request names: the one in its target, if any, and the one in its header.
-fn hosts(head: &Parts) -> Result<Vec<&str>, Rejection> {
+fn hosts(head: &Parts) -> Result<[Option<&str>; 2], Rejection> {
     let mut headers = head.headers.get_all(header::HOST).iter();
     let header = headers.next().map(|host| host.to_str().unwrap_or("\u{fffd}"));
     if headers.next().is_some() {
         return Err(malformed("there is more than one header `Host`"));
     }
-    Ok(head.uri.authority().map(|authority| authority.as_str()).into_iter().chain(header).collect())
+    Ok([head.uri.authority().map(|authority| authority.as_str()), header])
 }
 
 /// Refuses requests that other pages make without an `Origin`, such as for images. A person who follows a link is
@@ -211,8 +215,8 @@ fn check_fetch_metadata(head: &Parts) -> Result<(), Rejection> {
         let values = head.headers.get_all(name).iter();
         values.filter_map(|value| value.to_str().ok()).any(|value| words.contains(&value.trim()))
     };
-    let is_navigation = [Method::GET, Method::HEAD].contains(&head.method) && is(&SEC_FETCH_MODE, &["navigate"]);
-    if is(&SEC_FETCH_SITE, &["cross-site", "same-site"]) && !is_navigation {
+    let is_navigation = || [Method::GET, Method::HEAD].contains(&head.method) && is(&SEC_FETCH_MODE, &["navigate"]);
+    if is(&SEC_FETCH_SITE, &["cross-site", "same-site"]) && !is_navigation() {
         return Err(denied("pages of other origins may not use this server".to_owned()));
     }
     Ok(())

@@ -50,7 +50,7 @@ pub(in crate::server) fn check(headers: &HeaderMap, accepts_envelopes: bool) -> 
             return Err(rejection.accepts(header::ACCEPT_ENCODING, "identity"));
         }
     }
-    for value in headers.get_all(header::CONTENT_TYPE) {
+    for value in headers.get_all(header::CONTENT_TYPE).iter().filter(|value| *value != "application/json") {
         let text = value.to_str().unwrap_or("\u{fffd}");
         let is_accepted = is_json(text) || (accepts_envelopes && media_type(text) == CONNECT_JSON);
         if !is_accepted {
