@@ -131,8 +131,27 @@ macro_rules! __needs_grpc {
     };
 }
 
+/// Fails unless the build has the crate `traitwire-raft`.
+#[cfg(feature = "__raft")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __needs_raft {
+    () => {};
+}
+
+/// Fails unless the build has the crate `traitwire-raft`.
+#[cfg(not(feature = "__raft"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __needs_raft {
+    () => {
+        ::core::compile_error!("the option `replicated` needs the crate `traitwire-raft`: add it to `[dependencies]`");
+    };
+}
+
 pub use crate::__if_client as if_client;
 pub use crate::__if_grpc as if_grpc;
 pub use crate::__if_testing as if_testing;
 pub use crate::__needs_grpc as needs_grpc;
+pub use crate::__needs_raft as needs_raft;
 pub use crate::__unless_testing as unless_testing;

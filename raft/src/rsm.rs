@@ -90,6 +90,8 @@ pub use machine::context::ApplyContext;
 pub use machine::context::Effect;
 pub use machine::digest::Digest;
 #[doc(hidden)]
+pub use machine::hints;
+#[doc(hidden)]
 pub use machine::parts::{PartType, Tree};
 pub use machine::program::program_versions;
 pub use machine::snapshot::Snapshot;

@@ -14,6 +14,7 @@ mod frozen_mocks;
 mod grpc;
 mod http_test;
 mod limits_test;
+mod mcp_test;
 mod messages_test;
 mod persister_test;
 mod schema_fit_test;

@@ -117,8 +117,8 @@ pub fn find_among(bug: SeededBug, seeds: RangeInclusive<u64>) -> BugResult {
                     stack::run_with_bug(&StackPlan::draw_with_watchers(seed), bug, false).violation
                 })
             }
-            SeededBug::Service(ServiceBug::LastErrorCounts) => first("long partitions", seeds, |seed| {
-                stack::run_with_bug(&StackPlan::long_partitions(seed), bug, false).violation
+            SeededBug::Service(ServiceBug::LastErrorCounts) => first("long outages", seeds, |seed| {
+                stack::run_with_bug(&StackPlan::long_outages(seed), bug, false).violation
             }),
             SeededBug::Rsm(_) | SeededBug::Service(_) => first("random runs of whole nodes", seeds, |seed| {
                 stack::run_with_bug(&StackPlan::draw(seed), bug, false).violation

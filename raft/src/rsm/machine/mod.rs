@@ -3,6 +3,7 @@
 
 pub(super) mod context;
 pub(crate) mod digest;
+pub mod hints;
 pub(crate) mod parts;
 pub(crate) mod pieces;
 pub(crate) mod program;

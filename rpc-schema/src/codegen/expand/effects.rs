@@ -6,12 +6,16 @@ use syn::ext::IdentExt;
 use syn::{Ident, Signature};
 
 use super::methods::{message, parameters, turbofish};
-use crate::codegen::model::{Extensions, Method, Service};
+use crate::Idempotency;
+use crate::codegen::model::{Extensions, Method, Parameter, Service};
+use crate::codegen::names;
 use crate::codegen::parse::takes_typed_context;
 
 /// The context and the type with the timers, if the service has effects.
 pub(super) fn context(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
-    let (context, visibility) = (extensions.context.as_ref()?, &service.visibility);
+    let (Some(context), visibility) = (&extensions.context, &service.visibility) else {
+        return missing_context(service);
+    };
     let plain = quote! { ::traitwire_raft::rsm::ApplyContext };
     let docs =
         format!(" The context of a command of [`{}`]: an `ApplyContext`, and its effects.", service.names.service);
@@ -78,8 +82,9 @@ fn emit(service: &Service, extensions: &Extensions) -> Option<TokenStream> {
 fn timers(service: &Service, extensions: &Extensions, context: &Ident) -> Option<TokenStream> {
     let Service { ident, visibility, .. } = service;
     let timers = format_ident!("{}Timers", ident.unraw(), span = ident.span());
-    let methods = service.methods.iter().filter(|method| extensions.is_timer(method));
-    let methods: Vec<_> = methods.map(|method| timer(service, method)).collect();
+    let commands =
+        service.methods.iter().filter(|it| it.idempotency != Idempotency::ReadOnly || extensions.is_timer(it));
+    let methods = commands.map(|it| if extensions.is_timer(it) { timer(service, it) } else { no_timer(service, it) });
     let (descriptor, raft, quiet) =
         (&service.names.descriptor, quote! { ::traitwire_raft::replicated }, super::quiet());
     let docs = format!(" The methods of [`{}`] that a timer can run.", service.names.service);
@@ -125,6 +130,38 @@ fn timer(service: &Service, method: &Method) -> TokenStream {
             self.0.call #types(#stub::#constant, &#message);
         }
     }
+}
+
+/// A method whose only purpose is the compile error of its use.
+fn no_timer(service: &Service, method: &Method) -> TokenStream {
+    let (visibility, ident, cfgs, parameters) = (&service.visibility, method.ident(), &method.cfgs, parameters(method));
+    quote! {
+        #(#cfgs)*
+        #[doc(hidden)]
+        #[allow(unused_variables, non_snake_case)]
+        #visibility fn #ident(self, #parameters) where Self: ::traitwire_raft::rsm::hints::IsTimer {}
+    }
+}
+
+/// Explains `cx: &JobsContext` in a service without effects. A type of that name in the user's module hides the
+/// deprecated one, so the warning appears only beside the error that there is no such type.
+fn missing_context(service: &Service) -> Option<TokenStream> {
+    let context = names::context(&service.ident);
+    let method = service.methods.iter().find(|method| takes_typed_context(&method.item.sig, &context))?;
+    let Parameter { ty, .. } = method.parameters.list.first().filter(|it| it.ident == "cx" || it.ident == "_cx")?;
+    let (cfgs, note) = (&method.cfgs, "it needs `events = ..` or a `#[rpc(timer)]`: add one, or take `&ApplyContext`");
+    Some(quote! {
+        #(#cfgs)*
+        #[allow(dead_code, unused_imports, clippy::pedantic)]
+        const _: () = {
+            #[deprecated = #note]
+            struct #context;
+            {
+                use self::*;
+                let _: #ty;
+            }
+        };
+    })
 }
 
 /// The tests for the names and the arguments of the timers, if there are any.

@@ -19,7 +19,8 @@ pub(super) fn service(service: &Service, extensions: &Extensions) -> TokenStream
     let nodes = nodes(service);
     let stub = stub(service, extensions);
     let context = effects::context(service, extensions);
-    quote! { #contract #arguments #methods #descriptor #calls #nodes #stub #context }
+    let runtime = &service.runtime;
+    quote! { #runtime::codegen::needs_raft! {} #contract #arguments #methods #descriptor #calls #nodes #stub #context }
 }
 
 /// The trait as it is written, without `#[rpc]`.

@@ -170,13 +170,13 @@ impl StackPlan {
         self.in_front.duplicate == 0
     }
 
-    /// Clients that know one node each, and partitions that outlast their deadlines.
-    pub(crate) fn long_partitions(seed: u64) -> Self {
+    /// Clients that know one node each, whose replies are lost, and outages that outlast their deadlines.
+    pub(crate) fn long_outages(seed: u64) -> Self {
         Self {
-            faults: vec![Isolate, IsolateLeader],
-            fault_gap_us: Span::new(SECOND_US, 12 * SECOND_US),
+            faults: vec![KillAll, Kill, Isolate, IsolateLeader],
+            fault_gap_us: Span::new(100_000, 1_500_000),
             busy_us: 16 * SECOND_US,
-            in_front: Profile::U10,
+            in_front: Profile::U50,
             single_clients: 9,
             keys: 30,
             ..Self::calm(seed)

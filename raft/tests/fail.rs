@@ -1,0 +1,6 @@
+//! The compile errors of undeclared effects. `TRYBUILD=overwrite` updates the expected errors.
+
+#[test]
+fn errors_name_their_remedy() {
+    trybuild::TestCases::new().compile_fail("tests/fail/*.rs");
+}
