@@ -68,12 +68,21 @@ pub struct Shape {
     pub threads: Option<usize>,
     /// Whether nodes and clients have certificates.
     pub has_tls: bool,
+    /// The option `--mcp`.
+    pub has_mcp: bool,
 }
 
 impl Shape {
     /// This number of nodes, with default settings and direct connections.
     pub fn with_nodes(nodes: usize) -> Self {
-        Self { nodes, snapshot_log_bytes: None, round_trip: Duration::ZERO, threads: None, has_tls: false }
+        Self {
+            nodes,
+            snapshot_log_bytes: None,
+            round_trip: Duration::ZERO,
+            threads: None,
+            has_tls: false,
+            has_mcp: false,
+        }
     }
 
     /// Three nodes with round trips of this number of milliseconds between them.
@@ -184,6 +193,7 @@ impl Cluster {
         if let Some(bytes) = self.shape.snapshot_log_bytes {
             command.args(["--snapshot-log-bytes", &bytes.to_string()]);
         }
+        command.args(self.shape.has_mcp.then_some("--mcp"));
         command.args(self.shape.threads.map(|threads| format!("--threads={threads}")));
         command.args(self.tls.iter().flat_map(|tls| tls.options(id)));
         let mut process = server::start(&mut command)?;
