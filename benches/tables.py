@@ -143,9 +143,28 @@ def keys(rows: list[Row]) -> Table:
     return [["", f"{rows[0]['keys']:,} keys"], *body]
 
 
+def threads(rows: list[Row]) -> Table:
+    cases = {
+        "JSON": "traitwire --threads 0, json",
+        "MCP": "traitwire --threads 0, mcp",
+        "JSON, `--threads 4`": "traitwire --threads 4, json",
+        "gRPC, `--threads 4`": "traitwire --threads 4, grpc",
+        "etcd, gRPC": "etcd, grpc",
+    }
+    table = [["", "", "calls a second", "process, µs", "main thread, µs", "busiest thread, µs"]]
+    for op, more in [("put", {}), ("get", {"bare hyper": "bare hyper, json"})]:
+        for label, name in (cases | more).items():
+            runs = [row for row in rows if (row["name"], row["op"]) == (name, op)]
+            fields = ["calls_per_second", "process_us"]
+            fields += ["main_thread_us", "busiest_thread_us"] if name.startswith("traitwire") else ["", ""]
+            table.append([op, label, *(spread([row.get(field) for row in runs]) for field in fields)])
+    return table
+
+
 SECTIONS: list[tuple[str, Callable[[list[Row]], Table]]] = [
     ("Callers that share a client", store),
     ("Callers that share nothing", connections),
+    ("CPU time by thread", threads),
     ("Lists", lists),
     ("Large values", large),
     ("A million keys", keys),
@@ -158,7 +177,7 @@ SECTIONS: list[tuple[str, Callable[[list[Row]], Table]]] = [
 
 def runs(rows: list[Row]) -> int:
     """Each run has the same cases, so this counts the rows of the first case."""
-    cases = [(row.get("name"), row.get("peer"), row.get("concurrency")) for row in rows]
+    cases = [(row.get("name"), row.get("op"), row.get("peer"), row.get("concurrency")) for row in rows]
     return cases.count(cases[0])
 
 

@@ -132,7 +132,7 @@ def check_page(work: Path) -> str:
 
 def check_store(work: Path) -> str:
     plain = Cluster("traitwire", work / "store", "--admin", size=1)
-    assert Caller(plain, plain.addresses[0], plain.token).post("tools/list")[0] == 404
+    assert Caller(plain, plain.addresses[0], plain.token).post("tools/list")[1]["code"] == "unimplemented"
     with patch.dict(os.environ, TRAITWIRE_MCP="true"):
         store = Cluster("traitwire", work / "store-mcp", "--write=notes/", size=1)
     writer, (reader,) = Caller(store, store.addresses[0], store.token), add_token(store, "reader", "--read=notes/")
