@@ -17,11 +17,11 @@ trait Jobs {
     #[rpc(tool)]
     fn add(&mut self, cx: &JobsContext, task: String) -> u64;
 
-    /// Takes the oldest free job. It becomes free again if it is not finished in time.
+    /// Takes the oldest free job, if there is one. It becomes free again if it is not finished within `seconds`.
     #[rpc(frees_space, tool)]
     fn take(&mut self, cx: &JobsContext, seconds: u32) -> Option<Job>;
 
-    /// Finishes a job. Only the worker that has it can.
+    /// Finishes a job, by the `number` and `attempt` that `take` has returned. Only the worker that has it can.
     #[rpc(frees_space, tool)]
     fn finish(&mut self, cx: &JobsContext, number: u64, attempt: u32, result: String) -> Result<(), JobError>;
 

@@ -72,8 +72,8 @@ impl Rights {
         for (access, range) in &keys {
             if !self.allow(*access, range) {
                 return denied(&match access {
-                    Access::Read => format!("read {}", described(range)),
-                    Access::Write => format!("change {}", described(range)),
+                    Access::Read => format!("read {}{}", described(range), hint(self.read.iter().chain(&self.write))),
+                    Access::Write => format!("change {}{}", described(range), hint(self.write.iter())),
                     Access::Lease | Access::Attach(_) | Access::Revoke(_) => {
                         "use leases, because it may not change any key".to_owned()
                     }
@@ -135,6 +135,13 @@ fn is_within(range: &KeyRange, prefix: &str) -> bool {
         }
         KeyRange { prefix: None, .. } => false,
     }
+}
+
+/// Tells a caller where it may work instead.
+fn hint<'a>(prefixes: impl Iterator<Item = &'a String>) -> String {
+    const PREFIXES_SHOWN_MAX: usize = 8;
+    let shown: Vec<_> = prefixes.take(PREFIXES_SHOWN_MAX).map(|prefix| format!("`{}`", Excerpt(prefix))).collect();
+    if shown.is_empty() { String::new() } else { format!(": use the prefix {}", shown.join(" or ")) }
 }
 
 fn described(range: &KeyRange) -> String {

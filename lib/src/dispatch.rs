@@ -102,6 +102,11 @@ pub fn to_wire(result: RpcResult<String>) -> String {
 /// The error for a name that no method has. It suggests a similar name, or else lists the names that exist.
 #[cold]
 pub fn unknown_method(services: &[&'static ServiceDescriptor], name: &str) -> RpcError {
+    if name == "mcp" {
+        return RpcError::unimplemented(
+            "there is no method `mcp`; MCP needs `#[rpc(tool)]`, and opt-in tools need --mcp",
+        );
+    }
     let names = services.iter().flat_map(|service| service.methods).map(|method| method.name);
     let near = traitwire_schema::nearest(name, names.clone());
     let name = Excerpt(name);

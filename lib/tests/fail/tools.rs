@@ -1,3 +1,5 @@
+//! Methods that cannot be tools.
+
 use traitwire::{RpcResult, RpcStream};
 
 #[traitwire::service]

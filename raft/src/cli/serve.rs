@@ -327,8 +327,8 @@ impl Serve {
         }
         let peers: Vec<_> = items(&self.peers).map(|(id, url)| format!("{id}={url}")).collect();
         let (peers, data) = (peers.join(","), self.data.display());
-        let (id, cluster) = (config.id, &config.cluster);
-        tracing::info!(version, id, cluster, listen = %address, %data, peers, "started");
+        let (id, cluster, threads) = (config.id, &config.cluster, self.options.threads());
+        tracing::info!(version, id, cluster, listen = %address, %data, peers, threads, "started");
     }
 }
 

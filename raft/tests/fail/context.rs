@@ -1,3 +1,5 @@
+//! The context of a service without effects.
+
 #[traitwire::service(replicated)]
 trait Lots {
     fn open(&mut self, cx: &LotsContext, lot: u64);

@@ -1,3 +1,5 @@
+//! Timers and events that are not declared.
+
 use std::time::Duration;
 
 use traitwire_raft::rsm::ApplyContext;

@@ -29,7 +29,7 @@ const STYLE: &str = include_str!("html/page.css");
 /// What the page may do: run its own script and style, which the browser recognizes by their SHA-256, and call the
 /// server that it comes from. A test fails, and prints the new hashes, when `page.js` or `page.css` changes.
 const POLICY: &str = "default-src 'none'; script-src 'sha256-cBykkCmis7DyYwcQZhVVUltlfvwUi2LjPbsL7Z1XCXc='; \
-style-src 'sha256-ZQeKYXuJzwFi+EueIY89jblt9UZEG/PEBph0Lsb6SL8='; img-src data:; connect-src 'self'; \
+style-src 'sha256-q+LcfX5hBvotTzOVntjZKn8cciB/ID1BMutgWHIc+I0='; img-src data:; connect-src 'self'; \
 base-uri 'none'; form-action 'none'";
 
 /// Where a reader enters the token for the calls of the page.
@@ -317,7 +317,7 @@ fn method_badges(
         Idempotency::Idempotent => ("idempotent", "idempotent".to_owned()),
         Idempotency::ReadOnly => ("read", "read only".to_owned()),
     }];
-    badges.extend(tool.map(|name| ("plain", format!("tool {name}"))));
+    badges.extend(tool.map(|name| ("tool", format!("tool {name}"))));
     badges.extend(takes_key(service, method).then(|| ("plain", "takes an idempotency key".to_owned())));
     badges.extend(method.deprecated.map(|_| ("deprecated", "deprecated".to_owned())));
     badges.extend(method.stream.map(|stream| ("plain", stream_badge(stream))));

@@ -144,6 +144,13 @@ impl Inliner<'_> {
             Value::Bool(true) => Map::new(),
             other => return other,
         };
+        // The schemas of narrower integers have their bounds already.
+        for (format, bounds) in [("int32", [i32::MIN, i32::MAX].map(i64::from)), ("uint32", [0, u32::MAX.into()])] {
+            if keywords.get("format").is_some_and(|it| it == format) {
+                keywords.entry("minimum").or_insert(bounds[0].into());
+                keywords.entry("maximum").or_insert(bounds[1].into());
+            }
+        }
         keywords.retain(|keyword, value| {
             !keyword.starts_with("x-") && (keyword != "format" || FORMATS.iter().any(|format| value == format))
         });

@@ -64,7 +64,7 @@ pub struct KeyRange {
     pub end: Option<String>,
 }
 
-/// What to list: the keys of a [`KeyRange`], in pages.
+/// What to list, in pages: either the keys with a `prefix`, or those from `start` to `end`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(example = Range::new(KeyRange::with_prefix("colour/")))]
 pub struct Range {

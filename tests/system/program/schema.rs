@@ -32,7 +32,7 @@ fn every_method_and_every_document_is_described() {
             let text = catalogue.show(method.name, "http://x").unwrap();
             assert!(text.contains(docs), "{text}");
             let files = catalogue.files();
-            let is_whole = |path: &str| !path.contains('/');
+            let is_whole = |path: &str| !path.contains('/') && path != "tools.json";
             for (path, text) in files.iter().filter(|(path, _)| is_whole(path)) {
                 assert!(text.contains(method.name) && text.contains(&escaped(path, docs)), "{path}: {}", method.name);
             }
@@ -76,7 +76,7 @@ async fn documents_come_with_their_types_and_the_page_with_its_policy() {
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(traitwire::serve(listener, SingleKvServer::new(), std::future::pending()));
     let http = http_client();
-    let catalogue = Catalogue::new(&SingleKvServer::new().services()).unwrap();
+    let catalogue = Catalogue::new(&SingleKvServer::new().services()).unwrap().with_opt_in_tools(false);
     for (path, content_type, text) in [
         ("openapi.json", "application/json", catalogue.openapi().to_string()),
         ("client.ts", "text/typescript; charset=utf-8", catalogue.typescript()),

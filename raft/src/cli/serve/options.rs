@@ -39,14 +39,14 @@ pub(in crate::cli) struct NodeOptions {
     /// lowest quota of all nodes applies, and 0 means none. The default follows the memory that the node may use.
     #[arg(long, value_name = "BYTES", value_parser = bytes::<u64>)]
     pub(super) quota_bytes: Option<u64>,
-    /// Serve connections on this many threads, beside the one for consensus and commands. With 0, that one does
-    /// everything, which is the default on up to two cores. On more, the default is one less than the cores that the
-    /// node may use, up to 16, and at most one for each 256 MiB of memory.
+    /// The number of threads for connections, up to 256. With 0, the main thread serves them beside consensus and
+    /// commands. The default is 0 on one or two cores. Otherwise it is the number of usable cores minus one, but at
+    /// most 16, and at most one per 256 MiB of memory.
     #[arg(id = "connection-threads", long = "threads", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u16).range(..=256))]
     threads: Option<u16>,
-    /// Offer the opt-in tools to assistants at /mcp, within the rights of each caller. `schema export --tools` lists
-    /// them.
+    /// Also offer the opt-in tools to assistants at /mcp, within each caller's permissions. All of the store's tools
+    /// are opt-in. Other tools need no flag.
     #[arg(long = "mcp")]
     opt_in_tools: bool,
     /// Allow web pages of this origin to call the node, such as https://example.com. By default only the pages of the

@@ -1,5 +1,7 @@
 //! What becomes of `ledger.rs`.
 
+::traitwire::codegen::needs_raft! {}
+
 pub trait Ledger {
     /// Adds money.
     fn deposit(

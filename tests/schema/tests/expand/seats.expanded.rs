@@ -1,5 +1,7 @@
 //! What becomes of `seats.rs`.
 
+::traitwire::codegen::needs_raft! {}
+
 pub trait Seats {
     fn book(&mut self, booking: Booking) -> u32;
     /// Converts the state.

@@ -175,7 +175,7 @@ async fn callers_without_certificates_may_do_what_their_tokens_say() {
         String::from_utf8([stdout, stderr].concat()).unwrap()
     };
     assert!(get("orders/1").await.starts_with('1'));
-    assert!(get("secrets/1").await.contains("`ada` may not read `secrets/1`"));
+    assert!(get("secrets/1").await.contains("`ada` may not read `secrets/1`: use the prefix `"));
 
     secured.credentials.token(&["remove", "ada"]).await;
     until(PATIENCE, "a token that is not known", async || {

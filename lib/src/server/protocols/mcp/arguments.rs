@@ -22,7 +22,7 @@ pub(super) fn translate(tool: &Tool, call: &mut Call) -> RpcResult<bool> {
     let split = Split { tool, message: Vec::with_capacity(call.arguments.len()) };
     let (message, key) = serde_json::Deserializer::from_slice(&call.arguments)
         .deserialize_map(split)
-        .map_err(|error| RpcError::invalid_argument(format!("invalid arguments: {}", brief(error))))?;
+        .map_err(|error| RpcError::invalid_argument(brief(error)))?;
     call.arguments = message.into();
     let Some(key) = key else { return Ok(false) };
     // If the request has another key as a header, the service refuses both.
@@ -52,7 +52,7 @@ impl<'de> Visitor<'de> for Split<'_> {
                 continue;
             }
             // The method would ignore it, and a retry would run again.
-            if tool.takes_key && letters(&name).eq(letters(Tool::KEY)) && !is_declared(&name) {
+            if tool.takes_key && resembles_key(&name) && !is_declared(&name) {
                 return Err(M::Error::custom(format_args!("write `{}` instead of `{}`", Tool::KEY, Excerpt(&name))));
             }
             if !tool.wraps_arguments {
@@ -78,7 +78,7 @@ impl<'de> Visitor<'de> for Split<'_> {
     }
 }
 
-/// A name without case and separators.
-fn letters(name: &str) -> impl Iterator<Item = u8> {
-    name.bytes().filter(u8::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase())
+fn resembles_key(name: &str) -> bool {
+    const STEM: &str = "idempoten";
+    name.get(..STEM.len()).is_some_and(|first| first.eq_ignore_ascii_case(STEM))
 }

@@ -75,7 +75,7 @@ fn where_all_nodes_are_empty_the_one_with_the_lowest_id_founds_the_cluster() {
     assert_eq!(membership.members.len(), 3);
     for id in [2, 3] {
         let others = [1, 5 - id].map(|other| (other, said(empty(other))));
-        waits(decide_with(&own(id, 1..=3), others), &["node 1 (http://n1:1)", "found"]);
+        waits(decide_with(&own(id, 1..=3), others), &["node 1 (http://n1:1)", "bootstrap"]);
     }
 }
 
