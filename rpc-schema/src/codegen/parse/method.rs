@@ -105,12 +105,11 @@ pub(super) fn parse(
         error,
         is_infallible,
     };
-    let frees_space = attributes.frees_space.as_ref();
-    if let Some(option) = frees_space.filter(|_| style == Style::Async || !is_command) {
+    if let Some(option) = attributes.frees_space.as_ref().filter(|_| style == Style::Async || !is_command) {
         diagnostics.report(option, "`frees_space` is for the `&mut self` methods of replicated services: remove it");
     }
     let flags = Flags {
-        frees_space: frees_space.is_some(),
+        frees_space: attributes.frees_space.is_some(),
         is_timer: attributes.timer.is_some() && style == Style::Replicated,
         is_live: attributes.live.is_some() && is_valid,
         tool: attributes.tool.filter(|_| is_valid).map(|tool| check_tool(&method, tool, diagnostics)),
