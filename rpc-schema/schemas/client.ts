@@ -69,6 +69,8 @@ export class KvService {
   /**
    * Writes a key if its version is the one given; 0 creates a key that does not exist.
    *
+   * If `err` in the reply is not null, nothing has changed. `get` returns the current version.
+   *
    * `put` on the wire: changes state, takes an idempotency key, timeout 2000 ms.
    */
   async put(args: KvPutArgs, options?: CallOptions): Promise<PutReply> {
@@ -78,6 +80,8 @@ export class KvService {
 
   /**
    * Removes a key if its version is the one given. If it is created again, its versions begin with 1.
+   *
+   * If `err` in the reply is not null, nothing has changed. `get` returns the current version.
    *
    * `delete` on the wire: changes state, takes an idempotency key, timeout 2000 ms.
    */
@@ -1565,7 +1569,7 @@ export interface RaftTimeoutNowArgs {
   args: TimeoutNowArgs;
 }
 
-/** What to list: the keys of a [`KeyRange`], in pages. */
+/** What to list, in pages: either the keys with a `prefix`, or those from `start` to `end`. */
 export interface Range {
   /** What the keys begin with. */
   prefix?: string | null;
