@@ -91,15 +91,20 @@ pub(crate) async fn recover(cluster: &mut Cluster) {
 
 /// Adds machines with empty folders. Then all nodes start again with the networks between them.
 async fn add_empty(cluster: &mut Cluster, ids: &[u64], leader: u64) {
-    let joined = cluster.machines.url(leader);
+    // The members record URLs where nothing listens, so a node with `--join` would be refused.
+    let peers = cluster.machines.peers(cluster.machines.ids());
     for id in ids {
         cluster.kill(*id).await;
         cluster.machines.remove_files(*id, "");
-        cluster.machines.start(*id, &["--id", &id.to_string(), "--join", &joined]).await;
+        cluster.machines.start(*id, &["--id", &id.to_string(), "--peers", &peers]).await;
         let url = cluster.machines.url(*id);
         until(PATIENCE, format!("the addition of node {id}"), async || {
             let leader = MembersStub::new(cluster.line(leader));
-            leader.add(AddMemberArgs { url: url.clone(), learner: false }).await.ok()
+            leader
+                .add(AddMemberArgs { url: url.clone(), learner: false })
+                .await
+                .inspect_err(|error| eprintln!("{error}"))
+                .ok()
         })
         .await;
     }
