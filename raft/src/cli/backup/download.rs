@@ -23,7 +23,7 @@ const CHUNK_TIME: Duration = Duration::from_secs(30);
 pub(super) struct Download {
     chunks: RpcStream<BackupChunk>,
     bytes_estimate: Option<u64>,
-    /// Set for a node of an earlier release, which sends pieces, and keeps a backup until it is ended.
+    /// Set if the node sends pieces. It then keeps the backup until it is ended.
     in_pieces: Option<(BackupStub, u64)>,
 }
 
@@ -39,7 +39,8 @@ impl Download {
     pub(super) async fn begin(client: RpcClient) -> RpcResult<(BackupReply, Self)> {
         let stub = BackupStub::new(client);
         let (mut chunks, in_pieces) = match stub.with(CallOptions::new().timeout(BEGIN_TIME)).download().await {
-            Err(error) if error.code() == Code::Unimplemented => {
+            // The node is of an earlier release, or watchers have taken all of its streams.
+            Err(error) if matches!(error.code(), Code::Unimplemented | Code::ResourceExhausted) => {
                 // Behind a TCP load balancer, all pieces must use one connection.
                 let stub =
                     stub.with(CallOptions::new().header(header::CONNECTION, HeaderValue::from_static("keep-alive")));
