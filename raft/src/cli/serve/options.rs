@@ -15,8 +15,9 @@ use crate::core::LOG_CACHE_BYTES;
 use crate::rsm::{RsmConfig, memory_limit};
 use crate::url::ServerUrl;
 
-/// The default has at most this many threads for connections, and one for this much memory.
 const DEFAULT_THREADS_MAX: u64 = 16;
+
+/// Each thread needs a stack and its own pages of the allocator, which the quota leaves no room for in a small node.
 const MEMORY_PER_THREAD: u64 = 256 << 20;
 
 /// Options that are the same for all nodes of a cluster. `cluster` passes them on to its nodes.
@@ -41,7 +42,7 @@ pub(in crate::cli) struct NodeOptions {
     pub(super) quota_bytes: Option<u64>,
     /// The number of threads for connections, up to 256. With 0, the main thread serves them beside consensus and
     /// commands. The default is 0 on one or two cores. Otherwise it is the number of usable cores minus one, but at
-    /// most 16, and at most one per 256 MiB of memory.
+    /// most 16. A node never starts more than one per 256 MiB of memory, and logs the number.
     #[arg(id = "connection-threads", long = "threads", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u16).range(..=256))]
     threads: Option<u16>,
@@ -120,7 +121,7 @@ impl NodeOptions {
     pub(super) fn threads(&self) -> usize {
         // This knows the CPU quota of a control group.
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-        self.threads.map_or_else(|| default_threads(cores, memory_limit()) as usize, usize::from)
+        thread_count(self.threads, cores, memory_limit()) as usize
     }
 
     /// Allows the listed origins and hosts, and the opt-in tools.
@@ -135,10 +136,11 @@ impl NodeOptions {
     }
 }
 
-/// A single thread for connections would add the cost of crossing threads, and take on nearly all the work.
-fn default_threads(cores: u64, memory: Option<u64>) -> u64 {
-    let threads = (cores - 1).min(DEFAULT_THREADS_MAX).min(memory.unwrap_or(u64::MAX) / MEMORY_PER_THREAD);
-    if threads > 1 { threads } else { 0 }
+fn thread_count(wanted: Option<u16>, cores: u64, memory: Option<u64>) -> u64 {
+    let threads = wanted.map_or((cores - 1).min(DEFAULT_THREADS_MAX), u64::from);
+    let threads = threads.min(memory.unwrap_or(u64::MAX) / MEMORY_PER_THREAD);
+    // A single thread for connections would add the cost of crossing threads, and take on nearly all the work.
+    if threads > 1 || wanted.is_some() { threads } else { 0 }
 }
 
 /// Parses an entry of `--peers`.
@@ -194,7 +196,12 @@ mod tests {
 
     #[test]
     fn the_default_threads_follow_the_cores_and_the_memory() {
-        assert_eq!([1, 2, 3, 8, 64].map(|cores| default_threads(cores, None)), [0, 0, 2, 7, 16]);
-        assert_eq!([256, 512, 1024].map(|mib| default_threads(64, Some(mib << 20))), [0, 2, 4]);
+        assert_eq!([1, 2, 3, 8, 64].map(|cores| thread_count(None, cores, None)), [0, 0, 2, 7, 16]);
+        assert_eq!([256, 512, 1024].map(|mib| thread_count(None, 64, Some(mib << 20))), [0, 2, 4]);
+    }
+
+    #[test]
+    fn memory_also_limits_the_option() {
+        assert_eq!([192, 256, 4_096].map(|mib| thread_count(Some(4), 2, Some(mib << 20))), [0, 1, 4]);
     }
 }
