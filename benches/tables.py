@@ -152,8 +152,8 @@ def threads(rows: list[Row]) -> Table:
         "etcd, gRPC": "etcd, grpc",
     }
     table = [["", "", "calls a second", "process, µs", "main thread, µs", "busiest thread, µs"]]
-    for op, more in [("put", {}), ("get", {"bare hyper": "bare hyper, json"})]:
-        for label, name in (cases | more).items():
+    for op, names in [("put", cases), ("get", cases | {"bare hyper": "bare hyper, json"})]:
+        for label, name in names.items():
             runs = [row for row in rows if (row["name"], row["op"]) == (name, op)]
             fields = ["calls_per_second", "process_us"]
             fields += ["main_thread_us", "busiest_thread_us"] if name.startswith("traitwire") else ["", ""]
