@@ -73,8 +73,8 @@ async fn a_member_of_etcd_that_hangs_stops_nobody() {
         let ranges = vec![KeyRange::with_prefix("k/")];
         let mut watch = soon(kv.watcher().watch(ranges, None, true, false)).await.unwrap();
         let lock = LeasedLock::new(kv.clone(), "lock", Duration::from_secs(10));
-        let guard = soon(lock.acquire()).await.unwrap();
         for (round, member) in etcd.members.iter().enumerate() {
+            let guard = soon(lock.acquire()).await.unwrap();
             member.signal("STOP").await;
             // The others answer a read once they have a leader. Before that, they hand puts to the one that hangs, and
             // a client that sends its put again cannot know which of the two was carried out.
@@ -97,8 +97,9 @@ async fn a_member_of_etcd_that_hangs_stops_nobody() {
                 seen += soon(watch.next()).await.unwrap().unwrap().changes.len();
             }
             assert!(soon(guard.confirm()).await, "the lock was lost");
+            // A leader that resumes revokes the leases whose renewals it has missed (issue 15247 of etcd).
+            assert_eq!(soon(guard.release()).await, Released::Freed);
             member.signal("CONT").await;
         }
-        assert_eq!(soon(guard.release()).await, Released::Freed);
     }
 }
