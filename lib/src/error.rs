@@ -236,7 +236,7 @@ impl RpcError {
     }
 
     /// The JSON of the typed error, with all digits of its integers.
-    #[cfg(all(feature = "server", feature = "documents"))]
+    #[cfg(any(feature = "cli", all(feature = "server", feature = "documents")))]
     pub(crate) fn typed_json(&self) -> Option<String> {
         self.inner.exact.clone().or_else(|| Some(self.typed_error()?.to_string()))
     }

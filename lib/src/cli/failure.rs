@@ -68,11 +68,14 @@ impl Failure {
         self
     }
 
-    /// A call that failed.
+    /// A call that failed. If the method's own error has fields, they follow on a second line.
     pub fn rpc(error: &RpcError) -> Self {
         let executed = serde_json::to_value(error.executed()).unwrap_or_default();
-        let failure = Self::new(error).with("code", error.code().as_str()).with("message", error.message());
-        failure.with("executed", executed)
+        let failure = match error.typed_json().filter(|json| json.starts_with('{')) {
+            Some(fields) => Self::new(format_args!("{error}\n{fields}")),
+            None => Self::new(error),
+        };
+        failure.with("code", error.code().as_str()).with("message", error.message()).with("executed", executed)
     }
 
     /// A call that failed, and was to change something. If it may have done so, the failure says that.
@@ -96,5 +99,21 @@ impl Failure {
 impl Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.report.as_ref().map_or("", |report| &report.message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Code;
+
+    #[test]
+    fn the_fields_of_a_typed_error_are_shown() {
+        let shown = |json: &str| {
+            let error = RpcError::new(Code::Aborted, "too few").with_typed_error(json.to_owned()).unwrap();
+            Failure::write(&error).to_string()
+        };
+        assert_eq!(shown(r#"{"Short":{"free":8}}"#), "aborted: too few\n{\"Short\":{\"free\":8}}");
+        assert_eq!(shown(r#""Short""#), "aborted: too few");
     }
 }
