@@ -43,7 +43,10 @@ pub enum BackupError {
     #[error("the file is neither a backup nor a snapshot: it does not begin with the signature of either")]
     NeitherKind,
     /// All checksums are correct, but the state is not valid.
-    #[error("the checksums of the file are correct, but this binary cannot use its state: {0}")]
+    #[error(
+        "the checksums of the file are correct, but this binary cannot use its state, which may be that of \
+         another service: {0}"
+    )]
     State(io::Error),
     /// The folder for a restore is not empty.
     #[error(

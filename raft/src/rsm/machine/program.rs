@@ -119,11 +119,18 @@ impl Program {
         }
         // A table may be dropped like any other field.
         let unlisted = if name.starts_with(TABLE) { *TABLE_VERSIONS.end() } else { 1 };
-        let newest = self.0.iter().find(|(known, _)| *known == name).map_or(unlisted, |(_, versions)| *versions.end());
+        let listed = self.0.iter().find(|(known, _)| *known == name).map(|(_, versions)| *versions.end());
+        let (newest, is_unknown) = (listed.unwrap_or(unlisted), listed.is_none() && !name.starts_with(TABLE));
         if version <= newest {
             return Ok(());
         }
         let name = traitwire::log::Excerpt(name);
+        if is_unknown {
+            return Err(format!(
+                "the data has version {version} of `{name}`, and this binary has no such service. Use the binary of \
+                 that service"
+            ));
+        }
         Err(format!(
             "the data has version {version} of `{name}`, and this binary has version {newest}. A version cannot be \
              taken back: start a binary with version {version} or later"
@@ -168,7 +175,7 @@ mod tests {
             (log(&[]), "version 1 of `seats`, and this binary has dropped the rules before version 2"),
             (log(&[("seats", 5)]), "version 5 of `seats`, and this binary has version 4"),
             (log(&[("seats", 2), ("rsm", 3)]), "version 3 of `rsm`, and this binary has version 2"),
-            (log(&[("seats", 2), ("rooms", 2)]), "version 2 of `rooms`, and this binary has version 1"),
+            (log(&[("seats", 2), ("rooms", 2)]), "version 2 of `rooms`, and this binary has no such service"),
         ] {
             let refused = program().can_run(&versions).unwrap_err();
             assert!(refused.contains(said), "{refused}");
