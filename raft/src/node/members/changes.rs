@@ -45,10 +45,9 @@ impl MemberService {
                 self.change(member.id, MembershipChange::Add(member)).await
             }
         };
-        if matches!(changed, Err(MemberErr::InProgress(_)))
+        if may_have_lost_race(&changed)
             && let Ok(Admission::IsMember(id)) = admission()
         {
-            // An identical concurrent call got there first.
             return Ok(unchanged(id));
         }
         changed
@@ -81,12 +80,16 @@ impl MemberService {
 
     /// Makes a learner a voter as soon as it has caught up. Succeeds without a change if that was already the plan.
     pub(super) async fn promote_as_leader(&self, args: MemberIdArgs) -> Result<MemberReply, MemberErr> {
-        let membership = self.membership();
-        check_member(&membership, args.id)?;
-        if membership.voters.contains(&args.id) || goal(&membership, args.id) != Goal::Learn {
+        check_member(&self.membership(), args.id)?;
+        let is_promoted = || {
+            let membership = self.membership();
+            membership.voters.contains(&args.id) || goal(&membership, args.id) != Goal::Learn
+        };
+        if is_promoted() {
             return Ok(unchanged(args.id));
         }
-        self.change(args.id, MembershipChange::Promote(args.id)).await
+        let changed = self.change(args.id, MembershipChange::Promote(args.id)).await;
+        if may_have_lost_race(&changed) && is_promoted() { Ok(unchanged(args.id)) } else { changed }
     }
 
     /// Hands the leadership to a voter, and waits until this node knows its successor.
@@ -292,6 +295,12 @@ async fn identify(raft: &crate::RaftHandle, url: &ServerUrl) -> Result<IdentifyR
 /// The reply to a call that finds its change already made. Callers repeat calls whose answers were lost.
 fn unchanged(id: NodeId) -> MemberReply {
     MemberReply { id, index: 0 }
+}
+
+/// Whether an identical concurrent call can have caused this refusal. Which refusal it causes depends on how far its
+/// change has come.
+fn may_have_lost_race(changed: &Result<MemberReply, MemberErr>) -> bool {
+    matches!(changed, Err(MemberErr::InProgress(_) | MemberErr::Exists { .. } | MemberErr::NoMember { .. }))
 }
 
 fn check_member(membership: &Membership, id: NodeId) -> Result<(), MemberErr> {
