@@ -108,14 +108,16 @@ pub fn unknown_method(services: &[&'static ServiceDescriptor], name: &str) -> Rp
         );
     }
     let names = services.iter().flat_map(|service| service.methods).map(|method| method.name);
-    let near = traitwire_schema::nearest(name, names.clone());
+    let near = traitwire_schema::nearest_method(name, names.clone());
     let name = Excerpt(name);
     RpcError::unimplemented(match near {
         Some(near) => format!("there is no method `{name}`; did you mean `{near}`?"),
         None if services.is_empty() => format!("there is no method `{name}`"),
         None => {
-            let all: Vec<_> = names.take(NAMES_SHOWN_MAX).map(|name| format!("`{name}`")).collect();
-            format!("there is no method `{name}`; the methods are {}", all.join(", "))
+            let shown: Vec<_> = names.clone().take(NAMES_SHOWN_MAX).map(|name| format!("`{name}`")).collect();
+            let more = names.count() - shown.len();
+            let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+            format!("there is no method `{name}`; the methods are {}{more}", shown.join(", "))
         }
     })
 }

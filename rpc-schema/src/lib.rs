@@ -92,5 +92,5 @@ pub use extensions::GrpcOptions;
 pub use extensions::ServiceExtensions;
 pub use nearest::nearest;
 #[doc(hidden)]
-pub use nearest::resembles;
+pub use nearest::{nearest_method, resembles};
 pub use service_index::{assert_distinct_names, join_services};

@@ -31,6 +31,16 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .map(|(_, candidate)| candidate)
 }
 
+/// Like [`nearest`] for the wire name of a method, whose prefix may have been forgotten.
+///
+/// ```
+/// assert_eq!(traitwire_schema::nearest_method("add", ["counter.value", "counter.add"]), Some("counter.add"));
+/// ```
+pub fn nearest_method<'a>(name: &str, candidates: impl Iterator<Item = &'a str> + Clone) -> Option<&'a str> {
+    let has_prefix = |candidate: &&str| candidate.strip_suffix(name).is_some_and(|prefix| prefix.ends_with('.'));
+    nearest(name, candidates.clone()).or_else(|| candidates.take(CANDIDATES_MAX).find(has_prefix))
+}
+
 /// Whether `name` is probably a misspelling of `known`: they are the same but for case, underscores and hyphens, begin
 /// with the same four letters, or are within two edits. For short names, of which too many are, one edit counts.
 pub fn resembles(name: &str, known: &str) -> bool {

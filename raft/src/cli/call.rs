@@ -7,9 +7,10 @@ use std::time::Duration;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
+use traitwire::http::{HeaderName, HeaderValue};
 use traitwire::stream::{RpcStream, StreamExt};
 use traitwire::{CallOptions, Code, Executed, Idempotency, RpcClient, RpcError};
-use traitwire_schema::{check, nearest, text};
+use traitwire_schema::{check, nearest_method, text};
 
 use super::arguments::{Endpoints, attempts, seconds};
 use super::failure::Failure;
@@ -32,7 +33,8 @@ const STANDARD_INPUT: &str = "-";
 /// not sent; that includes unknown fields, which are most likely misspelled. If the server publishes no schemas, the
 /// call is sent unchecked.
 ///
-/// If the reply is a stream, each item is printed on a line of its own as it arrives. Ctrl-C closes the stream.
+/// If the reply is a stream, each item is printed on a line of its own as it arrives. Ctrl-C closes the stream. If its
+/// node fails, a live query or a stream that can resume continues at another node of --endpoints.
 ///
 /// The nodes of --endpoints are tried one after the other until one can be reached. With --idempotency-key, the command
 /// of a replicated service is also retried while its outcome is unknown.
@@ -74,41 +76,68 @@ struct Published {
 }
 
 /// The kind of a method, as far as it is known.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct Kind {
     is_stream: bool,
+    resume: Option<Resume>,
     is_read_only: bool,
     /// For how long the server keeps idempotency keys.
     key_lifetime: Option<Duration>,
 }
 
+/// How a broken stream continues.
+#[derive(Clone)]
+enum Resume {
+    /// It begins with the current result.
+    Live,
+    /// After the position in this field of the last item.
+    After(String),
+}
+
 enum Reply {
     Single(Value),
-    Stream(RpcStream<Box<RawValue>>),
+    Stream(RpcStream<Box<RawValue>>, Option<Resume>),
 }
 
 impl Call {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let arguments = self.arguments()?;
+        let (mut reply, mut position) = (self.call_in_time(&arguments, None).await?, None);
+        loop {
+            let (mut items, resume) = match reply {
+                Reply::Single(reply) => return print_line(format_args!("{reply:#}")).map(|()| 0),
+                Reply::Stream(items, resume) => (items, resume),
+            };
+            let error = loop {
+                let item = match items.next().await {
+                    None => return Ok(0),
+                    Some(Err(error)) => break error,
+                    Some(Ok(item)) => item,
+                };
+                position = resume.as_ref().and_then(|resume| resume.position(&item)).or(position);
+                print_line(item)?;
+            };
+            if resume.is_none() || error.code() != Code::Unavailable {
+                return Err(Failure::rpc(&error));
+            }
+            note(format_args!("traitwire: the stream has broken, and is opened again: {}", error.message()));
+            tokio::time::sleep(RETRY_PAUSE).await;
+            reply = self.call_in_time(&arguments, position.as_ref()).await?;
+        }
+    }
+
+    /// `position` is that of the last item of a stream that continues.
+    async fn call_in_time(&self, arguments: &RawValue, position: Option<&HeaderValue>) -> Result<Reply, Failure> {
         // A deadline that is too far away to be represented counts as no deadline.
         let deadline = Instant::now().checked_add(self.timeout);
         let may_change = Cell::new(false);
-        let called = self.call(&arguments, deadline, &may_change);
-        let reply = match deadline {
+        let called = self.call((arguments, position), deadline, &may_change);
+        match deadline {
             Some(deadline) => {
                 tokio::time::timeout_at(deadline, called).await.unwrap_or_else(|_| Err(self.late(may_change.get())))
             }
             None => called.await,
-        };
-        match reply? {
-            Reply::Single(reply) => print_line(format_args!("{reply:#}"))?,
-            Reply::Stream(mut items) => {
-                while let Some(item) = items.next().await {
-                    print_line(item.map_err(|error| Failure::rpc(&error))?)?;
-                }
-            }
         }
-        Ok(0)
     }
 
     /// The failure of a call whose time is over.
@@ -120,7 +149,7 @@ impl Call {
     /// `may_change` is set while a call is under way that may change something, and after one that may have.
     async fn call(
         &self,
-        arguments: &RawValue,
+        (arguments, position): (&RawValue, Option<&HeaderValue>),
         deadline: Option<Instant>,
         may_change: &Cell<bool>,
     ) -> Result<Reply, Failure> {
@@ -142,7 +171,7 @@ impl Call {
                     return Err(Failure::write(&RpcError::unavailable("no reply, and the key may expire too soon")));
                 }
                 may_change.set(!kind.is_read_only);
-                let error = match self.send(client, arguments, kind).await {
+                let error = match self.send(client, (arguments, position), &kind).await {
                     Ok(reply) => return Ok(reply),
                     Err(error) if is_uncertain => error.maybe_executed(),
                     Err(error) => error,
@@ -166,12 +195,20 @@ impl Call {
         }
     }
 
-    async fn send(&self, mut client: RpcClient, arguments: &RawValue, kind: Kind) -> Result<Reply, RpcError> {
+    async fn send(
+        &self,
+        mut client: RpcClient,
+        (arguments, position): (&RawValue, Option<&HeaderValue>),
+        kind: &Kind,
+    ) -> Result<Reply, RpcError> {
+        if let Some(position) = position {
+            client = client.with(CallOptions::new().header(HeaderName::from_static("last-event-id"), position.clone()));
+        }
         if let Some(key) = self.idempotency_key.as_ref().filter(|_| !kind.is_read_only) {
             client = client.with(CallOptions::new().idempotency_key(key).timeout(self.timeout / KEYED_ATTEMPTS));
         }
         if kind.is_stream {
-            client.stream(&self.method, arguments).await.map(Reply::Stream)
+            client.stream(&self.method, arguments).await.map(|items| Reply::Stream(items, kind.resume.clone()))
         } else {
             client.try_call(&self.method, arguments).await.map(Reply::Single)
         }
@@ -260,13 +297,14 @@ impl Call {
         };
         let is_read_only = method["idempotency"] == Idempotency::ReadOnly.as_str();
         let key_lifetime = method["keep_keys_s"].as_u64().map(Duration::from_secs);
-        Ok(Published { arguments, kind: Kind { is_stream: method["stream"].is_object(), is_read_only, key_lifetime } })
+        let (is_stream, resume) = (method["stream"].is_object(), Resume::of(method, &methods));
+        Ok(Published { arguments, kind: Kind { is_stream, resume, is_read_only, key_lifetime } })
     }
 
     fn unknown_method(&self, url: &str, methods: &[Value]) -> String {
         let names = || methods.iter().filter_map(|method| method["name"].as_str());
         let method = &self.method;
-        match nearest(method, names()) {
+        match nearest_method(method, names()) {
             Some(near) => format!("{url} has no method `{method}`; did you mean `{near}`?"),
             None => {
                 let shown: Vec<_> = names().take(METHODS_SHOWN_MAX).map(|name| format!("`{name}`")).collect();
@@ -275,6 +313,26 @@ impl Call {
                 format!("{url} has no method `{method}`; its methods are {}{more}", shown.join(", "))
             }
         }
+    }
+}
+
+impl Resume {
+    /// Reads the description of one of a server's methods.
+    fn of(method: &Value, methods: &[Value]) -> Option<Self> {
+        let query = method["name"].as_str()?.strip_suffix(".live");
+        let is_live = query.is_some_and(|query| methods.iter().any(|it| it["name"] == query));
+        let field = method["stream"]["resume"]["item"].as_str();
+        field.map(|field| Self::After(field.to_owned())).or(is_live.then_some(Self::Live))
+    }
+
+    fn position(&self, item: &RawValue) -> Option<HeaderValue> {
+        let Self::After(field) = self else { return None };
+        let text = match serde_json::from_str::<Value>(item.get()).ok()?.get(field)? {
+            Value::Null => return None,
+            Value::String(text) => text.clone(),
+            number => number.to_string(),
+        };
+        text.parse().ok()
     }
 }
 

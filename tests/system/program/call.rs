@@ -3,6 +3,7 @@ use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::common::machines::{Machines, Program};
 use crate::common::process::{Process, ServerProcess, example, new_command};
 use crate::common::wait::soon;
 use axum::Router;
@@ -197,6 +198,27 @@ async fn the_items_of_a_stream_are_printed_line_by_line() {
     }
     let (code, out, error) = traitwire(&url, &["call", "jobs.follow", r#"{"job":7}"#]).await;
     assert!(code == 1 && out.is_empty() && error.contains("not_found"), "{error}");
+}
+
+#[tokio::test]
+async fn events_and_live_queries_continue_at_another_node() {
+    let mut machines = Machines::with_program(3, Program::Example("jobs")).await;
+    machines.start_all(&[]).await;
+    let first = machines.leader().await % 3 + 1;
+    let other = machines.url(first % 3 + 1);
+    let add = async |task| assert_eq!(traitwire(&other, &["call", "jobs.add", task]).await.0, 0);
+    let follow = |method| Process::start(&mut command(&format!("{},{other}", machines.url(first)), &["call", method]));
+    let [mut events, mut open] = ["jobs.events", "jobs.open.live"].map(|method| follow(method).unwrap());
+    assert!(soon(events.out.next()).await.unwrap().contains(r#""events":[]"#));
+    assert_eq!(soon(open.out.next()).await.unwrap(), "0");
+
+    // The event comes while its subscriber has no connection.
+    events.signal("STOP").await;
+    machines.kill(first).await;
+    add(r#"{"task":"sweep"}"#).await;
+    events.signal("CONT").await;
+    assert!(soon(events.out.next()).await.unwrap().contains(r#"[{"added":1}]"#));
+    while soon(open.out.next()).await.unwrap() != "1" {}
 }
 
 /// `schema show` prints all fields of a method with their types, and an example that the server accepts.
