@@ -4,6 +4,7 @@
 //! meaning within YAML's double quotes.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
@@ -25,6 +26,16 @@ const LABEL_BYTES_MAX: usize = 63;
 const NAME_BYTES_MAX: usize = 45;
 /// The value of `--restore` that names no file.
 const NEWEST: &str = "newest";
+
+const SCHEDULE_NAMES: [&str; 7] = ["@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearly", "@annually"];
+/// The numbers and the names that each field of a schedule allows.
+const CRON_FIELDS: [(RangeInclusive<u8>, &str); 5] = [
+    (0..=59, ""),
+    (0..=23, ""),
+    (1..=31, ""),
+    (1..=12, "jan feb mar apr may jun jul aug sep oct nov dec"),
+    (0..=6, "sun mon tue wed thu fri sat"),
+];
 
 const POD_SECURITY: &str = "\
 automountServiceAccountToken: false
@@ -78,7 +89,8 @@ pub(in crate::cli) struct Kubernetes {
     #[arg(long, value_parser = image)]
     image: String,
     /// Issue new certificates from the CA in this directory, and print them and their keys as the Secrets NAME-node-tls
-    /// and NAME-backup-tls. They replace their earlier files there. Without this option, you provide these Secrets.
+    /// and NAME-backup-tls. They replace their earlier files there. Give each cluster its own CA, since its nodes trust
+    /// every node of that CA. Without this option, you provide these Secrets.
     #[arg(long, value_name = "DIR")]
     certs: Option<PathBuf>,
     /// The name of the Service for clients, with which the other names begin. The default is that of this binary.
@@ -97,7 +109,7 @@ pub(in crate::cli) struct Kubernetes {
     #[arg(long, value_name = "SIZE", default_value = "10Gi", value_parser = size)]
     storage: String,
     /// The storage class of all volumes, instead of the default one.
-    #[arg(long, value_name = "NAME", value_parser = plain_name)]
+    #[arg(long, value_name = "NAME", value_parser = object_name)]
     storage_class: Option<String>,
     /// When to take backups, in the format of cron and in UTC.
     #[arg(long, value_name = "CRON", default_value = "0 3 * * *", value_parser = schedule)]
@@ -236,6 +248,10 @@ fn name(text: &str) -> Result<String, String> {
     })
 }
 
+fn object_name(text: &str) -> Result<String, String> {
+    text.split('.').try_for_each(|part| label(part).map(drop)).map(|()| text.to_owned())
+}
+
 fn plain_name(text: &str) -> Result<String, &'static str> {
     let is_valid = consists_of(text, "._-:") && !text.starts_with('.');
     is_valid.then(|| text.to_owned()).ok_or("write a name of letters, digits, `.`, `_`, `-` and `:`, not a path")
@@ -254,8 +270,28 @@ fn size(text: &str) -> Result<String, &'static str> {
 }
 
 fn schedule(text: &str) -> Result<String, &'static str> {
-    let is_valid = consists_of(text, " *,-/?@") && (text.starts_with('@') || text.split_whitespace().count() == 5);
-    is_valid.then(|| text.to_owned()).ok_or("write five fields, such as '0 3 * * *', or a name such as @hourly")
+    let fields: Vec<_> = text.split_whitespace().collect();
+    let is_valid = match fields[..] {
+        [name] => SCHEDULE_NAMES.contains(&name),
+        ["@every", interval] => interval.starts_with(|it: char| it.is_ascii_digit()),
+        _ => fields.len() == CRON_FIELDS.len() && fields.iter().zip(CRON_FIELDS).all(is_cron_field),
+    };
+    (is_valid && consists_of(text, " *,-/?@"))
+        .then(|| text.to_owned())
+        .ok_or("write minute, hour, day, month and weekday, such as '0 3 * * *', or a name such as @hourly")
+}
+
+/// Whether a field is a list of values and ranges, each with an optional step.
+fn is_cron_field((field, (numbers, names)): (&&str, (RangeInclusive<u8>, &str))) -> bool {
+    let is_value = |value: &str| match value.parse() {
+        Ok(number) => numbers.contains(&number),
+        Err(_) => names.split_whitespace().any(|name| name.eq_ignore_ascii_case(value)),
+    };
+    field.split(',').all(|item| {
+        let (range, step) = item.split_once('/').unwrap_or((item, "1"));
+        step.parse().is_ok_and(|step: u8| step > 0)
+            && (matches!(range, "*" | "?") || range.splitn(2, '-').all(is_value))
+    })
 }
 
 #[cfg(test)]
@@ -266,6 +302,16 @@ mod tests {
     fn values_are_indented_and_not_filled_again() {
         let values = Values::from([("a", "b: <c>\nd: 1".to_owned()), ("c", "2".to_owned())]);
         assert_eq!(fill("x:\n  <a>\ny: <c><c>\n", &values), "x:\n  b: <c>\n  d: 1\ny: 22\n");
+    }
+
+    #[test]
+    fn a_schedule_is_one_that_kubernetes_accepts() {
+        for valid in ["0 3 * * *", "*/15 0-6,22 ? Jan-mar SUN", "59 23 31 12 6", "@daily", "@every 6h"] {
+            assert_eq!(schedule(valid).as_deref(), Ok(valid));
+        }
+        for invalid in ["61 3 * * *", "0 24 * * *", "0 3 0 * *", "a b c d e", "*/0 * * * *", "0 3 * *", "@nightly"] {
+            assert!(schedule(invalid).is_err(), "{invalid}");
+        }
     }
 
     #[test]

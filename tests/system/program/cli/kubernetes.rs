@@ -38,7 +38,15 @@ async fn values_that_would_break_the_manifests_are_refused() {
             assert!(code == 2 && error.contains("invalid value"), "--{option}={value}: {error}");
         }
     }
-    for option in ["--name=Shop", "--name=1a", "--nodes=0", "--memory=512m", "--storage=0Gi", "--restore=../a"] {
+    for option in [
+        "--name=Shop",
+        "--name=1a",
+        "--nodes=0",
+        "--memory=512m",
+        "--storage=0Gi",
+        "--restore=../a",
+        "--storage-class=Fast_SSD",
+    ] {
         assert_eq!(generate(&[option]).await.0, 2, "{option}");
     }
 }
