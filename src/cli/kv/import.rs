@@ -142,7 +142,8 @@ fn read_batches(name: &str, input: impl Read, mut take: impl FnMut(Batch) -> boo
             Ok(None) => break Ok(Remarks { is_blank: entries.is_blank, ..remarks }),
             Err(failure) => break Err(failure),
         };
-        if lease.is_some() {
+        // For etcd, lease 0 means none.
+        if lease.is_some_and(|lease| lease != 0) {
             remarks.leased += 1;
             continue;
         }

@@ -123,6 +123,7 @@ async fn imports_take_arrays_lists_and_exports_of_consul() {
         (&b"[\n\t{\n\t\t\"key\": \"a\",\n\t\t\"flags\": 4,\n\t\t\"value\": \"w7w=\"\n\t}\n]"[..], 0, "Consul flags: 1"),
         (br#"[{"key":"b","value":"w7w="},{"key":"c","value":"\"}\\"}]"#, 0, "imported 2 keys"),
         (br#"{"key":"x","value":"","version":1,"revision":2,"lease":1}"#, 0, "have a lease: 1"),
+        (br#"{"key":"b","value":"w7w=","lease":0}"#, 0, "imported 1 key"),
         (b"[]", 0, "imported 0 keys"),
         (b"[{\"key\":\"x\",\n\"value\":\"\"},\n", 2, "line 3: the array has no `]`"),
         (br#"[{"key":"x","flags":null,"value":"/w=="}]"#, 2, "`x`: the value is not UTF-8"),
