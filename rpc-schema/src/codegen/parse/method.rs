@@ -133,8 +133,12 @@ fn check_tool(method: &Method, (option, is_opt_in): (Ident, bool), diagnostics: 
     is_opt_in
 }
 
-/// Reports parameters of an implementation that are borrowed, which those of the trait never are.
+/// Reports parameters of an implementation that are borrowed, which those of the trait never are. Only the methods of
+/// a replicated service may borrow, and they are not `async`.
 pub(super) fn check_implementation(method: &mut ImplItemFn, diagnostics: &mut Diagnostics) {
+    if method.sig.asyncness.is_none() {
+        return;
+    }
     let before = diagnostics.count();
     for input in &mut method.sig.inputs {
         if let FnArg::Typed(PatType { ty, .. }) = input
