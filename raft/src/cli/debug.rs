@@ -28,10 +28,11 @@ pub(super) enum Debug {
     /// Print the log of a node, and what the node would do about damage when it starts.
     ///
     /// Prints the identity of the node, one line per record, the last entry and the result, which covers the
-    /// snapshot too. Changes nothing, and also works while the node is running; the end of the log may look damaged
+    /// snapshot and the tables too. Changes nothing, and also works while the node is running; the end of the log may look damaged
     /// then.
     ///
-    /// Exit codes: 0 the node would start; 1 it would not, or its log cannot be read; 2 wrong usage.
+    /// Exit codes: 0 the node would start; 1 it would not, its tables are damaged, or its log cannot be read; 2 wrong
+    /// usage.
     Wal {
         /// The data directory of the node.
         #[arg(value_name = "DIR")]
@@ -81,8 +82,13 @@ impl Debug {
             }
         });
         let (mut inspection, last) = inspected.map_err(Failure::new)?;
+        let mut refusal = "the node would not start";
         if let Err(error) = check_other_files(&disk, identity) {
             inspection.verdict = Verdict::Refused(error);
+        } else if !matches!(inspection.verdict, Verdict::Refused(_))
+            && let Err(error) = check_rows(&disk)
+        {
+            (inspection.verdict, refusal) = (Verdict::Refused(error), "the node could not read all of its rows");
         }
         if lines == 0 && matches!(inspection.verdict, Verdict::Sound) {
             return Err(Failure::new(format!("{} contains no log: give a node's data directory", folder.display())));
@@ -92,7 +98,7 @@ impl Debug {
                 if json {
                     writeln!(out, "{}", verdict_json(&inspection, last))
                 } else {
-                    print_verdict(&mut out, &inspection, last)
+                    print_verdict(&mut out, &inspection, last, refusal)
                 }
             })
             .and_then(|()| out.flush());
@@ -111,7 +117,11 @@ fn check_other_files(
     {
         return Err(IdentityFile::missing(disk, cluster_id));
     }
-    SnapshotScan::all(disk)?;
+    SnapshotScan::all(disk)
+}
+
+/// A start does not read them.
+fn check_rows(disk: &RealDisk) -> Result<(), StorageError> {
     let tables = newest_state(disk)?.and_then(crate::rsm::read_outline).unwrap_or_default();
     crate::rows::Place::Folder { path: crate::storage::Disk::path(disk, ""), cache_bytes: 0 }.check(&tables)
 }
@@ -148,7 +158,12 @@ fn line_json(line: &Line) -> serde_json::Value {
     })
 }
 
-fn print_verdict(out: &mut dyn Write, inspection: &Inspection, last: Option<(u64, u64)>) -> io::Result<()> {
+fn print_verdict(
+    out: &mut dyn Write,
+    inspection: &Inspection,
+    last: Option<(u64, u64)>,
+    refusal: &str,
+) -> io::Result<()> {
     if let Some((index, term)) = last {
         writeln!(out, "last entry: term {term}, index {index}")?;
     }
@@ -159,7 +174,7 @@ fn print_verdict(out: &mut dyn Write, inspection: &Inspection, last: Option<(u64
             "incomplete end: the node would cut segment {segment} at byte {offset}, and drop {bytes} bytes that were \
              never synced"
         )?,
-        Verdict::Refused(error) => writeln!(out, "damaged: the node would not start: {error}")?,
+        Verdict::Refused(error) => writeln!(out, "damaged: {refusal}: {error}")?,
     }
     if inspection.needs_sentinel {
         writeln!(out, "the last frame may not be synced yet: damage to it would look like an incomplete write")?;

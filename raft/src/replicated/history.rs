@@ -32,6 +32,9 @@ const FORMAT: u32 = 2;
 const RECORD: &str = "TRAITWIRE_TEST_RECORD";
 
 const ADVICE: &str = "raise `version` in `#[service]`, and keep the old rule while `cx.version()` is lower";
+/// The same if the code is that which has just been recorded.
+const ADVICE_FOR_SAME_CODE: &str =
+    "the method is not deterministic; use `cx.time()` and `cx.random()`, and do not rely on the order of a hash map";
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -129,7 +132,7 @@ fn check(folder: &Path, tested: &Tested<'_>, calls: Calls<'_>, records: bool) ->
     for file in &files {
         let failed = |message| format!("{}: {message}", folder.join(&file.name).display());
         program.can_run(&file.versions).map_err(failed)?;
-        let saved = replay(file, tested.first).map_err(failed)?;
+        let saved = replay(file, tested.first, ADVICE).map_err(failed)?;
         let state = upgrade(saved, program, file, &files).map_err(failed)?;
         upgraded.extend(state.map(|state| (file.name.clone(), state)));
     }
@@ -142,6 +145,8 @@ fn check(folder: &Path, tested: &Tested<'_>, calls: Calls<'_>, records: bool) ->
         return Ok(());
     }
     let path = free_path(folder, program, &newest);
+    let file = File { name: String::new(), versions: newest, is_judged: true, upgraded: BTreeMap::new(), lines };
+    replay(&file, tested.first, ADVICE_FOR_SAME_CODE)?;
     if !records {
         return Err(format!(
             "these commands have no history yet: run the test with {RECORD}=1, and commit {}",
@@ -149,7 +154,7 @@ fn check(folder: &Path, tested: &Tested<'_>, calls: Calls<'_>, records: bool) ->
         ));
     }
     let text: Result<String, _> =
-        lines.iter().map(|line| serde_json::to_string(line).map(|line| line + "\n")).collect();
+        file.lines.iter().map(|line| serde_json::to_string(line).map(|line| line + "\n")).collect();
     let text = format!("{{\"format\":{FORMAT}}}\n{}", text.map_err(|error| error.to_string())?);
     let written = std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&path, text));
     written.map_err(|error| format!("{}: {error}", path.display()))
@@ -204,7 +209,7 @@ fn read_file(folder: &Path, name: &str) -> Result<File, String> {
 }
 
 /// Runs the commands of a file. Returns the state of its snapshot.
-fn replay(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<Running, String> {
+fn replay(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>, advice: &str) -> Result<Running, String> {
     let mut running = Running::new(first(), file.versions.clone());
     running.places = restore(file, first).ok().map(|(_, places)| places);
     let differs = |own: &Sums, recorded| difference(own, recorded).filter(|_| file.is_judged).map(str::to_owned);
@@ -217,12 +222,12 @@ fn replay(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<Runnin
                 let (now, digest) = running.run(call, caller.as_deref()).map_err(unread)?;
                 if let Some(field) = differs(&digest, reply_digest) {
                     if now == *reply {
-                        return Err(format!("{call} now has another effect in `{field}`: {ADVICE}"));
+                        return Err(format!("{call} now has another effect in `{field}`: {advice}"));
                     }
-                    return Err(format!("{call} was answered with {reply}, and now with {now}: {ADVICE}"));
+                    return Err(format!("{call} was answered with {reply}, and now with {now}: {advice}"));
                 }
                 if let Some(field) = differs(&running.digest(), state_digest) {
-                    return Err(format!("{call} now stores something else in `{field}`: {ADVICE}"));
+                    return Err(format!("{call} now stores something else in `{field}`: {advice}"));
                 }
             }
             Line::Snapshot { digest, .. } => {

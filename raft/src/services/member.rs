@@ -263,8 +263,8 @@ pub enum MemberErr {
     InvalidUrl(String),
     /// The new node does not answer. Nothing has changed.
     #[error(
-        "the node at {} does not answer: {reason}; start it with `{} serve --join`, and check that the leader \
-         can reach that URL",
+        "the node at {} does not answer: {reason}; it must run `{} serve --join`, at a URL that the leader can reach \
+         and, with TLS, that its certificate names",
         Excerpt(url),
         program_name()
     )]

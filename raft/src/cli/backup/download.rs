@@ -1,7 +1,7 @@
 //! Receives one backup file, and checks it on its way to the output.
 
 use std::io::{self, Read, Write};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::runtime::Handle;
@@ -18,6 +18,9 @@ use crate::services::backup::{Backup as _, BackupChunk, BackupReply, BackupStub,
 /// How long a node may take to begin a backup, and to send each chunk.
 const BEGIN_TIME: Duration = Duration::from_secs(10);
 const CHUNK_TIME: Duration = Duration::from_secs(30);
+
+/// After a pause of the output that is this long, the node may have given up.
+const LONG_PAUSE: Duration = Duration::from_secs(25);
 
 /// A backup that has begun.
 pub(super) struct Download {
@@ -58,7 +61,8 @@ impl Download {
 
     pub(super) async fn copy_to(self, out: impl Write + Send + 'static) -> Result<Summary, Interrupted> {
         let Self { chunks, bytes_estimate, in_pieces } = self;
-        let copy = Tee { chunks, out, unread: Bytes::new(), progress: progress(bytes_estimate), interrupted: None };
+        let (progress, longest_write) = (progress(bytes_estimate), Duration::ZERO);
+        let copy = Tee { chunks, out, unread: Bytes::new(), progress, longest_write, interrupted: None };
         let copied = tokio::task::spawn_blocking(|| copy.run()).await;
         if let Some((stub, backup)) = in_pieces {
             let _forgotten_later = stub.end(EndBackupArgs { backup }).await;
@@ -78,6 +82,7 @@ struct Tee<W> {
     out: W,
     unread: Bytes,
     progress: ProgressBar,
+    longest_write: Duration,
     interrupted: Option<Interrupted>,
 }
 
@@ -92,20 +97,32 @@ impl<W: Write> Tee<W> {
     /// Fills `unread`, unless the stream has ended.
     fn receive(&mut self) -> Result<(), Interrupted> {
         while self.unread.is_empty() {
-            let Some(chunk) = Handle::current().block_on(next(&mut self.chunks)).map_err(Interrupted::Node)? else {
-                break;
-            };
+            let chunk = Handle::current().block_on(next(&mut self.chunks));
+            let Some(chunk) = chunk.map_err(|error| blame(error, self.longest_write))? else { break };
             self.unread = chunk.data.0;
             self.progress.inc(self.unread.len() as u64);
+            let began = Instant::now();
             self.out.write_all(&self.unread).and_then(|()| self.out.flush()).map_err(|error| {
                 Interrupted::Output(match error.kind() {
                     io::ErrorKind::BrokenPipe => write_failure(&error),
                     _ => Failure::new(format!("cannot write the backup: {error}")),
                 })
             })?;
+            self.longest_write = self.longest_write.max(began.elapsed());
         }
         Ok(())
     }
+}
+
+/// Decides whether a broken stream is the fault of the node or of a slow output.
+fn blame(error: RpcError, longest_write: Duration) -> Interrupted {
+    if longest_write < LONG_PAUSE {
+        return Interrupted::Node(error);
+    }
+    let seconds = longest_write.as_secs();
+    Interrupted::Output(Failure::new(format!(
+        "the output has paused for {seconds} s, and the node has closed the backup: write it to a file first ({error})"
+    )))
 }
 
 impl<W: Write> Read for Tee<W> {

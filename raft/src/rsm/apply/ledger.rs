@@ -123,7 +123,8 @@ impl Ledger {
             }
             Finding::Disputed { field } => Some(format!(
                 "up to index {mark} the nodes have different replies (`{}`), and no majority has the same. No node \
-                 takes snapshots: start the missing nodes, or the binary that all ran before, or restore a backup",
+                 takes snapshots: start the missing nodes, or the binary that all ran before, or restore a backup. If \
+                 all run one binary, that method is not deterministic",
                 Excerpt(&field)
             )),
         };

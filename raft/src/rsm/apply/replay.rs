@@ -127,8 +127,9 @@ pub(in crate::rsm) fn rehearse(
     let changed = |calls: String| {
         Unfit::Refused(format!(
             "this binary gives other replies than those that were recorded for {calls}. Nothing was changed: start \
-             the previous binary again. To change what a command does, raise `version` in `#[service]`, and keep the \
-             old rule while `cx.version()` is lower"
+             the previous binary again. To change what a command does or which timer it sets, raise `version` in \
+             `#[service]`, and keep the old rule while `cx.version()` is lower. If the method is unchanged, it is not \
+             deterministic"
         ))
     };
     match replay_to(replica, opened, answered.index).map_err(Unfit::Fails)? {

@@ -32,7 +32,7 @@ impl KeyHeader {
         let mut keys = headers.get_all(&IDEMPOTENCY_KEY).iter();
         let Some(key) = keys.next() else { return Ok(None) };
         if keys.any(|other| other != key) {
-            return Err(invalid("the call has several different `Idempotency-Key` headers: send one".to_owned()));
+            return Err(invalid("the call has several different idempotency keys: send one".to_owned()));
         }
         let text = unquoted(key.as_bytes().trim_ascii());
         let bytes = if text.is_ascii() { text.len() } else { text.chars().count() };
