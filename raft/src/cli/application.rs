@@ -81,7 +81,7 @@ pub(super) fn settings_as_arguments() -> impl Iterator<Item = OsString> {
 impl Application {
     /// Makes this the program of the process, unless that has one.
     pub(super) fn install(self, name: String) {
-        program_name::set(name);
+        program_name::set(name, self.version);
         APPLICATION.get_or_init(|| self);
     }
 

@@ -13,16 +13,16 @@ use super::arguments::{Endpoints, seconds};
 use super::failure::Failure;
 use super::output::{note, print_line, readable};
 use crate::services::rsm::{
-    Agreement, OverviewReply, SpaceReply, StateCheck, StatusReply, TimerCount, UnreachablePeer, VersionInfo,
-    VersionsReply,
+    Agreement, LoadStep, OverviewReply, SnapshotLoad, SpaceReply, StateCheck, StatusReply, TimerCount, UnreachablePeer,
+    VersionInfo, VersionsReply,
 };
 
 /// Show the role and the progress of each node.
 ///
 /// Shows the nodes of --endpoints and all other members of their cluster. A message behind the URL of a node means that
 /// it needs attention. A server that has its state in memory belongs to no cluster and has the role `memory`. The last
-/// lines, on standard error, have the release, the version of each service, the size of the state and the free disk.
-/// See also `traitwire member list`.
+/// lines, on standard error, have the release, the version of each service, the timers of each method, the size of the
+/// state and the free disk. See also `traitwire member list`.
 ///
 /// Exit codes: 0 all nodes answer, and the cluster serves; 1 a node does not answer, there is no leader within reach,
 /// the leader refuses writes for lack of space, or the nodes belong to several clusters; 2 wrong usage. With --json,
@@ -105,7 +105,7 @@ impl Status {
         for (url, answer) in &survey.answers {
             match answer {
                 Ok(Answer::Node(node)) if self.json => {
-                    let OverviewReply { status, versions, space, unreachable } = &**node;
+                    let OverviewReply { status, versions, space, unreachable, snapshot } = &**node;
                     let mut line = serde_json::to_value(status).map_err(Failure::new)?;
                     line["url"] = json!(url);
                     line["lag"] = json!(lag(status, survey));
@@ -121,12 +121,14 @@ impl Status {
                         (line["versions"], line["holds_version"]) = (json!(versions), json!(holds_version));
                     }
                     space.iter().for_each(|space| line["space"] = json!(space));
+                    snapshot.iter().for_each(|snapshot| line["snapshot"] = json!(snapshot));
                     print_line(line)?;
                 }
                 Ok(Answer::Node(node)) => {
                     let (row, warning) = (row(&node.status, survey, widths), warning(&node.status));
                     let peers: String = node.unreachable.iter().map(cannot_reach).collect();
-                    print_line(format_args!("{row}{url}{warning}{}", readable(&peers)))?;
+                    let snapshot = node.snapshot.map(snapshot_load).unwrap_or_default();
+                    print_line(format_args!("{row}{url}{warning}{snapshot}{}", readable(&peers)))?;
                 }
                 Ok(Answer::Memory) if self.json => print_line(json!({ "url": url, "role": "memory" }))?,
                 Ok(Answer::Memory) => print_line(format_args!("{:<4}{:<2$}  {url}", "-", "memory", widths.row() - 4))?,
@@ -154,6 +156,11 @@ fn why_no_leader(survey: &Survey) -> String {
 
 fn cannot_reach(UnreachablePeer { id, url, reason }: &UnreachablePeer) -> String {
     format!("  (cannot reach node {id} at {url}: {reason})")
+}
+
+fn snapshot_load(SnapshotLoad { step, bytes, .. }: SnapshotLoad) -> String {
+    let verb = if step == LoadStep::Receiving { "receiving" } else { "loading" };
+    format!("  ({verb} a snapshot: {} so far)", HumanBytes(bytes))
 }
 
 fn sizes(space: &SpaceReply) -> String {
@@ -201,6 +208,14 @@ fn lag(status: &StatusReply, survey: &Survey) -> u64 {
     if survey.is_outsider(status) { 0 } else { newest_index(survey).saturating_sub(status.applied_index) }
 }
 
+/// The same for people. The log of a restored cluster begins at a huge index, which is not a number of entries.
+fn lag_text(status: &StatusReply, survey: &Survey) -> String {
+    match lag(status, survey) {
+        1.. if status.applied_index == 0 => "all".to_owned(),
+        lag => lag.to_string(),
+    }
+}
+
 fn newest_index(survey: &Survey) -> u64 {
     survey.nodes().map(|node| node.status.last_log_index).max().unwrap_or(0)
 }
@@ -230,9 +245,8 @@ struct Widths {
 
 impl Widths {
     fn new(survey: &Survey) -> Self {
-        let width = |number: u64| number.to_string().len() + 1;
-        let lag = survey.nodes().map(|node| lag(&node.status, survey)).max().unwrap_or(0);
-        Self { index: width(newest_index(survey)).max(10), lag: width(lag).max(6) }
+        let lag = survey.nodes().map(|node| lag_text(&node.status, survey).len() + 1).max().unwrap_or(0);
+        Self { index: (newest_index(survey).to_string().len() + 1).max(10), lag: lag.max(6) }
     }
 
     /// The width of all columns before the URL.
@@ -251,6 +265,6 @@ fn row(status: &StatusReply, survey: &Survey, Widths { index: width, lag: lag_wi
         status.term,
         status.commit_index,
         status.applied_index,
-        lag(status, survey)
+        lag_text(status, survey)
     )
 }

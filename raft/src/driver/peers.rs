@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
-use traitwire::RpcError;
-use traitwire::log::LogThrottle;
+use traitwire::log::{Excerpt, LogThrottle};
+use traitwire::{Code, RpcError};
 
 use super::Inbound;
 use crate::KnownMembership;
 use crate::core::{Reply, Request, Sent};
 use crate::outbound::PeerTransport;
-use crate::services::raft::{InstallSnapshotArgs, NodeId, SnapshotProgress};
+use crate::services::raft::{Index, InstallSnapshotArgs, NodeId, SnapshotProgress};
 use crate::shared::contacts::Contacts;
 use crate::storage::{SnapshotAccess, StorageError};
 
@@ -25,6 +25,9 @@ const FAR_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 /// A round trip that takes more than this fraction of the election timeout (one fifth) causes a warning.
 const FAR_PART: u32 = 5;
+
+/// How long a node that cannot restore a snapshot waits for the next one.
+const REFUSED_SNAPSHOT_PAUSE: Duration = Duration::from_secs(1);
 
 /// All other nodes.
 pub(super) struct Peers {
@@ -53,7 +56,7 @@ pub(super) struct Bounds {
 /// Why a request has no reply.
 enum RequestError {
     Failed(RpcError),
-    /// A newer snapshot has replaced the one that should have been sent.
+    /// A newer snapshot has replaced the one that should have been sent, or should replace it.
     SnapshotGone,
     /// This node cannot read it.
     Unreadable(StorageError),
@@ -104,6 +107,7 @@ impl Peers {
         let contacts = self.contacts.clone();
         // The time for entries and pieces of snapshots depends on their length and on the other node's disk.
         let small_since = (!request.is_bulk()).then(Instant::now);
+        let snapshot = if let Request::Snapshot(args) = &request { Some(args.snapshot.last_index) } else { None };
         tokio::spawn(async move {
             let call = async {
                 let request = complete(to, request, snapshots, bounds.piece_bytes).await?;
@@ -121,6 +125,13 @@ impl Peers {
                 Err(RequestError::SnapshotGone | RequestError::Unreadable(_)) => {}
             }
             log_snapshot_sent(to, &outcome);
+            let outcome = match (outcome, snapshot) {
+                (Err(RequestError::Failed(error)), Some(index)) if error.code() == Code::InvalidArgument => {
+                    pause_after_refusal(to, index, &error, &contacts).await;
+                    Err(RequestError::SnapshotGone)
+                }
+                (outcome, _) => outcome,
+            };
             // The driver may have stopped.
             if let Some(inbox) = inbox.upgrade() {
                 let _ended = inbox.send(inbound(to, sent, outcome, small_since)).await;
@@ -149,6 +160,16 @@ impl Peers {
             );
         }
     }
+}
+
+/// Notes that a node cannot restore a snapshot. Sending it again at once would not help.
+async fn pause_after_refusal(to: NodeId, index: Index, error: &RpcError, contacts: &Contacts) {
+    static REFUSED: LogThrottle = LogThrottle::new(Duration::from_secs(60));
+    contacts.note_refused_snapshot(index);
+    if let Some(suppressed) = REFUSED.permit() {
+        tracing::warn!(peer = to, index, suppressed, "node {to} refuses the snapshot: {}", Excerpt(error.message()));
+    }
+    tokio::time::sleep(REFUSED_SNAPSHOT_PAUSE).await;
 }
 
 /// Logs that another node has received a complete snapshot.

@@ -21,6 +21,7 @@ use crate::outbound::PeerTransport;
 use crate::services::raft::{Command, Index, Membership, NodeId, Payload, RaftServer, Term};
 use crate::shared::answers::Answer;
 use crate::shared::contacts::Contacts;
+use crate::shared::loading::Loading;
 use crate::shared::membership::KnownMembership;
 use crate::shared::metrics::RaftMetrics;
 use crate::shared::problems::Problems;
@@ -53,6 +54,7 @@ pub struct RaftHandle {
     pub(crate) snapshots: SnapshotAccess,
     pub(crate) entries: EntryAccess,
     pub(crate) snapshot_check: Arc<OwnedCheck>,
+    pub(crate) loading: Loading,
     reporter: Arc<Reporter>,
     transport: Arc<dyn PeerTransport>,
     id: NodeId,
@@ -130,18 +132,9 @@ impl RaftHandle {
             metrics: metrics.clone(),
         })?;
         let disk_watch = driver.disk_watch();
-        let (ended_in, ended) = watch::channel(None);
         let end_reason = Arc::new(OnceLock::new());
-        let reason = end_reason.clone();
-        tokio::spawn(async move {
-            let result = driver.run().await.map_err(FatalError::Disk);
-            let result = result.and_then(|()| reason.get().cloned().map_or(Ok(()), Err));
-            if let Err(error) = &result {
-                tracing::error!("the node has stopped: {error}");
-            }
-            ended_in.send_replace(Some(result));
-        });
-        let snapshot_check = Arc::new(OwnedCheck::new());
+        let ended = spawn_driver(driver, end_reason.clone());
+        let (snapshot_check, loading) = (Arc::new(OwnedCheck::new()), Loading::default());
         let service = RaftService::new(ServiceParts {
             profile: profile.clone(),
             id,
@@ -150,6 +143,8 @@ impl RaftHandle {
             status: status.clone(),
             snapshots: snapshots.clone(),
             snapshot_check: snapshot_check.clone(),
+            loading: loading.clone(),
+            problems: problems.clone(),
             reporter: reporter.clone(),
         });
         let raft = Self {
@@ -160,6 +155,7 @@ impl RaftHandle {
             snapshots,
             entries,
             snapshot_check,
+            loading,
             reporter,
             transport,
             id,
@@ -350,4 +346,18 @@ impl RaftHandle {
             Err(_) => Err(FatalError::Panicked),
         }
     }
+}
+
+/// Runs the driver. The receiver gets its result, or the reason for which the node has stopped itself.
+fn spawn_driver(driver: Driver, reason: Arc<OnceLock<FatalError>>) -> watch::Receiver<Option<Result<(), FatalError>>> {
+    let (ended_in, ended) = watch::channel(None);
+    tokio::spawn(async move {
+        let result = driver.run().await.map_err(FatalError::Disk);
+        let result = result.and_then(|()| reason.get().cloned().map_or(Ok(()), Err));
+        if let Err(error) = &result {
+            tracing::error!("the node has stopped: {error}");
+        }
+        ended_in.send_replace(Some(result));
+    });
+    ended
 }

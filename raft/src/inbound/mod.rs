@@ -27,6 +27,9 @@ use crate::services::raft::{
     NodeId, NodeReport, Payload, Raft, Sender, SnapshotBytes, SnapshotProgress, TimeoutNowArgs, TimeoutNowReply,
     VoteArgs, VoteReply,
 };
+use crate::services::rsm::LoadStep;
+use crate::shared::loading::Loading;
+use crate::shared::problems::{Problems, Trouble};
 
 /// The greatest credible index. A log with a new entry each nanosecond would take ages to reach it.
 const INDICES: RangeInclusive<Index> = 1..=u64::MAX >> 1;
@@ -67,6 +70,8 @@ pub(super) struct ServiceParts {
     pub(super) status: watch::Receiver<Status>,
     pub(super) snapshots: SnapshotAccess,
     pub(super) snapshot_check: Arc<OwnedCheck>,
+    pub(super) loading: Loading,
+    pub(super) problems: Arc<Problems>,
     pub(super) reporter: Arc<Reporter>,
 }
 
@@ -208,6 +213,7 @@ impl RaftService {
             return Ok(Some(reply));
         }
         let (snapshot, offset, data) = (args.snapshot.clone(), args.offset, args.data.clone());
+        self.parts.loading.note(snapshot.last_index, LoadStep::Receiving, offset + data.0.len() as u64);
         let check = self.parts.snapshot_check.clone();
         let completed = self.parts.snapshots.run(move |snapshots| {
             let check = |state: &mut dyn Read| check.get().map_or(Ok(()), |check| check(state));
@@ -228,6 +234,11 @@ impl RaftService {
             Ok(Completed::Refused(error)) => {
                 let error = error.to_string();
                 let error = Excerpt(&error);
+                let text = format!(
+                    "this node cannot use snapshot {index} of node {from}, and stays behind: {error}. If the binary \
+                     has changed, start the previous one"
+                );
+                self.parts.problems.set(self.parts.id, Trouble::RefusedSnapshot, Some(text));
                 RpcError::invalid_argument(format!("snapshot {index} cannot be restored: {error}"))
             }
             Err(error) if error.is_full() => RpcError::resource_exhausted("the disk is full").not_executed(),
@@ -288,10 +299,14 @@ impl Raft for RaftService {
         {
             return Ok(reply);
         }
-        match self.ask(&sender, Request::Snapshot(args)).await? {
-            Reply::Snapshot(reply) => Ok(reply),
-            other => Err(unexpected(other)),
+        let reply = match self.ask(&sender, Request::Snapshot(args)).await? {
+            Reply::Snapshot(reply) => reply,
+            other => return Err(unexpected(other)),
+        };
+        if let SnapshotProgress::Next(bytes) = reply.progress {
+            self.parts.loading.note(reply.last_index, LoadStep::Receiving, bytes);
         }
+        Ok(reply)
     }
 
     async fn timeout_now(&self, sender: Sender, args: TimeoutNowArgs) -> RpcResult<TimeoutNowReply> {

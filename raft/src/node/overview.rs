@@ -27,7 +27,8 @@ impl NodeService {
         });
         let unreachable = join_all(probes).await.into_iter().flatten().collect();
         let (versions, space) = (Some(self.rsm.versions()), Some(self.rsm.space()));
-        Ok(OverviewReply { status: status(&self.rsm), versions, space, unreachable })
+        let snapshot = self.rsm.raft().loading.beyond(self.rsm.applied_index());
+        Ok(OverviewReply { status: status(&self.rsm), versions, space, unreachable, snapshot })
     }
 
     async fn relay(&self, id: NodeId, probe_ms: Option<u32>) -> RpcResult<OverviewReply> {

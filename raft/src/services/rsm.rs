@@ -19,7 +19,7 @@ pub use batch::{
 };
 pub use forward::ForwardArgs;
 pub(crate) use forward::{CommandKey, CommandOrigin, ForwardedCommand};
-pub use overview::{OverviewArgs, OverviewReply, UnreachablePeer};
+pub use overview::{LoadStep, OverviewArgs, OverviewReply, SnapshotLoad, UnreachablePeer};
 pub use space::{SpaceReply, TableSpace};
 pub use versions::{TimerCount, VersionInfo, VersionsReply};
 

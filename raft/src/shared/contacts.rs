@@ -2,16 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use traitwire::sync::{Mutex, RwLock};
 use traitwire::{Code, RpcError};
 
-use crate::services::raft::NodeId;
+use crate::services::raft::{Index, NodeId};
 
 /// The outcomes of the requests to each of the other nodes since the last check. Noting one does not read a clock.
 #[derive(Debug, Default)]
-pub struct Contacts(RwLock<BTreeMap<NodeId, Arc<Contact>>>);
+pub struct Contacts {
+    nodes: RwLock<BTreeMap<NodeId, Arc<Contact>>>,
+    /// The index of the newest snapshot that a node could not restore; 0 if there is none.
+    refused_snapshot: AtomicU64,
+}
 
 #[derive(Debug, Default)]
 struct Contact {
@@ -35,7 +39,7 @@ pub enum Contacted {
 impl Contacts {
     /// Follows a change of the membership. Keeps the outcomes for nodes that stay.
     pub(crate) fn set_nodes(&self, nodes: &[NodeId]) {
-        let mut contacts = self.0.write();
+        let mut contacts = self.nodes.write();
         contacts.retain(|node, _| nodes.contains(node));
         for node in nodes {
             contacts.entry(*node).or_default();
@@ -43,7 +47,7 @@ impl Contacts {
     }
 
     fn get(&self, node: NodeId) -> Option<Arc<Contact>> {
-        self.0.read().get(&node).cloned()
+        self.nodes.read().get(&node).cloned()
     }
 
     /// Notes the outcome of a request.
@@ -58,6 +62,15 @@ impl Contacts {
                 *contact.error.lock() = Some(error.clone());
             }
         }
+    }
+
+    pub(crate) fn note_refused_snapshot(&self, index: Index) {
+        self.refused_snapshot.fetch_max(index, Ordering::Relaxed);
+    }
+
+    /// Whether a node could not restore the snapshot with this index.
+    pub(crate) fn has_refused_snapshot(&self, index: Index) -> bool {
+        index > 0 && self.refused_snapshot.load(Ordering::Relaxed) == index
     }
 
     /// The outcome of the requests to a node since the last call.

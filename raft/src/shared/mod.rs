@@ -2,6 +2,7 @@
 
 pub(crate) mod answers;
 pub(crate) mod contacts;
+pub(crate) mod loading;
 pub(crate) mod membership;
 pub(crate) mod metrics;
 pub(crate) mod problems;

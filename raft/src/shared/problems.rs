@@ -63,6 +63,8 @@ pub(crate) enum Trouble {
     Comparison,
     /// The last snapshot could not be saved.
     Snapshot,
+    /// The state machine cannot restore the snapshot of the leader.
+    RefusedSnapshot,
     /// A file is damaged, and not replaced yet.
     Damage,
     /// Rows cannot be read. Only another node has them.

@@ -166,11 +166,14 @@ impl Applier {
             tokio::select! {
                 biased;
                 Some(request) = stops.recv() => self.begin_to_stop(request),
-                committed = stream.next() => match committed {
-                    None => return Ok(()),
-                    Some(Committed::Entries { first, entries }) => self.take(first, &entries).await?,
-                    Some(Committed::Snapshot(meta)) => self.take_snapshot(meta.last_index).await?,
-                },
+                committed = stream.next() => {
+                    self.raft.problems().set(self.raft.id(), Trouble::RefusedSnapshot, None);
+                    match committed {
+                        None => return Ok(()),
+                        Some(Committed::Entries { first, entries }) => self.take(first, &entries).await?,
+                        Some(Committed::Snapshot(meta)) => self.take_snapshot(meta.last_index).await?,
+                    }
+                }
                 Ok(()) = status.changed() => {
                     let now = *status.borrow_and_update();
                     let leads_in = (now.role == RaftRole::Leader).then_some(now.term);

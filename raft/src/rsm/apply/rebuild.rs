@@ -181,7 +181,7 @@ impl Applier {
                 self.initial = Initial::Gone;
                 let snapshot = self.raft.read_snapshot(meta);
                 let superseded = snapshot.superseded();
-                (Box::new(self.saver.measure(snapshot)), Some(superseded))
+                (Box::new(self.raft.loading.follow(index, self.saver.measure(snapshot))), Some(superseded))
             }
             None => (Box::new(io::Cursor::new(self.initial.bytes().map_err(failed)?)), None),
         };

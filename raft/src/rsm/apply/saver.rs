@@ -160,10 +160,14 @@ impl Saver {
         self.log_bytes > QUICK_LOG_BYTES.max(self.snapshot_bytes.load(Ordering::Relaxed))
     }
 
-    pub(super) fn begin_to_stop(&mut self, effects: &Effects) {
-        // The next release may lack a method without pending timers, and could then not replay their entries.
+    /// Whether the newest snapshot has timers of a method that has none now. The next release may lack that method.
+    fn has_outlived_timers(&self, effects: &Effects) -> bool {
         let pending = effects.timer_counts();
-        self.is_wanted |= self.extras.timers.iter().any(|saved| pending.iter().all(|it| it.method != saved.method));
+        self.extras.timers.iter().any(|saved| pending.iter().all(|it| it.method != saved.method))
+    }
+
+    pub(super) fn begin_to_stop(&mut self, effects: &Effects) {
+        self.is_wanted |= self.has_outlived_timers(effects);
         let is_enabled = self.config.snapshot_log_bytes > 0;
         self.is_stopping = true;
         self.saves_before_stop = is_enabled && (self.is_quicker() || self.is_wanted);
@@ -213,6 +217,8 @@ impl Saver {
         let obsolete = [replica.raised_at, replica.known.lenient_to, unwanted];
         self.is_wanted |=
             !self.is_stopping && obsolete.iter().any(|last| (self.newest + 1..=replica.applied).contains(last));
+        let is_refused = !self.is_stopping && self.raft.contacts().has_refused_snapshot(self.newest);
+        self.is_wanted |= is_refused && self.has_outlived_timers(&replica.effects);
         let is_due = self.is_wanted || (!self.is_stopping && (has_rows || (is_enabled && self.log_bytes >= distance)));
         let is_due = is_due && replica.applied > self.newest && self.frozen.is_none() && !self.is_saving();
         let successor = is_due && !self.is_stopping && replica.freezes.needs_successor(&self.raft);

@@ -162,7 +162,7 @@ impl Progress {
             versions,
             holds_version: self.holds_version.load(Ordering::Relaxed),
             timers: self.effects.timer_counts(),
-            release: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            release: Some(crate::program_name::release()),
         }
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use traitwire::{Code, RpcResult};
 
 use super::{Rsm as _, RsmStub, SpaceReply, StatusReply, VersionsReply};
-use crate::services::raft::NodeId;
+use crate::services::raft::{Index, NodeId};
 
 /// Which node to describe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -32,6 +32,32 @@ pub struct OverviewReply {
     pub space: Option<SpaceReply>,
     /// The peers that have failed the probe, if there was one.
     pub unreachable: Vec<UnreachablePeer>,
+    /// The snapshot that it needs before it can apply entries, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<SnapshotLoad>,
+}
+
+/// How far a node has come with a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SnapshotLoad {
+    /// The last index that the snapshot contains.
+    pub index: Index,
+    /// What the node does with it.
+    pub step: LoadStep,
+    /// How many of its bytes have passed that step.
+    pub bytes: u64,
+}
+
+/// What a node does with a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LoadStep {
+    /// It receives the snapshot from its leader, and checks it.
+    Receiving,
+    /// It builds its state from the snapshot.
+    Loading,
 }
 
 /// A member that a node cannot reach.
@@ -54,7 +80,7 @@ impl OverviewReply {
             Err(error) if matches!(error.code(), Code::Unimplemented | Code::PermissionDenied) => {
                 let status = node.status().await?;
                 let (versions, space) = tokio::join!(biased; node.versions(), node.space());
-                Ok(Self { status, versions: versions.ok(), space: space.ok(), unreachable: Vec::new() })
+                Ok(Self { status, versions: versions.ok(), space: space.ok(), unreachable: Vec::new(), snapshot: None })
             }
             answer => answer,
         }

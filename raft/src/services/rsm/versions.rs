@@ -11,7 +11,7 @@ pub struct VersionsReply {
     pub versions: Vec<VersionInfo>,
     /// Whether this node keeps the cluster from raising its versions.
     pub holds_version: bool,
-    /// The release of Traitwire that the node is built with. Absent if it does not say.
+    /// The release of the node's binary, for people. Absent if it does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<String>,
     /// The methods that have timers. The next release must be able to run them.

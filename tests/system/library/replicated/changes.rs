@@ -9,9 +9,10 @@ use traitwire::{Code, Executed, RpcClient};
 use traitwire_raft::backup::{NewNode, Reader, restore, skip_entry};
 use traitwire_raft::replicated::{Both, Machine, Replica, Replicated, assert_history_holds};
 use traitwire_raft::rsm::{NodeConfig, RsmConfig};
-use traitwire_raft::services::rsm::{Rsm as _, RsmStub};
+use traitwire_raft::services::rsm::{LoadStep, OverviewArgs, Rsm as _, RsmStub, StatusReply};
 use traitwire_testkit::wait::{PATIENCE, soon, until};
 
+use super::upgrade::Nodes;
 use super::versions::{backup, open};
 
 /// How often `lots.close` has counted. `STEP` is a part of the release: with 0, that timer panics.
@@ -35,6 +36,8 @@ macro_rules! release {
                 fn $close(&mut self, lot: $lot);
             }
 
+            // The attribute is not needed here, and does no harm.
+            #[traitwire::service]
             impl<const STEP: u64> Lots for House<STEP> {
                 fn open(&mut self, cx: &LotsContext, key: u32, ms: u64) {
                     cx.timer(key).after(Duration::from_millis(ms)).$close(Default::default());
@@ -147,6 +150,44 @@ async fn a_release_that_would_set_another_timer_for_a_logged_command_does_not_st
     node.stop().await;
     let said = refusal::<Renamed>(folder.path());
     assert!(said.contains("the method of a timer"), "{said}");
+}
+
+/// Serves one of the nodes. The first two bootstrap the cluster.
+async fn member<R: Replicated<State: Default>>(nodes: &mut Nodes, place: usize) -> Replica<R> {
+    let config = nodes.config(place).rsm(RsmConfig { snapshot_log_bytes: 20_000, snapshot_ratio: 0 });
+    let (node, _) = open::<R>(&if place < 2 { config.bootstrap() } else { config });
+    nodes.serve(place, node.clone()).await;
+    node
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_run_the_timers_of_a_snapshot_says_so_and_gets_a_new_one_once_they_have_run() {
+    let mut nodes = Nodes::new().await;
+    let old = [member::<First>(&mut nodes, 0).await, member::<First>(&mut nodes, 1).await];
+    let leader = until(PATIENCE, "a leader", async || old.iter().find(|it| it.node().rsm().raft().get_state().1)).await;
+    until(PATIENCE, "the timer", async || lots(leader).open(0, DAY_MS).await.ok()).await;
+    // The log keeps the entries of four snapshots. After the last one, the next is far away.
+    for _ in 0..8 {
+        let before = leader.node().status().snapshot_index;
+        while leader.node().status().snapshot_index == before {
+            soon(lots(leader).bid()).await.unwrap();
+        }
+    }
+
+    let new = member::<Renamed>(&mut nodes, 2).await;
+    let is_named = |problem: &String| problem.contains("cannot run 1 pending timer of `lots.close`");
+    until(PATIENCE, "the problem", async || new.node().status().problem.filter(is_named)).await;
+    let stub = RsmStub::new(RpcClient::in_process(new.services()));
+    let snapshot = async || soon(stub.overview(OverviewArgs::default())).await.unwrap().snapshot;
+    assert_eq!(snapshot().await.map(|it| it.step), Some(LoadStep::Receiving));
+
+    soon(lots(leader).open(0, 0)).await.unwrap();
+    let is_well = |status: &StatusReply| status.applied_index > 0 && status.problem.is_none();
+    until(PATIENCE, "a newer snapshot", async || Some(new.node().status()).filter(is_well)).await;
+    assert_eq!((soon(lots(&new).bid()).await, snapshot().await), (Ok(1), None));
+    for place in 0..3 {
+        nodes.stop(place).await;
+    }
 }
 
 #[tokio::test]
@@ -275,6 +316,22 @@ fn the_history_covers_a_timer_of_a_day_and_outlives_a_new_service() {
         let said = catch_unwind(changed).unwrap_err().downcast::<String>().unwrap();
         assert!(said.contains("lots.close") && said.contains("now stores something else"), "{said}");
     }
+}
+
+#[test]
+fn a_command_that_is_not_deterministic_gets_no_history() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Dice;
+    impl Likes for Dice {
+        fn like(&mut self, _: u64) -> u64 {
+            fastrand::u64(..)
+        }
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let calls = async |client| LikesStub::new(client).like(1).await.map(drop).unwrap();
+    let check = || assert_history_holds::<LikesCalls<Dice>>(folder.path(), Dice::default, calls);
+    let said = catch_unwind(check).unwrap_err().downcast::<String>().unwrap();
+    assert!(said.contains("likes.like") && said.contains("not deterministic"), "{said}");
 }
 
 /// Its snapshot, like those of d3403db9, does not name its parts.
