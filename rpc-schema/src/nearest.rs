@@ -34,7 +34,8 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
 /// Like [`nearest`] for the wire name of a method, whose prefix may have been forgotten.
 ///
 /// ```
-/// assert_eq!(traitwire_schema::nearest_method("add", ["counter.value", "counter.add"]), Some("counter.add"));
+/// let methods = ["counter.value", "counter.add"].into_iter();
+/// assert_eq!(traitwire_schema::nearest_method("add", methods), Some("counter.add"));
 /// ```
 pub fn nearest_method<'a>(name: &str, candidates: impl Iterator<Item = &'a str> + Clone) -> Option<&'a str> {
     let has_prefix = |candidate: &&str| candidate.strip_suffix(name).is_some_and(|prefix| prefix.ends_with('.'));

@@ -297,7 +297,7 @@ impl Call {
         };
         let is_read_only = method["idempotency"] == Idempotency::ReadOnly.as_str();
         let key_lifetime = method["keep_keys_s"].as_u64().map(Duration::from_secs);
-        let (is_stream, resume) = (method["stream"].is_object(), Resume::of(method, &methods));
+        let (is_stream, resume) = (method["stream"].is_object(), Resume::for_method(method, &methods));
         Ok(Published { arguments, kind: Kind { is_stream, resume, is_read_only, key_lifetime } })
     }
 
@@ -318,7 +318,7 @@ impl Call {
 
 impl Resume {
     /// Reads the description of one of a server's methods.
-    fn of(method: &Value, methods: &[Value]) -> Option<Self> {
+    fn for_method(method: &Value, methods: &[Value]) -> Option<Self> {
         let query = method["name"].as_str()?.strip_suffix(".live");
         let is_live = query.is_some_and(|query| methods.iter().any(|it| it["name"] == query));
         let field = method["stream"]["resume"]["item"].as_str();

@@ -28,8 +28,8 @@ pub(super) enum Debug {
     /// Print the log of a node, and what the node would do about damage when it starts.
     ///
     /// Prints the identity of the node, one line per record, the last entry and the result, which covers the
-    /// snapshot and the tables too. Changes nothing, and also works while the node is running; the end of the log may look damaged
-    /// then.
+    /// snapshot and the tables too. Changes nothing, and also works while the node is running; the end of the log may
+    /// look damaged then.
     ///
     /// Exit codes: 0 the node would start; 1 it would not, its tables are damaged, or its log cannot be read; 2 wrong
     /// usage.
