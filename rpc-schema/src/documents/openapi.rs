@@ -187,9 +187,20 @@ impl Catalogue {
                         "enum": ["message", "progress", "end"],
                         "description": "Absent from items, which means `message`.",
                     },
-                    "data": { "type": "string", "contentMediaType": "application/json", "contentSchema": item },
+                    "data": { "type": "string" },
                 },
                 "required": ["data"],
+                "oneOf": [
+                    { "properties": {
+                        "event": { "const": "message" },
+                        "data": { "type": "string", "contentMediaType": "application/json", "contentSchema": item },
+                    } },
+                    {
+                        "description": "The data is `{}`, or has an `error` at the end of a stream that has failed.",
+                        "properties": { "event": { "enum": ["progress", "end"] } },
+                        "required": ["event"],
+                    },
+                ],
             } },
             "application/jsonl": { "itemSchema": {
                 "type": "object",
