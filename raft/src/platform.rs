@@ -62,6 +62,11 @@ pub(crate) fn disk(folder: &Path) -> io::Result<Arc<dyn Disk>> {
     }
 }
 
+/// The same for a running node; see [`RealDisk::fenced`].
+pub(crate) fn node_disk(folder: &Path) -> io::Result<Arc<dyn Disk>> {
+    if is_simulated() { disk(folder) } else { Ok(Arc::new(RealDisk::new(folder)?.fenced())) }
+}
+
 /// Opens a folder for reading, if it exists.
 pub(crate) fn view(folder: &Path) -> Option<Arc<dyn Disk>> {
     let real = || folder.is_dir().then(|| Arc::new(RealDisk::view(folder)) as Arc<dyn Disk>);

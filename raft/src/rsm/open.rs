@@ -54,7 +54,7 @@ impl DynRsm {
     pub(crate) fn open(config: &NodeConfig, machine: Box<dyn DynMachine>) -> Result<Arc<Self>, OpenError> {
         config.check()?;
         let failed = |error| OpenError::Io { path: config.data.clone(), error };
-        let disk = platform::disk(&config.data).map_err(failed)?;
+        let disk = platform::node_disk(&config.data).map_err(failed)?;
         let (mut config, signals) = (config.clone(), Arc::new(Signals::with_reserve()));
         let memory = memory_limit();
         let cache_max = memory.and_then(|memory| usize::try_from(memory / MEMORY_PER_LOG_CACHE).ok());

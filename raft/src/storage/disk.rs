@@ -8,6 +8,9 @@ use std::any::Any;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use traitwire::sync::RwLock;
 
 /// One folder without subfolders.
 ///
@@ -138,7 +141,12 @@ pub(crate) const ANSWERS_NAME: &str = "answers.json";
 pub struct RealDisk {
     folder: PathBuf,
     writable: bool,
+    /// See [`RealDisk::fenced`].
+    fence: Option<Fence>,
 }
+
+/// Whether the lock of a folder was taken, and is released again.
+type Fence = Arc<RwLock<bool>>;
 
 impl RealDisk {
     /// Opens a folder for a node, and creates it if it does not exist. Only the owner gets access to the folder and its
@@ -149,7 +157,19 @@ impl RealDisk {
     /// [`io::ErrorKind::Unsupported`], and nothing is created.
     pub fn new(folder: &Path) -> io::Result<Self> {
         os::create_folder(folder)?;
-        Ok(Self { folder: folder.to_owned(), writable: true })
+        Ok(Self { folder: folder.to_owned(), writable: true, fence: None })
+    }
+
+    /// A disk that only reads once its lock is released. Threads of a node may outlive it, for example with a long
+    /// snapshot, and the folder may belong to the next node by then.
+    pub(crate) fn fenced(self) -> Self {
+        Self { fence: Some(Fence::default()), ..self }
+    }
+
+    /// Changes a name. The lock is not released meanwhile.
+    fn change<T>(&self, change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let is_released = self.fence.as_ref().map(|fence| fence.read());
+        if is_released.as_deref() == Some(&true) { Err(io::Error::other("the node has stopped")) } else { change() }
     }
 
     /// The path of a file. An error if something else has its name.
@@ -165,7 +185,7 @@ impl RealDisk {
 
     /// Opens a folder only for reading: nothing is created or changed.
     pub fn view(folder: &Path) -> Self {
-        Self { folder: folder.to_owned(), writable: false }
+        Self { folder: folder.to_owned(), writable: false, fence: None }
     }
 }
 
@@ -189,20 +209,22 @@ impl Disk for RealDisk {
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let path = self.regular(name)?;
-        Ok(Box::new(RealFile(os::writable()?.truncate(true).open(&path)?, path)))
+        let file = self.change(|| os::writable()?.truncate(true).open(&path))?;
+        Ok(Box::new(RealFile(file, os::Name::new(path))))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let path = self.regular(name)?;
-        Ok(Box::new(RealFile(File::options().read(true).write(self.writable).open(&path)?, path)))
+        let writes = self.writable && self.change(|| Ok(())).is_ok();
+        Ok(Box::new(RealFile(File::options().read(true).write(writes).open(&path)?, os::Name::new(path))))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.regular(from)?, self.regular(to)?)
+        self.change(|| fs::rename(self.regular(from)?, self.regular(to)?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.folder.join(name))
+        self.change(|| fs::remove_file(self.folder.join(name)))
     }
 
     fn sync_names(&self) -> io::Result<()> {
@@ -213,11 +235,13 @@ impl Disk for RealDisk {
         let file = os::writable()?.truncate(false).open(self.regular(LOCK_NAME)?)?;
         file.try_lock()?;
         // Someone may remove the file. Some network file systems cannot lock a directory.
-        let locks = [Locked(file), Locked(File::open(&self.folder)?)];
-        match locks[1].0.try_lock() {
-            Err(taken @ fs::TryLockError::WouldBlock) => Err(taken.into()),
-            Ok(()) | Err(fs::TryLockError::Error(_)) => Ok(Box::new(locks)),
+        let mut locked = Locked { files: vec![file], fence: None };
+        locked.files.push(File::open(&self.folder)?);
+        if let Err(taken @ fs::TryLockError::WouldBlock) = locked.files[1].try_lock() {
+            return Err(taken.into());
         }
+        locked.fence = self.fence.clone().inspect(|fence| *fence.write() = false);
+        Ok(Box::new(locked))
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -236,14 +260,18 @@ impl Disk for RealDisk {
     }
 }
 
-/// A locked file. A process that is just being started by this one holds a copy of its descriptor for a moment, and the
-/// copy would keep the lock. So the file is explicitly unlocked, not just closed.
-struct Locked(File);
+/// Locked files. A process that is just being started by this one holds copies of their descriptors for a moment, and a
+/// copy would keep the lock. So the files are explicitly unlocked, not just closed.
+struct Locked {
+    files: Vec<File>,
+    fence: Option<Fence>,
+}
 
 impl Drop for Locked {
     fn drop(&mut self) {
+        self.fence.iter().for_each(|fence| *fence.write() = true);
         // If that fails, the lock ends with the last copy of the descriptor.
-        let _ = self.0.unlock();
+        self.files.iter().for_each(|file| drop(file.unlock()));
     }
 }
 
@@ -281,7 +309,7 @@ fn regular(name: &str, kind: fs::FileType) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-struct RealFile(File, #[cfg_attr(not(unix), expect(dead_code))] PathBuf);
+struct RealFile(File, os::Name);
 
 impl DiskFile for RealFile {
     fn bytes(&self) -> io::Result<u64> {
@@ -309,13 +337,8 @@ impl DiskFile for RealFile {
         self.0.sync_data()
     }
 
-    #[cfg(unix)]
     fn is_removed(&self) -> bool {
-        use std::os::unix::fs::MetadataExt;
-        match fs::metadata(&self.1) {
-            Ok(named) => self.0.metadata().is_ok_and(|own| own.ino() != named.ino()),
-            Err(error) => error.kind() == io::ErrorKind::NotFound,
-        }
+        self.1.has_left(&self.0)
     }
 
     #[cfg(target_os = "linux")]
@@ -347,10 +370,39 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(folder.path()).unwrap();
         let lock = disk.lock().unwrap();
-        let copy = lock.downcast_ref::<[Locked; 2]>().unwrap().each_ref().map(|it| it.0.try_clone().unwrap());
+        let files = &lock.downcast_ref::<Locked>().unwrap().files;
+        let copy: Vec<_> = files.iter().map(|file| file.try_clone().unwrap()).collect();
         assert!(disk.lock().is_err(), "it is in use");
         drop(lock);
         assert!(disk.lock().is_ok());
         drop(copy);
+    }
+
+    #[test]
+    fn a_file_notices_that_its_name_is_gone_or_belongs_to_another() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(folder.path()).unwrap();
+        let file = disk.create("log").unwrap();
+        assert!(!file.is_removed());
+        disk.rename("log", "other").unwrap();
+        assert!(file.is_removed());
+        assert!(!disk.create("log").unwrap().is_removed());
+        assert!(file.is_removed());
+    }
+
+    #[test]
+    fn a_node_changes_nothing_after_it_has_released_its_folder() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(folder.path()).unwrap().fenced();
+        let lock = disk.lock().unwrap();
+        assert!(disk.lock().is_err(), "a refused lock releases nothing");
+        disk.create("old").unwrap().write_at(b"x", 0).unwrap();
+        drop(lock);
+        assert!(disk.create("old").is_err() && disk.rename("old", "new").is_err() && disk.remove("old").is_err());
+        let file = disk.open("old").unwrap();
+        assert!(file.write_at(b"yy", 0).is_err());
+        assert_eq!(file.bytes().unwrap(), 1);
+        let _lock = disk.lock().unwrap();
+        disk.rename("old", "new").unwrap();
     }
 }

@@ -1,9 +1,10 @@
-//! The operations of a real disk that need Unix: permissions, and reads and writes at an offset.
+//! The operations of a real disk that need Unix: permissions, inodes, and reads and writes at an offset.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use super::is_data;
 
@@ -43,6 +44,39 @@ pub(super) fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result
     file.write_all_at(bytes, offset)
 }
 
+/// The path by which a file was opened.
+pub(super) struct Name {
+    path: PathBuf,
+    inode: OnceLock<Option<u64>>,
+}
+
+impl Name {
+    pub(super) fn new(path: PathBuf) -> Self {
+        Self { path, inode: OnceLock::new() }
+    }
+
+    /// Whether the path now leads to another file, or to none.
+    pub(super) fn has_left(&self, file: &File) -> bool {
+        let own = self.inode.get_or_init(|| file.metadata().ok().map(|it| it.ino()));
+        match inode(&self.path) {
+            Ok(named) => own.is_some_and(|own| own != named),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        }
+    }
+}
+
+/// Does not ask for the times of the file. Linux would then give its next write an exact time, and so each sync of the
+/// log would have an inode to write.
+fn inode(path: &Path) -> io::Result<u64> {
+    #[cfg(target_os = "linux")]
+    if let Ok(found) =
+        rustix::fs::statx(rustix::fs::CWD, path, rustix::fs::AtFlags::empty(), rustix::fs::StatxFlags::INO)
+    {
+        return Ok(found.stx_ino);
+    }
+    Ok(fs::metadata(path)?.ino())
+}
+
 /// Removes the access of everybody except the owner to the folder and its files.
 fn close_to_others(folder: &Path) -> io::Result<()> {
     let mut is_shared = false;
@@ -50,7 +84,11 @@ fn close_to_others(folder: &Path) -> io::Result<()> {
         let entry = entry?;
         let is_own = entry.file_name().to_str().is_some_and(is_data);
         is_shared |= !is_own && entry.file_name() != "lost+found";
-        let metadata = entry.metadata()?;
+        let metadata = match entry.metadata() {
+            // The folder is not locked yet, so a node may be running in it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            metadata => metadata?,
+        };
         if is_own && metadata.is_file() && metadata.permissions().mode() & OTHERS != 0 {
             fs::set_permissions(entry.path(), Permissions::from_mode(FILE_MODE))?;
         }

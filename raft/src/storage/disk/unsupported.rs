@@ -4,7 +4,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(super) fn create_folder(_: &Path) -> io::Result<()> {
     Err(unsupported())
@@ -26,4 +26,16 @@ fn unsupported() -> io::Error {
     let system = std::env::consts::OS;
     let message = format!("data directories need Unix, and this system is {system}: run the node on Linux");
     io::Error::new(io::ErrorKind::Unsupported, message)
+}
+
+pub(super) struct Name;
+
+impl Name {
+    pub(super) fn new(_: PathBuf) -> Self {
+        Self
+    }
+
+    pub(super) fn has_left(&self, _: &File) -> bool {
+        false
+    }
 }
