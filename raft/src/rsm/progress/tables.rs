@@ -11,6 +11,7 @@ use traitwire::sync::Mutex;
 use crate::rows::meter::Meter;
 use crate::rows::{FrozenRows, RowStore, Totals};
 use crate::services::raft::Index;
+use crate::services::rsm::TableSpace;
 
 /// A checkpoint is due after this much of changes or of log, unless the rest of the state is larger.
 pub(in crate::rsm) const CHECKPOINT_BYTES: usize = 16 << 20;
@@ -68,6 +69,10 @@ impl Tables {
 
     pub(in crate::rsm) fn row_bytes(&self) -> u64 {
         self.totals().map_or(0, |totals| totals.bytes)
+    }
+
+    pub(in crate::rsm) fn space(&self) -> Option<TableSpace> {
+        self.totals().map(|it| TableSpace { rows: it.rows, row_bytes: it.bytes, file_bytes: self.store.file_bytes() })
     }
 
     pub(in crate::rsm) fn note_changes(&self, meter: &Meter) {

@@ -17,7 +17,7 @@ use crate::rsm::DynRsm;
 use crate::rsm::progress::View;
 use crate::rsm::progress::budget::{COMMAND_OVERHEAD_BYTES, Measured};
 use crate::services::raft::{Index, NodeId};
-use crate::services::rsm::{SpaceReply, TableSpace};
+use crate::services::rsm::SpaceReply;
 use crate::shared::problems::Trouble;
 use crate::storage::Disk;
 use crate::storage::usage::{Usage, make_reserve};
@@ -29,8 +29,9 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(100);
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const AMPLE_BYTES: u64 = 1 << 30;
 
-/// A state without an estimate is measured by snapshots. They may write this much in a second for that.
-const MEASURED_BYTES_PER_S: u64 = 20 << 20;
+/// Early snapshots write at most this much in a second, unless they gain more than a sixteenth of their size.
+const EARLY_BYTES_PER_S: u64 = 20 << 20;
+const WORTHY_PART: u64 = 16;
 
 /// How long a snapshot counts as on its way after it was asked for.
 const RELIEF_TIME: Duration = Duration::from_secs(30);
@@ -43,6 +44,18 @@ const LAST_PART: u64 = 4;
 
 /// One measurement grants this part of what the quota leaves: a quarter.
 const GRANTED_PART: u64 = 4;
+
+/// The size of a state in bytes.
+struct Size {
+    /// Without its rows. Every snapshot writes this much.
+    written: u64,
+    /// What the quota counts. Without an estimate, all of the log may have become state.
+    least: u64,
+    most: u64,
+    /// A snapshot with the replies and events, or a compaction, and a quarter more for growth and the small files.
+    on_disk: u64,
+    replies: u64,
+}
 
 pub(in crate::rsm) struct SpaceKeeper {
     rsm: Arc<DynRsm>,
@@ -58,14 +71,14 @@ pub(in crate::rsm) struct SpaceKeeper {
     /// The last snapshot that was asked for, and when.
     wanted: Option<(Index, Instant)>,
     /// The size of the last commands that have found no room, and when.
-    asked: Option<(u64, Instant)>,
+    refused: Option<(u64, Instant)>,
 }
 
 impl SpaceKeeper {
     pub(in crate::rsm) fn new(rsm: Arc<DynRsm>, disk: Arc<dyn Disk>, signals: Arc<Signals>, quota: Quota) -> Self {
         rsm.progress.budget.close(u32::try_from(disk.segment_bytes() / 2).unwrap_or(u32::MAX));
-        let (estimate, quotas, quorum_room, wanted, asked) = Default::default();
-        Self { rsm, disk, signals, quota, estimate, quotas, quorum_room, wanted, asked }
+        let (estimate, quotas, quorum_room, wanted, refused) = Default::default();
+        Self { rsm, disk, signals, quota, estimate, quotas, quorum_room, wanted, refused }
     }
 
     /// Never returns.
@@ -78,7 +91,8 @@ impl SpaceKeeper {
             let (unsaved, disk) = (rsm.progress.view.lock().unsaved_bytes, self.disk.clone());
             let usage = rsm.raft.with_disk(move || Usage::measure(&*disk)).await;
             let usage = usage.ok().and_then(Result::ok).unwrap_or_default();
-            let measured = self.judge(usage, unsaved);
+            let (size, quota) = self.weigh(usage, unsaved);
+            let measured = self.judge(usage, &size, quota);
             let room = measured.own_room.unwrap_or(u64::MAX);
             publish(self.unless_only_copy_is_damaged(measured));
             if room >= 2 * self.disk.segment_bytes() && usage.lacks_reserve {
@@ -93,75 +107,60 @@ impl SpaceKeeper {
         }
     }
 
-    /// Acts on a measurement. `unsaved` is the size of the entries that no snapshot contains.
-    fn judge(&mut self, usage: Usage, unsaved: u64) -> Measured {
-        let rsm = self.rsm.clone();
-        let estimate = rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
+    /// The size of the state, and this node's quota for it. `unsaved` is the size of the entries in no snapshot.
+    fn weigh(&mut self, usage: Usage, unsaved: u64) -> (Size, Option<u64>) {
+        let (rsm, tables) = (&self.rsm, &self.rsm.progress.tables);
         let View { reply_bytes, saved_extra_bytes, is_used, keys, .. } = rsm.progress.view();
-        self.estimate = estimate.map_or(self.estimate, |bytes| Some(bytes? + rsm.effects().timer_bytes() + keys.bytes));
-        // A snapshot holds replies and events too. They count for the disk, and not for the quota.
-        let extra_bytes = reply_bytes + rsm.effects().event_bytes();
-        let tables = &rsm.progress.tables;
-        let rest = tables.rest_bytes().map(|bytes| bytes + rsm.effects().timer_bytes());
-        self.estimate = self.estimate.filter(|_| rest.is_none());
-        // The size of the state without its rows. Every snapshot writes all of it.
+        let estimate = rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
+        let timers = rsm.effects().timer_bytes();
+        let rest = tables.rest_bytes().map(|bytes| bytes + timers);
+        self.estimate =
+            estimate.map_or(self.estimate, |bytes| Some(bytes? + timers + keys.bytes)).filter(|_| rest.is_none());
         let written = rest.or(self.estimate).unwrap_or(usage.snapshot_bytes.saturating_sub(saved_extra_bytes));
-        let state_bytes = written + tables.row_bytes();
-        // Without an estimate, all of the log may have become state.
-        let state_max = self.estimate.unwrap_or(state_bytes + unsaved);
-        // A snapshot or a compaction, a segment, and a quarter more for growth and for the small files.
-        let kept_free = (state_max + extra_bytes + self.disk.segment_bytes()) / 4 * 5;
-        let own_room = usage.free_bytes.map(|free| free.saturating_sub(kept_free));
-        let own_quota = match rest {
+        let (least, unmeasured) = (written + tables.row_bytes(), self.estimate.map_or(unsaved, |_| 0));
+        let most = least + unmeasured;
+        let quota = match rest {
             Some(rest) => self.quota.with_tables(rest),
             // A node cannot tell how much of the state is in tables before it has loaded it.
             None if !is_used && (usage.snapshot_bytes > 0 || !rsm.raft.get_state().1) => self.quota.with_tables(0),
-            None => self.quota.bytes(estimate.map(|_| state_bytes..=state_max)),
+            None => self.quota.bytes(estimate.map(|_| least..=most)),
         };
+        let on_disk = (most + reply_bytes + rsm.effects().event_bytes()) / 4 * 5;
+        (Size { written, least, most, on_disk, replies: reply_bytes }, quota)
+    }
 
+    /// Derives the budget from a measurement, and asks for a snapshot if that would raise it.
+    fn judge(&mut self, usage: Usage, size: &Size, own_quota: Option<u64>) -> Measured {
+        let (rsm, segment) = (self.rsm.clone(), self.disk.segment_bytes());
+        let own_room = usage.free_bytes.map(|free| free.saturating_sub(size.on_disk + segment / 4 * 5));
         let quota = self.quotas.values().filter_map(|[current, _]| *current).chain(own_quota).min();
-        let in_quota = quota.map_or(u64::MAX, |quota| quota.saturating_sub(state_max));
+        let in_quota = quota.map_or(u64::MAX, |quota| quota.saturating_sub(size.most));
         // A command takes space in the log, and then in a snapshot.
-        let on_disk = own_room.unwrap_or(u64::MAX).min(self.quorum_room.unwrap_or(u64::MAX)) / 2;
-        let budget = in_quota.min(on_disk);
-        let asked = rsm.progress.budget.asked.swap(0, Ordering::Relaxed);
-        let (needed, withheld) =
-            (self.needed(budget, asked), budget.saturating_sub(asked.max(in_quota / GRANTED_PART)));
+        let on_disk = own_room.into_iter().chain(self.quorum_room).min().unwrap_or(u64::MAX) / 2;
+        let (budget, asked) = (in_quota.min(on_disk), rsm.progress.budget.asked.swap(0, Ordering::Relaxed));
+        let refused = (asked > 0).then(|| (asked, Instant::now())).or(self.refused);
+        self.refused = refused.filter(|(bytes, at)| budget < *bytes && at.elapsed() < REFUSAL_TIME);
 
-        let is_short = own_room.is_some_and(|room| usage.old_log_bytes >= room);
+        // A snapshot frees the old log and what the state has lost, and measures what the log has added to the state.
+        let freed = usage.old_log_bytes + usage.snapshot_bytes.saturating_sub(size.on_disk);
+        let is_short = own_room.is_some_and(|room| freed >= room);
         self.signals.is_short.store(is_short, Ordering::Relaxed);
-        let frees_log = is_short && usage.old_log_bytes > written / 16;
-        let pause = Duration::from_secs(written / MEASURED_BYTES_PER_S) + INTERVAL;
-        let is_rested = self.wanted.is_none_or(|(_, at)| at.elapsed() >= pause);
-        let measures = self.estimate.is_none() && unsaved > 0 && budget < needed && self.asked.is_some();
-        let has_shrunk =
-            is_rested && own_room.is_some_and(|room| usage.snapshot_bytes > (state_max + extra_bytes) / 4 * 5 + room);
-        let helps = frees_log || has_shrunk || (measures && (is_rested || unsaved > written / 16));
-        let is_relieved = self.want_snapshot(helps, is_rested);
-        let has_room = budget >= COMMAND_OVERHEAD_BYTES.max(state_max / LAST_PART);
+        let gain = if is_short { freed } else { 0 } + self.refused.map_or(0, |_| size.most - size.least);
+        let is_relieved = self.want_snapshot(gain, size.written);
 
-        let limit = match quota.filter(|_| in_quota <= on_disk) {
-            _ if has_room => {
-                format!("the quota or the disk leaves room for {budget} bytes, and this command is larger")
-            }
-            Some(quota) => format!(
-                "the state has reached its quota of {quota} bytes, so only commands that free space run: delete data, \
-                 or raise `--quota-bytes` on all nodes"
-            ),
-            None => "the disk is full, so only commands that free space run: delete data, or add space".to_owned(),
-        };
-        let is_full = budget < needed && !is_relieved && !has_room;
-        let refuses_growth = is_full || rsm.raft.status().disk == DiskSpace::Full;
+        let has_room = budget >= COMMAND_OVERHEAD_BYTES.max(size.most / LAST_PART);
+        let limit = limit(has_room.then_some(budget), quota.filter(|_| in_quota <= on_disk));
+        let is_full = (self.refused.is_some() || budget < COMMAND_OVERHEAD_BYTES) && !is_relieved && !has_room;
         rsm.raft.problems().set(rsm.raft.id(), Trouble::Space, is_full.then(|| limit.clone()));
-        let state_bytes = if usage.snapshot_bytes == 0 { state_max } else { state_bytes };
-        let tables = tables.totals().map(|it| TableSpace {
-            rows: it.rows,
-            row_bytes: it.bytes,
-            file_bytes: tables.store.file_bytes(),
-        });
-        let space =
-            SpaceReply { state_bytes, quota_bytes: quota, disk_free_bytes: usage.free_bytes, refuses_growth, tables };
-        let is_filled_by_replies = reply_bytes > budget.max(self.disk.segment_bytes() / 8);
+        let space = SpaceReply {
+            state_bytes: if usage.snapshot_bytes == 0 { size.most } else { size.least },
+            quota_bytes: quota,
+            disk_free_bytes: usage.free_bytes,
+            refuses_growth: is_full || rsm.raft.status().disk == DiskSpace::Full,
+            tables: rsm.progress.tables.space(),
+        };
+        let withheld = budget.saturating_sub(asked.max(in_quota / GRANTED_PART));
+        let is_filled_by_replies = size.replies > budget.max(segment / 8);
         Measured { space, own_quota, own_room, budget, withheld, limit, is_relieved, is_filled_by_replies }
     }
 
@@ -202,25 +201,32 @@ impl SpaceKeeper {
         self.quotas.retain(|node, _| *node != raft.id() && membership.borrow().membership.has(*node));
     }
 
-    /// The budget that callers need: that for the commands that were refused lately, or for the smallest one.
-    fn needed(&mut self, budget: u64, asked: u64) -> u64 {
-        let asked = (asked > 0).then(|| (asked, Instant::now())).or(self.asked);
-        self.asked = asked.filter(|(bytes, at)| budget < *bytes && at.elapsed() < REFUSAL_TIME);
-        self.asked.map_or(COMMAND_OVERHEAD_BYTES, |(bytes, _)| bytes)
-    }
-
-    /// Asks for a snapshot if one would help, and none is on its way. Returns whether one is now.
-    fn want_snapshot(&mut self, helps: bool, is_rested: bool) -> bool {
+    /// Asks for a snapshot of `written` bytes if it gains enough, and none is on its way. Returns whether one is now.
+    fn want_snapshot(&mut self, gain: u64, written: u64) -> bool {
         let (saved, applied) = (self.rsm.raft.status().snapshot_index, self.rsm.applied_index());
+        let pause = Duration::from_secs(written / EARLY_BYTES_PER_S) + INTERVAL;
+        let is_rested = self.wanted.is_none_or(|(_, at)| at.elapsed() >= pause);
+        let is_coming = self.wanted.is_some_and(|(index, at)| saved < index && at.elapsed() < RELIEF_TIME);
         let fails = self.rsm.raft.problems().has(Trouble::Snapshot);
-        let is_coming = |wanted: Option<(Index, Instant)>| {
-            wanted.is_some_and(|(index, at)| saved < index && at.elapsed() < RELIEF_TIME)
-        };
-        let is_next = if fails { is_rested } else { !is_coming(self.wanted) };
-        if helps && is_next && applied > saved {
+        let is_worth_it = gain > if is_rested { 0 } else { written / WORTHY_PART };
+        let asks = is_worth_it && applied > saved && if fails { is_rested } else { !is_coming };
+        if asks {
             self.wanted = Some((applied, Instant::now()));
             self.rsm.progress.want_snapshot(applied);
         }
-        !fails && is_coming(self.wanted)
+        !fails && (asks || is_coming)
+    }
+}
+
+/// Tells a caller why its command is refused. `room` is the budget if that is not small, and `quota` is the limit if
+/// the disk is not.
+fn limit(room: Option<u64>, quota: Option<u64>) -> String {
+    match (room, quota) {
+        (Some(room), _) => format!("the quota or the disk leaves room for {room} bytes, and this command is larger"),
+        (None, Some(quota)) => format!(
+            "the state has reached its quota of {quota} bytes, so only commands that free space run: delete data, or \
+             raise `--quota-bytes` on all nodes"
+        ),
+        (None, None) => "the disk is full, so only commands that free space run: delete data, or add space".to_owned(),
     }
 }
