@@ -11,11 +11,13 @@ use crate::services::rsm::ReplyErr;
 impl DynRsm {
     /// Refuses a command that some voter may not know. Applying it would stop that voter.
     pub(super) async fn check_every_voter_knows(&self, name: &str) -> Result<(), ReplyErr> {
-        if self.commands.has(name).is_none() {
+        let mut is_known = self.commands.has(name);
+        if is_known.is_none() {
             Box::pin(self.name_first_commands()).await?;
+            is_known = self.commands.has(name);
         }
         // A state machine that lists no commands decides itself which ones it understands.
-        if self.commands.has(name).unwrap_or(true) || !rules::refuses_unknown_commands() {
+        if is_known.unwrap_or(true) || !rules::refuses_unknown_commands() {
             return Ok(());
         }
         let message =

@@ -3,6 +3,7 @@
 pub(super) mod commands;
 pub(super) mod freeze;
 pub(super) mod limits;
+mod queries;
 pub(super) mod reads;
 pub(super) mod repeats;
 pub(super) mod submit;

@@ -127,6 +127,10 @@ impl DynRsm {
 
     /// Waits until this node has applied everything that was committed before this call.
     pub(crate) async fn confirm_read(&self) -> Result<(), ReplyErr> {
+        self.confirm_read_by(deadline(0)).await
+    }
+
+    pub(super) async fn confirm_read_by(&self, end: Instant) -> Result<(), ReplyErr> {
         let confirmed = async {
             if !rules::confirms_leadership_for_reads() && self.raft.get_state().1 {
                 return Ok(());
@@ -140,7 +144,7 @@ impl DynRsm {
         };
         let late =
             |_| ReplyErr::NoAnswer { message: "no quorum has answered in time".into(), submitted: false, cause: None };
-        tokio::time::timeout_at(deadline(0), confirmed).await.map_err(late)?
+        tokio::time::timeout_at(end, confirmed).await.map_err(late)?
     }
 
     /// Waits briefly for this node to apply the log up to `index`. Returns whether it has, and can take part.

@@ -1,5 +1,9 @@
-//! Queries that any node may answer.
+//! Queries that any node may answer, and those that wait for a quorum.
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 use traitwire::http::HeaderValue;
 use traitwire::{CallOptions, Code, RpcClient, RpcResult};
 use traitwire_raft::replicated::{CONSISTENCY, Consistency};
@@ -37,4 +41,31 @@ async fn stale_queries_are_answered_without_a_majority() {
     assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
     assert_eq!(soon(notes.with(Consistency::Stale.into()).count()).await, Ok(1), "the client finds the node that runs");
     nodes.stop(2).await;
+}
+
+#[tokio::test]
+async fn queries_that_wait_together_keep_their_own_deadlines() {
+    let (mut nodes, mut replicas) = (Nodes::new().await, Vec::new());
+    for place in 0..3 {
+        replicas.push(NotesReplica::open(&nodes.config(place), Texts::default()).unwrap());
+        nodes.serve(place, replicas[place].clone()).await;
+    }
+    assert_eq!(soon(NotesStub::cluster(nodes.urls.clone()).write("a")).await, Ok(1));
+    let leader = replicas.iter().position(|it| it.node().rsm().raft().get_state().1).unwrap();
+    let notes = NotesStub::new(RpcClient::in_process(replicas[leader].services()));
+    assert_eq!(join_all((0..100).map(|_| notes.count())).await, vec![Ok(1); 100]);
+
+    for place in (0..3).filter(|place| *place != leader) {
+        replicas[place].stop().await;
+    }
+    tokio::time::pause();
+    let (began, notes) = (Instant::now(), &notes);
+    let refused = |ms: u64| async move {
+        let error = notes.with(CallOptions::new().timeout(Duration::from_millis(ms))).count().await.unwrap_err();
+        assert_eq!(error.code(), Code::Unavailable, "{error}");
+        assert!(began.elapsed() >= Duration::from_millis(ms / 4 * 3), "{ms}: {:?}", began.elapsed());
+    };
+    join_all([100, 100, 300, 300, 50].map(refused)).await;
+    tokio::time::resume();
+    replicas[leader].stop().await;
 }
