@@ -52,16 +52,19 @@ async fn queries_that_wait_together_keep_their_own_deadlines() {
     }
     assert_eq!(soon(NotesStub::cluster(nodes.urls.clone()).write("a")).await, Ok(1));
     let leader = replicas.iter().position(|it| it.node().rsm().raft().get_state().1).unwrap();
-    let notes = NotesStub::new(RpcClient::in_process(replicas[leader].services()));
+    let client = RpcClient::in_process(replicas[leader].services());
+    let notes = NotesStub::new(client.clone());
     assert_eq!(join_all((0..100).map(|_| notes.count())).await, vec![Ok(1); 100]);
 
     for place in (0..3).filter(|place| *place != leader) {
         replicas[place].stop().await;
     }
     tokio::time::pause();
-    let (began, notes) = (Instant::now(), &notes);
+    let (began, client) = (Instant::now(), &client);
     let refused = |ms: u64| async move {
-        let error = notes.with(CallOptions::new().timeout(Duration::from_millis(ms))).count().await.unwrap_err();
+        // A stub would try again until its deadline.
+        let client = client.with(CallOptions::new().timeout(Duration::from_millis(ms)));
+        let error = client.try_call::<_, Value>("notes.count", &json!({})).await.unwrap_err();
         assert_eq!(error.code(), Code::Unavailable, "{error}");
         assert!(began.elapsed() >= Duration::from_millis(ms / 4 * 3), "{ms}: {:?}", began.elapsed());
     };
