@@ -19,8 +19,8 @@ pub(super) const SUSPECT_NAME: &str = "suspect";
 /// How much of a file is checked at once.
 const SCAN_BYTES: u64 = 1 << 20;
 
-const ADVICE: &str = "If the cluster has other nodes, start this one while they have a leader: it then fetches their \
-    data. Otherwise restore a backup";
+const ADVICE: &str = "If the cluster has other nodes, start this one while they have a leader, and again if it \
+    exits: it then fetches their data. Otherwise restore a backup";
 
 pub(super) type Rows<'a> = &'a mut dyn Iterator<Item = io::Result<Row>>;
 

@@ -124,6 +124,9 @@ async fn the_only_node_reports_damaged_rows_and_never_takes_them_for_a_panic() {
     machines.kill(1).await;
     let largest = find(&machines.data(1), ROWS).into_iter().max_by_key(|path| path.metadata().unwrap().len()).unwrap();
     flip(&largest, &[]);
+    let inspected = soon(new_command(example("jobs")).args(["debug", "wal"]).arg(machines.data(1)).output()).await;
+    let verdict = String::from_utf8(inspected.unwrap().stdout).unwrap();
+    assert!(verdict.contains("could not read all of its rows"), "{verdict}");
     machines.start(1, &[]).await;
     machines.problem(1, &["is damaged", "restore a backup"]).await;
     let taking = tokio::spawn(async move { jobs.take(60).await });

@@ -148,3 +148,15 @@ pub fn progress(bytes: Option<u64>) -> ProgressBar {
         Err(_) => bar,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_that_breaks_after_a_long_pause_is_the_fault_of_the_output() {
+        let blamed = |seconds| blame(RpcError::unavailable("closed"), Duration::from_secs(seconds));
+        assert!(matches!(blamed(1), Interrupted::Node(_)));
+        assert!(matches!(blamed(30), Interrupted::Output(it) if it.to_string().contains("paused for 30 s")));
+    }
+}

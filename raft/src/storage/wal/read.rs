@@ -87,7 +87,8 @@ pub(super) fn walk_from(
         return Err(damaged(disk, number, offset, what));
     }
     if tail.is_none() && first > 1 {
-        return Err(damaged(disk, first, 0, "the header is damaged".to_owned()));
+        let what = format!("the header is damaged, or this segment is unused and {} is missing", file_name(first - 1));
+        return Err(damaged(disk, first, 0, what));
     }
     Ok(End { tail, unused: unread })
 }

@@ -252,6 +252,19 @@ fn a_missing_file_is_refused() {
     assert_eq!(prepared, 1, "{:?}", disk.files().keys());
 }
 
+#[test]
+fn the_only_used_segment_is_named_if_it_is_missing() {
+    let disk = FaultyDisk::default();
+    let mut run = Run::start(&Place::Wal(disk.clone()));
+    run.append(&[Op::Vote { term: 1, voted_for: Some(2) }]).unwrap();
+    run.sync().unwrap();
+    drop(run);
+    let used = logs(&disk).remove(0);
+    disk.take(&used);
+    let said = Place::Wal(disk).open().unwrap_err().to_string();
+    assert!(said.contains(&format!("{used} is missing")), "{said}");
+}
+
 /// The state file of the simple storage, torn or with a flipped bit.
 #[test]
 fn a_state_file_is_whole_or_refused() {
