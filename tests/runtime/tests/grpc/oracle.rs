@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use prost_reflect::prost::Message as _;
+use prost_reflect::prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 use serde_json::Value;
@@ -82,8 +83,34 @@ impl Oracle {
         self.codec.to_binary(at, &json, Role::Reply, &mut binary).expect("the transcoder reads its own JSON");
         let read = |binary: &[u8]| self.value(&self.codec, at, binary).map(|(_, value)| value);
         assert_eq!(read(&binary).as_ref(), Some(&ours), "another message comes back from {bytes:?}");
+        if has_mistyped_map(&descriptor, bytes) {
+            return false;
+        }
         let Ok(theirs) = DynamicMessage::decode(descriptor, bytes) else { return false };
         assert_eq!(read(&theirs.encode_to_vec()), Some(ours), "prost-reflect reads another message in {bytes:?}");
         true
     }
+}
+
+/// Whether a map field has a wire type other than that of a message. Google's libraries skip such a field, as the
+/// transcoder does, and prost-reflect takes it for a pair.
+fn has_mistyped_map(message: &MessageDescriptor, mut bytes: &[u8]) -> bool {
+    while let Ok((number, wire_type)) = decode_key(&mut bytes) {
+        let (field, before) = (message.get_field(number), bytes);
+        if skip_field(wire_type, number, &mut bytes, DecodeContext::default()).is_err() {
+            return false;
+        }
+        let Some(field) = field else { continue };
+        let mut value = &before[..before.len() - bytes.len()];
+        let is_mistyped = match (wire_type, field.kind().as_message()) {
+            (WireType::LengthDelimited, Some(inner)) => {
+                decode_varint(&mut value).is_ok() && has_mistyped_map(inner, value)
+            }
+            _ => field.is_map(),
+        };
+        if is_mistyped {
+            return true;
+        }
+    }
+    false
 }
