@@ -34,6 +34,15 @@ fn written(idle: bool) -> (FaultyDisk, Run) {
     (disk, run)
 }
 
+/// A closed log with one vote in its first segment, and an unused second one.
+fn with_a_vote() -> FaultyDisk {
+    let disk = FaultyDisk::default();
+    let mut run = Run::start(&Place::Wal(disk.clone()));
+    run.append(&[Op::Vote { term: 1, voted_for: Some(1) }]).unwrap();
+    run.sync().unwrap();
+    disk
+}
+
 /// The state that opening finds; `None` if the log is refused as damaged. `inspect` must come to the same verdict.
 pub(crate) fn open(disk: &FaultyDisk) -> Option<Restored> {
     let inspection = inspect(disk, &mut |_| ()).unwrap();
@@ -215,11 +224,7 @@ fn the_header_of_a_segment_proves_what_was_before() {
 /// Segments are known by their names, and what they say must agree.
 #[test]
 fn a_segment_under_another_name_is_refused() {
-    let disk = FaultyDisk::default();
-    let mut run = Run::start(&Place::Wal(disk.clone()));
-    run.append(&[Op::Vote { term: 1, voted_for: Some(1) }]).unwrap();
-    run.sync().unwrap();
-    drop(run);
+    let disk = with_a_vote();
     let [first, second] = logs(&disk).try_into().unwrap();
     let reserve = disk.take(&second);
     let segment = disk.take(&first);
@@ -254,11 +259,7 @@ fn a_missing_file_is_refused() {
 
 #[test]
 fn the_only_used_segment_is_named_if_it_is_missing() {
-    let disk = FaultyDisk::default();
-    let mut run = Run::start(&Place::Wal(disk.clone()));
-    run.append(&[Op::Vote { term: 1, voted_for: Some(2) }]).unwrap();
-    run.sync().unwrap();
-    drop(run);
+    let disk = with_a_vote();
     let used = logs(&disk).remove(0);
     disk.take(&used);
     let said = Place::Wal(disk).open().unwrap_err().to_string();
