@@ -49,6 +49,9 @@ static REFUSAL_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(60));
 pub(crate) struct LoggedKey(pub(super) [u64; 4]);
 
 impl LoggedKey {
+    /// The length of the text.
+    pub(super) const TEXT_BYTES: usize = (4 * size_of::<Self>()).div_ceil(3);
+
     /// The id is a cryptographic hash, so that no caller can find a key that collides with another caller's.
     pub(crate) fn new(caller: Option<&str>, key: &CommandKey) -> Self {
         let caller = caller.filter(|_| rules::keys_belong_to_callers());
@@ -60,7 +63,9 @@ impl LoggedKey {
     }
 
     pub(super) fn write(self, text: &mut String) {
-        STANDARD_NO_PAD.encode_string(self.0.map(u64::to_le_bytes).as_flattened(), text);
+        let mut digits = [0; Self::TEXT_BYTES];
+        STANDARD_NO_PAD.encode_slice(self.0.map(u64::to_le_bytes).as_flattened(), &mut digits).expect("they fit");
+        text.push_str(str::from_utf8(&digits).expect("base64 is ASCII"));
     }
 
     pub(super) fn read(text: &str) -> Option<Self> {
@@ -234,14 +239,18 @@ impl Keys {
     fn add(&mut self, head: &Head, reply: &[u8], now_ms: u64) {
         let step_ms = ((head.end_ms - now_ms) / LIFETIME_PART).next_power_of_two().max(STEP_MIN_MS);
         let (end_ms, bytes) = (head.end_ms | (step_ms - 1), HEAD_BYTES + reply.len());
-        let number = match self.chunks.range_mut((end_ms, 0)..=(end_ms, u32::MAX)).next_back() {
-            Some(((_, number), last)) if last.len() + bytes > CHUNK_BYTES => {
-                Arc::get_mut(last).into_iter().for_each(Vec::shrink_to_fit);
-                number + 1
+        let (number, chunk) = match self.chunks.range_mut(..=(end_ms, u32::MAX)).next_back() {
+            Some((&(end, number), last)) if end == end_ms && last.len() + bytes <= CHUNK_BYTES => (number, last),
+            last => {
+                let full = last.filter(|((end, _), _)| *end == end_ms);
+                let number = full.map_or(0, |((_, number), full)| {
+                    Arc::get_mut(full).into_iter().for_each(Vec::shrink_to_fit);
+                    number + 1
+                });
+                (number, self.chunks.entry((end_ms, number)).or_default())
             }
-            last => last.map_or(0, |((_, number), _)| *number),
         };
-        let chunk = Arc::make_mut(self.chunks.entry((end_ms, number)).or_default());
+        let chunk = Arc::make_mut(chunk);
         self.index.insert(head.id, (end_ms, number, chunk.len() as u32));
         let fields = [head.id as u64, (head.id >> 64) as u64, head.fingerprint, head.end_ms, head.reply_bytes];
         chunk.extend_from_slice(fields.map(u64::to_le_bytes).as_flattened());

@@ -194,8 +194,8 @@ impl<'a> RunEntry<'a> {
         }
         let mut key = None;
         if let Some(keyed) = rest.strip_prefix(r#""key":""#) {
-            let (text, after) = keyed.split_once('"')?;
-            (key, rest) = (Some(LoggedKey::read(text)?), after.strip_prefix(',')?);
+            let (text, after) = keyed.split_at_checked(LoggedKey::TEXT_BYTES)?;
+            (key, rest) = (Some(LoggedKey::read(text)?), after.strip_prefix("\",")?);
         }
         let command = rest.strip_prefix(r#""command":"#)?.strip_suffix("}}}")?.trim_ascii();
         Some(Self { id, stamp, ticket, key, command })
