@@ -12,6 +12,10 @@ use crate::services::rsm::ReplyErr;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), PAUSE_MAX).jitter(0.5);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
+/// The time that must be left to repeat a call for which there was no room. An attempt that the deadline cuts short
+/// would turn that refusal into an unknown outcome.
+const REFUSAL_TIME: Duration = Duration::from_millis(100);
+
 /// The method itself may have returned `unavailable`, and then every copy gets that.
 const KEYED_REPEATS_MAX: usize = 16;
 
@@ -117,7 +121,8 @@ impl Pause {
         }
         let pause = BACKOFF.delay(self.attempts);
         self.attempts += 1;
-        deadline.check(Instant::now() + pause.max(self.least), error).map_err(GivenUp::Missed)?;
+        let attempt = if error.code() == Code::ResourceExhausted { REFUSAL_TIME } else { Duration::ZERO };
+        deadline.check(Instant::now() + pause.max(self.least) + attempt, error).map_err(GivenUp::Missed)?;
         Box::pin(tokio::time::sleep(pause)).await;
         Ok(())
     }
@@ -148,5 +153,22 @@ pub(super) fn judged(replied: RpcResult<Bytes>) -> Result<RpcResult<Bytes>, Repl
             Err(error.into())
         }
         replied => Ok(replied),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_without_room_is_repeated_only_while_its_refusal_can_arrive() {
+        for seed in 0..50 {
+            fastrand::seed(seed);
+            let (mut pause, end) = (Pause::default(), Instant::now() + Duration::from_secs(1));
+            while pause.before_another(RpcError::resource_exhausted("full"), Some(end)).await.is_ok() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            assert!((end - 2 * PAUSE_MAX..end).contains(&Instant::now()), "seed {seed}");
+        }
     }
 }
