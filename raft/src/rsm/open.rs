@@ -55,7 +55,7 @@ impl DynRsm {
         config.check()?;
         let failed = |error| OpenError::Io { path: config.data.clone(), error };
         let disk = platform::node_disk(&config.data).map_err(failed)?;
-        let (mut config, signals) = (config.clone(), Arc::new(Signals::with_reserve()));
+        let (mut config, signals) = (config.clone(), Arc::new(Signals::default()));
         let memory = memory_limit();
         let cache_max = memory.and_then(|memory| usize::try_from(memory / MEMORY_PER_LOG_CACHE).ok());
         config.log_cache_bytes = config.log_cache_bytes.min(cache_max.unwrap_or(usize::MAX));

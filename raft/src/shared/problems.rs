@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::services::raft::NodeId;
-use crate::storage::StorageError;
+use crate::storage::{StorageError, at_byte};
 
 /// A problem with a changing text is logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
@@ -139,7 +139,7 @@ impl Problems {
         }
         let damage = match error {
             StorageError::Damaged { path, offset, what, .. } => {
-                format!("{} is damaged at byte {offset} ({what})", path.display())
+                format!("{} is damaged{} ({what})", path.display(), at_byte(*offset))
             }
             _ => error.to_string(),
         };

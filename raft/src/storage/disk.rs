@@ -215,7 +215,7 @@ impl Disk for RealDisk {
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let path = self.regular(name)?;
-        let writes = self.writable && self.change(|| Ok(())).is_ok();
+        let writes = self.writable && !self.fence.as_ref().is_some_and(|is_released| *is_released.read());
         Ok(Box::new(RealFile(File::options().read(true).write(writes).open(&path)?, os::Name::new(path))))
     }
 

@@ -38,6 +38,7 @@ pub use identity_file::{IdentityFile, NodeIdentity, Standing};
 pub use memory::Memory;
 pub use persister::PersisterStorage;
 pub use snapshot_view::SnapshotView;
+pub(crate) use snapshots::file_name as snapshot_name;
 pub(crate) use unfinished::Unfinished;
 pub use wal::Wal;
 
@@ -211,11 +212,11 @@ pub enum StorageError {
         error: io::Error,
     },
     /// A file differs from what was written and synced.
-    #[error("{path}: damaged at byte {offset}: {what}. {advice}")]
+    #[error("{path}: damaged{}: {what}. {advice}", at_byte(*offset))]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// The offset of the damage.
+        /// The offset of the damage, or 0 if it has no known place.
         offset: u64,
         /// The damage.
         what: String,
@@ -245,6 +246,11 @@ pub enum StorageError {
         /// The folder.
         path: PathBuf,
     },
+}
+
+/// The place of damage, for messages.
+pub(crate) fn at_byte(offset: u64) -> String {
+    if offset == 0 { String::new() } else { format!(" at byte {offset}") }
 }
 
 /// The owner of a folder. The folder records its owner, and no other node can open it.

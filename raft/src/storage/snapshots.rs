@@ -358,7 +358,7 @@ fn copy(state: &mut dyn Read, writer: &mut Writer) -> io::Result<Result<(), Stor
 }
 
 /// The name of a snapshot. Names sort like the snapshots.
-fn file_name(meta: &SnapshotMeta) -> String {
+pub(crate) fn file_name(meta: &SnapshotMeta) -> String {
     format!("snapshot-{:020}-{:020}.snap", meta.last_index, meta.last_term)
 }
 

@@ -1,12 +1,12 @@
 //! Reads the files of a running node now and then, and replaces damaged ones.
 //!
-//! The node has its state in memory or in tables. So it needs no data of others: a new snapshot replaces the old one
-//! and the log. It does need a leader, for an entry that begins another segment and for the verdict on its state.
+//! Every repair is a newer snapshot, which replaces all files before it. A running node takes one from its own state.
+//! It needs a leader for that: for an entry that begins another segment, and for the verdict on its state. A node that
+//! cannot load its state [gets one from the leader](super::start_over).
 
 use std::io::ErrorKind::NotFound;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -19,7 +19,7 @@ use crate::shared::problems::Trouble;
 use crate::storage::disk::IDENTITY_NAME;
 use crate::storage::folder::{SnapshotScan, evict_cold_files};
 use crate::storage::wal::Signals;
-use crate::storage::{Disk, IdentityFile, StorageError};
+use crate::storage::{Disk, IdentityFile, StorageError, snapshot_name};
 
 /// The pause before each round doubles from the first to the longest.
 const PAUSE_FIRST: Duration = Duration::from_secs(4);
@@ -32,8 +32,8 @@ const SEGMENT_MEGABYTES: u32 = 8;
 /// How often a node checks that its files exist.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a repair looks at its progress.
-const REPAIR_PAUSE: Duration = Duration::from_millis(200);
+/// How long a repair waits for an entry or a snapshot before it asks again.
+const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 
 pub(in crate::rsm) struct Scrub {
     pub(in crate::rsm) rsm: Arc<DynRsm>,
@@ -45,11 +45,8 @@ pub(in crate::rsm) struct Scrub {
 impl Scrub {
     /// Never returns.
     pub(in crate::rsm) async fn run(self) {
-        tokio::join!(
-            self.watch_contents(),
-            self.watch_names(),
-            super::rows::watch(&self.rsm, [PAUSE_FIRST, PAUSE_MAX], MEGABYTE_PAUSE)
-        );
+        let rows = super::rows::watch(&self.rsm, [PAUSE_FIRST, PAUSE_MAX], MEGABYTE_PAUSE);
+        tokio::join!(self.watch_contents(), self.watch_names(), rows);
     }
 
     async fn watch_contents(&self) {
@@ -83,36 +80,32 @@ impl Scrub {
 
     /// Checks that the directory has all files that a start needs.
     async fn check_names(&self) -> Result<(), StorageError> {
-        let snapshot = || self.rsm.raft.newest_snapshot().map_or(0, |meta| meta.last_index);
-        let (disk, identity, before) = (self.disk.clone(), self.identity.clone(), snapshot());
-        let mut needed = self.signals.needed_segments(before + 1);
-        let list = move || {
+        let (identity, snapshot) = (self.identity.clone(), self.rsm.raft.newest_snapshot());
+        let segments = self.signals.needed_segments(snapshot.as_ref().map_or(0, |meta| meta.last_index) + 1);
+        let mut needed = segments.chain(snapshot.as_ref().map(snapshot_name));
+        let list = move |disk: &dyn Disk| {
             let names = disk.list().map_err(|error| StorageError::Io { path: disk.path(""), error })?;
             if !names.iter().any(|name| name == IDENTITY_NAME) {
                 identity.repair()?;
             }
-            let lacks_snapshot = before > 0 && !names.iter().any(|name| name.ends_with(".snap"));
-            Ok(needed.find(|name| !names.contains(name)).or(lacks_snapshot.then(|| "snapshot-*.snap".into())))
+            Ok(needed.find(|name| !names.contains(name)).map(|name| missing(disk.path(&name))))
         };
-        match self.blocking(list).await? {
-            // A newer snapshot may have replaced the file meanwhile.
-            Some(name) if snapshot() == before => Err(missing(self.disk.path(&name))),
-            _ => Ok(()),
-        }
+        // A newer snapshot may have replaced the file meanwhile.
+        self.blocking(list).await?.filter(|_| self.rsm.raft.newest_snapshot() == snapshot).map_or(Ok(()), Err)
     }
 
     /// Reads all files, with a pause after each megabyte.
     async fn check(&self, pause: Duration) -> Result<(), StorageError> {
-        let (disk, identity) = (self.disk.clone(), self.identity.clone());
-        let begin = move || {
+        let identity = self.identity.clone();
+        let begin = move |disk: &dyn Disk| {
             identity.repair()?;
-            evict_cold_files(&*disk);
-            SnapshotScan::begin(&*disk)
+            evict_cold_files(disk);
+            SnapshotScan::begin(disk)
         };
         let mut scan = self.blocking(begin).await?;
         // The open file would keep the space of a snapshot that was replaced.
         while let Some(rest) = scan.filter(|scan| scan.index() >= self.rsm.raft.status().snapshot_index) {
-            scan = self.blocking(move || rest.step()).await?;
+            scan = self.blocking(move |_| rest.step()).await?;
             sleep(pause).await;
         }
         self.check_log(SEGMENT_MEGABYTES * pause).await?;
@@ -121,9 +114,10 @@ impl Scrub {
 
     async fn blocking<T: Default + Send + 'static>(
         &self,
-        work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+        work: impl FnOnce(&dyn Disk) -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
-        self.rsm.raft.with_disk(work).await.unwrap_or_else(|_shutting_down| Ok(T::default()))
+        let disk = self.disk.clone();
+        self.rsm.raft.with_disk(move || work(&*disk)).await.unwrap_or_else(|_shutting_down| Ok(T::default()))
     }
 
     /// Reads the committed entries. A busy log is compacted faster than that, and what is left of it is new.
@@ -167,32 +161,20 @@ impl Scrub {
 
     /// Moves the log to another segment, and takes a snapshot that contains all entries of the earlier ones.
     async fn replace_files(&self) {
-        let (rsm, raft) = (&self.rsm, &self.rsm.raft);
-        // The next entry may depend on a node that needs a whole snapshot first.
-        rsm.progress.want_snapshot(rsm.applied_index());
-        self.signals.ends_segment.store(true, Ordering::Release);
-        while self.signals.ends_segment.load(Ordering::Acquire) {
-            self.ask_for_an_entry().await;
-        }
-        let status = raft.status();
-        let (index, mut snapshots) = (status.last_index.max(status.snapshot_index + 1), raft.watch());
-        // The log is kept for a node that is receiving an older snapshot, so its beginning may go later.
-        while timeout(REPAIR_PAUSE, snapshots.wait_for(|it| it.snapshot_index >= index)).await.is_err() {
-            if rsm.applied_index() < index {
-                self.ask_for_an_entry().await;
-            } else {
-                rsm.progress.want_snapshot(rsm.applied_index());
-                sleep(5 * REPAIR_PAUSE).await;
+        let (rsm, mut status) = (&self.rsm, self.rsm.raft.watch());
+        self.signals.distrust_segments();
+        loop {
+            // A follower gets an entry within ten seconds, when its leader notes the time. A leader may commit none
+            // until another node has got a whole snapshot.
+            if rsm.raft.get_state().1 {
+                let _asked_again = timeout(REPAIR_PAUSE, rsm.note_time()).await;
+            }
+            rsm.progress.want_snapshot(rsm.applied_index());
+            let replaced = status.wait_for(|it| self.signals.are_replaced_by(it.snapshot_index));
+            if timeout(REPAIR_PAUSE, replaced).await.is_ok() {
+                return;
             }
         }
-    }
-
-    /// A follower gets one within ten seconds, when its leader notes the time.
-    async fn ask_for_an_entry(&self) {
-        if self.rsm.raft.get_state().1 {
-            let _no_longer_the_leader = self.rsm.note_time().await;
-        }
-        sleep(REPAIR_PAUSE).await;
     }
 }
 

@@ -94,13 +94,11 @@ async fn search(config: &NodeConfig, cluster_id: Option<ClusterId>, mut urls: Ur
         let others = urls.iter().filter(|(id, _)| **id != config.id);
         let clients = others.map(|(_, url)| node_client(config.http.as_ref(), config.id, url).build());
         let answers = join_all(clients.map(|client| ask(client, config, cluster_id))).await;
-        let mut led = None;
         for (members, leads) in answers.into_iter().flatten() {
-            led = led.or(leads);
             urls.extend(members.into_iter().filter(|(id, _)| !config.peers.contains_key(id)));
-        }
-        if let Some(cluster_id) = led {
-            return (cluster_id, urls);
+            if let Some(cluster_id) = leads {
+                return (cluster_id, urls);
+            }
         }
         sleep(SEARCH_PAUSE).await;
     }

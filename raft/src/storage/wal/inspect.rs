@@ -1,11 +1,10 @@
 //! Inspects a log without opening it. This changes nothing and does not lock the folder.
 
-use super::super::{Disk, Identity, StorageError, Unfinished, snapshots};
+use super::super::{Disk, Identity, StorageError, Unfinished};
 use super::format::{FRAME_HEADER_BYTES, SegmentHeader};
-use super::read::{End, Frame, Visit, torn_bytes, walk, walk_from};
+use super::read::{Frame, Visit, torn_bytes, walk};
 use super::record::{self, Kind};
-use super::recovery::{Recovery, reconcile};
-use super::salvage::first_sound_segment;
+use super::recovery::{Recovered, Recovery, recover};
 
 /// One item of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,24 +71,17 @@ pub fn inspect_to_last_entry(
     disk: &dyn Disk,
     show: &mut dyn FnMut(Line),
 ) -> Result<(Inspection, Option<(u64, u64)>), StorageError> {
-    let mut shown = Shown { show, recovery: Recovery::default() };
-    let read = walk(disk, None, &mut shown).or_else(|damage| {
-        shown.recovery = Recovery::default();
-        walk_past(disk, damage, &mut shown)
-    });
-    let read = read.and_then(|end| {
-        Unfinished::refuse(disk)?;
-        let mut recovery = shown.recovery.checked(disk)?;
-        let newest = snapshots::newest_in(disk)?;
-        reconcile(disk, &mut recovery.state, &end, newest.as_ref().map(|newest| &newest.meta))?;
-        let index = recovery.state.head.last_index;
-        Ok((end, recovery.state.term_at(index).map(|term| (index, term))))
-    });
-    let (end, last) = match read {
-        Ok(read) => read,
+    let mut shown = Shown(show);
+    let is_whole = walk(disk, None, 0, &mut shown).is_ok();
+    let Recovered { first, end, state, .. } = match Unfinished::refuse(disk).and_then(|()| recover(disk, None, 0)) {
+        Ok(log) => log,
         Err(error @ StorageError::Io { .. }) => return Err(error),
         Err(error) => return Ok((Inspection { verdict: Verdict::Refused(error), needs_sentinel: false }, None)),
     };
+    if !is_whole {
+        let _being_written = walk(disk, None, first, &mut shown);
+    }
+    let last = state.term_at(state.head.last_index).map(|term| (state.head.last_index, term));
     // A torn write at the beginning of a segment shows only if the header of the segment is there.
     let torn = end.tail.as_ref().and_then(|tail| {
         let bytes = torn_bytes(&tail.bytes, tail.offset, tail.position)?;
@@ -99,44 +91,25 @@ pub fn inspect_to_last_entry(
     Ok((Inspection { verdict, needs_sentinel: end.tail.is_some_and(|tail| tail.needs_sentinel) }, last))
 }
 
-/// Reads the log after `damage`, if it does not need what comes before.
-fn walk_past(disk: &dyn Disk, damage: StorageError, visit: &mut dyn Visit) -> Result<End, StorageError> {
-    walk_from(disk, None, first_sound_segment(disk, None, &damage).ok_or(damage)?, visit)
-}
-
 /// The owner of the log in a folder. `None` if there is no log.
 ///
 /// # Errors
 /// If the disk cannot be read, or the log is damaged.
 pub fn owner(disk: &dyn Disk) -> Result<Option<Identity>, StorageError> {
-    let mut owner = Owner(None);
-    walk(disk, None, &mut owner).or_else(|damage| walk_past(disk, damage, &mut owner))?;
-    Ok(owner.0)
+    let mut read = Recovery::default();
+    walk(disk, None, 0, &mut read).or_else(|_| {
+        read = Recovery::default();
+        walk(disk, None, recover(disk, None, 0)?.first, &mut read)
+    })?;
+    Ok(read.first.map(|header| header.identity))
 }
 
-struct Owner(Option<Identity>);
-
-impl Visit for Owner {
-    fn segment(&mut self, header: &SegmentHeader, _: usize) -> Result<(), String> {
-        self.0.get_or_insert_with(|| header.identity.clone());
-        Ok(())
-    }
-
-    fn frame(&mut self, _: &Frame<'_>) -> Result<(), String> {
-        Ok(())
-    }
-}
-
-/// Reads the stream as `Wal::open` does, and calls `show` for each item.
-struct Shown<'a> {
-    show: &'a mut dyn FnMut(Line),
-    recovery: Recovery,
-}
+/// Calls a function for each item of the stream.
+struct Shown<'a>(&'a mut dyn FnMut(Line));
 
 impl Visit for Shown<'_> {
     fn segment(&mut self, header: &SegmentHeader, bytes: usize) -> Result<(), String> {
-        self.recovery.segment(header, bytes)?;
-        (self.show)(Line {
+        (self.0)(Line {
             segment: header.number,
             offset: 0,
             bytes: bytes as u64,
@@ -149,7 +122,6 @@ impl Visit for Shown<'_> {
     }
 
     fn frame(&mut self, frame: &Frame<'_>) -> Result<(), String> {
-        self.recovery.frame(frame)?;
         let mut body = frame.body;
         let mut offset = (frame.offset + FRAME_HEADER_BYTES) as u64;
         let mut line = Line {
@@ -162,7 +134,7 @@ impl Visit for Shown<'_> {
             term: None,
         };
         if body.is_empty() {
-            (self.show)(line.clone());
+            (self.0)(line.clone());
         }
         while !body.is_empty() {
             let record = record::first(body).ok_or("a record that this version does not know")?;
@@ -170,7 +142,7 @@ impl Visit for Shown<'_> {
             (line.offset, line.bytes) = (offset, record.bytes() as u64);
             line.index = (record.kind != Kind::Vote || record.flag).then_some(record.index);
             line.term = (record.kind != Kind::Truncate).then_some(record.term);
-            (self.show)(line.clone());
+            (self.0)(line.clone());
             offset += line.bytes;
             body = &body[record.bytes()..];
         }

@@ -82,7 +82,7 @@
 //! 6. The header of a segment contains the state of the stream at that place, including the vote. Earlier segments are
 //!    needed only for their entries, and are recycled or removed once those are compacted: the oldest first, each
 //!    durably before the next. If entries before the oldest segment are neither compacted by the end of the
-//!    stream nor in the snapshot, segments are missing. Damaged segments that the log does not need are removed.
+//!    stream nor in the snapshot, segments are missing. So the log is the intact segments at the end.
 //! 7. A received snapshot is durable before the record of its installation is written, and everything before it in the
 //!    stream is durable before the snapshot. After a crash in between, the snapshot is ahead of the log. The log then
 //!    restarts after the snapshot, whose state contains everything that the log had.
@@ -109,7 +109,6 @@ mod truncate;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::super::core::{DiskSpace, Op};
 use super::log_state::{Change, LogHead};
@@ -143,8 +142,6 @@ pub struct Wal {
     head: LogHead,
     /// The base of the log before its last compaction. Segments that were obsolete then are not needed for recycling.
     previous_base: Index,
-    /// Segments before this one may be damaged, so they are deleted as soon as they are obsolete.
-    trusted_from: u64,
     position: FramePosition,
     /// Records that no frame contains yet.
     pending: Vec<u8>,
@@ -276,7 +273,7 @@ impl Wal {
     fn flush(&mut self) -> Result<(), StorageError> {
         let pending = std::mem::take(&mut self.pending);
         let mut rest = &pending[..];
-        if !rest.is_empty() && self.signals.ends_segment.load(Ordering::Acquire) {
+        if !rest.is_empty() && self.signals.distrusts(self.active.number) {
             self.end_segment()?;
         }
         while !rest.is_empty() {
@@ -338,8 +335,6 @@ impl Wal {
         self.prepare(self.allocator.segment_bytes)?;
         if self.space == Space::Free && self.active.header.is_none() {
             self.begin_segment()?;
-            self.trusted_from = self.active.number;
-            self.signals.ends_segment.store(false, Ordering::Release);
         }
         Ok(())
     }

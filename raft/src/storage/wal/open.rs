@@ -9,9 +9,8 @@ use super::super::log_state::LogHead;
 use super::super::snapshots::SnapshotFiles;
 use super::super::{Disk, DiskFile, Identity, Opened, StorageError, Unfinished, lock, remove};
 use super::format::{FramePosition, SegmentHeader};
-use super::read::{End, Tail, walk};
-use super::recovery::{Recovery, reconcile};
-use super::salvage::first_sound_segment;
+use super::read::{End, Tail};
+use super::recovery::{Recovered, recover};
 use super::segments::{ActiveSegment, NextSegment, SegmentAllocator, file_name, numbers, scrub};
 use super::{Signals, Space, Wal};
 
@@ -59,17 +58,17 @@ impl Wal {
         signals: Arc<Signals>,
     ) -> Result<Opened, StorageError> {
         let guard = lock(&*disk)?;
-        let read = || {
-            let mut recovery = Recovery::new(options.cache_bytes);
-            walk(&*disk, Some(&identity), &mut recovery).map(|end| (recovery, end))
-        };
-        let (recovery, end) =
-            read().or_else(|damage| remove_unneeded(&*disk, &identity, damage).and_then(|()| read()))?;
-        let Recovery { mut state, segments, .. } = recovery.checked(&*disk)?;
-        let head = state.head.clone();
+        let Recovered { first, segments, end, head, reconciled, state } =
+            recover(&*disk, Some(&identity), options.cache_bytes)?;
+        for name in numbers(&*disk, ..first)?.into_iter().map(file_name) {
+            tracing::warn!(
+                "removes {}: it or a later segment is damaged, and the snapshot replaces it",
+                disk.path(&name).display()
+            );
+            remove(&*disk, &name)?;
+        }
         let snapshots = SnapshotFiles::open(disk.clone())?;
         let newest = snapshots.newest_meta();
-        let reconciled = reconcile(&*disk, &mut state, &end, newest.as_ref())?;
         // An earlier process may have created names without syncing them.
         disk.sync_names().map_err(StorageError::io(&*disk, ""))?;
 
@@ -86,7 +85,6 @@ impl Wal {
             next_segment,
             segments,
             previous_base: head.base_index,
-            trusted_from: 0,
             head,
             position,
             pending: Vec::new(),
@@ -115,14 +113,6 @@ impl Wal {
         self.delete_obsolete_segments(usize::MAX)?;
         self.prepare_in_step()
     }
-}
-
-/// Removes the segments up to a damaged one. Fails with `damage` if the log needs them.
-fn remove_unneeded(disk: &dyn Disk, owner: &Identity, damage: StorageError) -> Result<(), StorageError> {
-    let Some(first) = first_sound_segment(disk, Some(owner), &damage) else { return Err(damage) };
-    let file = disk.path(&file_name(first));
-    tracing::warn!("removes damaged segments that nobody needs: the log begins with {}", file.display());
-    numbers(disk, ..first)?.into_iter().try_for_each(|number| remove(disk, &file_name(number)))
 }
 
 /// Opens the files for writing: the active segment, and the next one if it exists.

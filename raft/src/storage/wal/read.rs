@@ -45,13 +45,8 @@ pub(super) struct Tail {
     pub(super) position: FramePosition,
 }
 
-/// Reads all segments of a folder in order. If an owner is given, the folder must belong to it.
-pub(super) fn walk(disk: &dyn Disk, owner: Option<&Identity>, visit: &mut dyn Visit) -> Result<End, StorageError> {
-    walk_from(disk, owner, 0, visit)
-}
-
-/// The same without the segments before a number.
-pub(super) fn walk_from(
+/// Reads the segments of a folder from a number on. If an owner is given, the folder must belong to it.
+pub(super) fn walk(
     disk: &dyn Disk,
     owner: Option<&Identity>,
     from: u64,

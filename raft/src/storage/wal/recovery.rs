@@ -1,21 +1,58 @@
 //! The state of a log, as its stream and its snapshot give it.
 
-use super::super::log_state::LogState;
+use super::super::log_state::{LogHead, LogState};
 use super::super::snapshots::newest_in;
-use super::super::{Disk, StorageError};
+use super::super::{Disk, Identity, StorageError};
 use super::format::SegmentHeader;
-use super::read::{End, Frame, Visit};
+use super::read::{End, Frame, Visit, walk};
 use super::record;
-use super::segments::{SegmentIndex, damaged};
+use super::segments::{SegmentIndex, damaged, number};
 use crate::core::Op;
-use crate::services::raft::SnapshotMeta;
+
+/// What a start finds.
+pub(super) struct Recovered {
+    /// The number of the first segment of the log. The snapshot has replaced all before it.
+    pub(super) first: u64,
+    pub(super) segments: SegmentIndex,
+    pub(super) end: End,
+    /// The state at the end of the stream, and the operation that then makes it fit the snapshot.
+    pub(super) head: LogHead,
+    pub(super) reconciled: Option<Op>,
+    /// The state after that operation.
+    pub(super) state: LogState,
+}
+
+/// Reads the log: the intact segments at the end of the folder, which must continue the snapshot. The header of a
+/// segment has the term and the vote, so nothing else is needed of earlier ones. The error is the first damage.
+pub(super) fn recover(
+    disk: &dyn Disk,
+    owner: Option<&Identity>,
+    cache_bytes: usize,
+) -> Result<Recovered, StorageError> {
+    let (mut from, mut first_damage) = (0, None);
+    loop {
+        let mut recovery = Recovery { cache_bytes, ..Recovery::default() };
+        match walk(disk, owner, from, &mut recovery) {
+            Ok(end) => return recovery.finish(disk, end).map_err(|error| first_damage.unwrap_or(error)),
+            Err(error) => match (damaged_segment(&error), newest_in(disk)) {
+                (Some(number), Ok(Some(_))) => (from, first_damage) = (number + 1, first_damage.or(Some(error))),
+                _ => return Err(first_damage.unwrap_or(error)),
+            },
+        }
+    }
+}
+
+pub(super) fn damaged_segment(error: &StorageError) -> Option<u64> {
+    let StorageError::Damaged { path, .. } = error else { return None };
+    number(path.file_name()?.to_str()?)
+}
 
 /// Rebuilds the state of the log from the stream.
 #[derive(Default)]
 pub(super) struct Recovery {
-    first: Option<u64>,
-    pub(super) state: LogState,
-    pub(super) segments: SegmentIndex,
+    pub(super) first: Option<SegmentHeader>,
+    state: LogState,
+    segments: SegmentIndex,
     /// The most bytes of entries that stay in memory. An inspection needs none.
     cache_bytes: usize,
 }
@@ -23,7 +60,7 @@ pub(super) struct Recovery {
 impl Visit for Recovery {
     fn segment(&mut self, header: &SegmentHeader, _: usize) -> Result<(), String> {
         if self.first.is_none() {
-            self.first = Some(header.number);
+            self.first = Some(header.clone());
             self.state = LogState::at(header.head.clone());
         } else if self.state.head != header.head {
             return Err(format!("the header says {:?}, and the stream {:?}", header.head, self.state.head));
@@ -42,38 +79,23 @@ impl Visit for Recovery {
 }
 
 impl Recovery {
-    pub(super) fn new(cache_bytes: usize) -> Self {
-        Self { cache_bytes, ..Self::default() }
-    }
-
-    /// Checks that no segments are missing before the first one, unless the snapshot contains their entries.
-    pub(super) fn checked(self, disk: &dyn Disk) -> Result<Self, StorageError> {
+    /// Checks that the snapshot has all entries that the stream lacks, and drops a log that it has overtaken.
+    fn finish(self, disk: &dyn Disk, end: End) -> Result<Recovered, StorageError> {
+        let Self { first, mut state, segments, .. } = self;
+        let (first, head) = (first.map_or(1, |header| header.number), state.head.clone());
+        let newest = newest_in(disk)?.map(|newest| newest.meta);
         // The log must still have the last entry of the snapshot, or nothing shows that the next ones continue it.
-        let is_covered = |to| matches!(newest_in(disk), Ok(Some(newest)) if to < newest.meta.last_index);
-        match (self.first, self.state.gap()) {
-            (Some(first), Some((from, to))) if !is_covered(to) => {
-                let what = format!("the segments before this one are missing, with entries {from} to {to}");
-                Err(damaged(disk, first, 0, what))
-            }
-            _ => Ok(self),
+        if let Some((from, to)) = state.gap().filter(|(_, to)| newest.as_ref().is_none_or(|it| it.last_index <= *to)) {
+            let what = format!("the segments before this one are missing, with entries {from} to {to}");
+            return Err(damaged(disk, first, 0, what));
         }
+        if end.tail.is_none() && newest.is_some() {
+            return Err(damaged(disk, first, 0, "there is a snapshot, and no log".to_owned()));
+        }
+        let reconciled = state.reconcile(newest.as_ref()).map_err(|index| {
+            let last = end.tail.as_ref().map_or(first, |tail| tail.number);
+            damaged(disk, last, 0, format!("the entries up to {index} are compacted, and no snapshot has them"))
+        })?;
+        Ok(Recovered { first, segments, end, head, reconciled, state })
     }
-}
-
-/// Drops a log that a snapshot has overtaken, and returns the operation that records this in the stream.
-pub(super) fn reconcile(
-    disk: &dyn Disk,
-    state: &mut LogState,
-    end: &End,
-    newest: Option<&SnapshotMeta>,
-) -> Result<Option<Op>, StorageError> {
-    let (number, what) = match (&end.tail, newest) {
-        (None, Some(_)) => (1, "there is a snapshot, and no log".to_owned()),
-        (None, None) => return Ok(None),
-        (Some(tail), newest) => match state.reconcile(newest) {
-            Ok(reconciled) => return Ok(reconciled),
-            Err(index) => (tail.number, format!("the entries up to {index} are compacted, and no snapshot has them")),
-        },
-    };
-    Err(damaged(disk, number, 0, what))
 }

@@ -1,33 +1,10 @@
 //! What can still be used of a damaged log.
 
-use super::super::{Disk, Identity, StorageError, read_all, snapshots};
+use super::super::{Disk, Identity, read_all, snapshots};
 use super::format::{ALIGNMENT, FrameHeader, SegmentHeader, frame_bytes, written_end};
-use super::read::walk_from;
 use super::record::{self, Kind};
-use super::recovery::{Recovery, reconcile};
-use super::segments::{file_name, number};
+use super::segments::number;
 use crate::services::raft::Membership;
-
-/// The segment from which the log is whole, if nobody needs the damaged ones before it. The header of a segment has
-/// the term and the vote, so they are needed only for entries that no snapshot contains.
-pub(super) fn first_sound_segment(disk: &dyn Disk, owner: Option<&Identity>, damage: &StorageError) -> Option<u64> {
-    let after = |damage: &StorageError| match damage {
-        StorageError::Damaged { path, .. } => Some(number(path.file_name()?.to_str()?)? + 1),
-        _ => None,
-    };
-    let mut first = after(damage)?;
-    let newest = snapshots::newest_in(disk).ok()??;
-    loop {
-        let mut recovery = Recovery::default();
-        let read = walk_from(disk, owner, first, &mut recovery)
-            .and_then(|end| reconcile(disk, &mut recovery.checked(disk)?.state, &end, Some(&newest.meta)));
-        match read {
-            Ok(_) => return Some(first),
-            Err(damage) if disk.open(&file_name(first)).is_ok() => first = after(&damage).filter(|it| *it > first)?,
-            Err(_) => return None,
-        }
-    }
-}
 
 /// What the intact parts of a folder say about its node.
 #[derive(Debug, Default)]

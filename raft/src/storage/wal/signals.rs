@@ -1,6 +1,6 @@
 //! What a node shares with the thread that writes its log, apart from the stream of operations.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use traitwire::sync::Mutex;
 
@@ -9,22 +9,30 @@ use crate::services::raft::Index;
 
 #[derive(Default)]
 pub(crate) struct Signals {
-    /// The active segment may be damaged, so the next frame should begin another one. The log clears this when it has.
-    pub(crate) ends_segment: AtomicBool,
+    /// Segments before this one may be damaged. The log writes to none of them again, and recycles none.
+    trusted_from: AtomicU64,
     /// Space is short, so the log should keep no segments for recycling.
     pub(crate) is_short: AtomicBool,
-    /// The folder may have a reserve, which the log takes if the disk is full.
-    pub(super) keeps_reserve: bool,
     pub(super) segments: Mutex<SegmentIndex>,
 }
 
 impl Signals {
-    pub(crate) fn with_reserve() -> Self {
-        Self { keeps_reserve: true, ..Self::default() }
-    }
-
-    /// The files of the log with the entries from an index on.
+    /// The files with the entries from an index on.
     pub(crate) fn needed_segments(&self, first: Index) -> impl Iterator<Item = String> + use<> {
         self.segments.lock().candidates(first).map(file_name)
+    }
+
+    /// Gives up all present segments. The next entry begins a new one.
+    pub(crate) fn distrust_segments(&self) {
+        self.trusted_from.store(self.segments.lock().candidates(Index::MAX).end, Ordering::Relaxed);
+    }
+
+    /// Whether a start from a snapshot with this index needs none of those.
+    pub(crate) fn are_replaced_by(&self, snapshot: Index) -> bool {
+        self.segments.lock().candidates(snapshot).next().is_some_and(|first| !self.distrusts(first))
+    }
+
+    pub(super) fn distrusts(&self, segment: u64) -> bool {
+        segment < self.trusted_from.load(Ordering::Relaxed)
     }
 }

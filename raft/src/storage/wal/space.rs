@@ -23,34 +23,36 @@ impl Wal {
     /// Allocates this many bytes of the next segment. A full disk is not an error here, but noted.
     pub(super) fn prepare(&mut self, bytes: u64) -> Result<(), StorageError> {
         match self.try_to_prepare(bytes) {
-            Err(error) if error.is_full() && self.has_reserve() => {
-                self.next_segment = Some(self.allocator.recycle(RESERVE_NAME, self.active.number + 1)?);
-                Ok(())
-            }
             Err(error) if error.is_full() => {
-                self.space = Space::RanOut;
+                if !self.recycle(RESERVE_NAME)? {
+                    self.space = Space::RanOut;
+                }
                 Ok(())
             }
             other => other,
         }
     }
 
+    /// Makes a file the next segment. False if there is no such file.
+    fn recycle(&mut self, name: &str) -> Result<bool, StorageError> {
+        match self.allocator.recycle(name, self.active.number + 1) {
+            Err(StorageError::Io { error, .. }) if error.kind() == NotFound => return Ok(false),
+            recycled => self.next_segment = Some(recycled?),
+        }
+        Ok(true)
+    }
+
     fn try_to_prepare(&mut self, bytes: u64) -> Result<(), StorageError> {
-        let number = self.active.number + 1;
-        let whole = self.allocator.segment_bytes;
         // Recycling takes neither time nor space. It helps even if a new file was begun and the disk is now full.
-        if self.next_segment.as_ref().is_none_or(|next_segment| next_segment.prepared < whole)
+        if self.next_segment.as_ref().is_none_or(|next_segment| next_segment.prepared < self.allocator.segment_bytes)
             && let Some(spare) = self.segments.spare(self.head.base_index, 0)
         {
-            match self.allocator.recycle(&file_name(spare), number) {
-                Err(StorageError::Io { error, .. }) if error.kind() == NotFound => {}
-                recycled => self.next_segment = Some(recycled?),
-            }
+            self.recycle(&file_name(spare))?;
             self.segments.forget_oldest();
         }
         let next_segment = match &mut self.next_segment {
             Some(next_segment) => next_segment,
-            none => none.insert(self.allocator.create(number)?),
+            none => none.insert(self.allocator.create(self.active.number + 1)?),
         };
         if self.frame.len() >= LARGE_FRAME_BYTES {
             self.allocator.reserve(next_segment)?;
@@ -58,13 +60,9 @@ impl Wal {
         self.allocator.prepare(next_segment, bytes)
     }
 
-    fn has_reserve(&self) -> bool {
-        self.signals.keeps_reserve && self.disk.open(RESERVE_NAME).is_ok()
-    }
-
     pub(super) fn keeps_no_spares(&self) -> bool {
-        let is_suspect = || self.segments.spare(self.head.base_index, 0).is_some_and(|it| it < self.trusted_from);
-        self.signals.is_short.load(Ordering::Relaxed) || (self.trusted_from > 0 && is_suspect())
+        let is_suspect = || self.segments.spare(self.head.base_index, 0).is_some_and(|it| self.signals.distrusts(it));
+        self.signals.is_short.load(Ordering::Relaxed) || is_suspect()
     }
 
     /// Deletes up to `count` obsolete segments, and keeps some to recycle. On a full disk it deletes all but one,

@@ -5,9 +5,8 @@ use std::path::PathBuf;
 
 use super::super::{Disk, StorageError, Unfinished, lock, read_all, remove};
 use super::read::walk;
-use super::recovery::Recovery;
-use super::salvage::first_sound_segment;
-use super::segments::{file_name, number, numbers, scrub};
+use super::recovery::{Recovery, damaged_segment, recover};
+use super::segments::{file_name, numbers, scrub};
 
 /// Drops the log from its first damage on, and returns that file and offset. `None` if there is no need.
 /// `keep` gets the name of each file before it is changed or removed.
@@ -24,12 +23,11 @@ pub(crate) fn truncate_at_damage(
     }
     let mut end = None;
     // A missing segment is reported before damage in earlier ones.
-    while let Err(damage) = walk(disk, None, &mut Recovery::default()) {
-        if first_sound_segment(disk, None, &damage).is_some() {
-            break;
-        }
+    while let Err(damage) = walk(disk, None, 0, &mut Recovery::default())
+        && recover(disk, None, 0).is_err()
+    {
+        let segment = damaged_segment(&damage).unwrap_or(0);
         let StorageError::Damaged { path, offset, what, .. } = damage else { return Err(damage) };
-        let segment = path.file_name().and_then(|name| number(name.to_str()?)).unwrap_or(0);
         let is_repeated = end.replace((path.clone(), offset)) == end;
         if is_repeated || offset == 0 && numbers(disk, ..segment)?.is_empty() {
             let advice = "The log cannot be truncated here: restore a backup";

@@ -418,7 +418,7 @@ impl World {
             tokio::select! {
                 biased;
                 why = life.node.ended() => {
-                    let is_excused = host.is_damaged && why.contains("damaged at byte");
+                    let is_excused = host.is_damaged && why.contains(": damaged");
                     ensure(is_excused, Rule::StaysUp, || format!("node {} has ended: {why}", host.id))?;
                     exited.push(host.id);
                 }

@@ -309,6 +309,6 @@ async fn damage_in_a_segment_that_nobody_needs_costs_nothing() {
     machines.kill(1).await;
     flip(&machines.data(1), Place::FirstEntry);
     machines.start(1, &[]).await;
-    machines.process(1).logged(&["removes damaged segments"]).await;
+    machines.process(1).logged(&["is damaged, and the snapshot replaces it"]).await;
     machines.check(&[1]).await;
 }

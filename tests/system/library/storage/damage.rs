@@ -3,11 +3,11 @@
 
 use traitwire_kv::kv_raft::raft::core::{Op, Restored};
 use traitwire_kv::kv_raft::raft::storage::StorageError;
-use traitwire_kv::kv_raft::raft::storage::wal::{Verdict, inspect};
+use traitwire_kv::kv_raft::raft::storage::wal::{Verdict, inspect, owner};
 use traitwire_kv::services::raft::{Command, Entry, Payload};
 
 use super::model::meta;
-use super::{Place, Run, opened};
+use super::{Place, Run, identity, opened};
 use traitwire_testkit::disk::FaultyDisk;
 
 /// A log over some segments, with a vote, a snapshot and a compaction. With `idle`, the last frame proves the one
@@ -255,6 +255,43 @@ fn a_missing_file_is_refused() {
         }
     }
     assert_eq!(prepared, 1, "{:?}", disk.files().keys());
+}
+
+/// Each subset of the closed segments is lost, under each snapshot.
+#[test]
+fn the_log_is_the_intact_segments_that_continue_the_snapshot() {
+    let mut salvaged = 0;
+    for index in 6..=24 {
+        let (disk, mut run) = written(true);
+        let snapshot = meta(index, index.div_ceil(2));
+        run.save(&snapshot).unwrap();
+        let whole = run.model().restored(Some(&snapshot));
+        drop(run);
+        let (names, mut begins_after) = (logs(&disk), Vec::new());
+        inspect(&disk, &mut |line| begins_after.extend(line.index.filter(|_| line.kind == "segment"))).unwrap();
+        for (lost, is_removed) in (1..1_u32 << (begins_after.len() - 1)).flat_map(|it| [(it, true), (it, false)]) {
+            let (disk, first) = (disk.copy(), lost.ilog2() as usize + 1);
+            for (_, name) in names.iter().enumerate().filter(|(place, _)| lost >> place & 1 == 1) {
+                let mut bytes = disk.take(name);
+                if !is_removed {
+                    bytes[200] ^= 1;
+                    disk.put(name, bytes);
+                }
+            }
+            let (case, before) = (format!("snapshot {index}, lost {lost:b}, removed: {is_removed}"), disk.files());
+            if begins_after[first] >= index {
+                assert_eq!((open(&disk), disk.files()), (None, before), "{case}");
+                continue;
+            }
+            assert_eq!(owner(&disk).unwrap(), Some(identity()), "{case}");
+            let found = open(&disk).expect(&case);
+            assert_eq!((found.term, found.voted_for, found.base_index), (20, Some(3), index), "{case}");
+            assert_eq!(found.entries, whole.entries[(index - whole.base_index) as usize..], "{case}");
+            assert!(logs(&disk)[0] >= names[first], "{case}");
+            salvaged += 1;
+        }
+    }
+    assert!(salvaged > 20, "{salvaged}");
 }
 
 #[test]
