@@ -37,7 +37,7 @@ impl Usage {
 }
 
 /// Sets aside a file of zeros, which becomes the next segment of the log if others fill the disk.
-pub(crate) fn make_reserve(disk: &dyn Disk) -> io::Result<()> {
+pub(crate) fn make_reserve(disk: &dyn Disk) {
     let make = || {
         let file = disk.create(TEMPORARY_RESERVE_NAME)?;
         if !file.reserve(disk.segment_bytes())? {
@@ -46,5 +46,8 @@ pub(crate) fn make_reserve(disk: &dyn Disk) -> io::Result<()> {
         file.sync()?;
         disk.rename(TEMPORARY_RESERVE_NAME, RESERVE_NAME)
     };
-    make().inspect_err(|_| drop(disk.remove(TEMPORARY_RESERVE_NAME)))
+    if let Err(error) = make() {
+        tracing::debug!(%error, "the node has no reserve on its disk yet");
+        let _tried_again_later = disk.remove(TEMPORARY_RESERVE_NAME);
+    }
 }

@@ -24,17 +24,12 @@ const GROWTH_PART: u64 = 32;
 /// What `ulimit` counts beside the memory in use: the stacks of threads, and pages that the allocator has reserved.
 const RESERVED_BYTES: u64 = 64 << 20;
 
-/// How large a state may get.
-pub(in crate::rsm) enum Quota {
-    Fixed(Option<u64>),
-    Memory(MemoryQuota),
-}
-
-/// The default quota. It falls to the size of the state once the process holds half of its memory, because a state can
-/// take many times its size.
-pub(in crate::rsm) struct MemoryQuota {
-    memory: u64,
-    most: u64,
+/// How large a state may get. The default falls to the size of the state once the process holds half of its memory,
+/// because a state can take many times its size.
+pub(in crate::rsm) struct Quota {
+    most: Option<u64>,
+    /// The memory of the process, if the quota is the default.
+    memory: Option<u64>,
     allowed: u64,
     /// What the process held when `allowed` was last lowered, or the least since. 0 while it has room.
     held: u64,
@@ -42,43 +37,32 @@ pub(in crate::rsm) struct MemoryQuota {
 
 impl Quota {
     pub(in crate::rsm) fn new(configured: Option<u64>, memory: Option<u64>, state: &dyn Snapshot) -> Self {
-        let (None, Some(memory)) = (configured, memory) else { return Self::Fixed(configured.filter(|it| *it > 0)) };
+        let memory = memory.filter(|_| configured.is_none());
         let copies = if state.is_copied_by_snapshots() { SERDE_COPIES } else { COPIES };
-        let most = (memory.saturating_sub(OVERHEAD_BYTES) / copies).max(memory / 16);
-        Self::Memory(MemoryQuota { memory, most, allowed: most, held: 0 })
+        let default = memory.map(|memory| (memory.saturating_sub(OVERHEAD_BYTES) / copies).max(memory / 16));
+        Self { most: configured.filter(|bytes| *bytes > 0).or(default), memory, allowed: u64::MAX, held: 0 }
     }
 
     /// The quota of a state with tables. By default there is none, until what is not in tables fills the memory.
     pub(super) fn with_tables(&self, rest_bytes: u64) -> Option<u64> {
-        match self {
-            Self::Fixed(bytes) => *bytes,
-            Self::Memory(MemoryQuota { most, .. }) => Some(*most).filter(|most| rest_bytes >= *most),
-        }
+        self.most.filter(|most| self.memory.is_none() || rest_bytes >= *most)
     }
 
     /// The quota now, for a state whose size is within this range. That is unknown while it is restored.
-    pub(super) fn bytes(&mut self, state: Option<RangeInclusive<u64>>) -> Option<u64> {
-        match self {
-            Self::Fixed(bytes) => *bytes,
-            Self::Memory(quota) => Some(state.map_or(quota.most, |state| quota.bytes(state, resident_bytes()))),
-        }
-    }
-}
-
-impl MemoryQuota {
-    fn bytes(&mut self, state: RangeInclusive<u64>, held: u64) -> u64 {
-        (self.allowed, self.held) = match (self.memory / 2).checked_sub(held) {
+    pub(super) fn bytes(&mut self, state: Option<RangeInclusive<u64>>, held: u64) -> Option<u64> {
+        let (Some(memory), Some(state)) = (self.memory, state) else { return self.most };
+        (self.allowed, self.held) = match (memory / 2).checked_sub(held) {
             Some(room) => (state.end() + room, 0),
-            None if held > self.held + self.memory / GROWTH_PART => (self.allowed.min(*state.start()), held),
+            None if held > self.held + memory / GROWTH_PART => (self.allowed.min(*state.start()), held),
             // An allocator may keep what deletes have freed. The state can grow into that again.
             None => (self.allowed, self.held.min(held)),
         };
-        self.allowed.clamp(self.memory / LEAST_PART, self.most)
+        self.most.map(|most| self.allowed.clamp(memory / LEAST_PART, most))
     }
 }
 
 /// The memory of this process that the system cannot take back.
-fn resident_bytes() -> u64 {
+pub(super) fn resident_bytes() -> u64 {
     let status = read_to_string("/proc/self/status").unwrap_or_default();
     ["RssAnon:", "VmSwap:"].into_iter().filter_map(|name| number_after(&status, name)).sum::<u64>() << 10
 }
@@ -101,16 +85,13 @@ fn number_after(text: &str, name: &str) -> Option<u64> {
 
 /// The lowest limit of the groups that `/proc/self/cgroup` lists, and of those above them.
 fn group_limit(root: &Path, groups: &str) -> Option<u64> {
-    let files = groups.lines().flat_map(|line| match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-        [_, "", group] => vec![(root.to_owned(), group, "memory.max"), (root.to_owned(), group, "memory.high")],
-        [_, "memory", group] => vec![(root.join("memory"), group, "memory.limit_in_bytes")],
-        _ => Vec::new(),
-    });
-    let limits = files.flat_map(|(root, group, file)| {
-        let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        groups.filter_map(move |group| read_to_string(root.join(group).join(file)).ok()?.trim().parse().ok())
-    });
-    limits.min()
+    let limit = |(controller, file): (&str, &str)| {
+        let group =
+            groups.lines().find_map(|line| line.split_once(':')?.1.strip_prefix(controller)?.strip_prefix(":/"))?;
+        let read = |group| read_to_string(root.join(controller).join(group).join(file)).ok()?.trim().parse().ok();
+        Path::new(group).ancestors().filter_map(read).min()
+    };
+    [("", "memory.max"), ("", "memory.high"), ("memory", "memory.limit_in_bytes")].into_iter().filter_map(limit).min()
 }
 
 #[cfg(test)]
@@ -141,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_quota_follows_what_the_process_holds_and_an_empty_state_can_always_grow() {
-        let mut quota = MemoryQuota { memory: 6_400, most: 2_000, allowed: 2_000, held: 0 };
+        let mut quota = Quota { memory: Some(6_400), most: Some(2_000), allowed: u64::MAX, held: 0 };
         for (state, held, expected, when) in [
             (0, 100, 2_000, "empty"),
             (500, 3_000, 700, "nearly half"),
@@ -151,7 +132,7 @@ mod tests {
             (0, 5_000, 100, "others take the memory"),
             (0, 100, 2_000, "returned"),
         ] {
-            assert_eq!(quota.bytes(state..=state, held), expected, "{when}");
+            assert_eq!(quota.bytes(Some(state..=state), held), Some(expected), "{when}");
         }
     }
 }

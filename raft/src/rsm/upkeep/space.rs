@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::memory::Quota;
+use super::memory::{Quota, resident_bytes};
 use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
 use crate::rsm::progress::View;
@@ -57,6 +57,13 @@ struct Size {
     replies: u64,
 }
 
+/// How large the state may get, and how much the disk can take. `None` is no limit.
+#[derive(Clone, Copy, Default)]
+struct Limits {
+    quota: Option<u64>,
+    room: Option<u64>,
+}
+
 pub(in crate::rsm) struct SpaceKeeper {
     rsm: Arc<DynRsm>,
     disk: Arc<dyn Disk>,
@@ -64,10 +71,8 @@ pub(in crate::rsm) struct SpaceKeeper {
     quota: Quota,
     /// The state machine's last estimate of its size.
     estimate: Option<u64>,
-    /// The current and the highest quota of each other member, while this node leads.
-    quotas: BTreeMap<NodeId, [Option<u64>; 2]>,
-    /// The room that enough other voters have to make a quorum with this one.
-    quorum_room: Option<u64>,
+    /// The highest quota that each other member has reported to this leader.
+    highest_quotas: BTreeMap<NodeId, Option<u64>>,
     /// The last snapshot that was asked for, and when.
     wanted: Option<(Index, Instant)>,
     /// The size of the last commands that have found no room, and when.
@@ -77,38 +82,33 @@ pub(in crate::rsm) struct SpaceKeeper {
 impl SpaceKeeper {
     pub(in crate::rsm) fn new(rsm: Arc<DynRsm>, disk: Arc<dyn Disk>, signals: Arc<Signals>, quota: Quota) -> Self {
         rsm.progress.budget.close(u32::try_from(disk.segment_bytes() / 2).unwrap_or(u32::MAX));
-        let (estimate, quotas, quorum_room, wanted, refused) = Default::default();
-        Self { rsm, disk, signals, quota, estimate, quotas, quorum_room, wanted, refused }
+        Self { rsm, disk, signals, quota, estimate: None, highest_quotas: BTreeMap::new(), wanted: None, refused: None }
     }
 
     /// Never returns.
     pub(in crate::rsm) async fn run(mut self) {
         let rsm = self.rsm.clone();
-        let budget = &rsm.progress.budget;
         loop {
-            let publish = budget.begin_measuring();
-            self.ask_members().await;
+            let publish = rsm.progress.budget.begin_measuring();
+            let others = self.ask_members().await;
             let (unsaved, disk) = (rsm.progress.view.lock().unsaved_bytes, self.disk.clone());
             let usage = rsm.raft.with_disk(move || Usage::measure(&*disk)).await;
             let usage = usage.ok().and_then(Result::ok).unwrap_or_default();
-            let (size, quota) = self.weigh(usage, unsaved);
-            let measured = self.judge(usage, &size, quota);
-            let room = measured.own_room.unwrap_or(u64::MAX);
+            let (size, own) = self.weigh(usage, unsaved);
+            let measured = self.judge(usage, &size, own, others);
             publish(self.unless_only_copy_is_damaged(measured));
-            if room >= 2 * self.disk.segment_bytes() && usage.lacks_reserve {
-                let disk = self.disk.clone();
-                if let Ok(Err(error)) = rsm.raft.with_disk(move || make_reserve(&*disk)).await {
-                    tracing::debug!(%error, "the node has no reserve on its disk yet");
-                }
+            let (room, disk) = (own.room.unwrap_or(u64::MAX), self.disk.clone());
+            if usage.lacks_reserve && room >= 2 * disk.segment_bytes() {
+                let _shutting_down = rsm.raft.with_disk(move || make_reserve(&*disk)).await;
             }
             sleep(INTERVAL_MIN).await;
             let interval = if room < AMPLE_BYTES { SHORT_INTERVAL } else { INTERVAL };
-            let _nobody_waits = timeout(interval, budget.request.notified()).await;
+            let _nobody_waits = timeout(interval, rsm.progress.budget.request.notified()).await;
         }
     }
 
-    /// The size of the state, and this node's quota for it. `unsaved` is the size of the entries in no snapshot.
-    fn weigh(&mut self, usage: Usage, unsaved: u64) -> (Size, Option<u64>) {
+    /// The size of the state, and this node's limits. `unsaved` is the size of the entries in no snapshot.
+    fn weigh(&mut self, usage: Usage, unsaved: u64) -> (Size, Limits) {
         let (rsm, tables) = (&self.rsm, &self.rsm.progress.tables);
         let View { reply_bytes, saved_extra_bytes, is_used, keys, .. } = rsm.progress.view();
         let estimate = rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
@@ -123,33 +123,32 @@ impl SpaceKeeper {
             Some(rest) => self.quota.with_tables(rest),
             // A node cannot tell how much of the state is in tables before it has loaded it.
             None if !is_used && (usage.snapshot_bytes > 0 || !rsm.raft.get_state().1) => self.quota.with_tables(0),
-            None => self.quota.bytes(estimate.map(|_| least..=most)),
+            None => self.quota.bytes(estimate.map(|_| least..=most), resident_bytes()),
         };
         let on_disk = (most + reply_bytes + rsm.effects().event_bytes()) / 4 * 5;
-        (Size { written, least, most, on_disk, replies: reply_bytes }, quota)
+        let room = usage.free_bytes.map(|free| free.saturating_sub(on_disk + self.disk.segment_bytes() / 4 * 5));
+        (Size { written, least, most, on_disk, replies: reply_bytes }, Limits { quota, room })
     }
 
     /// Derives the budget from a measurement, and asks for a snapshot if that would raise it.
-    fn judge(&mut self, usage: Usage, size: &Size, own_quota: Option<u64>) -> Measured {
-        let (rsm, segment) = (self.rsm.clone(), self.disk.segment_bytes());
-        let own_room = usage.free_bytes.map(|free| free.saturating_sub(size.on_disk + segment / 4 * 5));
-        let quota = self.quotas.values().filter_map(|[current, _]| *current).chain(own_quota).min();
+    fn judge(&mut self, usage: Usage, size: &Size, own: Limits, others: Limits) -> Measured {
+        let (rsm, quota) = (self.rsm.clone(), own.quota.into_iter().chain(others.quota).min());
         let in_quota = quota.map_or(u64::MAX, |quota| quota.saturating_sub(size.most));
         // A command takes space in the log, and then in a snapshot.
-        let on_disk = own_room.into_iter().chain(self.quorum_room).min().unwrap_or(u64::MAX) / 2;
-        let (budget, asked) = (in_quota.min(on_disk), rsm.progress.budget.asked.swap(0, Ordering::Relaxed));
+        let in_room = own.room.into_iter().chain(others.room).min().unwrap_or(u64::MAX) / 2;
+        let (budget, asked) = (in_quota.min(in_room), rsm.progress.budget.asked.swap(0, Ordering::Relaxed));
         let refused = (asked > 0).then(|| (asked, Instant::now())).or(self.refused);
         self.refused = refused.filter(|(bytes, at)| budget < *bytes && at.elapsed() < REFUSAL_TIME);
 
         // A snapshot frees the old log and what the state has lost, and measures what the log has added to the state.
         let freed = usage.old_log_bytes + usage.snapshot_bytes.saturating_sub(size.on_disk);
-        let is_short = own_room.is_some_and(|room| freed >= room);
+        let is_short = own.room.is_some_and(|room| freed >= room);
         self.signals.is_short.store(is_short, Ordering::Relaxed);
         let gain = if is_short { freed } else { 0 } + self.refused.map_or(0, |_| size.most - size.least);
         let is_relieved = self.want_snapshot(gain, size.written);
 
         let has_room = budget >= COMMAND_OVERHEAD_BYTES.max(size.most / LAST_PART);
-        let limit = limit(has_room.then_some(budget), quota.filter(|_| in_quota <= on_disk));
+        let limit = limit(has_room.then_some(budget), quota.filter(|_| in_quota <= in_room));
         let is_full = (self.refused.is_some() || budget < COMMAND_OVERHEAD_BYTES) && !is_relieved && !has_room;
         rsm.raft.problems().set(rsm.raft.id(), Trouble::Space, is_full.then(|| limit.clone()));
         let space = SpaceReply {
@@ -160,7 +159,8 @@ impl SpaceKeeper {
             tables: rsm.progress.tables.space(),
         };
         let withheld = budget.saturating_sub(asked.max(in_quota / GRANTED_PART));
-        let is_filled_by_replies = size.replies > budget.max(segment / 8);
+        let is_filled_by_replies = size.replies > budget.max(self.disk.segment_bytes() / 8);
+        let Limits { quota: own_quota, room: own_room } = own;
         Measured { space, own_quota, own_room, budget, withheld, limit, is_relieved, is_filled_by_replies }
     }
 
@@ -178,27 +178,28 @@ impl SpaceKeeper {
         Measured { budget: 0, withheld: 0, limit, is_relieved: !is_lasting, ..measured }
     }
 
-    /// Members that do not answer count with their highest quota, since a low one may have been due to a peak of
-    /// memory. Their room is of no use.
-    async fn ask_members(&mut self) {
+    /// What a leader must respect: the lowest quota of the others, and the room that enough of them have for a quorum.
+    /// A member that does not answer has no room, and its highest quota: a low one may be due to a peak of memory.
+    async fn ask_members(&mut self) -> Limits {
         let raft = &self.rsm.raft;
         if !raft.get_state().1 {
-            self.quorum_room = None;
-            return self.quotas.clear();
+            self.highest_quotas.clear();
+            return Limits::default();
         }
-        let reports = self.rsm.lead.reports().await;
-        let voters = raft.membership().borrow().membership.voters.clone();
-        let others = voters.iter().filter(|voter| **voter != raft.id()).filter_map(|voter| reports.get(voter));
-        let mut rooms: Vec<_> = others.map(|report| report.room_bytes.unwrap_or(u64::MAX)).collect();
+        let mut reports = self.rsm.lead.reports().await;
+        reports.remove(&raft.id());
+        for (node, report) in &reports {
+            let highest = self.highest_quotas.entry(*node).or_default();
+            *highest = report.quota_bytes.and(report.quota_bytes.max(*highest));
+        }
+        let membership = raft.membership().borrow().membership.clone();
+        self.highest_quotas.retain(|node, _| membership.has(*node));
+        let quota = |(node, highest): (_, &_)| reports.get(node).map_or(*highest, |report| report.quota_bytes);
+        let voters = membership.voters.iter().filter_map(|voter| reports.get(voter));
+        let mut rooms: Vec<_> = voters.map(|report| report.room_bytes.unwrap_or(u64::MAX)).collect();
         rooms.sort_unstable();
-        self.quorum_room = rooms.into_iter().rev().take(voters.len() / 2).min();
-        self.quotas.values_mut().for_each(|[current, highest]| *current = *highest);
-        for (node, report) in reports {
-            let [current, highest] = self.quotas.entry(node).or_default();
-            (*current, *highest) = (report.quota_bytes, report.quota_bytes.and(report.quota_bytes.max(*highest)));
-        }
-        let membership = raft.membership();
-        self.quotas.retain(|node, _| *node != raft.id() && membership.borrow().membership.has(*node));
+        let room = rooms.into_iter().rev().take(membership.voters.len() / 2).min();
+        Limits { quota: self.highest_quotas.iter().filter_map(quota).min(), room }
     }
 
     /// Asks for a snapshot of `written` bytes if it gains enough, and none is on its way. Returns whether one is now.
