@@ -126,9 +126,10 @@ impl Tries {
 
     /// The reason to report if the call ends now.
     pub fn reason(&mut self, error: ReplyErr, end: Option<Instant>) -> ReplyErr {
-        // A last attempt that the deadline has cut short says less than the one before it.
+        // A last attempt that the deadline has cut short says less than the one before it, unless that named a leader.
         let is_cut_short = matches!(error, ReplyErr::NoAnswer { .. }) && end.is_some_and(|end| Instant::now() >= end);
-        let error = self.last.take().filter(|_| is_cut_short).map_or(error, |last| *last).for_cluster();
+        let last = self.last.take().filter(|last| !matches!(**last, ReplyErr::WrongLeader { leader: Some(_), .. }));
+        let error = last.filter(|_| is_cut_short).map_or(error, |last| *last).for_cluster();
         self.last = Some(error.clone().into());
         error
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
 use crate::RaftError;
 use crate::access::caller_name::{self, CALLER_BYTES_MAX};
@@ -19,6 +20,9 @@ use crate::services::rsm::{BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchA
 
 /// How long a command waits for space that is about to become free.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// That wait leaves this much of a short deadline for the refusal, or half of it.
+const REFUSAL_TIME: Duration = Duration::from_millis(20);
 
 /// Calls with smaller commands do not wait for the leader's disk.
 const LARGE_CALL_BYTES: usize = 4 << 10;
@@ -152,7 +156,9 @@ impl DynRsm {
         if !has_room_for_timers {
             return Err(ReplyErr::Exhausted(format!("{TIMERS_MAX} timers are pending, which is the limit")));
         }
-        Box::pin(self.progress.budget.take(bytes, deadline_within(SPACE_WAIT_MAX))).await.map(Some)
+        let end = deadline_within(SPACE_WAIT_MAX);
+        let end = end - REFUSAL_TIME.min((end - Instant::now()) / 2);
+        Box::pin(self.progress.budget.take(bytes, end)).await.map(Some)
     }
 
     /// Carries out an action of the node itself.
