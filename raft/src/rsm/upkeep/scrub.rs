@@ -164,12 +164,15 @@ impl Scrub {
         let (rsm, mut status) = (&self.rsm, self.rsm.raft.watch());
         self.signals.distrust_segments();
         loop {
-            // A follower gets an entry within ten seconds, when its leader notes the time. A leader may commit none
-            // until another node has got a whole snapshot.
-            if rsm.raft.get_state().1 {
-                let _asked_again = timeout(REPAIR_PAUSE, rsm.note_time()).await;
+            let is_coming = self.signals.are_replaced_by(rsm.progress.snapshot_wanted());
+            if !is_coming || rsm.raft.problems().has(Trouble::Snapshot) {
+                // A follower gets an entry within ten seconds, when its leader notes the time. A leader may commit none
+                // until another node has got a whole snapshot.
+                if rsm.raft.get_state().1 {
+                    let _asked_again = timeout(REPAIR_PAUSE, rsm.note_time()).await;
+                }
+                rsm.progress.want_snapshot(rsm.applied_index());
             }
-            rsm.progress.want_snapshot(rsm.applied_index());
             let replaced = status.wait_for(|it| self.signals.are_replaced_by(it.snapshot_index));
             if timeout(REPAIR_PAUSE, replaced).await.is_ok() {
                 return;

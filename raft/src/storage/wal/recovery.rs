@@ -6,8 +6,12 @@ use super::super::{Disk, Identity, StorageError};
 use super::format::SegmentHeader;
 use super::read::{End, Frame, Visit, walk};
 use super::record;
-use super::segments::{SegmentIndex, damaged, number};
+use super::segments::{SegmentIndex, file_name, number};
 use crate::core::Op;
+
+/// How to deal with a folder that lacks the beginning of its data, where truncating the log cannot help.
+const ADVICE: &str = "If the cluster has other nodes, start this one while they have a leader: it then fetches their \
+    data. Otherwise restore a backup";
 
 /// What a start finds.
 pub(super) struct Recovered {
@@ -23,22 +27,23 @@ pub(super) struct Recovered {
 }
 
 /// Reads the log: the intact segments at the end of the folder, which must continue the snapshot. The header of a
-/// segment has the term and the vote, so nothing else is needed of earlier ones. The error is the first damage.
+/// segment has the term and the vote, so nothing else is needed of earlier ones. The error is the first damage that
+/// the snapshot does not cover.
 pub(super) fn recover(
     disk: &dyn Disk,
     owner: Option<&Identity>,
     cache_bytes: usize,
 ) -> Result<Recovered, StorageError> {
-    let (mut from, mut first_damage) = (0, None);
+    let (mut from, mut damage) = (0, None);
     loop {
         let mut recovery = Recovery { cache_bytes, ..Recovery::default() };
-        match walk(disk, owner, from, &mut recovery) {
-            Ok(end) => return recovery.finish(disk, end).map_err(|error| first_damage.unwrap_or(error)),
-            Err(error) => match (damaged_segment(&error), newest_in(disk)) {
-                (Some(number), Ok(Some(_))) => (from, first_damage) = (number + 1, first_damage.or(Some(error))),
-                _ => return Err(first_damage.unwrap_or(error)),
-            },
-        }
+        let error = match walk(disk, owner, from, &mut recovery) {
+            Ok(end) => return recovery.finish(disk, end).map_err(|error| damage.unwrap_or(error)),
+            Err(error) => error,
+        };
+        let (Some(number), Ok(Some(snapshot))) = (damaged_segment(&error), newest_in(disk)) else { return Err(error) };
+        let needs_no_earlier = recovery.first.is_some_and(|it| it.head.last_index < snapshot.meta.last_index);
+        (from, damage) = (number + 1, damage.filter(|_| !needs_no_earlier).or(Some(error)));
     }
 }
 
@@ -84,17 +89,17 @@ impl Recovery {
         let Self { first, mut state, segments, .. } = self;
         let (first, head) = (first.map_or(1, |header| header.number), state.head.clone());
         let newest = newest_in(disk)?.map(|newest| newest.meta);
+        let lacks = |name: &str, what| StorageError::Damaged { path: disk.path(name), offset: 0, what, advice: ADVICE };
         // The log must still have the last entry of the snapshot, or nothing shows that the next ones continue it.
         if let Some((from, to)) = state.gap().filter(|(_, to)| newest.as_ref().is_none_or(|it| it.last_index <= *to)) {
             let what = format!("the segments before this one are missing, with entries {from} to {to}");
-            return Err(damaged(disk, first, 0, what));
+            return Err(lacks(&file_name(first), what));
         }
         if end.tail.is_none() && newest.is_some() {
-            return Err(damaged(disk, first, 0, "there is a snapshot, and no log".to_owned()));
+            return Err(lacks(&file_name(first), "there is a snapshot, and no log".to_owned()));
         }
         let reconciled = state.reconcile(newest.as_ref()).map_err(|index| {
-            let last = end.tail.as_ref().map_or(first, |tail| tail.number);
-            damaged(disk, last, 0, format!("the entries up to {index} are compacted, and no snapshot has them"))
+            lacks("snapshot-*.snap", format!("the entries up to {index} are compacted, and no snapshot has them"))
         })?;
         Ok(Recovered { first, segments, end, head, reconciled, state })
     }

@@ -8,7 +8,7 @@ use super::read::walk;
 use super::recovery::{Recovery, damaged_segment, recover};
 use super::segments::{file_name, numbers, scrub};
 
-/// Drops the log from its first damage on, and returns that file and offset. `None` if there is no need.
+/// Drops the log from the first damage that matters, and returns that file and offset. `None` if there is no need.
 /// `keep` gets the name of each file before it is changed or removed.
 ///
 /// The node forgets votes and entries that it has promised to keep. So the folder is marked first, and opens again only
@@ -23,8 +23,8 @@ pub(crate) fn truncate_at_damage(
     }
     let mut end = None;
     // A missing segment is reported before damage in earlier ones.
-    while let Err(damage) = walk(disk, None, 0, &mut Recovery::default())
-        && recover(disk, None, 0).is_err()
+    while walk(disk, None, 0, &mut Recovery::default()).is_err()
+        && let Err(damage) = recover(disk, None, 0)
     {
         let segment = damaged_segment(&damage).unwrap_or(0);
         let StorageError::Damaged { path, offset, what, .. } = damage else { return Err(damage) };

@@ -281,6 +281,13 @@ fn the_log_is_the_intact_segments_that_continue_the_snapshot() {
             let (case, before) = (format!("snapshot {index}, lost {lost:b}, removed: {is_removed}"), disk.files());
             if begins_after[first] >= index {
                 assert_eq!((open(&disk), disk.files()), (None, before), "{case}");
+                // `debug recover --truncate-log` cuts there, so it must not be a segment that the snapshot covers.
+                let covered = begins_after.iter().rposition(|it| *it < index).unwrap();
+                let said = Place::Wal(disk).open().unwrap_err().to_string();
+                assert!(
+                    lost >> covered & 1 == 1 || !names[..covered].iter().any(|it| said.contains(it)),
+                    "{case}: {said}"
+                );
                 continue;
             }
             assert_eq!(owner(&disk).unwrap(), Some(identity()), "{case}");
