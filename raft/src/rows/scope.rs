@@ -32,6 +32,19 @@ thread_local! {
     static SCOPE: RefCell<Option<Scope>> = const { RefCell::new(None) };
 }
 
+/// The scope of a call that goes on in another thread.
+pub(crate) struct Carried(Option<Scope>);
+
+impl Carried {
+    pub(crate) fn take() -> Self {
+        Self(SCOPE.take())
+    }
+
+    pub(crate) fn put(self) {
+        SCOPE.set(self.0);
+    }
+}
+
 fn within<T>(scope: Scope, work: impl FnOnce() -> T) -> (T, Option<Scope>) {
     struct Outer(Option<Scope>);
     impl Drop for Outer {

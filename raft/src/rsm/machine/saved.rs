@@ -8,6 +8,7 @@
 //! - The tag [`SOME`] stands before a `Some` whose content would be taken for `None`.
 //! - `()` is `undefined`, and `None` is `null`.
 
+mod checker;
 mod read;
 mod write;
 
@@ -29,9 +30,6 @@ const MAGIC: [u8; 15] = *b"\xd9\xd9\xf7\x83\x69traitwire\x01";
 
 /// A buffer with a whole snapshot has at most this part unused: a quarter.
 const SLACK_PART: usize = 4;
-
-/// Held during a check, so that a snapshot and backups together need only one more copy of the state.
-static CHECKING: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 /// "Some" in ASCII.
 const SOME: u64 = 0x536f_6d65;
@@ -167,9 +165,7 @@ pub(in crate::rsm) fn load<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io::
 
 /// Checks that [`load`] would succeed.
 pub(in crate::rsm) fn check<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io::Result<()> {
-    let bytes = read_whole(snapshot)?;
-    let _alone = CHECKING.lock();
-    decode::<T>(&bytes).map(drop)
+    checker::run(|bytes| decode::<T>(bytes).map(drop), read_whole(snapshot)?)
 }
 
 fn read_whole(snapshot: &mut dyn Read) -> io::Result<Vec<u8>> {
