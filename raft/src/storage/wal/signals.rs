@@ -9,7 +9,7 @@ use crate::services::raft::Index;
 
 #[derive(Default)]
 pub(crate) struct Signals {
-    /// Segments before this one may be damaged. The log writes to none of them again, and recycles none.
+    /// Segments before this one may be damaged. The log leaves them, and keeps none as a spare.
     trusted_from: AtomicU64,
     /// Space is short, so the log should keep no segments for recycling.
     pub(crate) is_short: AtomicBool,
