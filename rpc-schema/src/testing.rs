@@ -12,7 +12,7 @@
 //! }
 //! ```
 //!
-//! Paths are relative to the folder of the package, in which cargo runs its tests. The messages of these assertions
+//! Paths are relative to the directory of the package, in which cargo runs its tests. The messages of these assertions
 //! name commands of an application that has the command `schema`, which the feature `cli` of the crate `traitwire`
 //! provides.
 
@@ -39,8 +39,8 @@ pub fn assert_documents_are_fresh(services: impl TryInto<Catalogue, Error: Displ
     assert_documents_are_fresh_except(services, folder, &[]);
 }
 
-/// Like [`assert_documents_are_fresh`], but the `ignored` documents may be missing or out of date. For this project's
-/// own tests.
+/// Like [`assert_documents_are_fresh`], but the `ignored` files may be missing, out of date, or written by hand. For
+/// this project's own tests.
 #[doc(hidden)]
 #[track_caller]
 pub fn assert_documents_are_fresh_except(
@@ -70,7 +70,8 @@ pub fn assert_documents_are_fresh_except(
     let others = fs::read_dir(folder).into_iter().flatten().filter_map(|entry| Some(entry.ok()?.path()));
     let found = others.filter(|path| path.is_file()).chain(files_below(&folder.join("types")));
     let found = found.chain(files_below(&folder.join("proto"))).chain(files_below(&folder.join("grpc")));
-    let obsolete: Vec<_> = found.filter(|path| !fresh.contains(path)).collect();
+    let is_ignored = |path: &PathBuf| ignored.iter().any(|name| *path == folder.join(name));
+    let obsolete: Vec<_> = found.filter(|path| !fresh.contains(path) && !is_ignored(path)).collect();
     assert!(obsolete.is_empty(), "these files describe no method or type of the services: delete{}", list(&obsolete));
 }
 

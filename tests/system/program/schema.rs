@@ -17,8 +17,8 @@ fn http_client() -> reqwest::Client {
 
 #[test]
 fn the_documents_that_are_checked_in_are_fresh() {
-    // `schema export` writes these too, but git ignores them.
-    let ignored = ["docs.html", "openapi-3.0.json", "openapi-3.1.json"];
+    // `schema export` writes the first three too, but git ignores them. The README is not generated.
+    let ignored = ["docs.html", "openapi-3.0.json", "openapi-3.1.json", "README.md"];
     assert_documents_are_fresh_except(SERVICES, "rpc-schema/schemas", &ignored);
 }
 
