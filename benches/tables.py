@@ -93,7 +93,6 @@ def calls(rows: list[Row]) -> Table:
     labels = {
         "traitwire": "Traitwire, HTTP",
         "traitwire-websocket": "Traitwire, WebSocket",
-        "tonic": "tonic",
         "jsonrpsee-websocket": "jsonrpsee, WebSocket",
         "tarpc-bincode": "tarpc, bincode",
         "handwritten": "axum and reqwest",
@@ -106,7 +105,7 @@ def calls(rows: list[Row]) -> Table:
 
 def streams(rows: list[Row]) -> Table:
     table = [["", "items a second"]]
-    for peer, label in [("traitwire", "Traitwire"), ("tonic", "tonic"), ("jsonrpsee", "jsonrpsee")]:
+    for peer, label in [("traitwire", "Traitwire"), ("jsonrpsee", "jsonrpsee")]:
         table.append([label, spread([row["items_per_second"] for row in rows if row["peer"] == peer])])
     return table
 
@@ -186,7 +185,9 @@ def errors(row: Row) -> int:
 
 
 def main(folder: Path) -> int:
-    print(f"## The machine\n\n{(folder / 'machine.md').read_text()}", end="")
+    machine = (folder / "machine.md").read_text()
+    processor = machine.splitlines()[0].removeprefix("- Processor: ")
+    print(f"## The machine\n\n{machine}", end="")
     has_failures = False
     for heading, make in SECTIONS:
         path = folder / f"{make.__name__}.jsonl"
@@ -199,7 +200,7 @@ def main(folder: Path) -> int:
             print(f"| {' | '.join(line)} |")
         failed = sum(errors(row) for row in rows)
         # The benchmark of streams ends at the first error instead of counting them.
-        print(f"\nRuns: {runs(rows)}. Failed operations: {failed}.")
+        print(f"\nMachine: {processor}. Runs: {runs(rows)}. Failed operations: {failed}.")
         has_failures |= failed > 0
     return int(has_failures)
 
