@@ -1,7 +1,8 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 # The steps that only `.ci/run all` has. Those without a function here are scripts in this directory.
 
-FULL=(simulator seeds slow errors upgrade soak attack user ruff documentation crates semver targets foreign callers mcp names balancers package kubernetes bench)
+FULL=(licences workflows simulator seeds slow errors upgrade soak attack user ruff documentation crates semver
+    targets foreign callers mcp names balancers package kubernetes bench)
 
 # How long one run of every scenario of the soak may take, in seconds.
 SOAK_MAX=600
@@ -11,6 +12,35 @@ with_random_seed() {
     local seed=${TRAITWIRE_TEST_SEED:-$SRANDOM}
     echo "gate: TRAITWIRE_TEST_SEED=$seed"
     TRAITWIRE_TEST_SEED=$seed PROPTEST_RNG_SEED=$seed timeout "$TESTS_MAX" "$@"
+}
+
+# `install_from_conda PROGRAM VERSION` installs a program into `$cache/PROGRAM-VERSION/bin`, unless it is there already.
+install_from_conda() {
+    local program=$1
+    local version=$2
+    local prefix=$cache/$program-$version
+    [ ! -x "$prefix/bin/$program" ] || return 0
+    hash micromamba 2>/dev/null || return 1
+    timeout 600 micromamba create --yes --quiet --prefix "$prefix" -c conda-forge "$program=$version"
+}
+
+# Known vulnerabilities are left to docs/releasing.md: a new advisory would fail a commit that passed the day before.
+step_licences() {
+    local version=0.19.0
+    local prefix=$cache/cargo-deny-$version
+    # Compiling it takes minutes, so that is the fallback.
+    if ! install_from_conda cargo-deny "$version"; then
+        env -u CARGO_TARGET_DIR cargo install --locked --root "$prefix" --version "$version" cargo-deny
+    fi
+    "$prefix/bin/cargo-deny" --locked --workspace check licenses sources
+}
+
+step_workflows() {
+    local version=1.7.12
+    # Without shellcheck, actionlint silently skips the commands in a workflow.
+    need shellcheck
+    install_from_conda actionlint "$version" || fail "cannot install actionlint, which needs micromamba"
+    "$cache/actionlint-$version/bin/actionlint" .github/workflows/*.yml
 }
 
 step_simulator() {

@@ -16,7 +16,7 @@ TESTS_MAX=2400
 # The test targets that cargo builds only if they are named.
 NAMED_TESTS=(soak attack fail services)
 
-SHELL_SCRIPTS=(.ci/{run,steps.sh,all.sh,tools.sh,balancers,bench,callers,crates,fuzz,grpc.sh,kubernetes,mcp,names,release,semver,targets} benches/figures)
+SHELL_SCRIPTS=(.ci/{run,steps.sh,all.sh,tools.sh,balancers,bench,build-commit,callers,crates,fuzz,grpc.sh,kubernetes,mcp,names,semver,targets} benches/figures)
 PYTHON_SCRIPTS=(.ci/dependencies.py benches/tables.py tests/releases/freeze.py tests/foreign/cluster/*.py tests/foreign/{names,network}/*.py tests/foreign/pods/*.py)
 PYTHON_SCRIPTS+=(tests/foreign/{balancers,mcp}/*.py examples/callers/*.py)
 # These are linted, but their types are not checked.
