@@ -69,7 +69,7 @@ step_errors() { timeout "$TESTS_MAX" cargo test --test fail; }
 
 step_upgrade() {
     TRAITWIRE_RELEASE=$(release_programs)
-    TRAITWIRE_RELEASE_JOBS=$(.ci/release d3403db9 jobs)
+    TRAITWIRE_RELEASE_JOBS=$(release_jobs)
     export TRAITWIRE_RELEASE TRAITWIRE_RELEASE_JOBS
     timeout "$TESTS_MAX" cargo test --test releases -- --ignored rolling::
 }

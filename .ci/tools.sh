@@ -2,19 +2,32 @@
 # What the steps of the gate know about the programs of others.
 
 # The commit whose API `.ci/semver` compares with today's.
-LAST_RELEASE=d3403db9
+LAST_RELEASE=b6070811
 # The commits from which a cluster is upgraded under load.
-UPGRADED_RELEASES=(e36efbb "$LAST_RELEASE")
+UPGRADED_RELEASES=(e36efbb d3403db9 "$LAST_RELEASE")
+# Those of them that have the example `jobs`, which is upgraded too.
+UPGRADED_JOBS=(d3403db9 "$LAST_RELEASE")
 
 # Where the gate keeps what it installs and what it builds of others, for all clones on this machine.
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/traitwire
 mkdir -p "$cache"
 
-# Prints the programs of those commits as a value for TRAITWIRE_RELEASE, and builds the missing ones.
-release_programs() {
-    local commit program programs=
-    for commit in "${UPGRADED_RELEASES[@]}"; do
-        program=$(.ci/release "$commit") || return
+# Prints the binaries of those commits as a value for TRAITWIRE_RELEASE, and builds the missing ones.
+release_programs() { binaries_of traitwire "${UPGRADED_RELEASES[@]}"; }
+
+# The same for TRAITWIRE_RELEASE_JOBS.
+release_jobs() { binaries_of jobs "${UPGRADED_JOBS[@]}"; }
+
+# `binaries_of NAME COMMIT...` prints the path of one binary of each commit, separated by `:`.
+binaries_of() {
+    local name=$1 commit program programs=
+    shift
+    for commit in "$@"; do
+        # One build makes both, so that their dependencies are compiled once.
+        if [[ " ${UPGRADED_JOBS[*]} " == *" $commit "* ]]; then
+            .ci/build-commit "$commit" traitwire jobs >/dev/null || return
+        fi
+        program=$(.ci/build-commit "$commit" "$name") || return
         programs+=${programs:+:}$program
     done
     echo "$programs"
