@@ -84,23 +84,29 @@ struct Queue {
 impl Jobs for Queue {
     fn add(&mut self, cx: &JobsContext, task: String) -> u64 {
         self.added += 1;
-        self.open.insert(self.added, Job { number: self.added, task, attempt: 0, worker: None });
-        self.free.insert(self.added);
-        cx.emit(JobEvent::Added(self.added));
-        self.added
+        let number = self.added;
+        self.open.insert(number, Job { number, task, attempt: 0, worker: None });
+        self.free.insert(number);
+        cx.emit(JobEvent::Added(number));
+        number
     }
 
     fn take(&mut self, cx: &JobsContext, seconds: u32) -> Option<Job> {
-        let mut job = self.open.get_mut(&self.free.pop_first()?)?;
-        (job.attempt, job.worker) = (job.attempt + 1, cx.caller().map(str::to_owned));
-        cx.timer(job.number).after(Duration::from_secs(seconds.into())).give_back(job.number);
-        cx.emit(JobEvent::Taken(job.number));
+        let number = self.free.pop_first()?;
+        let mut job = self.open.get_mut(&number)?;
+        job.attempt += 1;
+        job.worker = cx.caller().map(str::to_owned);
+        let wait = Duration::from_secs(seconds.into());
+        cx.timer(number).after(wait).give_back(number);
+        cx.emit(JobEvent::Taken(number));
         Some(job.clone())
     }
 
     fn finish(&mut self, cx: &JobsContext, number: u64, attempt: u32, result: String) -> Result<(), JobError> {
         let job = self.open.get(&number).ok_or(JobError::NotOpen)?;
-        if self.free.contains(&number) || (job.attempt, job.worker.as_deref()) != (attempt, cx.caller()) {
+        let is_taken = !self.free.contains(&number);
+        let is_callers_attempt = job.attempt == attempt && job.worker.as_deref() == cx.caller();
+        if !is_taken || !is_callers_attempt {
             return Err(JobError::NotYours);
         }
         self.open.remove(&number);
@@ -124,6 +130,7 @@ impl Jobs for Queue {
     }
 
     fn delivered(&mut self, cx: &ApplyContext, number: u64) {
+        // In a secured cluster every client has a name, so only the nodes get past this.
         if cx.caller().is_none() {
             self.outbox.remove(&number);
         }
@@ -133,18 +140,26 @@ impl Jobs for Queue {
 /// Posts each result to the webhook, at least once.
 async fn deliver(leading: Leading) -> RpcResult<()> {
     let Some(url) = traitwire_raft::cli::setting("webhook") else { return Ok(()) };
-    let (jobs, http) = (JobsStub::new(leading.client()), reqwest::Client::new());
-    // The first item comes at once, and each later result comes with an event.
+    let jobs = JobsStub::new(leading.client());
+    let http = reqwest::Client::new();
     let mut events = jobs.events(None).await?;
-    while let Some(item) = events.next().await.transpose()? {
-        let mut is_due = item.events.iter().all(|event| matches!(event, JobEvent::Finished(_)));
-        while std::mem::take(&mut is_due) {
-            for (number, result) in jobs.outbox().await? {
+    while let Some(item) = events.next().await {
+        // The first item has no events, and stands for the results that an earlier leader has left.
+        let may_have_results = matches!(item?.events[..], [] | [JobEvent::Finished(_)]);
+        if !may_have_results {
+            continue;
+        }
+        loop {
+            let results = jobs.outbox().await?;
+            if results.is_empty() {
+                break;
+            }
+            for (number, result) in results {
                 let body = serde_json::json!({ "number": number, "result": result, "token": leading.token() });
-                let posted = http.post(url).json(&body).timeout(Duration::from_secs(10)).send().await;
-                posted.and_then(reqwest::Response::error_for_status).or_internal()?;
+                let request = http.post(url).json(&body).timeout(Duration::from_secs(10));
+                let response = request.send().await.or_internal()?;
+                response.error_for_status().or_internal()?;
                 jobs.delivered(number).await?;
-                is_due = true;
             }
         }
     }
@@ -181,7 +196,8 @@ fn the_history_holds() {
             jobs.take(seconds).await.unwrap();
         }
         for attempt in [1, 2, 2] {
-            let _recorded = jobs.finish(number, attempt, "done".to_owned()).await;
+            // The history records the errors too.
+            let _ = jobs.finish(number, attempt, "done".to_owned()).await;
         }
         jobs.delivered(number).await.unwrap();
     });

@@ -99,6 +99,7 @@ async fn job_queue() {
     let help = "queue --help; queue serve --help; queue token add --help\n";
     let (out, _) = run(script + help, "queue", &settings).await;
     let parts = [
+        r#""water the plants""#,
         r#""task": "print the invoices""#,
         r#""worker": "ada""#,
         "does not have the job",
