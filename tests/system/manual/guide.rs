@@ -8,12 +8,13 @@ use crate::common::process::{example, free_ports};
 use crate::common::script::{local_script, run_script};
 
 /// The pages whose commands are run here, each in a folder of its own.
-const PAGES: [&str; 8] = [
+const PAGES: [&str; 9] = [
     "change-a-service.md",
     "clients.md",
     "documents.md",
     "exactly-once.md",
     "compatibility.md",
+    "program.md",
     "store.md",
     "benchmarks.md",
     "operating/run-nodes.md",
@@ -21,8 +22,9 @@ const PAGES: [&str; 8] = [
 /// The pages whose programs and commands make a crate of their own.
 const TUTORIALS: [&str; 2] = ["first-service.md", "job-queue.md"];
 /// Pages with commands that other tests run, or that run the tests.
-const ELSEWHERE: [&str; 13] = [
+const ELSEWHERE: [&str; 14] = [
     "testing.md",
+    "macro.md",
     "grpc.md",
     "mcp.md",
     "other-languages.md",
@@ -81,8 +83,22 @@ async fn change_a_service() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn program() {
+    let port = free_ports(3);
+    let directory = tempfile::tempdir().unwrap();
+    let path = format!("PATH={}:$PATH\n", example("counter").parent().unwrap().display());
+    let commands = local_script(&follow_comments(&read("docs/program.md")), port);
+    let (out, _) = run_script(&(path + &commands + STOP_SERVER), directory.path(), port).await;
+    assert!(out.lines().any(|line| line == "2"), "{out}");
+    assert!(directory.path().join("counter.backup").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn documents() {
-    assert_contains(&run("documents.md").await, &[r#""openrpc":"#, "Writes a key if its version"]);
+    assert_contains(
+        &run("documents.md").await,
+        &[r#""openrpc":"#, r#""title": "KvPutArgs""#, "Writes a key if its version"],
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,9 +162,8 @@ fn anchor(heading: &str) -> String {
 #[test]
 fn links_lead_somewhere() {
     let mut documents = documents_below("docs");
-    documents.extend(
-        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "benches/README.md", "tests/README.md"].map(PathBuf::from),
-    );
+    documents.extend(["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "SECURITY.md"].map(PathBuf::from));
+    documents.extend(["benches", "rpc-schema/schemas", "tests"].map(|folder| Path::new(folder).join("README.md")));
     let mut links_seen = 0;
     for document in documents {
         let text = read(&document);
@@ -182,14 +197,11 @@ fn links_lead_somewhere() {
 
 #[test]
 fn the_job_queue_is_printed_as_it_is_compiled() {
-    let trimmed = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
-    let (page, source) = (read("docs/job-queue.md"), trimmed(&read("examples/jobs.rs")));
-    let (tour, _) = page.split_once("## Start three secured nodes").unwrap();
-    let excerpts: Vec<_> = tour.split("```rust,ignore\n").skip(1).collect();
-    assert!(!excerpts.is_empty());
-    for (excerpt, _) in excerpts.iter().map(|rest| rest.split_once("\n```").unwrap()) {
-        assert!(source.contains(&trimmed(excerpt)), "{excerpt} is not in examples/jobs.rs");
-    }
+    let page = read("docs/job-queue.md");
+    let (_, steps) = page.split_once("## Declare the contract").unwrap();
+    let blocks = steps.split("```rust\n").skip(1);
+    let pieces: Vec<_> = blocks.map(|rest| rest.split_once("\n```").unwrap().0).collect();
+    assert_eq!(pieces.join("\n\n") + "\n", read("examples/jobs.rs"), "the pieces add up to the example");
 }
 
 #[test]

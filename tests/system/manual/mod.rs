@@ -1,7 +1,9 @@
 //! The README and the guide work as printed.
 
 mod commands;
+mod expansion;
 mod guide;
+mod macro_page;
 mod operating;
 mod reader;
 mod readme;
