@@ -17,7 +17,7 @@ pub(super) fn command() -> Command {
     let application = application();
     let built_in = with_name(super::Command::augment_subcommands(Command::new(program_name())));
     let all = (application.add_commands)(application.add_settings(built_in)).mut_subcommands(with_extras);
-    all.version(application.version)
+    all.version(super::version::version_text())
         .about(application.about.clone())
         .long_about(format!("{}\n\n{}", application.about, named(ABOUT_VARIABLES)))
         .subcommand_required(true)

@@ -103,6 +103,9 @@ fn run(service: Box<dyn Service>, read_own: Option<ReadOwnCommand>) -> ExitCode 
     if is_node && let Err(error) = logging::stop_blocking() {
         tracing::warn!(%error, "the log has no thread of its own, so the node waits whenever it is not read");
     }
+    if is_node && let Some(notice) = version::TEST_BUILD {
+        tracing::warn!("this is a {notice}");
+    }
     for unknown in variables::unknown().iter().filter(|unknown| is_node || unknown.meant.is_some()) {
         tracing::warn!("{unknown}");
     }

@@ -9,6 +9,7 @@ mod lock_jobs;
 mod output;
 mod values;
 mod variables;
+mod version;
 
 use std::process::{Output, Stdio};
 
