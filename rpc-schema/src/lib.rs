@@ -1,12 +1,13 @@
-//! What RPC services are, as data: descriptors of annotated traits, JSON Schema of their messages, and the API
-//! descriptions and checks that are made from these.
+//! The schemas of Traitwire's services: a descriptor for each annotated trait, a JSON Schema for each message, and the
+//! API descriptions and compatibility checks that are made from them. The macro's code generator is here too.
 //!
 //! The attribute `#[traitwire::service]` on a trait `Greeter` generates a [`ServiceDescriptor`], the static
 //! `GREETER_SERVICE`. Start from there:
 //!
-//! - [`Catalogue`] collects the services of a program and makes OpenAPI, OpenRPC, TypeScript, Markdown and HTML.
-//! - [`Contract`] is what two programs must agree on, [`diff`] compares two contracts and says which programs a change
-//!   breaks, and [`ContractLock`] remembers the contract that was approved last.
+//! - [`Catalogue`] collects the services of an application. It makes their JSON Schemas, OpenAPI and OpenRPC documents,
+//!   `.proto` files, MCP tools, a TypeScript client, Markdown and HTML.
+//! - [`Contract`] is what a client and a server must agree on, [`diff`] compares two contracts and says which side a
+//!   change breaks, and [`ContractLock`] remembers the contract that was approved last.
 //! - [`testing`] keeps exported API descriptions and the contract up to date from a test in three lines.
 //! - [`check()`] explains why a JSON value is not valid against a schema, and [`example()`] makes a value that is:
 //!
@@ -47,6 +48,8 @@ mod compat;
 #[cfg(feature = "documents")]
 mod contract_lock;
 mod descriptor;
+#[doc(hidden)]
+pub mod doc_comment;
 #[cfg(feature = "documents")]
 mod documents;
 mod error;

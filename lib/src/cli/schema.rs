@@ -1,6 +1,7 @@
 //! The schema commands. `list` and `show`, which document the services of the application, are here.
 
-use traitwire_schema::{Catalogue, Compat, nearest};
+use traitwire_schema::doc_comment::summary;
+use traitwire_schema::{Catalogue, Compat, ServiceDescriptor, nearest, nearest_method};
 
 use super::application::{Application, sibling};
 use super::arguments::server_url;
@@ -20,13 +21,15 @@ pub(super) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Describe a method or a type.
+    /// Describe a service, a method or a type.
     ///
-    /// Shows its documentation, fields and examples, and for a method a curl command that calls it.
+    /// For a service, shows its documentation and its methods. For a method or a type, shows its documentation, fields
+    /// and examples, and for a method also a curl command that calls it.
     ///
-    /// Exit codes: 0 done; 1 standard output cannot be written; 2 wrong usage, or the method or type does not exist.
+    /// Exit codes: 0 done; 1 standard output cannot be written; 2 wrong usage, or nothing has this name.
     Show {
-        /// The name of a method on the wire, such as `put`, or of a type, such as `GetReply`.
+        /// The name of a service's trait, such as `Kv`; of a method on the wire, such as `put`; or of a type, such as
+        /// `GetReply`.
         name: String,
         /// The URL of the server in the curl command.
         #[arg(long, default_value = "http://127.0.0.1:7101", value_parser = server_url)]
@@ -60,33 +63,117 @@ impl Command {
     }
 }
 
-/// The description of a method or a type.
+/// The description of whatever has this name.
 fn show(catalogue: &Catalogue, name: &str, url: &str) -> Result<String, Failure> {
-    let shown = catalogue.show(name, url.trim_end_matches('/')).or_else(|| catalogue.show_type(name));
-    shown.ok_or_else(|| {
-        let methods = catalogue.services().iter().flat_map(|service| service.methods);
-        let names = methods.map(|method| method.name).chain(catalogue.document_names());
-        let hint = match nearest(name, names) {
-            Some(near) => format!("did you mean `{near}`?"),
-            None => format!("`{}` shows all methods", sibling("list")),
+    if let Some(method) = catalogue.show(name, url.trim_end_matches('/')) {
+        return Ok(method);
+    }
+    // The versions of a trait have the same name, and a type may have it too. Showing all of them hides none.
+    let services = catalogue.services().iter().copied();
+    let mut parts: Vec<String> = services.clone().filter(|service| service.name == name).map(show_service).collect();
+    parts.extend(catalogue.show_type(name));
+    if parts.is_empty() {
+        parts.extend(services.filter(|service| is_other_name_of(service, name)).map(show_service));
+    }
+    if parts.is_empty() {
+        let hint = match similar_name(catalogue, name) {
+            Some(similar) => format!("did you mean `{similar}`?"),
+            None => format!("`{}` shows all services and methods", sibling("list")),
         };
-        Failure::usage(format!("there is no method or type `{name}`; {hint}"))
-    })
+        return Err(Failure::usage(format!("there is no service, method or type `{name}`; {hint}")));
+    }
+    Ok(parts.join("\n"))
+}
+
+/// Whether `name` is the service's name in another case, such as `RSM`, or its prefix, such as `member` or `member.`.
+fn is_other_name_of(service: &ServiceDescriptor, name: &str) -> bool {
+    let prefix = name.strip_suffix('.').unwrap_or(name);
+    let is_prefix = !prefix.is_empty() && service.prefix.eq_ignore_ascii_case(prefix);
+    is_prefix || service.name.eq_ignore_ascii_case(name)
+}
+
+/// The name that was probably meant: the same in another case, a misspelled one, or a method without its prefix.
+fn similar_name<'a>(catalogue: &'a Catalogue, name: &str) -> Option<&'a str> {
+    let methods: Vec<&str> = catalogue.methods().map(|(_, method)| method.name).collect();
+    let mut names = methods.clone();
+    names.extend(catalogue.services().iter().map(|service| service.name));
+    names.extend(catalogue.document_names());
+    let in_other_case = names.iter().copied().find(|known| known.eq_ignore_ascii_case(name));
+    in_other_case.or_else(|| nearest(name, names)).or_else(|| nearest_method(name, methods.iter().copied()))
+}
+
+fn show_service(service: &ServiceDescriptor) -> String {
+    let mut text = heading(service);
+    if !service.docs.is_empty() {
+        text += &format!("\n{}\n", service.docs);
+    }
+    if let Some(first) = service.methods.first() {
+        text += &format!("\nMethods:\n{}\n", method_lines(service));
+        text += &format!("To see a method with its messages: {} {}\n", sibling("show"), first.name);
+        text += &format!("To write the JSON Schema of each message: {} DIR\n", sibling("export"));
+    }
+    text
 }
 
 fn list(catalogue: &Catalogue) -> String {
+    catalogue.services().iter().map(|service| heading(service) + &method_lines(service)).collect()
+}
+
+/// A line with the name of a service, its place in the source, and its properties.
+fn heading(service: &ServiceDescriptor) -> String {
+    let compat = match service.compat {
+        Compat::None => String::new(),
+        level @ (Compat::Full | Compat::Backward) => format!(", {} compatible", level.as_str()),
+    };
+    let internal = if service.is_internal { ", internal" } else { "" };
+    format!("{} ({}:{}{compat}{internal})\n", service.name, service.file, service.line)
+}
+
+/// A line for each method: its name, whether it may be repeated, and its summary.
+fn method_lines(service: &ServiceDescriptor) -> String {
     let mut text = String::new();
-    for service in catalogue.services() {
-        let compat = match service.compat {
-            Compat::None => String::new(),
-            level @ (Compat::Full | Compat::Backward) => format!(", {} compatible", level.as_str()),
-        };
-        let internal = if service.is_internal { ", internal" } else { "" };
-        text += &format!("{} ({}:{}{compat}{internal})\n", service.name, service.file, service.line);
-        for method in service.methods {
-            let first_line = method.docs.lines().next().unwrap_or_default();
-            text += &format!("  {:<24} {:<10} {first_line}\n", method.name, method.idempotency.as_str());
-        }
+    for method in service.methods {
+        text += &format!("  {:<24} {:<10} {}\n", method.name, method.idempotency.as_str(), summary(method.docs));
     }
     text
+}
+
+#[cfg(test)]
+#[allow(dead_code, unreachable_pub, reason = "only the descriptors of the services are used")]
+mod tests {
+    use super::*;
+
+    mod types {
+        /// What is in a cart.
+        #[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+        pub struct Shop {
+            pub items: u32,
+        }
+    }
+
+    mod v1 {
+        #[crate::service(crate = "crate", prefix = "v1")]
+        pub trait Shop: Send + Sync {
+            async fn cart(&self) -> crate::RpcResult<super::types::Shop>;
+        }
+    }
+
+    mod v2 {
+        #[crate::service(crate = "crate", prefix = "v2")]
+        pub trait Shop: Send + Sync {
+            async fn count(&self) -> crate::RpcResult<u32>;
+        }
+    }
+
+    #[test]
+    fn services_and_a_type_of_one_name_are_all_shown() {
+        let catalogue = Catalogue::new(&[&v1::SHOP_SERVICE, &v2::SHOP_SERVICE]).unwrap();
+        let parts = ["\n  v1.cart   ", "\n  v2.count   ", "What is in a cart."];
+        for (name, expected) in
+            [("Shop", [true, true, true]), ("shop", [true, true, false]), ("v2", [false, true, false])]
+        {
+            let text = show(&catalogue, name, "http://localhost").unwrap();
+            assert_eq!(parts.map(|part| text.contains(part)), expected, "{name}: {text}");
+        }
+    }
 }

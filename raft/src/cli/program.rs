@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use traitwire::http::HeaderValue;
 use traitwire::{HttpServer, Layer, RpcResult, Server, Services};
+use traitwire_schema::doc_comment::first_paragraph;
 
 use super::application::{Application, Service};
 use super::extras::{Extras, Started};
@@ -82,10 +83,10 @@ impl<R: Replicated> Replica<R> {
     /// The same program, to add something before it runs.
     pub fn program(first: impl Fn() -> R::State + 'static) -> Program<R> {
         let services = R::services();
-        let about = services.first().and_then(|service| service.docs.split("\n\n").next()).unwrap_or_default();
+        let about = services.first().map(|service| first_paragraph(service.docs)).unwrap_or_default();
         let types = [std::any::type_name::<R>(), std::any::type_name_of_val(&first)];
         let crates = types.into_iter().flat_map(super::logging::crates_in).collect();
-        let application = Application { about: about.replace('\n', " "), crates, services, ..Application::default() };
+        let application = Application { about, crates, services, ..Application::default() };
         let parts = Parts { first: Box::new(first), additions: Additions::default() };
         Program { name: None, application, read_own: None, parts }
     }
@@ -103,7 +104,7 @@ impl<R: Replicated> Program<R> {
         self
     }
 
-    /// Sets the first line of the help. By default it is the beginning of the trait's doc comment.
+    /// Sets the first line of the help. By default it is the first paragraph of the trait's doc comment.
     pub fn about(mut self, about: impl Into<String>) -> Self {
         self.application.about = about.into();
         self

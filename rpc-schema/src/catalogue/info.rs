@@ -120,13 +120,11 @@ impl Catalogue {
         &self.info.field_numbers
     }
 
-    /// The title of the documents. By default, these are the names of the services, without internal ones unless there
-    /// are no others.
+    /// The title of the documents. By default, these are the names of all services that they describe.
     pub(crate) fn title(&self) -> String {
         self.info.title.clone().unwrap_or_else(|| {
-            let is_internal = self.services().iter().all(|service| service.is_internal);
-            let named = self.services().iter().filter(|service| service.is_internal == is_internal);
-            named.map(|service| self.service_name(service)).collect::<Vec<_>>().join(", ")
+            let names: Vec<String> = self.services().iter().map(|service| self.service_name(service)).collect();
+            names.join(", ")
         })
     }
 

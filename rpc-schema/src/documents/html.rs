@@ -12,12 +12,13 @@ use std::collections::BTreeMap;
 use parts::{fields, json_block, type_html};
 use prose::{inline, prose};
 
+use crate::doc_comment::first_paragraph;
 use crate::documents::errors::{ERROR_DOCS, code_note};
 use crate::documents::grpc::Table;
 use crate::documents::keys::{http_note, takes_key};
 use crate::documents::markdown::EXAMPLE_URL;
 use crate::documents::outline::Outline;
-use crate::documents::text::{curl, first_line, method_anchor, reply_title, stream_badge, type_anchor};
+use crate::documents::text::{curl, method_anchor, reply_title, stream_badge, type_anchor};
 use crate::example::error_field;
 use crate::references::references;
 use crate::schema::Piece;
@@ -165,7 +166,8 @@ impl Catalogue {
         let refusal = error_field(&self.definitions()[&messages.reply.document], self.definitions())
             .map(|field| format!(" data-refusal=\"{}\"", escape(field)));
         let bearer = if self.info.security().is_some() { " --oauth2-bearer \"$TOKEN\"" } else { "" };
-        let search = format!("{} {} {}", method.name, method.aliases.join(" "), first_line(method.docs));
+        // The filter finds what a folded method shows, which is its first paragraph.
+        let search = format!("{} {} {}", method.name, method.aliases.join(" "), first_paragraph(method.docs));
         format!(
             "<article class=\"method\" id=\"{anchor}\" data-method=\"{name}\" data-search=\"{search}\"{data}>\n\
              <div class=\"head\"><h3><a href=\"#{anchor}\"><span class=\"verb\">POST</span> /{name}</a></h3>\
@@ -217,7 +219,7 @@ impl Catalogue {
             "<article class=\"type\" id=\"{anchor}\" data-search=\"{search}\">\n\
              <h3><a href=\"#{anchor}\">{name}</a></h3>\n\
              <div class=\"prose\">{docs}</div>{fields}\n<p class=\"used\">Used by {used}</p>\n</article>\n",
-            search = escape(&format!("{name} {}", first_line(outline.docs)).to_lowercase()),
+            search = escape(&format!("{name} {}", first_paragraph(outline.docs)).to_lowercase()),
             name = escape(name),
             docs = prose(outline.docs),
             fields = fields(&outline),

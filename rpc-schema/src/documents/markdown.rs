@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use crate::doc_comment::summary;
 use crate::documents::errors::{ERROR_DOCS, code_note};
 use crate::documents::keys;
 use crate::documents::outline::Outline;
-use crate::documents::text::{badge_list, curl, first_line, method_anchor, pretty, reply_title, type_anchor};
+use crate::documents::text::{badge_list, curl, method_anchor, pretty, reply_title, type_anchor};
 use crate::schema::Piece;
 use crate::{Catalogue, Code, Message, ServiceDescriptor};
 
@@ -29,7 +30,7 @@ impl Catalogue {
             for method in service.methods {
                 let link = format!("[`{0}`](#{1})", method.name, method_anchor(method.name));
                 let name = self.service_name(service);
-                page.line(&format!("| {link} | {name} | {} |", cell(first_line(method.docs))));
+                page.line(&format!("| {link} | {name} | {} |", cell(&summary(method.docs))));
             }
         }
         for service in self.services() {

@@ -12,9 +12,9 @@ use serde_json::{Map, Value, json};
 use super::variants::SCHEMAS;
 use crate::catalogue::Catalogue;
 use crate::check::check_definition;
+use crate::doc_comment::summary;
 use crate::documents::errors::error_codes;
 use crate::documents::keys::keep_seconds;
-use crate::documents::text::first_line;
 use crate::documents::{stream, without_nulls};
 use crate::references::has_reference;
 use crate::schema::Type;
@@ -127,7 +127,7 @@ impl Catalogue {
         without_nulls(json!({
             "operationId": method.name,
             "tags": [self.service_name(service)],
-            "summary": docs.map(first_line),
+            "summary": docs.map(summary),
             "description": docs,
             "deprecated": method.deprecated.map(|_| true),
             "x-deprecated": method.deprecated,

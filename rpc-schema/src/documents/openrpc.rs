@@ -3,9 +3,9 @@
 use serde_json::{Map, Value, json};
 
 use crate::catalogue::Catalogue;
+use crate::doc_comment::summary;
 use crate::documents::draft07::to_draft07;
 use crate::documents::errors::error_codes;
-use crate::documents::text::first_line;
 use crate::documents::{keys, stream, without_nulls};
 use crate::references::target;
 use crate::{Message, MethodDescriptor, ServiceDescriptor};
@@ -63,7 +63,7 @@ impl Catalogue {
         without_nulls(json!({
             "name": method.name,
             "tags": [{ "name": self.service_name(service) }],
-            "summary": docs.map(first_line),
+            "summary": docs.map(summary),
             "description": docs,
             "paramStructure": parameters.structure,
             "params": parameters.list,

@@ -245,8 +245,3 @@ pub(crate) fn type_anchor(name: &str) -> String {
 pub(crate) fn pretty(value: &Value) -> String {
     format!("{value:#}")
 }
-
-/// The first line of a doc comment.
-pub(crate) fn first_line(docs: &str) -> &str {
-    docs.lines().next().unwrap_or_default()
-}

@@ -416,8 +416,8 @@ fn internal_services_come_last_in_every_document_and_are_marked() {
     let openapi = catalogue.openapi();
     let is_internal = |path: &str| openapi["paths"][path]["post"]["x-internal"].clone();
     assert_eq!(["/shop.buy", "/gossip.tell", "/audit.note"].map(is_internal), [json!(null), json!(true), json!(true)]);
-    assert_eq!(openapi["info"]["title"], "Shop");
-    assert_eq!(catalogue.openrpc()["info"]["title"], "Shop");
+    assert_eq!(openapi["info"]["title"], "Shop, Gossip, Audit");
+    assert_eq!(catalogue.openrpc()["info"]["title"], "Shop, Gossip, Audit");
     assert_eq!(catalogue.openrpc()["methods"][1]["x-internal"], true);
     assert_eq!(catalogue.index()["services"][1]["internal"], true);
     assert_eq!(catalogue.index()["services"][0]["internal"], false);
@@ -427,7 +427,8 @@ fn internal_services_come_last_in_every_document_and_are_marked() {
 #[test]
 fn the_page_folds_internal_services_and_offers_no_form_for_them() {
     let page = with_internal_services().html();
-    assert!(page.contains("<title>Shop API</title>") && page.contains("<h1>Shop</h1>"));
+    assert!(page.contains("<title>Shop, Gossip, Audit API</title>"));
+    assert!(page.contains("<h1>Shop, Gossip, Audit</h1>"));
     let article = |method: &str| {
         let (_, rest) = page.split_once(&format!("<article class=\"method\" id=\"method-{method}\"")).unwrap();
         rest.split_once("</article>").unwrap().0

@@ -17,5 +17,6 @@ mod keys;
 mod openapi;
 mod pages;
 mod proto;
+mod summaries;
 mod testing;
 mod type_names;

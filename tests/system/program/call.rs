@@ -267,3 +267,41 @@ async fn methods_and_types_are_shown() {
         assert!(code == 2 && error.contains(near), "{code} {error}");
     }
 }
+
+/// `schema show` describes a service by the name of its trait, in any case, or by its prefix.
+#[tokio::test]
+async fn services_are_shown() {
+    for service in SERVICES {
+        let (code, text, error) = traitwire("", &["schema", "show", service.name]).await;
+        assert_eq!((code, error.as_str()), (0, ""));
+        assert!(text.starts_with(&format!("{} ({}:", service.name, service.file)), "{text}");
+        assert!(text.contains(service.docs), "{text}");
+        for method in service.methods {
+            assert!(text.contains(&format!("\n  {} ", method.name)), "{} is not in {text}", method.name);
+        }
+        assert!(text.contains(&format!("traitwire schema show {}\n", service.methods[0].name)), "{text}");
+    }
+    for (name, service) in [("kv", "Kv ("), ("RSM", "Rsm ("), ("raft.", "Raft ("), ("member", "Members (")] {
+        let (code, text, _) = traitwire("", &["schema", "show", name]).await;
+        assert!(code == 0 && text.starts_with(service), "{name}: {code} {text}");
+    }
+    for (name, hint) in [
+        ("Rafft", "did you mean `Raft`?"),
+        ("PUT", "did you mean `put`?"),
+        ("pre_vote", "did you mean `raft.pre_vote`?"),
+        // Services without a prefix do not have the empty one.
+        (".", "traitwire schema list"),
+    ] {
+        let (code, _, error) = traitwire("", &["schema", "show", name]).await;
+        assert!(code == 2 && error.contains(hint), "{name}: {code} {error}");
+    }
+}
+
+#[tokio::test]
+async fn lists_of_methods_have_whole_sentences() {
+    for arguments in [&["schema", "list"][..], &["schema", "show", "Backup"]] {
+        let (_, text, _) = traitwire("", arguments).await;
+        let line = text.lines().find(|line| line.starts_with("  backup.download ")).unwrap();
+        assert!(line.ends_with(" in one reply, and so works through a load balancer."), "{line}");
+    }
+}
