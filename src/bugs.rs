@@ -38,7 +38,7 @@ impl ServiceBug {
 
 traitwire_raft::seeded_bugs!(ServiceBug);
 
-/// Bugs of locks at nodes that are unwell.
+/// Bugs of locks at nodes that are degraded.
 pub mod health {
     /// A bug of the lock that has a lease.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

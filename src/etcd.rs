@@ -5,8 +5,8 @@
 //!
 //! What is different:
 //!
-//! - A command has no ticket. So if its answer is lost, a put can end with [`KVError::Maybe`] where a cluster of this
-//!   project still knows the result.
+//! - A command has no request id. So if its answer is lost, a put can end with [`KVError::Maybe`] where a cluster of
+//!   this project still knows the result.
 //! - Leases last for whole seconds, at least two with the usual settings of etcd.
 //! - Keys and values that are not UTF-8 text cannot be read. Lists and watches leave out such a key, and report such a
 //!   value as `None` with a version above 0.

@@ -1,23 +1,31 @@
-//! A versioned key-value store and a distributed lock, replicated by Raft, and the Raft that replicates them.
+//! A versioned key-value store with transactions, watches, leases and a distributed lock, replicated by Raft.
 //!
 //! ```
-//! use std::sync::Arc;
+//! use std::time::Duration;
 //!
-//! use traitwire::{KVError, KvClient, RpcClient};
-//! use traitwire_kv::kv_single::{client::SingleKvClient, server::SingleKvServer};
-//! use traitwire_kv::lock::Lock;
+//! use traitwire::{KVError, KvClient};
+//! use traitwire_kv::kv_raft::client::ClusterKvClient;
+//! use traitwire_kv::lock::LeasedLock;
 //!
 //! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), KVError> {
-//! // A server in this process. `ClusterKvClient::new(urls, id)` is the client of a cluster, with the same methods.
-//! let kv = SingleKvClient::new(RpcClient::in_process(SingleKvServer::new()));
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+//! # let urls = [format!("http://{}", listener.local_addr()?)];
+//! # let services = traitwire_kv::kv_single::server::services();
+//! # tokio::spawn(traitwire::serve(listener, services, std::future::pending()));
+//! // `urls` are those of the nodes, which `traitwire serve` or `traitwire cluster` has started.
+//! let kv = ClusterKvClient::new(urls, 1);
+//!
+//! // A put names the version that it expects. Version 0 creates the key.
 //! kv.put("colour", "blue", 0).await?;
 //! assert_eq!(kv.get("colour").await?, ("blue".to_owned(), 1));
 //! assert_eq!(kv.put("colour", "red", 0).await, Err(KVError::Version));
 //!
-//! let lock = Lock::new(Arc::new(kv), "backup");
-//! let _token = lock.acquire().await;
-//! lock.release().await;
+//! // If the holder dies, the lock is free after 10 s. Writes through the guard fail once the lock is lost.
+//! let lock = LeasedLock::new(kv, "backup", Duration::from_secs(10));
+//! let guard = lock.acquire().await?;
+//! guard.kv().put("last-backup", "today", 0).await?;
+//! guard.release().await;
 //! # Ok(())
 //! # }
 //! ```
@@ -25,10 +33,11 @@
 //! # Where to look
 //!
 //! - The store: [`kv_raft::client::ClusterKvClient`], and [`services::kv`] for its contract.
-//! - The distributed lock: [`lock::LeasedLock`].
+//! - The distributed lock: [`lock::LeasedLock`]. [`lock::Lock`] needs only `get` and `put`, but a dead holder keeps it.
+//! - One server without Raft, also in the same process: [`kv_single`].
 //! - The same on etcd: [`etcd`].
 //! - To replicate a state of your own: [`traitwire_raft::replicated`], as [`services::kv::Kv`] does for the store.
-//! - A replicated log alone: [`kv_raft::raft`], which also explains the algorithm.
+//! - A replicated log alone: the crate [`traitwire_raft`], which also explains the algorithm.
 //!
 //! The command line, `traitwire`, is in the same package.
 

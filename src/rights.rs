@@ -1,4 +1,4 @@
-//! What a caller with limited rights may do with keys.
+//! What a caller with limited permissions may do with keys.
 //!
 //! [`Rights::check`] is the one place that decides. It runs each call on a state that only notes which keys the call
 //! reads and changes. So the arguments are read by the same code as in the store, and a new method cannot be forgotten.

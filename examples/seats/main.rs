@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use traitwire_raft::replicated::{Replica, Replicated};
 use traitwire_raft::rsm::NodeConfig;
 
-const USAGE: &str = "usage: seats FOLDER ID URL.. [--release=first|reworded|second|third|fourth|lowered|replacing] \
+const USAGE: &str = "usage: seats DIR ID URL.. [--release=first|reworded|second|third|fourth|lowered|replacing] \
                      [--hold-version]";
 
 #[tokio::main(flavor = "current_thread")]

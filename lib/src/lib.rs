@@ -1,6 +1,9 @@
-//! Traitwire turns an annotated Rust trait into an RPC service: a server, a typed client, a mock, and API descriptions
-//! such as OpenAPI. Messages are JSON over HTTP, so anything that can send a `POST` can call a service. With the
-//! feature `grpc`, so can any gRPC client.
+//! Traitwire turns an annotated Rust trait into an RPC service. A macro derives the server's dispatch table, a typed
+//! client, a mock, and a JSON Schema for each message.
+//!
+//! Messages are JSON over HTTP, so anything that can send a `POST` can call a service. So can JSON-RPC clients, AI
+//! assistants through the Model Context Protocol (MCP), and, with the feature `grpc`, gRPC clients. With the option
+//! `replicated` and the crate `traitwire-raft`, a service keeps its state on a Raft cluster.
 //!
 //! ```
 //! use traitwire::RpcResult;
@@ -51,6 +54,9 @@
 //! | choose what callers see of an error | [`ServiceError`], [`OrInternal`] |
 //! | set a deadline or a header for one call | [`CallOptions`] |
 //! | embed a server in an application | [`HttpService`], [`Listener`] |
+//! | offer methods to assistants as MCP tools | `#[rpc(tool)]` in [`macro@service`]; the server answers at `/mcp` |
+//! | replicate a service's state | the option `replicated` of [`macro@service`], and the crate `traitwire-raft` |
+//! | export schemas, or check compatibility | the crate `traitwire-schema`, or the feature `cli` |
 //! | serve or call gRPC | the module `grpc` of the feature `grpc` |
 //! | encrypt connections | the feature `tls` |
 //! | carry calls in another way | [`Transport`] |
@@ -91,7 +97,7 @@
 //! - `server`, enabled by default: [`HttpServer`] and [`serve()`].
 //! - `documents`, enabled by default: the server answers `GET /_schema` and `rpc.discover` with the API descriptions of
 //!   its services.
-//! - `cli`: the commands `schema list`, `show`, `export`, `diff`, `check` and `bless` for the services of an
+//! - `cli`: the commands `schema list`, `show`, `export`, `diff`, `check`, `bless` and `probe` for the services of an
 //!   application.
 //! - `grpc`: gRPC, gRPC-Web and Connect in binary for services with the option `grpc`, HTTP/2, gzip, and
 //!   `GrpcTransport`.

@@ -1,6 +1,11 @@
-//! The attribute [`macro@service`], which turns a trait into an RPC service.
+//! The procedural macros of Traitwire.
 //!
-//! Use it as `#[traitwire::service]`: the generated code needs the crate `traitwire`, which exports the attribute. The
+//! - The attribute [`macro@service`] turns a trait into an RPC service. It derives the server's dispatch table, a typed
+//!   client (the stub), a mock, and a descriptor from which each message gets its JSON Schema. With the option
+//!   `replicated`, it also derives a state machine for Raft.
+//! - The derive [`macro@ServiceError`] chooses what callers see of an error type.
+//!
+//! Use them through the crate `traitwire`, as in `#[traitwire::service]`, because the generated code needs it. The
 //! tests of that crate run the examples here.
 //!
 //! This crate is only the entry point. The code generator is the module `codegen` of `traitwire-schema`.

@@ -12,15 +12,15 @@ pub enum RsmBug {
     ReadWithoutAsking,
     /// A read is answered before what it must see is applied.
     ReadTooEarly,
-    /// A command that comes again with its ticket is run again.
+    /// A command that comes again with its request id is run again.
     TicketRunsTwice,
     /// A snapshot does not hold the sessions.
     SnapshotWithoutSessions,
     /// A node forwards a call a second time although the first copy may have been executed.
     PassOnAgain,
-    /// A client uses a new ticket for each copy of a command.
+    /// A client uses a new request id for each copy of a command.
     TicketPerTry,
-    /// A client uses the ticket of one command for the next one too.
+    /// A client uses the request id of one command for the next one too.
     TicketUsedAgain,
     /// A leader accepts a command that a voter does not know yet, and that voter ignores it.
     UnknownCommandIgnored,
@@ -111,7 +111,7 @@ pub mod versions {
     seeded_bugs!(VersionBug);
 }
 
-/// Bugs of nodes that are unwell.
+/// Bugs of nodes that are degraded.
 pub mod health {
     /// A bug in what a node does while it is cut off or damaged, or after a restore.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

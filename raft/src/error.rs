@@ -17,7 +17,7 @@ pub enum FatalError {
     /// Its disk has failed.
     #[error(transparent)]
     Disk(Arc<StorageError>),
-    /// Another process runs with a copy of its data folder.
+    /// Another process runs with a copy of its data directory.
     #[error(
         "another process runs as this node with a copy of its data directory, at {url}: two nodes must not share a \
          directory. Start this one with an empty directory; if it is to take the place of the other one, stop that one \
@@ -65,7 +65,7 @@ pub enum FatalError {
         /// Why it cannot be restored.
         error: Arc<io::Error>,
     },
-    /// A command has panicked here and not on a majority, or before the cluster could declare commands void.
+    /// A command has panicked here and not on a majority, or before the cluster could abort commands.
     #[error(
         "the command at index {index} has panicked: {command}. Start a version of this binary in which it does not \
          panic. If it has stopped every node, each can also skip it: `{} debug recover DIR --skip-entry {index}`",

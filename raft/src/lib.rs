@@ -4,6 +4,17 @@
 //! [`replicated`] has a complete example. Without a trait, implement [`StateMachine`](rsm::StateMachine) and open it as
 //! a [`Node`](node::Node). If you only need commands in one agreed order, use [`RaftHandle`] directly.
 //!
+//! A replicated service has snapshots, membership changes, backups, exactly-once commands, timers and rolling upgrades.
+//!
+//! # Features
+//!
+//! None is enabled by default.
+//!
+//! - `cli`: a complete node binary from one call of `Replica::main`, with `serve`, `status`, `member`, `backup` and the
+//!   other commands for operators.
+//! - `tables`: `table::Table`, a sorted map whose rows are on disk, for a state that is larger than memory.
+//! - `bugs`: seeded bugs, with which Traitwire checks its own tests. Leave it off.
+//!
 //! # What it guarantees
 //!
 //! Nodes that apply the same commands in the same order are in the same state. This crate puts commands in one order
@@ -62,7 +73,7 @@
 //! # Membership
 //!
 //! The newest membership in the log applies, committed or not. Neither the command line nor a file beside the log can
-//! change it. [`RaftHandle::found`] creates a cluster and [`RaftHandle::change`] changes it, one change at a time.
+//! change it. [`RaftHandle::found`] bootstraps a cluster and [`RaftHandle::change`] changes it, one change at a time.
 //!
 //! - A new node receives the log as a *learner*, which does not count in any quorum. It becomes a voter once it has
 //!   caught up.

@@ -11,13 +11,13 @@
 //!   leaves. [`ReplyErr`] says whether the command may still take effect.
 //! - Reads do not pass through the log. The leader asks the others whether it still leads, and waits until it has
 //!   applied everything that was committed by then.
-//! - With a [`Ticket`](crate::services::rsm::Ticket) a command takes effect once, however often it is sent. The
-//!   `sessions` are a part of the state.
+//! - With a request id ([`Ticket`](crate::services::rsm::Ticket)), a command runs exactly once, however often it is
+//!   sent. The `sessions` are a part of the state.
 //! - A snapshot replaces the log once that has grown. Commands continue meanwhile.
-//! - About once a second the nodes compare their replies, and less often their states; see [`Digest`]. A node whose
-//!   replies differ from those of a majority stops, since it would answer wrongly.
+//! - About once a second, a *consistency check* compares the replies of the nodes, and less often their states; see
+//!   [`Digest`]. A node whose replies differ from those of a majority stops, since it would answer wrongly.
 //! - The version of each service is a part of the state, and rises once all members know the next one.
-//! - A command that panics on a majority is void: the nodes rebuild their state without it.
+//! - A command that panics on a majority is aborted: the nodes rebuild their state without it.
 
 mod apply;
 mod calls;

@@ -400,7 +400,7 @@ export class RaftService {
   }
 
   /**
-   * Asks a node for its identity, and changes nothing. A new node asks its peers before it founds a cluster.
+   * Asks a node for its identity, and changes nothing. A new node asks its peers before it bootstraps a cluster.
    *
    * `raft.identify` on the wire: internal, read only, timeout 1000 ms.
    */
@@ -721,7 +721,7 @@ export type BatchOutcome =
   | { reply: unknown }
   /** The error that a call of its own would have returned. */
   | { error: ReplyErr }
-  /** The batch had no room or no time for it. Repeat it alone. A command may have run, and needs the same ticket. */
+  /** The batch had no room or no time for it. Repeat it alone. A command may have run, and needs the same request id. */
   | "omitted";
 
 /** The reply to a batch. */
@@ -928,7 +928,7 @@ export type Goal =
   /** It becomes a voter in the place of this one, which leaves the cluster. */
   | { replace: WideInteger };
 
-/** The identity of a node, from its data folder and its command line. */
+/** The identity of a node, from its data directory and its command line. */
 export interface IdentifyReply {
   /** The name of its cluster. */
   cluster: string;
@@ -936,7 +936,7 @@ export interface IdentifyReply {
   protocol: number;
   /** Its id. */
   id: WideInteger;
-  /** Its incarnation; null for a node without a data folder. */
+  /** Its incarnation; null for a node without a data directory. */
   incarnation: Incarnation | null;
   /** The id of the cluster that it belongs to, once it knows it. */
   cluster_id: ClusterId | null;
@@ -952,7 +952,7 @@ export interface IdentifyReply {
   joins: boolean;
   /**
    * Names this run of the node; absent from a node of an earlier version. Two runs with the same incarnation use
-   * copies of one data folder.
+   * copies of one data directory.
    */
   run?: RunId | null;
 }
@@ -1044,7 +1044,7 @@ export interface KvGetArgs {
 export interface KvGrantLeaseArgs {
   /** How long the lease lasts without being renewed, in milliseconds: 100 to 86,400,000. */
   ttl_ms: number;
-  /** Whose lease it is. A server sets this for callers with limited rights, who can renew and end only their own. */
+  /** Whose lease it is. Servers set this for callers with limited permissions, who renew and end only their own. */
   owner?: string | null;
 }
 
@@ -1110,7 +1110,7 @@ export interface LeaseInfo {
   left_ms: WideInteger;
   /** The number of keys that disappear with it. */
   keys: WideInteger;
-  /** The caller with limited rights whose lease it is. */
+  /** The caller with limited permissions whose lease it is. */
   owner?: string | null;
 }
 
@@ -1137,15 +1137,15 @@ export type LoadStep =
   /** It builds its state from the snapshot. */
   | "loading";
 
-/** The digests of a node at a mark in the log. Each has a sum for each field. */
+/** The digests of a node for one consistency check. Each has a checksum for each field. */
 export interface MarkDigests {
   /** The version of the rules by which they are computed. */
   format: number;
-  /** The index of the mark. */
+  /** The index of the log entry that started the check. */
   mark: WideInteger;
   /** The digest of the replies since the nodes last agreed. */
   replies: { [key: string]: number };
-  /** The digest of the state, if the mark asks for it. */
+  /** The digest of the state, if the check asks for it. */
   state?: { [key: string]: number } | null;
 }
 
@@ -1154,7 +1154,7 @@ export interface Member {
   /** The node. */
   id: WideInteger;
   /**
-   * Identifies the node's data folder. Absent until the node has been reached for the first time; until then it
+   * Identifies the node's data directory. Absent until the node has been reached for the first time; until then it
    * counts towards no majority.
    */
   incarnation?: Incarnation | null;
@@ -1172,7 +1172,7 @@ export interface MemberWritten {
   /** The node. */
   id: WideInteger;
   /**
-   * Identifies the node's data folder. Absent until the node has been reached for the first time; until then it
+   * Identifies the node's data directory. Absent until the node has been reached for the first time; until then it
    * counts towards no majority.
    */
   incarnation?: Incarnation | null;
@@ -1223,7 +1223,7 @@ export type MemberErr =
       members: WideInteger[];
     };
   }
-  /** A member has this id, this data folder or this URL. Nothing has changed. */
+  /** A member has this id, this data directory or this URL. Nothing has changed. */
   | {
     exists: {
       /** The member. */
@@ -1288,7 +1288,7 @@ export interface MemberIdArgs {
 export interface MemberInfo {
   /** The node. */
   id: WideInteger;
-  /** Which data folder the node has; null until it has been reached for the first time. */
+  /** Which data directory the node has; null until it has been reached for the first time. */
   incarnation: Incarnation | null;
   /** The URL at which the other nodes reach it; null if it is not known. */
   url: string | null;
@@ -1408,7 +1408,7 @@ export interface NodeReport {
   offers: { [key: string]: number };
   /** The index of a command that has panicked. The node waits for the leader's decision about it. */
   panicked?: WideInteger | null;
-  /** Its digests at the last mark in the log, until the leader has judged them. */
+  /** Its digests for the last consistency check, until the leader has compared them. */
   digests?: MarkDigests | null;
   /** The size of the largest state that it can hold. */
   quota_bytes?: WideInteger | null;
@@ -1429,7 +1429,7 @@ export type NodeRole =
 
 /** A command in a batch. */
 export interface NumberedCommand {
-  /** Its number in the session, as in a ticket. */
+  /** Its number in the session, as in a request id. */
   number: WideInteger;
   /** The command, in the format of the state machine. */
   command: unknown;
@@ -1725,7 +1725,7 @@ export interface Sender {
 
 /** An open session. */
 export interface SessionReply {
-  /** Names the session in tickets. */
+  /** Names the session in request ids. */
   session: WideInteger;
 }
 
@@ -1816,7 +1816,7 @@ export interface StatusReply {
   state_check?: StateCheck | null;
   /** The id of the node's cluster. Absent until the node belongs to one, and in clusters without an id. */
   cluster_id?: ClusterId | null;
-  /** Identifies the node's data folder. */
+  /** Identifies the node's data directory. */
   incarnation?: Incarnation | null;
   /** The names of the commands that the node's version understands. Absent if they have no names. */
   commands?: string[];
@@ -1827,9 +1827,9 @@ export interface StatusReply {
   problem?: string | null;
 }
 
-/** A command, with a ticket if it may be sent again. */
+/** A command, with a request id if it may be sent again. */
 export interface SubmitArgs {
-  /** Identifies the command within a session. Without a ticket, a command takes effect each time it is sent. */
+  /** Identifies the command within a session. Without a request id, a command takes effect each time it is sent. */
   ticket?: Ticket | null;
   /** The command, in the format of the state machine. */
   command: unknown;

@@ -92,8 +92,8 @@ impl ContractLock {
         lock
     }
 
-    /// The lock file of the package or workspace that contains the current folder: `rpc.lock.json` or
-    /// `rpc-schema/rpc.lock.json` there, or in the nearest folder above it that has one. If there is none, `schema
+    /// The lock file of the package or workspace that contains the current directory: `rpc.lock.json` or
+    /// `rpc-schema/rpc.lock.json` there, or in the nearest directory above it that has one. If there is none, `schema
     /// bless` creates it there.
     pub fn default_path() -> PathBuf {
         const NAMES: [&str; 2] = ["rpc.lock.json", "rpc-schema/rpc.lock.json"];

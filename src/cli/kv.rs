@@ -156,11 +156,11 @@ pub(super) fn failure(error: CallError) -> Failure {
         }
         CallError::Rpc(error) => return Failure::rpc(error),
     };
-    let failure = Failure::with_code(code, &error).with("code", name);
-    match error {
-        CallError::OtherVersion { version } => failure.with("version", version),
-        CallError::Kv(_) | CallError::Rpc(_) => failure,
-    }
+    let CallError::OtherVersion { version } = error else {
+        return Failure::with_code(code, &error).with("code", name);
+    };
+    let message = format!("{error}; to change it anyway, use --version {version} or --force");
+    Failure::with_code(code, message).with("code", name).with("version", version)
 }
 
 /// Parses the value of `--fence`.

@@ -34,7 +34,7 @@ pub type KvNode = KvReplica<KvState>;
 /// The store as the state machine that Raft replicates.
 pub type KvMachine = Machine<KvCalls<KvState>>;
 
-/// Opens the node's data folder and starts the node. Must be called within a tokio runtime.
+/// Opens the node's data directory and starts the node. Must be called within a tokio runtime.
 ///
 /// ```
 /// use std::time::Duration;

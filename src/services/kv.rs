@@ -114,7 +114,7 @@ pub trait Kv {
         #[rpc(check = check_ttl)]
         #[schemars(range(min = 100, max = 86_400_000), example = 10_000)]
         ttl_ms: u64,
-        /// Whose lease it is. A server sets this for callers with limited rights, who can renew and end only their own.
+        /// Whose lease it is. Servers set this for callers with limited permissions, who renew and end only their own.
         #[rpc(default, check = check_owner)]
         #[schemars(example = None::<String>)]
         owner: Option<String>,

@@ -181,8 +181,8 @@ impl Layer for RequireCaller {
     }
 }
 
-/// An extension of a call that ends its stream when the rights of the caller change. The layer that has checked them
-/// drops the sender then.
+/// An extension of a call that ends its stream when the permissions of the caller change. The layer that has checked
+/// them drops the sender then.
 #[derive(Clone, Debug)]
 pub struct WatchPermit(pub watch::Receiver<()>);
 

@@ -8,7 +8,7 @@ use crate::program_name::program_name;
 use crate::services::raft::Index;
 use crate::storage::StorageError;
 
-/// Why a backup cannot be read or restored, or why a data folder cannot be recovered.
+/// Why a backup cannot be read or restored, or why a data directory cannot be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file cannot be read.
@@ -48,21 +48,21 @@ pub enum BackupError {
          another service: {0}"
     )]
     State(io::Error),
-    /// The folder for a restore is not empty.
+    /// The directory for a restore is not empty.
     #[error(
         "{path} is not empty: it contains `{entry}`. Name an empty directory, or one that does not exist",
         path = path.display()
     )]
     NotEmpty {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// A file in the folder.
+        /// A file in the directory.
         entry: String,
     },
-    /// The folder contains no log.
+    /// The directory contains no log.
     #[error("{path} contains no log: give a node's data directory", path = path.display())]
     NoLog {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
     /// The log does not contain a command at this index.
@@ -71,7 +71,7 @@ pub enum BackupError {
         path = path.display()
     )]
     NoCommand {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The index.
         index: Index,
@@ -80,7 +80,7 @@ pub enum BackupError {
         /// The last one.
         last: Index,
     },
-    /// The folder contains an unfinished restore.
+    /// The directory contains an unfinished restore.
     #[error(
         "{path}: a restore into this directory has not finished: run `{program} restore` again, with the same \
          directory",
@@ -88,13 +88,13 @@ pub enum BackupError {
         path = path.display()
     )]
     UnfinishedRestore {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
     /// The state cannot be rebuilt from the snapshot and the log.
     #[error(transparent)]
     Replay(#[from] FatalError),
-    /// A folder or a snapshot cannot be read or written, or a running node uses the folder.
+    /// A directory or a snapshot cannot be read or written, or a running node uses the directory.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }

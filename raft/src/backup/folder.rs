@@ -40,11 +40,11 @@ pub struct RestoredNode {
     pub snapshot: SnapshotMeta,
 }
 
-/// Restores a backup of a state machine `M` to a folder. Revisions continue far above all that the old cluster can have
-/// reached, as long as the clock of this machine is about right.
+/// Restores a backup of a state machine `M` to a directory. Revisions continue far above all that the old cluster can
+/// have reached, as long as the clock of this machine is about right.
 ///
 /// # Errors
-/// If the backup is not intact, or if the folder is not empty or cannot be written. The folder is unchanged then.
+/// If the backup is not intact, or if the directory is not empty or cannot be written. The directory is unchanged then.
 pub fn restore<M: RawStateMachine>(
     folder: &Path,
     backup: &mut Reader<impl Read>,

@@ -1,4 +1,4 @@
-//! Backups: the format of their files, how to restore them, and how to recover a cluster from one node's folder.
+//! Backups: the format of their files, how to restore them, and how to recover a cluster from one node's directory.
 
 mod chunks;
 mod contents;

@@ -25,7 +25,7 @@ pub struct Recovered {
     pub node: NodeId,
     /// The id of the old cluster, if it had one.
     pub cluster_id_before: Option<ClusterId>,
-    /// The nodes of the old cluster, as far as the folder names them.
+    /// The nodes of the old cluster, as far as the directory names them.
     pub members_before: Vec<NodeId>,
     /// The index of the last entry in the old log.
     pub last_index: Index,
@@ -43,7 +43,7 @@ pub struct Recovered {
 /// cluster must skip it, or their states will differ.
 ///
 /// # Errors
-/// If the folder is in use or damaged, or has no command at `index`.
+/// If the directory is in use or damaged, or has no command at `index`.
 pub fn skip_entry(folder: &Path, index: Index) -> Result<String, BackupError> {
     let (disk, owner) = open_folder(folder)?;
     // The folder stays locked until the storage is dropped.
@@ -63,11 +63,11 @@ pub fn skip_entry(folder: &Path, index: Index) -> Result<String, BackupError> {
     Ok(command.json().to_owned())
 }
 
-/// Turns a node's folder into a new cluster of one node. Keeps all entries, committed or not. `machine` is a state
+/// Turns a node's directory into a new cluster of one node. Keeps all entries, committed or not. `machine` is a state
 /// machine in its initial state. Revisions jump ahead as after [`restore`](super::restore).
 ///
 /// # Errors
-/// If the folder is in use or damaged, has no log, or has a state that `machine` cannot rebuild.
+/// If the directory is in use or damaged, has no log, or has a state that `machine` cannot rebuild.
 pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovered, BackupError> {
     recover_dyn(folder, Box::new(machine))
 }

@@ -35,7 +35,7 @@ pub(super) struct LogOptions {
     /// Write each line of the log as text, or as a JSON object.
     #[arg(long, value_enum, default_value_t)]
     log_format: LogFormat,
-    /// Log what is at least this important, instead of what RUST_LOG says.
+    /// Log messages of this level and above. Overrides RUST_LOG.
     #[arg(long, value_enum)]
     log_level: Option<LogLevel>,
 }

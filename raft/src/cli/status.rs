@@ -19,10 +19,10 @@ use crate::services::rsm::{
 
 /// Show the role and the progress of each node.
 ///
-/// Shows the nodes of --endpoints and all other members of their cluster. A message behind the URL of a node means that
-/// it needs attention. A server that has its state in memory belongs to no cluster and has the role `memory`. The last
-/// lines, on standard error, have the release, the version of each service, the timers of each method, the size of the
-/// state and the free disk. See also `traitwire member list`.
+/// Shows the nodes of --endpoints and all other members of their cluster. If a node needs attention, its line ends with
+/// the reason. A server that has its state in memory belongs to no cluster and has the role `memory`. The last lines,
+/// on standard error, have the release, the version of each service, the timers of each method, the size of the state
+/// and the free disk. See also `traitwire member list`.
 ///
 /// Exit codes: 0 all nodes answer, and the cluster serves; 1 a node does not answer, there is no leader within reach,
 /// the leader refuses writes for lack of space, or the nodes belong to several clusters; 2 wrong usage. With --json,

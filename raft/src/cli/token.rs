@@ -59,7 +59,8 @@ pub(super) struct Add {
     /// Allow all commands, and all that --query does.
     #[arg(long)]
     command: bool,
-    /// Allow this method, by its name on the wire. A query can also be followed then. Can be repeated.
+    /// Allow this method, by its name on the wire. For a query, this includes its live stream, NAME.live. Can be
+    /// repeated.
     #[arg(long, value_name = "NAME", value_parser = method)]
     method: Vec<String>,
     /// Allow everything, including changes of the members and backups.
@@ -97,7 +98,7 @@ pub(super) struct Remove {
 
 #[derive(Args)]
 struct TokenFile {
-    /// The file.
+    /// The token file, which `serve --tokens` reads.
     #[arg(long = "file", value_name = "FILE", default_value = "./tokens.json", env = "TRAITWIRE_TOKENS")]
     path: PathBuf,
 }

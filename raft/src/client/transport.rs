@@ -48,9 +48,9 @@ const RETRIES_MAX: usize = 128;
 /// one in `CounterStub::cluster(urls)`.
 ///
 /// It needs the URL of one node, and learns the others from that. It finds the leader, follows it, and repeats a call
-/// until the deadline. Each command of a stub has a ticket, so that it takes effect once, however often it is sent.
+/// until the deadline. Each command of a stub has a request id, so that it takes effect once, however often it is sent.
 /// If a command may have taken effect, and can no longer be repeated safely, its error says [`Executed::Unknown`]. A
-/// method that is called by name has no ticket.
+/// method that is called by name has no request id.
 ///
 /// A URL may also lead to a load balancer or a tunnel. While the leader has answered at no URL, the node that receives
 /// a call forwards it, with the same guarantees.

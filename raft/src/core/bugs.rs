@@ -82,7 +82,7 @@ pub enum Bug {
     CampaignOnUncommittedMembership,
     /// A node uses the newest committed membership, not the newest one in its log.
     UseCommittedMembership,
-    /// A member that returns with an empty folder stays a voter.
+    /// A member that returns with an empty directory stays a voter.
     RejoinKeepsVoter,
     /// A membership still applies after its entry was removed from the log.
     ForgetMembershipOnTruncate,

@@ -116,8 +116,8 @@ impl RaftConfig {
         }
     }
 
-    /// The incarnation that this node's data folder names. A membership that names another incarnation for the same id
-    /// means another node.
+    /// The incarnation that this node's data directory names. A membership that names another incarnation for the same
+    /// id means another node.
     #[must_use]
     pub fn incarnation(mut self, incarnation: Incarnation) -> Self {
         self.incarnation = Some(incarnation);

@@ -22,7 +22,7 @@ pub struct Receiver<'a> {
     pub protocol: u32,
     /// Its id.
     pub id: NodeId,
-    /// Its incarnation, if its folder has one.
+    /// Its incarnation, if its directory has one.
     pub incarnation: Option<Incarnation>,
     /// The id of its cluster, once that is certain: because the node founded the cluster, was admitted to it or started
     /// to join it, or because a committed entry names it. An uncommitted entry may be removed, so its id does not
@@ -35,7 +35,7 @@ pub struct Receiver<'a> {
     /// The newest membership that it knows to be committed. The node also accepts messages from its members: one of
     /// them may become leader and replace the newest membership, which removes it.
     pub committed: &'a Membership,
-    /// Whether its folder has neither entries nor a snapshot.
+    /// Whether its directory has neither entries nor a snapshot.
     pub log_is_empty: bool,
 }
 

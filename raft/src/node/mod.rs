@@ -110,8 +110,8 @@ impl<M> fmt::Debug for Node<M> {
 }
 
 impl<M: RawStateMachine> Node<M> {
-    /// Opens the node's data folder and starts the node with `machine`, which is in its initial state. Must be called
-    /// within a tokio runtime.
+    /// Opens the node's data directory and starts the node with `machine`, which is in its initial state. Must be
+    /// called within a tokio runtime.
     ///
     /// # Errors
     /// See [`OpenError`].

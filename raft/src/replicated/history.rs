@@ -172,7 +172,7 @@ fn free_path(folder: &Path, program: &Program, versions: &Versions) -> PathBuf {
     let names: Vec<_> = program.services().map(|service| format!("{service}-{}", versions.get(service))).collect();
     let path = |count| folder.join(format!("{}{count}.jsonl", names.join("-")));
     let mut paths = std::iter::once(String::new()).chain((2_u64..).map(|count| format!(".{count}"))).map(path);
-    paths.find(|path| !path.exists()).expect("a folder has fewer files than there are numbers")
+    paths.find(|path| !path.exists()).expect("a directory has fewer files than there are numbers")
 }
 
 /// A recorded history.

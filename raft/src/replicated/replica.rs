@@ -39,8 +39,8 @@ impl<R: Replicated> fmt::Debug for Replica<R> {
 }
 
 impl<R: Replicated> Replica<R> {
-    /// Opens the node's data folder and starts the node with `state`, which is the initial state of every node. Must be
-    /// called within a tokio runtime.
+    /// Opens the node's data directory and starts the node with `state`, which is the initial state of every node. Must
+    /// be called within a tokio runtime.
     ///
     /// # Errors
     /// See [`OpenError`].

@@ -32,7 +32,7 @@ impl<'a, Methods: From<Due<'a>>> Timer<'a, Methods> {
         self.at(time)
     }
 
-    /// Sets the timer to a [time of the log](ApplyContext::time). One in the past runs next.
+    /// Sets the timer to a point in [log time](ApplyContext::entry_time). One in the past runs next.
     pub fn at(self, time: Duration) -> Methods {
         self.due(time, ApplyContext::set_timer)
     }

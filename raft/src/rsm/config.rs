@@ -32,7 +32,7 @@ pub struct NodeConfig {
     pub cluster: String,
     /// This node.
     pub id: NodeId,
-    /// The folder of its data, which is created if it does not exist.
+    /// The directory of its data, which is created if it does not exist.
     pub data: PathBuf,
     /// See [`NodeConfig::peer`].
     pub peers: BTreeMap<NodeId, String>,
@@ -66,7 +66,8 @@ pub struct NodeConfig {
 #[derive(Clone, Copy, Debug)]
 pub struct RsmConfig {
     /// The least size of the log at which a snapshot is taken, 64 MiB by default. Up to a quarter is subtracted at
-    /// random. 0 disables snapshots.
+    /// random. With 0, the size of the log causes no snapshot; a node still takes those that it needs for other
+    /// reasons, such as low disk space or changed tables.
     pub snapshot_log_bytes: usize,
     /// If this many times the size of the last snapshot is more, the log grows to that; 4 by default. A larger ratio
     /// spends less time on snapshots, but needs more disk and a longer replay at a start (Raft dissertation, 5.1.2).
@@ -84,7 +85,8 @@ impl NodeConfig {
     const TIME_MIN: Duration = Duration::from_millis(1);
     const TIME_MAX: Duration = Duration::from_secs(60);
 
-    /// Node `id` of the cluster with this name, with its data in the folder `data`. By default it is a cluster of one.
+    /// Node `id` of the cluster with this name, with its data in the directory `data`. By default it is a cluster of
+    /// one.
     pub fn new(cluster: impl Into<String>, id: NodeId, data: impl Into<PathBuf>) -> Self {
         Self {
             cluster: cluster.into(),

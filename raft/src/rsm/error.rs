@@ -24,7 +24,7 @@ pub enum OpenError {
         path = path.display()
     )]
     NeedsPeers {
-        /// The data folder.
+        /// The data directory.
         path: PathBuf,
         /// This node.
         id: NodeId,
@@ -34,7 +34,7 @@ pub enum OpenError {
     /// The system refuses something that the node needs.
     #[error("{path}: {error}", path = path.display())]
     Io {
-        /// The data folder.
+        /// The data directory.
         path: PathBuf,
         /// The error of the system.
         error: io::Error,

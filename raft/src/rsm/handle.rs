@@ -22,7 +22,7 @@ use crate::{ApplyStream, FatalError, RaftHandle};
 /// use traitwire_raft::services::rsm::ReplyErr;
 ///
 /// async fn run<M: StateMachine>(node: &RsmHandle<M>, command: &M::Command) -> Result<M::Reply, ReplyErr> {
-///     // Without a ticket, repeat a failed command only if `ReplyErr::may_be_submitted` is false.
+///     // Without a request id, repeat a failed command only if `ReplyErr::may_be_submitted` is false.
 ///     node.submit(command, None).await
 /// }
 /// ```
@@ -39,11 +39,12 @@ impl<M> fmt::Debug for RsmHandle<M> {
 }
 
 impl<M: RawStateMachine> RsmHandle<M> {
-    /// Opens a data folder and starts a node with `machine`, which is in its initial state. Must be called within a
+    /// Opens a data directory and starts a node with `machine`, which is in its initial state. Must be called within a
     /// tokio runtime. Other nodes can reach it once [`RaftHandle::server`] of [`RsmHandle::raft`] is served at its URL.
     ///
-    /// If the program has changed since the last start, this replays the log first, and blocks meanwhile. If the folder
-    /// is damaged, it blocks for up to 10 s while it looks for a leader from which the node can fetch the data.
+    /// If the program has changed since the last start, this replays the log first, and blocks meanwhile. If the
+    /// directory is damaged, it blocks for up to 10 s while it looks for a leader from which the node can fetch the
+    /// data.
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -66,7 +67,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         &self.inner
     }
 
-    /// Begins a session for tickets. Its name is random, so that nobody can use the session of another client.
+    /// Begins a session for request ids. Its name is random, so that nobody can use the session of another client.
     ///
     /// # Errors
     /// As [`RsmHandle::submit`].
@@ -141,7 +142,8 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.inner.freeze(index, until).await
     }
 
-    /// The time of the log for a command that is submitted now. `None` if this node does not lead.
+    /// The [log time](super::ApplyContext::entry_time) of a command that is submitted now. `None` if this node does not
+    /// lead.
     pub fn log_time(&self) -> Option<Duration> {
         self.inner.log_time()
     }
@@ -204,7 +206,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
 }
 
 impl<M: StateMachine> RsmHandle<M> {
-    /// Runs a command on every node, and returns its reply once the command cannot be lost. With a ticket it takes
+    /// Runs a command on every node, and returns its reply once the command cannot be lost. With a request id it takes
     /// effect once, however often it is submitted.
     ///
     /// # Errors

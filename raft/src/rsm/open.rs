@@ -37,7 +37,7 @@ const ALWAYS_REHEARSED_BYTES: u64 = 8 << 20;
 const MEMORY_PER_LOG_CACHE: u64 = 8;
 
 impl NodeConfig {
-    /// Checks the settings, and whether the data folder belongs to this node. Changes nothing.
+    /// Checks the settings, and whether the data directory belongs to this node. Changes nothing.
     ///
     /// # Errors
     /// See [`OpenError`].

@@ -153,7 +153,7 @@ pub struct MemberList {
 pub struct MemberInfo {
     /// The node.
     pub id: NodeId,
-    /// Which data folder the node has; null until it has been reached for the first time.
+    /// Which data directory the node has; null until it has been reached for the first time.
     pub incarnation: Option<Incarnation>,
     /// The URL at which the other nodes reach it; null if it is not known.
     pub url: Option<String>,
@@ -235,7 +235,7 @@ pub enum MemberErr {
         /// The members.
         members: Vec<NodeId>,
     },
-    /// A member has this id, this data folder or this URL. Nothing has changed.
+    /// A member has this id, this data directory or this URL. Nothing has changed.
     #[error("{}", exists(*id, reason))]
     Exists {
         /// The member.

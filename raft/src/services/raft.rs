@@ -57,7 +57,7 @@ pub trait Raft: Send + Sync {
     #[rpc(idempotent)]
     async fn timeout_now(&self, sender: Sender, args: TimeoutNowArgs) -> RpcResult<TimeoutNowReply>;
 
-    /// Asks a node for its identity, and changes nothing. A new node asks its peers before it founds a cluster.
+    /// Asks a node for its identity, and changes nothing. A new node asks its peers before it bootstraps a cluster.
     #[rpc(read_only, timeout = "1s")]
     async fn identify(&self) -> RpcResult<IdentifyReply>;
 

@@ -105,14 +105,14 @@ pub trait Rsm: Send + Sync {
 /// An open session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionReply {
-    /// Names the session in tickets.
+    /// Names the session in request ids.
     pub session: u64,
 }
 
-/// A command, with a ticket if it may be sent again.
+/// A command, with a request id if it may be sent again.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct SubmitArgs {
-    /// Identifies the command within a session. Without a ticket, a command takes effect each time it is sent.
+    /// Identifies the command within a session. Without a request id, a command takes effect each time it is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ticket: Option<Ticket>,
     /// The command, in the format of the state machine.
@@ -184,7 +184,7 @@ pub struct StatusReply {
     /// The id of the node's cluster. Absent until the node belongs to one, and in clusters without an id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<ClusterId>,
-    /// Identifies the node's data folder.
+    /// Identifies the node's data directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<Incarnation>,
     /// The names of the commands that the node's version understands. Absent if they have no names.

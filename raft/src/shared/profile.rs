@@ -9,12 +9,12 @@ use traitwire::http::HeaderValue;
 use crate::services::raft::{ClusterId, Incarnation, NodeId, RunId};
 use crate::storage::IdentityFile;
 
-/// What a node knows about itself before it reads its log: the identity in its folder, and how it was started.
+/// What a node knows about itself before it reads its log: the identity in its directory, and how it was started.
 #[derive(Clone, Debug, Default)]
 pub struct Profile {
     /// The name of its cluster.
     pub cluster: String,
-    /// The identity in its folder. A node without one belongs to a cluster whose members are given in advance, as in
+    /// The identity in its directory. A node without one belongs to a cluster whose members are given in advance, as in
     /// tests.
     pub identity: Option<Arc<IdentityFile>>,
     /// The URLs of the nodes with which it was started, including its own.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use traitwire::sync::RwLock;
 
-/// One folder without subfolders.
+/// One directory without subdirectories.
 ///
 /// These are the guarantees after a crash. An implementation may lose everything else:
 /// - The bytes and the length of a file survive once [`DiskFile::sync`] has returned without an error after the write.
@@ -43,8 +43,8 @@ pub trait Disk: Send + Sync {
     /// Makes all creations, renames and removals durable.
     fn sync_names(&self) -> io::Result<()>;
 
-    /// Locks the folder for this process until the guard is dropped. The error is [`io::ErrorKind::WouldBlock`] if it
-    /// is locked.
+    /// Locks the directory for this process until the guard is dropped. The error is [`io::ErrorKind::WouldBlock`] if
+    /// it is locked.
     fn lock(&self) -> io::Result<DiskLock>;
 
     /// The path of a file, for messages.
@@ -75,7 +75,7 @@ pub trait Disk: Send + Sync {
 /// The default size of a segment of the log.
 pub(super) const SEGMENT_BYTES: u64 = 8 << 20;
 
-/// Locks a folder for this process until it is dropped.
+/// Locks a directory for this process until it is dropped.
 pub type DiskLock = Box<dyn Any + Send>;
 
 /// An open file of a [`Disk`].
@@ -135,8 +135,8 @@ pub(super) const TEMPORARY_SEGMENT_NAME: &str = "segment.tmp";
 /// The file with the replies since the last comparison.
 pub(crate) const ANSWERS_NAME: &str = "answers.json";
 
-/// A folder of the file system. Its files are regular files: a symbolic link, a pipe, a device or a folder with the
-/// name of one of them is an error, and is neither followed nor replaced.
+/// A directory of the file system. Its files are regular files: a symbolic link, a pipe, a device or a directory with
+/// the name of one of them is an error, and is neither followed nor replaced.
 #[derive(Debug)]
 pub struct RealDisk {
     folder: PathBuf,
@@ -149,11 +149,11 @@ pub struct RealDisk {
 type Fence = Arc<RwLock<bool>>;
 
 impl RealDisk {
-    /// Opens a folder for a node, and creates it if it does not exist. Only the owner gets access to the folder and its
-    /// files; others lose theirs.
+    /// Opens a directory for a node, and creates it if it does not exist. Only the owner gets access to the directory
+    /// and its files; others lose theirs.
     ///
     /// # Errors
-    /// If the folder cannot be created or read. On a system other than Unix, the error is always
+    /// If the directory cannot be created or read. On a system other than Unix, the error is always
     /// [`io::ErrorKind::Unsupported`], and nothing is created.
     pub fn new(folder: &Path) -> io::Result<Self> {
         os::create_folder(folder)?;
@@ -183,7 +183,7 @@ impl RealDisk {
         Ok(path)
     }
 
-    /// Opens a folder only for reading: nothing is created or changed.
+    /// Opens a directory only for reading: nothing is created or changed.
     pub fn view(folder: &Path) -> Self {
         Self { folder: folder.to_owned(), writable: false, fence: None }
     }

@@ -24,7 +24,7 @@ const ADVICE: &str = "Bring back the file as it was written. If it is lost, move
     the node with an empty one: it rejoins its cluster and votes again once it has caught up. For the only node of \
     a cluster, remove the file and use `debug recover --force-new-cluster` instead";
 
-/// The identity of a node, as its folder contains it.
+/// The identity of a node, as its directory contains it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeIdentity {
@@ -32,7 +32,7 @@ pub struct NodeIdentity {
     pub node: NodeId,
     /// The name of its cluster.
     pub cluster: String,
-    /// Identifies the data folder; see [`Incarnation`].
+    /// Identifies the data directory; see [`Incarnation`].
     pub incarnation: Incarnation,
     /// The id of the cluster that the node belongs to, once it is known. It never changes.
     pub cluster_id: Option<ClusterId>,
@@ -99,12 +99,12 @@ impl std::fmt::Debug for IdentityFile {
 }
 
 impl IdentityFile {
-    /// The error for a folder that belongs to a node other than the one being started.
+    /// The error for a directory that belongs to a node other than the one being started.
     pub fn foreign(disk: &dyn Disk, what: String) -> StorageError {
         StorageError::Foreign { path: disk.path(IDENTITY_NAME), what }
     }
 
-    /// Reads the identity in a folder. `None` if there is no such file.
+    /// Reads the identity in a directory. `None` if there is no such file.
     ///
     /// # Errors
     /// - [`StorageError::Foreign`] if the file has a newer format.
@@ -141,12 +141,12 @@ impl IdentityFile {
         Ok(Some(identity))
     }
 
-    /// The error for a folder whose log belongs to a cluster, but which has no identity file.
+    /// The error for a directory whose log belongs to a cluster, but which has no identity file.
     pub fn missing(disk: &dyn Disk, cluster_id: ClusterId) -> StorageError {
         damaged(disk, format!("the file is missing, and the log beside it belongs to the cluster {cluster_id}"))
     }
 
-    /// Writes the identity file of a folder, which the caller has locked, and replaces an existing one.
+    /// Writes the identity file of a directory, which the caller has locked, and replaces an existing one.
     ///
     /// # Errors
     /// If the disk fails.

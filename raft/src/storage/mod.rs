@@ -206,7 +206,7 @@ pub enum StorageError {
     /// Reading or writing failed.
     #[error("{path}: {error}")]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The error of the system.
         error: io::Error,
@@ -223,27 +223,27 @@ pub enum StorageError {
         /// Advice for the operator.
         advice: &'static str,
     },
-    /// The folder belongs to another node or cluster, or to another version of this program.
+    /// The directory belongs to another node or cluster, or to another version of this program.
     #[error("{path}: {what}")]
     Foreign {
         /// The file.
         path: PathBuf,
-        /// The owner of the folder.
+        /// The owner of the directory.
         what: String,
     },
-    /// Another process uses the folder.
+    /// Another process uses the directory.
     #[error("{path}: in use by another process")]
     InUse {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
-    /// The thread that writes has panicked. Its last writes are only known once the folder is opened again.
+    /// The thread that writes has panicked. Its last writes are only known once the directory is opened again.
     #[error("the thread that writes to the disk has panicked; its message is on standard error")]
     Panicked,
     /// An earlier call has failed.
     #[error("{path}: not usable since an earlier error")]
     Poisoned {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
 }
@@ -253,7 +253,7 @@ pub(crate) fn at_byte(offset: u64) -> String {
     if offset == 0 { String::new() } else { format!(" at byte {offset}") }
 }
 
-/// The owner of a folder. The folder records its owner, and no other node can open it.
+/// The owner of a directory. The directory records its owner, and no other node can open it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The name of the cluster.

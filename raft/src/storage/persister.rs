@@ -65,7 +65,7 @@ struct Saved {
 }
 
 impl PersisterStorage {
-    /// Opens the state in a folder, or creates one.
+    /// Opens the state in a directory, or creates one.
     ///
     /// # Errors
     /// - [`StorageError::InUse`] if another process has it open.

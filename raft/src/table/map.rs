@@ -12,8 +12,9 @@ use crate::rows::{Direction, RawTable, Span};
 
 /// A sorted map whose rows a node keeps on disk. Outside of a node, they are in memory.
 ///
-/// It has the methods of `BTreeMap`, but returns copies instead of references. To serde and to JSON Schema it is a
-/// `BTreeMap`. See the [module](super) for an example, and for the mistakes on which its methods panic.
+/// It has the common methods of `BTreeMap`, but returns copies instead of references, and has no `retain`, `iter_mut`
+/// or indexing. To serde and to JSON Schema it is a `BTreeMap`. See the [module](super) for an example, and for the
+/// mistakes on which its methods panic.
 pub struct Table<K, V> {
     pub(super) raw: RawTable,
     rows: PhantomData<fn() -> (K, V)>,

@@ -25,10 +25,11 @@ pub(in crate::cli) struct Delete {
     /// The current version of the key.
     #[arg(long, group = "which")]
     version: Option<u64>,
-    /// The revision of its last put, in place of --version. That never fits a key that was deleted and created again.
+    /// The revision of the key's last put, in place of --version. Unlike a version, it never matches a key that was
+    /// deleted and created again.
     #[arg(long, group = "which", value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<u64>,
-    /// Delete the key whatever version it has.
+    /// Delete the key regardless of its version.
     #[arg(long, group = "which")]
     force: bool,
     /// Delete all keys that begin with KEY, and count them. This takes a transaction for each 127 keys.

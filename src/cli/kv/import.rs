@@ -44,7 +44,7 @@ const PUTS_MAX: usize = 5;
 /// With --json, the output is `{"keys"}`.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Import {
-    /// The file, or `-` for standard input.
+    /// The file with the keys to import, or `-` for standard input.
     #[arg(default_value = STANDARD_INPUT)]
     file: PathBuf,
     #[command(flatten)]

@@ -64,7 +64,7 @@ pub(in crate::cli) struct Watch {
 /// transaction may or may not have been applied.
 #[derive(clap::Args)]
 pub(in crate::cli) struct Transaction {
-    /// The file, `-` for standard input, or the JSON itself.
+    /// The file with the transaction, `-` for standard input, or the JSON itself.
     file: std::path::PathBuf,
     /// Fail unless this lock is held with this token, such as backup=$TRAITWIRE_LOCK_TOKEN.
     #[arg(long, value_name = "LOCK=TOKEN", value_parser = lock_and_token)]

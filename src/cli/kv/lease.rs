@@ -23,7 +23,7 @@ pub(in crate::cli) enum Lease {
     ///
     /// Exit codes: 0 done; 1 the call failed; 2 wrong usage; 5 a lease may have been granted, and then expires.
     Grant {
-        /// How long it lasts without being renewed, such as 30, 0.5 or 10m.
+        /// How long the lease lasts without being renewed, such as 30, 0.5 or 10m.
         #[arg(value_parser = seconds)]
         ttl: Duration,
         #[command(flatten)]
@@ -34,19 +34,19 @@ pub(in crate::cli) enum Lease {
     /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have
     /// been applied.
     Renew {
-        /// The lease.
+        /// The number of the lease, from `traitwire lease grant`.
         lease: u64,
         #[command(flatten)]
         options: Options,
     },
-    /// Renew a lease again and again, until Ctrl-C.
+    /// Keep renewing a lease until Ctrl-C.
     ///
     /// The lease then expires. If the store does not answer, the command goes on trying for as long as the lease
     /// may last.
     ///
     /// Exit codes: 1 the lease was revoked, or could not be renewed in time; 2 wrong usage.
     KeepAlive {
-        /// The lease.
+        /// The number of the lease, from `traitwire lease grant`.
         lease: u64,
         #[command(flatten)]
         options: Options,
@@ -56,7 +56,7 @@ pub(in crate::cli) enum Lease {
     /// Exit codes: 0 done; 1 the call failed, or there is no such lease; 2 wrong usage; 5 the call may or may not have
     /// been applied.
     Revoke {
-        /// The lease.
+        /// The number of the lease, from `traitwire lease grant`.
         lease: u64,
         #[command(flatten)]
         options: Options,

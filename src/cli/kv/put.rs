@@ -30,11 +30,11 @@ pub(in crate::cli) struct Put {
     /// The current version of the key; 0 to create it.
     #[arg(long, default_value_t = 0)]
     version: u64,
-    /// The revision of its last put, in place of --version. That never fits a key that was deleted and created again.
-    /// The output is the new revision, and the exit code is 4 if the key has changed.
+    /// The revision of the key's last put, in place of --version. Unlike a version, it never matches a key that was
+    /// deleted and created again. The output is the new revision, and the exit code is 4 if the key has changed.
     #[arg(long, conflicts_with = "version")]
     revision: Option<u64>,
-    /// Write the key whatever version it has.
+    /// Write the key regardless of its version.
     #[arg(long, conflicts_with_all = ["version", "revision"])]
     force: bool,
     /// Let the key disappear after this time, such as 30 or 1h. It gets a lease of its own, whose number is printed.

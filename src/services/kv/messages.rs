@@ -221,7 +221,7 @@ pub struct LeaseInfo {
     pub left_ms: u64,
     /// The number of keys that disappear with it.
     pub keys: u64,
-    /// The caller with limited rights whose lease it is.
+    /// The caller with limited permissions whose lease it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
 }

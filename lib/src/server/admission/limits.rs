@@ -1,4 +1,4 @@
-//! Every bound of a server, by name.
+//! The limits of a server that an application can set. Fixed limits are constants beside the code that enforces them.
 
 use std::time::Duration;
 

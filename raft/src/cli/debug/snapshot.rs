@@ -28,7 +28,7 @@ type Counted = (Option<u64>, Option<Outline>);
 /// Exit codes: 0 the file is intact; 1 it is damaged or cannot be read; 2 wrong usage.
 #[derive(clap::Args)]
 pub(crate) struct Snapshot {
-    /// The file.
+    /// The backup or snapshot to check.
     file: PathBuf,
     /// Print a JSON object.
     #[arg(long)]

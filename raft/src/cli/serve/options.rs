@@ -24,7 +24,8 @@ const MEMORY_PER_THREAD: u64 = 256 << 20;
 #[derive(clap::Args, Clone)]
 pub(in crate::cli) struct NodeOptions {
     /// Take a snapshot once the log reaches this size, or later as --snapshot-ratio says. A random part of up to a
-    /// quarter is subtracted, so that the nodes do not all take snapshots at once. 0 disables snapshots.
+    /// quarter is subtracted, so that the nodes do not all take snapshots at once. With 0, the size of the log causes
+    /// no snapshot; a node still takes those that it needs for other reasons, such as low disk space or changed tables.
     #[arg(long, value_name = "BYTES", value_parser = bytes::<usize>)]
     #[arg(default_value_t = RsmConfig::default().snapshot_log_bytes)]
     pub(super) snapshot_log_bytes: usize,
@@ -46,8 +47,8 @@ pub(in crate::cli) struct NodeOptions {
     #[arg(id = "connection-threads", long = "threads", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u16).range(..=256))]
     threads: Option<u16>,
-    /// Also offer the opt-in tools to assistants at /mcp, within each caller's permissions. All of the store's tools
-    /// are opt-in. Other tools need no flag.
+    /// Also offer the opt-in tools to assistants at /mcp, within each caller's permissions. These are the methods
+    /// with `tool = "opt-in"`. Other tools are offered without this flag.
     #[arg(long = "mcp")]
     opt_in_tools: bool,
     /// Allow web pages of this origin to call the node, such as https://example.com. By default only the pages of the
@@ -65,8 +66,8 @@ pub(in crate::cli) struct NodeOptions {
     /// How often a leader sends a heartbeat. At most half the election timeout.
     #[arg(long, value_name = "TIME", default_value = "50ms", value_parser = seconds)]
     pub(super) heartbeat: Duration,
-    /// Keep the cluster from raising its versions, so that the previous binary can still return. One node with this
-    /// option is enough. Start it without the option once all nodes run the new binary well.
+    /// Keep the cluster from raising its versions, so that you can still roll back to the previous binary. One node
+    /// with this option is enough. Start it without the option once all nodes run the new binary well.
     #[arg(long)]
     pub(super) hold_version: bool,
     #[command(flatten)]

@@ -12,7 +12,7 @@ pub enum MembershipChange {
     Promote(NodeId),
     /// Removes a node from the cluster.
     Remove(NodeId),
-    /// Readmits a member that has returned with an empty data folder, and therefore with a new incarnation. It stops
+    /// Readmits a member that has returned with an empty data directory, and therefore with a new incarnation. It stops
     /// voting and receives the log as a learner. It becomes a voter again once it has caught up.
     Rejoin(Member),
     /// Updates what is known about members, such as their URLs, but not who votes. It also gives an id to a cluster

@@ -285,7 +285,9 @@ async fn identify(raft: &crate::RaftHandle, url: &ServerUrl) -> Result<IdentifyR
         match error.code() {
             Code::Unimplemented | Code::NotFound => MemberErr::Unsuitable {
                 url,
-                reason: "it is not a node of this version of traitwire with a data directory".to_owned(),
+                reason: "it does not answer `raft.identify`, so it is another kind of server, a server with --memory, \
+                         or a release that is too old: check the URL, and start the node with `serve --join URL`"
+                    .to_owned(),
             },
             _ => MemberErr::Unreachable { url, reason: error.message().to_owned() },
         }

@@ -149,20 +149,22 @@ impl ApplyContext {
         self.revision
     }
 
-    /// The time of the log, counted from the founding of the cluster.
+    /// The time for commands and queries: [log time](ApplyContext::entry_time), held back at the first pending timer.
     ///
-    /// The leader's clock drives it, and it never goes back. It stands still while there is no leader, and a change of
-    /// the leader can take back up to 10 s in which no command came. In a query, it is the time of the last command, or
-    /// up to 10 s later.
-    ///
-    /// It also waits at the time of a timer that has not run yet, and then catches up with
-    /// [`ApplyContext::entry_time`].
+    /// Suppose a timer is set for 60 s, and a command has the log time 62 s. If the timer has not run yet, the command
+    /// sees 60 s. So no command sees a time beyond a timer whose effects are missing from the state. Once the overdue
+    /// timers have run, this time catches up with log time. It never goes back.
     pub fn time(&self) -> Duration {
         self.entry_time().saturating_sub(Duration::from_millis(self.lag_ms))
     }
 
-    /// Like [`ApplyContext::time`], but it does not wait for timers, and so never runs faster than real time. Count
-    /// from it what must not end early, such as a lease.
+    /// *Log time*: the clock that the leader writes into the entries, counted from the bootstrap of the cluster.
+    ///
+    /// It never goes back. It stands still while there is no leader, and a change of the leader can lose up to 10 s in
+    /// which no command came. In a query, it is the time of the last command, or up to 10 s later.
+    ///
+    /// Unlike [`ApplyContext::time`], it does not wait for timers, and so never runs faster than real time. Count from
+    /// it what must not end early, such as a lease.
     pub fn entry_time(&self) -> Duration {
         self.has_read_time.set(true);
         self.time
@@ -172,7 +174,7 @@ impl ApplyContext {
     /// if an operator resets it, and jumps while there is no leader. Use it for what people read, and
     /// [`ApplyContext::time`] for waits. In a query, it is that of the last command.
     ///
-    /// It counts from 1970 with the time of the log until all nodes of the cluster know dates.
+    /// It counts from 1970 with log time until all nodes of the cluster know dates.
     pub fn wall_time(&self) -> SystemTime {
         self.has_read_time.set(true);
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.date_ms)

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The name of the version of everything below the services: entries, snapshots, sessions, limits and memberships.
+/// The name of Traitwire's own version, which covers everything below the services: entries, snapshots, sessions,
+/// limits and memberships.
 pub const MACHINERY: &str = "rsm";
 
 /// Each table of an initial state has a version too, such as `table:jobs.open`: 1 as a map, and 2 on disk.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterId, Incarnation, NodeId, RunId};
 
-/// The identity of a node, from its data folder and its command line.
+/// The identity of a node, from its data directory and its command line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct IdentifyReply {
     /// The name of its cluster.
@@ -14,7 +14,7 @@ pub struct IdentifyReply {
     pub protocol: u32,
     /// Its id.
     pub id: NodeId,
-    /// Its incarnation; null for a node without a data folder.
+    /// Its incarnation; null for a node without a data directory.
     pub incarnation: Option<Incarnation>,
     /// The id of the cluster that it belongs to, once it knows it.
     pub cluster_id: Option<ClusterId>,
@@ -29,13 +29,14 @@ pub struct IdentifyReply {
     /// Whether it was started to join a cluster that exists, and waits to be added.
     pub joins: bool,
     /// Names this run of the node; absent from a node of an earlier version. Two runs with the same incarnation use
-    /// copies of one data folder.
+    /// copies of one data directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunId>,
 }
 
 impl IdentifyReply {
-    /// Whether the answer comes from another process than `run`, which uses a copy of the data folder of `incarnation`.
+    /// Whether the answer comes from another process than `run`, which uses a copy of the data directory of
+    /// `incarnation`.
     ///
     /// A process of an earlier version does not name its run. It is another one all the same if `run` is named.
     pub fn is_copy_of(&self, incarnation: Incarnation, run: Option<RunId>) -> bool {

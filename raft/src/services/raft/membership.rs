@@ -33,7 +33,7 @@ pub struct Membership {
 pub struct Member {
     /// The node.
     pub id: NodeId,
-    /// Identifies the node's data folder. Absent until the node has been reached for the first time; until then it
+    /// Identifies the node's data directory. Absent until the node has been reached for the first time; until then it
     /// counts towards no majority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<Incarnation>,

@@ -80,14 +80,14 @@ random_id! {
 }
 
 random_id! {
-    /// Names one life of a node's data folder. Chosen at random when the folder is new, so that a node whose folder
-    /// was wiped is not taken for the node it was before.
+    /// Names one life of a node's data directory. Chosen at random when the directory is new, so that a node whose
+    /// directory was wiped is not taken for the node it was before.
     Incarnation
 }
 
 random_id! {
     /// Names one run of a node, from its start to its end. Chosen at random at each start, so that two processes with
-    /// copies of one data folder can be distinguished.
+    /// copies of one data directory can be distinguished.
     RunId
 }
 

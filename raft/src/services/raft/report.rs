@@ -18,7 +18,7 @@ pub struct NodeReport {
     /// The index of a command that has panicked. The node waits for the leader's decision about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub panicked: Option<Index>,
-    /// Its digests at the last mark in the log, until the leader has judged them.
+    /// Its digests for the last consistency check, until the leader has compared them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digests: Option<MarkDigests>,
     /// The size of the largest state that it can hold.
@@ -29,17 +29,17 @@ pub struct NodeReport {
     pub room_bytes: Option<u64>,
 }
 
-/// The digests of a node at a mark in the log. Each has a sum for each field.
+/// The digests of a node for one consistency check. Each has a checksum for each field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct MarkDigests {
     /// The version of the rules by which they are computed.
     pub format: u32,
-    /// The index of the mark.
+    /// The index of the log entry that started the check.
     pub mark: Index,
     /// The digest of the replies since the nodes last agreed.
     pub replies: BTreeMap<String, u32>,
-    /// The digest of the state, if the mark asks for it.
+    /// The digest of the state, if the check asks for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<BTreeMap<String, u32>>,
 }

@@ -32,7 +32,7 @@ pub struct SubmitBatchArgs {
 /// A command in a batch.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct NumberedCommand {
-    /// Its number in the session, as in a ticket.
+    /// Its number in the session, as in a request id.
     pub number: u64,
     /// The command, in the format of the state machine.
     pub command: Box<RawValue>,
@@ -64,7 +64,7 @@ pub enum BatchOutcome {
     Reply(Box<RawValue>),
     /// The error that a call of its own would have returned.
     Error(Box<ReplyErr>),
-    /// The batch had no room or no time for it. Repeat it alone. A command may have run, and needs the same ticket.
+    /// The batch had no room or no time for it. Repeat it alone. A command may have run, and needs the same request id.
     Omitted,
 }
 

@@ -91,7 +91,7 @@ pub fn inspect_to_last_entry(
     Ok((Inspection { verdict, needs_sentinel: end.tail.is_some_and(|tail| tail.needs_sentinel) }, last))
 }
 
-/// The owner of the log in a folder. `None` if there is no log.
+/// The owner of the log in a directory. `None` if there is no log.
 ///
 /// # Errors
 /// If the disk cannot be read, or the log is damaged.

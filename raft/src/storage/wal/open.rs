@@ -38,7 +38,7 @@ impl WalConfig {
 }
 
 impl Wal {
-    /// Opens the log in a folder, or creates one.
+    /// Opens the log in a directory, or creates one.
     ///
     /// # Errors
     /// - [`StorageError::InUse`] if another process has the log open.

@@ -55,7 +55,8 @@ async fn messages_say_what_is_wrong() {
     assert_eq!(traitwire(server.url(), &["kv", "put", "k", "v"]).await.0, 0);
     assert_eq!(traitwire(server.url(), &["kv", "put", "k", "v", "--version", "1"]).await.0, 0);
     let (code, out, error) = traitwire(server.url(), &["kv", "put", "k", "v"]).await;
-    assert_eq!((code, out.as_str(), error.as_str()), (4, "", "traitwire: the key has another version: 2\n"));
+    assert_eq!((code, out.as_str()), (4, ""));
+    assert_eq!(error, "traitwire: the key has another version: 2; to change it anyway, use --version 2 or --force\n");
     let nobody = nobody();
     for arguments in [&["kv", "get", "k", "--timeout", "300ms"][..], &["lock", "l", "--timeout", "300ms", "--", "true"]]
     {
