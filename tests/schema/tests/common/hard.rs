@@ -232,7 +232,7 @@ pub(crate) fn hard() -> Catalogue {
     static LAST: MethodDescriptor = MethodDescriptor {
         name: "hard.assorted_things",
         aliases: &["hard.old_name"],
-        docs: "Something of everything. </script><script>alert(\"methods\")</script>\n\n\
+        docs: "Something of everything: </script><script>alert(\"methods\")</script>\n\n\
                # Errors\nSee `Error` | *this*.\n\n- one\n- two",
         idempotency: Idempotency::ReadOnly,
         timeout_ms: Some(2_000),

@@ -121,7 +121,7 @@ export class HardService {
   }
 
   /**
-   * Something of everything. </script><script>alert("methods")</script>
+   * Something of everything: </script><script>alert("methods")</script>
    *
    * # Errors
    * See `Error` | *this*.
