@@ -2,6 +2,7 @@
 //! can hide a fault. `cargo test -p traitwire-user` builds this crate without those.
 #![allow(clippy::unwrap_used)]
 
+mod b6070811;
 mod d3403db9;
 mod e36efbb;
 mod e682fa9;
