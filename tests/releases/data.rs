@@ -118,7 +118,8 @@ impl Contents {
 
     /// Repeats the commands at the leader, and the reads on the state of each node.
     async fn check(&self, machines: &Machines) {
-        let (commands, reads): (Vec<_>, Vec<_>) = self.calls.iter().partition(|call| call.method == "rsm.submit");
+        let is_command = |call: &&Recorded| call.method == "rsm.submit" || call.key.is_some();
+        let (commands, reads): (Vec<_>, Vec<_>) = self.calls.iter().partition(is_command);
         for call in commands {
             let (status, reply) = self.send(call, async || machines.url(machines.leader().await)).await;
             self.compare(call, status, &reply);
@@ -129,6 +130,7 @@ impl Contents {
             kind: Kind::Call,
             caller: None,
             token: None,
+            key: None,
             method: "range".to_owned(),
             arguments: serde_json::value::to_raw_value(&json!({ "end": "~", "limit": 1_000 })).unwrap(),
             status: 200,

@@ -30,15 +30,22 @@ PATIENCE_SECONDS = 60
 PENDING_SECONDS = 3
 # Those of `write_jobs`, twice, and those of the job with that timer.
 JOB_EVENTS = 2 * 7 + 2
+# Where the rows that `freeze_tables` writes in turn end up.
+STAGES = ["older file", "newer file", "checkpoint", "log"]
+# The size of the log at which its node takes a checkpoint. All stages together write less.
+CHECKPOINT_BYTES = 100_000
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("TRAITWIRE_")}
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=TLS))
 
-Call = tuple[str, Any]
+# A method and its arguments, and perhaps an idempotency key.
+Call = tuple[str, Any] | tuple[str, Any, str]
 
 
 def request(url: str, call: Call, headers: dict[str, str]) -> urllib.request.Request:
     headers = {"content-type": "application/json"} | headers
+    if len(call) == 3:
+        headers["idempotency-key"] = call[2]
     return urllib.request.Request(f"{url}/{call[0]}", json.dumps(call[1]).encode(), headers)
 
 
@@ -74,9 +81,12 @@ def record(path: Path, url: str, calls: list[Call], tokens: dict[str, str | None
     """Appends the calls with their replies, except for wording and for what depends on the moment."""
     with path.open("a", encoding="utf-8") as file:
         for caller, token in (tokens or {"": None}).items():
-            for method, arguments in calls:
-                status, reply = send(url, (method, arguments), token)
+            for call in calls:
+                method, arguments = call[:2]
+                status, reply = send(url, call, token)
                 line: dict[str, Any] = {"caller": caller, "token": token} if tokens else {}
+                if len(call) == 3:
+                    line["key"] = call[2]
                 line |= {"method": method, "arguments": arguments, "status": status}
                 if status != 200:
                     assert tokens, f"{method} {arguments}: {reply}"
@@ -93,15 +103,22 @@ def record(path: Path, url: str, calls: list[Call], tokens: dict[str, str | None
                 print(json.dumps(line | {"reply": reply}, ensure_ascii=False), file=file)
 
 
-def record_reply(path: Path, call: Call, reply: Any, kind: str) -> None:
-    """Appends a call that the test treats in another way: see `Kind` in `recorded.rs`."""
-    line = {"kind": kind, "method": call[0], "arguments": call[1], "status": 200, "reply": reply}
+def record_reply(path: Path, call: Call, reply: Any, kind: str, status: int = 200) -> None:
+    """Appends a call that was already made. For `kind`, see `Kind` in `recorded.rs`."""
+    line = {"kind": kind, "method": call[0], "arguments": call[1], "status": status, "reply": reply}
     with path.open("a", encoding="utf-8") as file:
         print(json.dumps(line, ensure_ascii=False), file=file)
 
 
-def built(commit: str, *example: str) -> Path:
-    return Path(subprocess.check_output([ROOT / ".ci/release", commit, *example], text=True).strip())
+def build(commit: str, *names: str) -> list[Path]:
+    paths = subprocess.check_output([ROOT / ".ci/build-commit", commit, *names], text=True)
+    return [Path(path) for path in paths.splitlines()]
+
+
+def examples_of(commit: str) -> list[str]:
+    """The examples whose data is frozen. Both exist since d3403db9."""
+    has_jobs = subprocess.check_output(["git", "ls-tree", commit, "examples/jobs.rs"], cwd=ROOT)
+    return ["jobs", "seats"] if has_jobs else []
 
 
 class Release:
@@ -120,9 +137,14 @@ class Release:
         """Whether this is d3403db9 or later, with timers, events, callers and permissions for methods."""
         return "rsm.versions" in self.methods
 
+    @property
+    def has_keys(self) -> bool:
+        """Whether this is b6070811 or later, with idempotency keys and tables."""
+        return "rsm.forward" in self.methods
+
     def example(self, name: str) -> "Release":
         # The name of the file is the name of the cluster.
-        program = shutil.copy(built(self.out.name, name), self.work / f"bin/{name}")
+        program = shutil.copy(build(self.out.name, name)[0], self.work / f"bin/{name}")
         return Release(Path(program), self.work, self.out)
 
     def run(self, *arguments: str) -> str:
@@ -203,6 +225,13 @@ def leader(urls: list[str]) -> str:
     return urls[int(statuses[0]["leader"]) - 1]
 
 
+def wait_for_newest_versions(url: str) -> None:
+    def are_newest() -> bool:
+        return all(it["version"] == it["newest"] for it in ask(url, "rsm.versions")["versions"])
+
+    until("the newest versions", are_newest)
+
+
 def write_story(release: Release, url: str, prefix: str) -> list[Call]:
     """Runs commands of every kind, of which some fail. Returns the calls that show their effects."""
     keys: set[str] = set()
@@ -251,6 +280,15 @@ def write_story(release: Release, url: str, prefix: str) -> list[Call]:
         until("a lease to expire", lambda: ask(url, "get", key=key("expired"))["version"] == 0)
         assert send(url, ("lease.renew", {"lease": leases["revoked"]}))[0] != 200
         assert send(url, ("put", {"key": key("missing"), "value": "", "version": 0, "lease": 1}))[0] != 200
+    if release.has_keys:
+        # A node that has forgotten the keys runs these again. The first put would succeed then, and the second fail.
+        keyed: list[Call] = [
+            ("put", {"key": key("keyed"), "value": "too early", "version": 1}, f"{prefix}failed"),
+            ("put", {"key": key("keyed"), "value": "once", "version": 0}, f"{prefix}put"),
+            ("lease.grant", {"ttl_ms": DAY_MS, "owner": "ada"}, f"{prefix}grant"),
+        ]
+        assert all(send(url, call)[0] == 200 for call in keyed)
+        repeated += keyed
     return [("get", {"key": name}) for name in sorted(keys)] + repeated
 
 
@@ -290,6 +328,8 @@ def freeze_folders(release: Release, name: str, count: int) -> list[Call]:
     changes_members = release.has_versions and count > 1
     with release.nodes(name, count, "--snapshot-log-bytes", "2000") as urls:
         url = leader(urls)
+        if release.has_versions:
+            wait_for_newest_versions(url)
         if changes_members:
             change_members(release, url, 4)
         calls = write_story(release, url, "snapshot/")
@@ -420,6 +460,84 @@ def freeze_jobs(jobs: Release) -> None:
     jobs.pack_contract("jobs-contract")
 
 
+def write_rows(url: str, stage: str) -> Call:
+    """Adds, changes and removes rows of `jobs`, also those of the stage before. Returns a call to repeat."""
+    keyed: Call = ("jobs.add", {"task": f"{stage}: once"}, stage)
+    assert send(url, keyed)[0] == 200
+    for index in range(4):
+        ask(url, "jobs.add", task=f"{stage} {index}: größe 🦀")
+    # The oldest jobs come first, so from the second stage on these begin with rows of an earlier one.
+    taken = [ask(url, "jobs.take", seconds=DAY_MS // 1000) for _ in range(4)]
+    for job in taken[:3]:
+        ask(url, "jobs.finish", number=job["number"], attempt=job["attempt"], result=f"finished in {stage}")
+    ask(url, "jobs.delivered", number=ask(url, "jobs.outbox")[0][0])
+    return keyed
+
+
+def table_file_bytes(url: str) -> int:
+    return int(ask(url, "rsm.space").get("tables", {}).get("file_bytes", 0))
+
+
+def take_checkpoint(url: str) -> None:
+    """Causes exactly one checkpoint with a large command that fails, and waits until its rows are in the files."""
+    end = ask(url, "rsm.status")["last_log_index"]
+    before = table_file_bytes(url)
+    assert send(url, ("jobs.finish", {"number": 0, "attempt": 0, "result": " " * CHECKPOINT_BYTES}))[0] == 404
+    until("a checkpoint", lambda: ask(url, "rsm.status")["snapshot_index"] > end)
+    until("its rows", lambda: table_file_bytes(url) > before)
+
+
+def stages_in(paths: Iterator[Path]) -> list[str]:
+    """The stages of which these files have a row."""
+    contents = b"".join(path.read_bytes() for path in paths if path.is_file())
+    return [stage for stage in STAGES if f"{stage} 3: ".encode() in contents]
+
+
+def freeze_tables(jobs: Release) -> None:
+    """Writes rows and their removals to the files of the engine, only to the checkpoint, and only to the log."""
+    data = jobs.work / "tables/1"
+    checkpoints = [f"--snapshot-log-bytes={CHECKPOINT_BYTES}", "--snapshot-ratio=0"]
+    calls: list[Call] = []
+    with jobs.nodes("tables", 1, *checkpoints) as urls:
+        url = leader(urls)
+        wait_for_newest_versions(url)
+        for stage in STAGES[:2]:
+            calls.append(write_rows(url, stage))
+            take_checkpoint(url)
+
+    # With its earlier files put back, the node is as if it had crashed between a checkpoint and the write of its rows.
+    (base,) = data.glob("tables-*")
+    earlier = shutil.copytree(base, jobs.work / "earlier-base")
+    with jobs.nodes("tables", 1, *checkpoints) as urls:
+        calls.append(write_rows(leader(urls), "checkpoint"))
+        take_checkpoint(url)
+        calls.append(write_rows(url, "log"))
+        jobs.run("backup", "--endpoints", url, f"--out={jobs.out}/tables.backup")
+    shutil.rmtree(base)
+    shutil.copytree(earlier, base)
+    assert stages_in(base.rglob("*")) == STAGES[:2]
+    assert "checkpoint" in stages_in(data.glob("snap*")) and "log" not in stages_in(data.glob("snap*"))
+    jobs.pack("tables")
+
+    with jobs.nodes("tables", 1) as urls:
+        record_rows(jobs.out / "tables.jsonl", leader(urls), calls)
+
+
+def record_rows(path: Path, url: str, keyed: list[Call]) -> None:
+    """Records calls that read every row: they take all free jobs, and then finish all open ones."""
+    totals: list[Call] = [("jobs.open", {}), ("jobs.outbox", {})]
+    record(path, url, keyed + totals)
+    # Each stage adds five jobs, and leaves one more free. One more call finds none.
+    take: Call = ("jobs.take", {"seconds": 3600})
+    record(path, url, [take] * (len(STAGES) + 1))
+    for number in range(1, 5 * len(STAGES) + 1):
+        finish: Call = ("jobs.finish", {"number": number, "attempt": 1, "result": "today"})
+        status, reply = send(url, finish)
+        # A job that was finished earlier must stay removed.
+        record_reply(path, finish, reply if status == 200 else {"code": reply["code"]}, "call", status)
+    record(path, url, totals)
+
+
 def freeze_seats(seats: Release) -> None:
     """Writes the data of a service whose version has risen twice, with commands that have panicked."""
     url = f"http://127.0.0.1:{FIRST_PORT}"
@@ -455,12 +573,14 @@ def freeze_data(release: Release) -> None:
         (release.work / "bin").mkdir()
         freeze_jobs(release.example("jobs"))
         freeze_seats(release.example("seats"))
+    if release.has_keys:
+        freeze_tables(release.example("jobs"))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("commit", help="the beginning of its hash, which becomes the name of the directory")
-    parser.add_argument("--program", type=Path, help="the program of the commit; by default .ci/release builds it")
+    parser.add_argument("--program", type=Path, help="the program of the commit; by default it is built")
     only = parser.add_mutually_exclusive_group()
     only.add_argument("--surface-only", action="store_true", help="keep the data, and take the surface again")
     only.add_argument("--data-only", action="store_true", help="write the data, and leave the surface for later")
@@ -471,7 +591,8 @@ def main() -> None:
     out = HERE / "fixtures" / name
     if out.exists() and not options.surface_only:
         parser.error(f"{out} exists: remove it to freeze {name} again")
-    program = options.program or built(name)
+    examples = [] if options.surface_only else examples_of(name)
+    program = options.program or build(name, "traitwire", *examples)[0]
     if not options.surface_only:
         out.mkdir(parents=True)
         with tempfile.TemporaryDirectory() as work:

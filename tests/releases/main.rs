@@ -1,15 +1,17 @@
 //! What releases have promised: programs written against them keep working, and what they stored keeps opening.
 //!
-//! `README.md` in this folder says what is frozen, and how to freeze a release.
+//! `README.md` in this directory says what is frozen, and how to freeze a release.
 #![allow(clippy::unwrap_used)]
 
 #[path = "../common/mod.rs"]
 mod common;
 
 mod data;
-// The crate of the other frozen programs lacks the features that these need.
 #[path = "../common/jobs.rs"]
 mod jobs;
+// The crate of the other frozen programs lacks the features that these need.
+#[path = "../user/tests/b6070811/features/mod.rs"]
+mod programs_of_b6070811;
 #[path = "../user/tests/d3403db9/features/mod.rs"]
 mod programs_of_d3403db9;
 mod recorded;
@@ -25,12 +27,12 @@ use tokio::process::Command;
 use crate::common::process::{new_command, traitwire};
 use crate::common::wait::{PATIENCE, promised, within};
 
-/// The folders of all frozen releases.
+/// The directories of all frozen releases.
 fn releases() -> Vec<PathBuf> {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/fixtures");
     let mut releases: Vec<_> = std::fs::read_dir(fixtures).unwrap().map(|entry| entry.unwrap().path()).collect();
     releases.sort();
-    assert!(releases.len() >= 3, "releases are missing: {releases:?}");
+    assert!(releases.len() >= 4, "releases are missing: {releases:?}");
     releases
 }
 

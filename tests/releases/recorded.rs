@@ -24,6 +24,8 @@ pub(crate) struct Recorded {
     pub(crate) kind: Kind,
     pub(crate) caller: Option<String>,
     pub(crate) token: Option<String>,
+    /// The idempotency key with which the call has already run.
+    pub(crate) key: Option<String>,
     pub(crate) method: String,
     /// A session recognizes a repeated command by its exact text.
     pub(crate) arguments: Box<RawValue>,
@@ -59,11 +61,20 @@ impl Contents {
             if let Some(token) = &call.token {
                 request = request.bearer_auth(token);
             }
+            if let Some(key) = &call.key {
+                request = request.header("idempotency-key", key);
+            }
             if call.kind == Kind::Stream {
                 request = request.header("accept", "application/jsonl");
             }
             let response = request.send().await.unwrap();
             let status = response.status().as_u16();
+            if let Some(key) = &call.key
+                && status == 200
+            {
+                let is_replayed = response.headers().contains_key("idempotent-replayed");
+                promised!(is_replayed, "{}: the command with the key `{key}` has run again", self.path.display());
+            }
             let reply = match call.reply.as_array().filter(|_| call.kind == Kind::Stream && status == 200) {
                 Some(items) => first_items(response, items.len()).await,
                 None => response.json().await.unwrap(),

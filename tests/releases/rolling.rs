@@ -1,6 +1,6 @@
 //! A cluster under load goes from the program of a release to today's, node by node.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,10 +11,11 @@ use traitwire_checker::Outcome;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::services::kv::Fence;
 use traitwire_kv::services::rsm::{Agreement, Rsm, RsmStub, StatusReply, VersionInfo};
+use traitwire_raft::rsm::MACHINERY;
 
 use crate::common::history::{RecordedClient, Recorder};
 use crate::common::machines::{Machines, PATIENCE, Program};
-use crate::common::process::traitwire;
+use crate::common::process::{example, traitwire};
 use crate::common::wait::{promised, until, within};
 
 const WORKERS: u64 = 32;
@@ -30,39 +31,66 @@ const QUEUE_OPTIONS: [&str; 2] = ["--snapshot-log-bytes=200000", "--snapshot-rat
 const STAGE_ENTRIES: u64 = 2_000;
 const STAGE_TIME_MAX: Duration = Duration::from_secs(300);
 
+/// The version of `rsm` that brought idempotency keys.
+const KEYS_VERSION: u32 = 4;
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the programs of the releases"]
 async fn a_cluster_under_load_is_upgraded_node_by_node() {
-    let programs = std::env::var_os("TRAITWIRE_RELEASE");
-    let programs = programs.expect("set TRAITWIRE_RELEASE to paths that `.ci/release COMMIT` prints, separated by `:`");
-    for old in std::env::split_paths(&programs) {
+    for old in binaries("TRAITWIRE_RELEASE", "traitwire") {
         println!("upgrading from {}", old.display());
         upgrade_cluster(&old).await;
     }
 }
 
+/// The queue of d3403db9 has maps, which become tables. Later ones have tables already.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the programs of the releases"]
-async fn the_maps_of_a_queue_under_load_become_tables() {
-    let old = std::env::var_os("TRAITWIRE_RELEASE_JOBS");
-    let old = old.expect("set TRAITWIRE_RELEASE_JOBS to the path that `.ci/release d3403db9 jobs` prints");
-    let (old, new) = (Path::new(&old), &*crate::common::process::example("jobs"));
+async fn a_queue_under_load_is_upgraded_node_by_node() {
+    for old in binaries("TRAITWIRE_RELEASE_JOBS", "jobs") {
+        println!("upgrading from {}", old.display());
+        upgrade_queue(&old).await;
+    }
+}
+
+fn binaries(variable: &str, name: &str) -> Vec<PathBuf> {
+    let Some(paths) = std::env::var_os(variable) else {
+        panic!("set {variable} to paths that `.ci/build-commit COMMIT {name}` prints, separated by `:`");
+    };
+    std::env::split_paths(&paths).collect()
+}
+
+async fn upgrade_queue(old: &Path) {
+    let new = &*example("jobs");
     let mut machines = Machines::with_program(3, Program::Store(old.to_owned())).await;
     machines.start_all(&QUEUE_OPTIONS).await;
     machines.settled().await;
+    let old_versions = versions(&machines, 1).await.expect("every release of `jobs` has versions");
     let load = crate::jobs::Load::begin(&machines);
+    let replace = async |machines: &mut Machines, id: u64, program: &Path| {
+        load.advance(200).await;
+        upgrade_with(machines, id, program, &QUEUE_OPTIONS).await;
+        crate::jobs::agree(machines).await;
+    };
     // The old program returns once, and reads what the new one has saved.
     for (id, program) in [(1, new), (2, new), (1, old), (3, new), (1, new)] {
-        load.advance(200).await;
-        upgrade_with(&mut machines, id, program, &QUEUE_OPTIONS).await;
-        crate::jobs::agree(&machines).await;
+        replace(&mut machines, id, program).await;
     }
     for id in machines.ids() {
         crate::jobs::tables(&machines, id).await;
         machines.crash_and_restart(id).await;
     }
+    // Without a higher version, the old program must also read the table files that the new one has written.
+    let may_return = newest(&old_versions) == newest(&newest_versions(&machines).await);
+    if may_return {
+        for id in machines.ids() {
+            replace(&mut machines, id, old).await;
+        }
+    }
     load.check(&machines).await;
-    is_refused(&mut machines, old, Some(&[])).await;
+    if !may_return {
+        is_refused(&mut machines, old, Some(&old_versions)).await;
+    }
 }
 
 async fn upgrade_cluster(old: &Path) {
@@ -80,24 +108,24 @@ async fn upgrade_cluster(old: &Path) {
     let failing = tokio::spawn(run_failing_commands(client.clone(), stop.clone()));
 
     stage(&mut machines, "old nodes", &[1, 2, 3]).await;
+    let has_keys = old_versions.iter().flatten().any(|it| it.name == MACHINERY && it.newest >= KEYS_VERSION);
+    let old_lease = if has_keys { Some(grant_once(&machines, 1).await.unwrap()) } else { None };
     upgrade(&mut machines, 1, &traitwire()).await;
     stage(&mut machines, "an old leader and a new follower", &[2, 3]).await;
-    has_no_keys_yet(&machines, 1).await;
+    check_key(&machines, 1, old_lease.as_ref()).await;
     upgrade(&mut machines, 2, &traitwire()).await;
     // The old program returns to a folder of the new one, and catches up with what only new nodes have written.
     upgrade(&mut machines, 1, old).await;
     upgrade(&mut machines, 3, &traitwire()).await;
     stage(&mut machines, "a new leader and an old follower", &[2, 3]).await;
-    has_no_keys_yet(&machines, 2).await;
-    has_no_keys_yet(&machines, 3).await;
+    check_key(&machines, 2, old_lease.as_ref()).await;
+    check_key(&machines, 3, old_lease.as_ref()).await;
     upgrade(&mut machines, 1, &traitwire()).await;
     stage(&mut machines, "new nodes", &[1, 2, 3]).await;
-    let new_versions = until(PATIENCE, "the newest versions", async || {
-        versions(&machines, 1).await.filter(|all| all.iter().all(|it| it.version == it.newest))
-    })
-    .await;
+    let new_versions = newest_versions(&machines).await;
     agree(&machines).await;
     let lease = grant_once(&machines, 1).await.unwrap();
+    assert!(old_lease.is_none_or(|old_lease| old_lease == lease), "the new nodes have forgotten a key");
     // No version has risen, so the formats are the same, and the old program may still return.
     let may_return = old_versions.as_ref().is_some_and(|old| newest(old) == newest(&new_versions));
     if may_return {
@@ -137,8 +165,14 @@ async fn grant_once(machines: &Machines, id: u64) -> traitwire::RpcResult<serde_
     node.try_call("lease.grant", &serde_json::json!({ "ttl_ms": 600_000 })).await
 }
 
-async fn has_no_keys_yet(machines: &Machines, id: u64) {
-    let refused = grant_once(machines, id).await.unwrap_err();
+/// A new node among old ones replays the lease that they have granted with a key. If they have no keys, it refuses it.
+async fn check_key(machines: &Machines, id: u64, old_lease: Option<&serde_json::Value>) {
+    let granted = grant_once(machines, id).await;
+    if let Some(old_lease) = old_lease {
+        assert_eq!(granted.as_ref(), Ok(old_lease));
+        return;
+    }
+    let refused = granted.unwrap_err();
     assert_eq!((refused.code(), refused.executed()), (Code::FailedPrecondition, traitwire::Executed::No), "{refused}");
 }
 
@@ -150,6 +184,14 @@ async fn versions(machines: &Machines, id: u64) -> Option<Vec<VersionInfo>> {
         Err(error) if error.code() == Code::Unimplemented => None,
         Err(error) => panic!("node {id} does not report its versions: {error}"),
     }
+}
+
+/// Waits until node 1 runs the newest version that it has of each service.
+async fn newest_versions(machines: &Machines) -> Vec<VersionInfo> {
+    until(PATIENCE, "the newest versions", async || {
+        versions(machines, 1).await.filter(|all| all.iter().all(|it| it.version == it.newest))
+    })
+    .await
 }
 
 /// The newest version that a program has of each service.

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::common::machines::{Machines, Program};
+use crate::common::machines::{Machines, PATIENCE, Program};
 use crate::common::process::{example, new_command};
-use crate::common::wait::promised;
+use crate::common::wait::{promised, until};
 use crate::recorded::Contents;
 use crate::surface::breaking_changes;
 use crate::{releases_with, succeed, unpack};
@@ -22,11 +22,45 @@ async fn a_directory_keeps_its_callers_sessions_events_and_timers() {
 #[tokio::test]
 async fn a_backup_keeps_its_timers() {
     for release in releases_with("jobs.backup") {
-        let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
-        let mut restore = new_command(example("jobs"));
-        succeed(restore.arg("restore").arg(release.join("jobs.backup")).arg("--data").arg(machines.data(1))).await;
-        machines.start(1, &[]).await;
+        let machines = start_from_backup(&release.join("jobs.backup")).await;
         repeat_calls(&machines, &release, "jobs-backup").await;
+    }
+}
+
+#[tokio::test]
+async fn a_directory_keeps_its_rows_and_keys() {
+    for release in releases_with("tables.tar.gz") {
+        let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
+        unpack(&release, "tables", machines.data(1).parent().unwrap()).await;
+        machines.start(1, &["--snapshot-log-bytes=0"]).await;
+        repeat_calls(&machines, &release, "tables").await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_checkpoint_joins_the_files_of_a_release() {
+    for release in releases_with("tables.tar.gz") {
+        let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
+        unpack(&release, "tables", machines.data(1).parent().unwrap()).await;
+        machines.start(1, &["--snapshot-log-bytes=1", "--snapshot-ratio=0"]).await;
+        let last = machines.status_when(1, "the leader", |status| status.leader == Some(1)).await.last_log_index;
+        let jobs = crate::jobs::connect(&machines);
+        until(PATIENCE, "a checkpoint of the whole log", async || {
+            // This makes the log grow, and changes no row.
+            jobs.finish(0, 0, String::new()).await.unwrap_err();
+            machines.status(1).await.filter(|status| status.snapshot_index >= last)
+        })
+        .await;
+        machines.crash_and_restart(1).await;
+        repeat_calls(&machines, &release, "tables").await;
+    }
+}
+
+#[tokio::test]
+async fn a_backup_keeps_its_rows_and_keys() {
+    for release in releases_with("tables.backup") {
+        let machines = start_from_backup(&release.join("tables.backup")).await;
+        repeat_calls(&machines, &release, "tables").await;
     }
 }
 
@@ -46,6 +80,13 @@ async fn a_lock_with_timers_and_events_still_holds() {
         let changes = breaking_changes(new_command(example("jobs")), &release, "jobs-contract").await;
         promised!(changes.is_empty(), "the lock of `jobs` in {} is broken: {changes:?}", release.display());
     }
+}
+
+async fn start_from_backup(backup: &Path) -> Machines {
+    let mut machines = Machines::with_program(1, Program::Example("jobs")).await;
+    succeed(new_command(example("jobs")).arg("restore").arg(backup).arg("--data").arg(machines.data(1))).await;
+    machines.start(1, &[]).await;
+    machines
 }
 
 /// Makes the recorded calls in their order.
