@@ -1,7 +1,7 @@
 //! A replicated service in several releases, with a migration of its state and two mistakes. A real service has one
 //! binary for each release. Here they share one, so that a cluster can go from each to the next:
 //!
-//! `seats FOLDER ID URL.. [--release=NAME] [--hold-version]`
+//! `seats DIR ID URL.. [--release=NAME] [--hold-version]`
 
 mod first;
 mod fourth;

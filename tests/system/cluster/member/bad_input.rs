@@ -50,7 +50,7 @@ async fn nodes_that_cannot_become_members_are_refused() {
     let double = machines.url(6);
     // No node of a cluster at all.
     let memory = crate::common::process::ServerProcess::start(["--memory"]).await;
-    refused(&machines, &[1], &["add", memory.url()], "unsuitable", &["not a node"]).await;
+    refused(&machines, &[1], &["add", memory.url()], "unsuitable", &["a server with --memory", "serve --join"]).await;
     refused(&machines, &[1], &["replace", "9", &double], "no_member", &["node 9", "1, 2, 3"]).await;
     refused(&machines, &[1], &["remove", "9"], "no_member", &["node 9", "1, 2, 3"]).await;
     refused(&machines, &[1], &["promote", "9"], "no_member", &["node 9", "1, 2, 3"]).await;
