@@ -4,6 +4,7 @@
 import argparse
 import json
 import os
+import select
 import shutil
 import ssl
 import subprocess
@@ -74,7 +75,8 @@ def until(what: str, is_done: Callable[[], object]) -> None:
     end = time.monotonic() + PATIENCE_SECONDS
     while not is_done():
         assert time.monotonic() < end, f"waited {PATIENCE_SECONDS} s for {what}"
-        time.sleep(0.05)
+        # Under faketime, `time.sleep` fails since Python 3.11.
+        select.select([], [], [], 0.05)
 
 
 def record(path: Path, url: str, calls: list[Call], tokens: dict[str, str | None] | None = None) -> None:
