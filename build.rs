@@ -4,5 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    traitwire_schema::codegen::index::build("src/services/mod.rs", "crate::services", &["traitwire_raft::index"])
+    traitwire_schema::codegen::index::build("src/services.rs", "crate::services", &["traitwire_raft::index"])
 }

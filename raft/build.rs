@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    traitwire_schema::codegen::index::build("src/services/mod.rs", "crate::services", &[])
+    traitwire_schema::codegen::index::build("src/services.rs", "crate::services", &[])
 }

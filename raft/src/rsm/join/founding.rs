@@ -1,7 +1,7 @@
 //! Decides what a node with an empty folder does: found a cluster, return to the one that it belonged to, or wait. An
 //! empty folder proves nothing, so the other nodes are asked first.
 //!
-//! The decision is a pure function of the answers. The task that asks is in `mod.rs`.
+//! The decision is a pure function of the answers. The task that asks is in `join.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
