@@ -32,7 +32,7 @@ pub use self::guard::LockGuard;
 pub use self::lease::Lease;
 pub use self::leased::LeasedLock;
 pub use self::list::{LockInfo, list_locks};
-use crate::rules;
+use crate::bugs::ServiceBug;
 use crate::store::KEY_BYTES_MAX;
 
 /// The number of hexadecimal digits in the id of an acquisition.
@@ -225,7 +225,8 @@ impl Lock {
         // One put suffices: it cannot take effect after somebody else has written the key. A second put could free a
         // lock that somebody else has taken meanwhile.
         let freed = self.kv.put(&self.name, "", version).await;
-        if !rules::releases_with_one_put()
+        // A release writes only once. A second put could free the lock of the next holder.
+        if ServiceBug::LockFreedByForce.is_seeded()
             && freed == Err(KVError::Maybe)
             && let Ok((_, version)) = self.kv.get(&self.name).await
         {

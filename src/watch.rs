@@ -10,7 +10,7 @@ use traitwire::stream::{ItemSender, RpcStream};
 use traitwire::{RpcError, RpcResult};
 pub use traitwire_raft::WatchPermit;
 
-use crate::rules;
+use crate::bugs::ServiceBug;
 use crate::services::kv::KeyRange;
 use crate::services::watch::{Change, ChangeKind, Changes, KvWatch, check_ranges, future_revision};
 use crate::state::{Events, KvState, Page, View, Watcher};
@@ -154,7 +154,8 @@ impl<S: ReadState> Watching<S> {
                 revision
             }
         };
-        let revision = if rules::watches_from_initial_read() { revision } else { self.node.revision() };
+        // Changes are reported from the revision at which the current keys were read, so that none is missed.
+        let revision = if !ServiceBug::WatchBeginsLate.is_seeded() { revision } else { self.node.revision() };
         self.follow(&self.events.watch(view, revision)?, &items).await
     }
 

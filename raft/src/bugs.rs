@@ -44,7 +44,7 @@ impl RsmBug {
     pub const OF_SERVICES: [Self; 2] = [Self::TicketUsedAgain, Self::UnknownCommandIgnored];
 }
 
-/// Writes `seed`, which switches a bug of the given type on for this thread, and `has`, which asks whether it is on.
+/// Writes `seed`, which switches a bug of the given type on for this thread, and the method `is_seeded`.
 /// Both depend on the feature `bugs` of the crate that uses this.
 #[doc(hidden)]
 #[macro_export]
@@ -61,16 +61,18 @@ macro_rules! seeded_bugs {
             SEEDED.set(bug);
         }
 
-        /// Whether to behave like this.
-        #[cfg(feature = "bugs")]
-        pub(crate) fn has(bug: $bug) -> bool {
-            SEEDED.get() == Some(bug)
-        }
+        impl $bug {
+            /// Whether a test has switched this bug on for this thread.
+            #[cfg(feature = "bugs")]
+            pub(crate) fn is_seeded(self) -> bool {
+                SEEDED.get() == Some(self)
+            }
 
-        /// Without the feature `bugs` there is none.
-        #[cfg(not(feature = "bugs"))]
-        pub(crate) const fn has(_: $bug) -> bool {
-            false
+            /// Without the feature `bugs`, no bug can be seeded, and the compiler drops the code for it.
+            #[cfg(not(feature = "bugs"))]
+            pub(crate) const fn is_seeded(self) -> bool {
+                false
+            }
         }
     };
 }

@@ -111,7 +111,6 @@ pub mod replicated;
 #[cfg_attr(not(feature = "tables"), allow(dead_code, reason = "without tables, it only refuses their data"))]
 mod rows;
 pub mod rsm;
-mod rules;
 pub mod services;
 mod shared;
 pub mod storage;

@@ -60,8 +60,8 @@ pub(crate) use self::log::entry::runs_command;
 use self::log::known_commands::KnownCommands;
 use self::progress::Progress;
 use self::progress::waiters::Waiters;
+use crate::bugs::RsmBug;
 use crate::core::ClientRefusal;
-use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, SpaceReply, StateCheck, VersionsReply};
 use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
@@ -308,7 +308,8 @@ pub(crate) fn undecodable(error: &serde_json::Error, submitted: bool) -> ReplyEr
 }
 
 fn entry_id() -> u64 {
-    if rules::entry_ids_are_unique() { fastrand::u64(..) } else { fastrand::u64(..4) }
+    // The ids of entries are drawn from all 64 bits. A reply finds its caller by that id.
+    if !RsmBug::IdsCollide.is_seeded() { fastrand::u64(..) } else { fastrand::u64(..4) }
 }
 
 /// A hash that is keyed if the value begins with a key. It is the same in every run, so that a simulated run can be
@@ -332,7 +333,8 @@ fn refused(error: RaftError) -> ReplyErr {
 }
 
 fn deposed(leader: Option<crate::services::raft::NodeId>) -> ReplyErr {
-    ReplyErr::WrongLeader { leader, submitted: rules::deposed_leader_is_uncertain() }
+    // A deposed leader admits that waiting commands may take effect. The next leader may commit them.
+    ReplyErr::WrongLeader { leader, submitted: !RsmBug::DeposedMeansNever.is_seeded() }
 }
 
 fn stopping() -> ReplyErr {

@@ -3,7 +3,7 @@
 use traitwire::{Executed, KVError, RpcError};
 
 use super::Failure;
-use crate::rules;
+use crate::bugs::ServiceBug;
 use crate::services::kv::PutReply;
 
 /// What is known of a put after some attempts.
@@ -25,7 +25,8 @@ impl PutAttempts {
     /// The result of the put, given the answer to its last attempt.
     pub(crate) fn result(self, answer: Result<(), KVError>) -> Result<(), KVError> {
         match answer {
-            Err(_) if self.maybe_executed && rules::remembers_earlier_copies() => Err(KVError::Maybe),
+            // A refused put is `Maybe` if an earlier copy may have been executed: that copy may be why it was refused.
+            Err(_) if self.maybe_executed && !ServiceBug::MaybeAsVersion.is_seeded() => Err(KVError::Maybe),
             definite => definite,
         }
     }
@@ -40,7 +41,8 @@ impl PutAttempts {
 
     /// The error of a put whose last attempt has failed with `last`. It speaks for all attempts.
     pub(crate) fn final_error(self, last: RpcError) -> RpcError {
-        if self.maybe_executed && rules::error_covers_all_copies() { last.maybe_executed() } else { last }
+        // The error at the deadline speaks for all copies of a put, and not only for the last one.
+        if self.maybe_executed && !ServiceBug::LastErrorCounts.is_seeded() { last.maybe_executed() } else { last }
     }
 }
 

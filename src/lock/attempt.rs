@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use traitwire::{Backoff, KVError, KvClient, Version};
 
-use crate::rules;
+use crate::bugs::ServiceBug;
 
 /// The prefix of the value while the lock is held.
 pub(super) const HELD_MARKER: &str = "traitwire-lock:";
@@ -81,7 +81,8 @@ impl Attempt {
         let is_repeated = self.pending.replace(version).is_some();
         match self.kv.put(&self.name, &self.value, version).await {
             Ok(()) => self.won(version + 1),
-            Err(KVError::Maybe) if !rules::verifies_uncertain_acquisition() => self.won(version + 1),
+            // An attempt to take a lock finds out what a `Maybe` has done. A rival may have won.
+            Err(KVError::Maybe) if ServiceBug::LockBelievesMaybe.is_seeded() => self.won(version + 1),
             // The next look shows whether the put was applied.
             Err(KVError::Maybe) if !is_repeated => Step::Again,
             // Somebody else was faster, or the puts do not get through.

@@ -9,8 +9,8 @@ use traitwire::{Code, Executed, RpcError, RpcResult};
 use super::attempt::RETRY_PAUSE;
 use super::guard::{Held, Seen};
 use super::{FencingToken, KeyState, LockError, NotALock};
+use crate::bugs::health::LockBug;
 use crate::kv_raft::client::ClusterKvClient;
-use crate::rules;
 use crate::services::kv::{Condition, KeyEntry, KeyRange, Operation, RANGE_KEYS_MAX, Range, Txn};
 use crate::services::watch::{Change, KvWatch as _};
 
@@ -168,7 +168,8 @@ impl Waiter<'_> {
     /// Waits until a key that existed at a revision has changed. Returns `None` if it may have changed.
     async fn change_of(&self, key: &str, revision: u64) -> Option<Seen> {
         let changed = async {
-            let after = rules::waiter_watches_from_its_read().then_some(revision);
+            // A waiter watches from the revision that it has read. The lock may be free before the watch begins.
+            let after = !LockBug::WaiterWatchesFromNow.is_seeded().then_some(revision);
             let mut reports = self.kv.watcher().watch(vec![KeyRange::only(key)], after, false, false).await?;
             while let Some(report) = reports.next().await {
                 if let Some(Change { revision, value, version, .. }) = report?.changes.last().cloned() {

@@ -14,7 +14,7 @@ use traitwire_raft::rsm::{EventLog, events_gone};
 use super::change::{Event, Head};
 use super::scans::{Scan, Scans};
 use super::watchers::{Inbox, Watchers};
-use crate::rules;
+use crate::bugs::ServiceBug;
 use crate::services::kv::KeyRange;
 use crate::services::watch::Change;
 use crate::store::Store;
@@ -132,7 +132,8 @@ impl Events {
     /// Forgets all changes, because the state was replaced by that of `revision`.
     pub(crate) fn restart(&self, revision: u64) {
         let mut ring = self.ring.lock();
-        ring.log = EventLog::beginning_at(if rules::admits_missing_changes() { revision } else { 0 });
+        // A node that restarts from a snapshot admits that it lacks the changes before it.
+        ring.log = EventLog::beginning_at(if !ServiceBug::RestartHidesChanges.is_seeded() { revision } else { 0 });
         ring.pages.clear();
         ring.watchers.tell_all();
         self.scans.end_before(revision);
@@ -230,7 +231,8 @@ impl Ring {
         let mut page = Page { revision: first, watchers, ..Page::default() };
         for event in self.since(first) {
             // The changes of one revision stay together.
-            let splits = !rules::reports_whole_revisions() && bytes > 0;
+            // A report ends only between revisions. A watcher resumes after a revision, and would miss the rest of it.
+            let splits = ServiceBug::ReportSplitsRevision.is_seeded() && bytes > 0;
             page.is_full = splits || (bytes >= PAGE_BYTES && event.revision > page.revision);
             if page.is_full {
                 break;

@@ -8,7 +8,7 @@ use traitwire::http::{HeaderName, HeaderValue};
 use traitwire::{CallContext, CallOptions};
 
 use super::caller::Caller;
-use crate::rules;
+use crate::bugs::effects::EffectBug;
 
 static CALLER: HeaderName = HeaderName::from_static("x-traitwire-caller");
 
@@ -19,7 +19,8 @@ pub const CALLER_BYTES_MAX: usize = 1_024;
 pub(crate) fn current(cluster: &str) -> Option<String> {
     let context = CallContext::current()?;
     let passed_on = || Some(percent_decode(context.headers.get(&CALLER)?.as_bytes()).decode_utf8().ok()?.into_owned());
-    if !rules::only_nodes_name_callers() && context.headers.contains_key(&CALLER) {
+    // The header with the name of a caller counts only if a node has sent it.
+    if EffectBug::CallerIsForged.is_seeded() && context.headers.contains_key(&CALLER) {
         return passed_on();
     }
     match &*Caller::from_extensions(&context.extensions, cluster)? {

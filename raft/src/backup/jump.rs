@@ -6,8 +6,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use crate::bugs::health::HealthBug;
+use crate::platform;
 use crate::services::raft::Index;
-use crate::{platform, rules};
 
 /// The log of a restored or recovered cluster begins at least this far after the last revision of its data.
 pub const REVISION_JUMP_MIN: u64 = 1 << 24;
@@ -37,7 +38,8 @@ pub(super) fn claim_first_index(last: Index) -> Index {
 }
 
 fn first_index(last: Index, now: SystemTime) -> (Index, Duration) {
-    if !rules::revisions_jump() {
+    // The revisions of a restored cluster begin far ahead. Others remember those of the old one as tokens.
+    if HealthBug::RevisionsGoOn.is_seeded() {
         return (last + 1, Duration::ZERO);
     }
     let passed = now.duration_since(SystemTime::UNIX_EPOCH + CLOCK_START).unwrap_or_default();

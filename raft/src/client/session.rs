@@ -8,7 +8,7 @@ use std::sync::{Arc, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use traitwire::sync::Mutex;
 
-use crate::rules;
+use crate::bugs::RsmBug;
 use crate::services::rsm::Ticket;
 use crate::services::rsm::input::REPLIES_MAX;
 
@@ -92,7 +92,8 @@ impl Session {
         permit.forget();
         let mut numbers = self.numbers();
         let number = numbers.next;
-        numbers.next += u64::from(rules::numbers_each_command());
+        // Each command gets a new number. Otherwise it would count as a copy of the previous one.
+        numbers.next += u64::from(!RsmBug::TicketUsedAgain.is_seeded());
         numbers.unanswered.insert(number);
         let answered_below = numbers.answered_below();
         drop(numbers);

@@ -24,7 +24,7 @@ use super::routing::{CLOSE, Route, Router, Tries};
 use super::session::{OpenTicket, Session};
 use crate::COMMAND_BYTES_MAX;
 use crate::access::cluster_header::{self, CLUSTER_ID};
-use crate::rules;
+use crate::bugs::RsmBug;
 use crate::services::raft::ClusterId;
 use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome};
 use crate::services::replicated::consistency::Consistency;
@@ -309,7 +309,8 @@ impl ClusterTransport {
                 ticketed.insert(Ticketed { session, ticket, maybe_executed: false })
             }
         };
-        let again = (!rules::retries_with_same_ticket()).then(|| command.session.try_ticket()).flatten();
+        // All copies of a command have the same ticket, which is how nodes recognize them.
+        let again = (RsmBug::TicketPerTry.is_seeded()).then(|| command.session.try_ticket()).flatten();
         let ticket = **again.as_ref().unwrap_or(&command.ticket);
         let replied = {
             let asked = pin!(attempt.submit(ticket, logged, &mut command.maybe_executed));

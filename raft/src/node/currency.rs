@@ -8,8 +8,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::observations::Lag;
+use crate::bugs::health::HealthBug;
 use crate::rsm::DynRsm;
-use crate::rules;
 
 /// A node that lacks what the leader had committed this long ago is too far behind.
 const BEHIND_MAX: Duration = Duration::from_secs(5);
@@ -59,7 +59,8 @@ impl Currency {
 
     fn check(&self, rsm: &DynRsm) -> Result<(), String> {
         self.check_running()?;
-        if !rules::ends_outdated_streams() {
+        // A node that cannot vouch for its state ends its streams. Their callers would otherwise never move on.
+        if HealthBug::OutdatedStreamsGoOn.is_seeded() {
             return Ok(());
         }
         rsm.raft().problems().own().map_or(Ok(()), Err)?;

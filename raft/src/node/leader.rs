@@ -19,8 +19,8 @@ use self::reads::SharedReads;
 use super::currency::Currency;
 use super::others::Others;
 use crate::access::caller_name;
+use crate::bugs::RsmBug;
 use crate::rsm::{DynRsm, RawStateMachine, RsmHandle, StateMachine, deadline, undecodable};
-use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub};
 
@@ -279,7 +279,8 @@ fn headers_for_layers() -> Option<CallOptions> {
 fn is_worth_another(error: &ReplyErr) -> bool {
     match error {
         ReplyErr::WrongLeader { submitted, .. } | ReplyErr::NoAnswer { submitted, .. } => {
-            !submitted || !rules::forwards_uncertain_calls_once()
+            // A node repeats a call that may have been executed only with a ticket or a key.
+            !submitted || RsmBug::PassOnAgain.is_seeded()
         }
         ReplyErr::NoSession
         | ReplyErr::TooManyUnanswered

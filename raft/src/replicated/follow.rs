@@ -16,8 +16,9 @@ use traitwire::{Bytes, Code, MethodDescriptor, RpcError, RpcResult};
 
 use super::Replicated;
 use super::methods::Methods;
+use crate::WatchPermit;
+use crate::bugs::effects::EffectBug;
 use crate::rsm::effects::Effects;
-use crate::{WatchPermit, rules};
 
 /// How many different live queries a node serves. Followers with equal arguments count once.
 pub const LIVE_QUERIES_MAX: usize = 10_000;
@@ -136,7 +137,8 @@ async fn first_position(state: &dyn Followed, after: Option<u64>) -> RpcResult<u
             let message = format!("revision {after} is in the future; the latest one is {latest}");
             Err(RpcError::new(Code::OutOfRange, message).with_detail(serde_json::json!({ "latest": latest })))
         }
-        (Some(after), _) => Ok(after - u64::from(after > 0 && !rules::resumes_after_the_position())),
+        // A stream continues after the revision that its subscriber names.
+        (Some(after), _) => Ok(after - u64::from(after > 0 && EffectBug::EventIsRepeated.is_seeded())),
         (None, latest) => Ok(latest),
     }
 }

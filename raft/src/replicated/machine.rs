@@ -12,9 +12,9 @@ use traitwire::codegen::Unwritten;
 use super::Replicated;
 use super::counts::CallCounts;
 use super::methods::{Methods, invalid};
+use crate::bugs::RsmBug;
 use crate::rows::meter;
 use crate::rsm::{ApplyContext, Digest, DynMachine, InvalidInput, PartType, RawStateMachine, Snapshot, Tree};
-use crate::rules;
 use crate::services::replicated::call::{LoggedCall, first_member, write_outcome};
 
 /// The state of replicated services as Raft keeps it.
@@ -169,7 +169,8 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
 
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput> {
         LoggedCall::read(command, |name, arguments| {
-            if !rules::refuses_unknown_commands() && R::method(name).is_none() && !R::is_timer(name) {
+            // A command is refused while a voter does not know it. Ignoring it would make the states differ.
+            if RsmBug::UnknownCommandIgnored.is_seeded() && R::method(name).is_none() && !R::is_timer(name) {
                 return Ok("null".to_owned());
             }
             self.counts.add(name);

@@ -8,7 +8,7 @@ use super::merge::{Direction, Span, merge};
 use super::outline::{NeededBase, Outline, Totals};
 use super::store::{Below, Layers, RowStore};
 use super::stream::{Row, write_rows};
-use crate::rules;
+use crate::bugs::tables::TableBug;
 use crate::services::raft::Index;
 
 /// Keeps its changes in memory, and its files on the disk, until it is dropped.
@@ -67,7 +67,8 @@ impl FrozenRows {
         let number = self.below.base.as_ref().and_then(|base| base.number);
         let Some((number, view)) = number.zip(self.view.as_ref()) else { return self.whole() };
         let outline = Outline { base: Some(NeededBase { number, after: view.index() }), ..self.outline.clone() };
-        let has_changes = rules::checkpoints_before_the_log_is_cut();
+        // A checkpoint holds the changed rows. A crash may come before the base has them.
+        let has_changes = !TableBug::LogCutBeforeCheckpoint.is_seeded();
         (outline, Box::new(write_rows(self.rows(false).filter(move |_| has_changes))))
     }
 
@@ -76,7 +77,9 @@ impl FrozenRows {
         let _writing = self.store.begin_writing()?;
         match self.below.base.as_ref().filter(|_| !self.outline.tables.is_empty()) {
             Some(opened) => {
-                let mut changes = self.rows(false).filter(|row| rules::bases_forget_removed_rows() || !is_removal(row));
+                // Removals reach the base. The changes that hide its rows are dropped then.
+                let mut changes =
+                    self.rows(false).filter(|row| !TableBug::RemovedRowReturns.is_seeded() || !is_removal(row));
                 opened.base.write(index, &self.outline, &mut changes)?;
             }
             None => self.store.load(index, &self.outline, &mut self.rows(true))?,

@@ -18,7 +18,7 @@ use sha2::{Digest, Sha256};
 use traitwire::log::LogThrottle;
 
 use super::effects::Records;
-use crate::rules;
+use crate::bugs::keys::KeyBug;
 use crate::services::rsm::{CommandKey, ReplyErr};
 
 /// How much the keys may take where neither a quota nor the size of the memory is known.
@@ -54,7 +54,8 @@ impl LoggedKey {
 
     /// The id is a cryptographic hash, so that no caller can find a key that collides with another caller's.
     pub(crate) fn new(caller: Option<&str>, key: &CommandKey) -> Self {
-        let caller = caller.filter(|_| rules::keys_belong_to_callers());
+        // Each caller has keys of its own. It would get the replies of others otherwise.
+        let caller = caller.filter(|_| !KeyBug::CallersShareKeys.is_seeded());
         // No text contains this byte.
         let named = caller.map_or_else(Sha256::new, |name| Sha256::new_with_prefix(name).chain_update([0xff]));
         let digest = named.chain_update(&key.text).finalize();
@@ -199,7 +200,8 @@ impl Keys {
 
     /// The size of the records, and the records as they are now.
     pub(super) fn save(&self) -> (u64, impl Read + Send + use<>) {
-        let is_saved = rules::snapshots_include_keys();
+        // A snapshot includes the idempotency keys. The entries that have brought them are gone with it.
+        let is_saved = !KeyBug::SnapshotForgetsKeys.is_seeded();
         let chunks: Vec<_> = self.chunks.values().filter(|_| is_saved).cloned().collect();
         (if is_saved { self.record_bytes } else { 0 }, Records::new(chunks.into_iter().map(Arc::unwrap_or_clone)))
     }

@@ -22,11 +22,12 @@ use super::log::decision::Decision;
 use super::machine::version::{MACHINERY, TABLE, Versions};
 use super::progress::Progress;
 use super::{deadline, deposed, refused, stopping};
+use crate::RaftHandle;
+use crate::bugs::versions::VersionBug;
 use crate::core::RaftRole;
 use crate::rsm::apply::lock::StateLock;
 use crate::services::raft::{Index, NodeId, NodeReport, Term};
 use crate::services::rsm::ReplyErr;
-use crate::{RaftHandle, rules};
 
 /// How long the leader of a new cluster waits to learn whether a member runs a program without versions.
 const BEGIN_WAIT: Duration = Duration::from_millis(300);
@@ -239,7 +240,8 @@ impl Lead {
         let reports = poll.reports();
         self.progress.program.next(&versions, |service, to| {
             let is_ready = |member| reports.get(member).is_some_and(|report| offers(report, service, to));
-            members.iter().all(is_ready) || !rules::raises_once_all_know()
+            // A version is raised only once all members know it. The others would stop at its entry.
+            members.iter().all(is_ready) || VersionBug::RaiseWithoutAsking.is_seeded()
         })
     }
 

@@ -13,11 +13,11 @@ use traitwire::{CallContext, RpcError};
 
 use super::{DynLeaderClient, LEADER_PAUSE, Route, headers_for_layers, is_worth_another};
 use crate::access::caller_name;
+use crate::bugs::RsmBug;
 use crate::client::batch::{Attempt, Batcher};
 use crate::client::session::{OpenTicket, Session, Sessions};
 use crate::rsm::keys::LoggedKey;
 use crate::rsm::{Submission, WAIT_MAX, deadline, deadline_within, time_for};
-use crate::rules;
 use crate::services::replicated::key_header;
 use crate::services::rsm::{CommandKey, CommandOrigin, ReplyErr, Rsm as _, RsmStub, SubmitArgs, Ticket};
 
@@ -122,7 +122,8 @@ impl DynLeaderClient {
     /// One attempt at another node.
     async fn forward(&self, stub: RsmStub, pending: &mut Pending<'_>, end: Instant) -> Result<Box<RawValue>, ReplyErr> {
         let term = self.rsm.raft().status().term;
-        if pending.ticket.is_none() && rules::forwards_uncertain_calls_once() {
+        // A node repeats a call that may have been executed only with a ticket or a key.
+        if pending.ticket.is_none() && !RsmBug::PassOnAgain.is_seeded() {
             pending.own = match self.forwarder.sessions.try_current().and_then(|it| it.try_ticket().zip(Some(it))) {
                 Some((ticket, session)) => Some((session, ticket)),
                 None => Box::pin(self.during(term, end, self.ticket(&stub))).await.map_err(ReplyErr::not_submitted)?,

@@ -7,13 +7,13 @@ use super::halt::Halt;
 use super::panics::Panics;
 use super::run::silence_tracing;
 use super::state::Replica;
+use crate::bugs::versions::VersionBug;
 use crate::rows::meter::{self, Limit};
 use crate::rsm::log::decision::{Decision, InitialState};
 use crate::rsm::machine::parts::Described;
 use crate::rsm::machine::snapshot::read_now;
 use crate::rsm::machine::version::{MACHINERY, TABLE};
 use crate::rsm::{Digest, Snapshot};
-use crate::rules;
 use crate::services::raft::{Index, SnapshotBytes};
 
 /// An initial state of this size is not written to the log.
@@ -82,7 +82,8 @@ impl Replica {
         let cx = self.context_at(index, self.clock.applied_ms(), index);
         let _silent = self.is_replayed(index).then(silence_tracing);
         let upgrade = || {
-            if rules::upgrades_the_state() {
+            // The entry that raises a version runs the upgrade method.
+            if !VersionBug::UpgradeLeftOut.is_seeded() {
                 self.machine.upgrade_service(&cx, service, to);
             }
         };

@@ -10,10 +10,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Applier;
 use super::state::Replica;
+use crate::FatalError;
+use crate::bugs::versions::VersionBug;
 use crate::rsm::log::decision::Decision;
 use crate::services::raft::{self, Index, NodeId};
 use crate::shared::problems::Trouble;
-use crate::{FatalError, rules};
 
 /// A command that has panicked on this node.
 #[derive(Clone)]
@@ -145,7 +146,8 @@ impl Applier {
         self.replica.lock().known.revisited_to = self.progress.applied.index();
         // A newer snapshot may replace the one that is read, or the entries after it.
         'again: loop {
-            let restored = match had_panicked.filter(|_| !rules::rebuilds_after_a_panic()) {
+            // A node rebuilds its state after a panic, which may have left it half changed.
+            let restored = match had_panicked.filter(|_| VersionBug::PanicWithoutRebuild.is_seeded()) {
                 Some(index) => Some(index - 1),
                 None => self.restore().await?,
             };

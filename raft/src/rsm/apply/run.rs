@@ -11,13 +11,15 @@ use super::halt::Halt;
 use super::outcome::{CommandOutcome, NOT_RUN};
 use super::sessions::Verdict;
 use super::state::Replica;
+use crate::bugs::RsmBug;
+use crate::bugs::effects::EffectBug;
+use crate::bugs::keys::KeyBug;
 use crate::rows::meter::{self, Limit, Meter};
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::Queue;
 use crate::rsm::keys::LoggedKey;
 use crate::rsm::log::calendar::system_ms;
 use crate::rsm::progress::waiters::Outcome;
-use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, Ticket};
 
@@ -31,7 +33,8 @@ impl Replica {
         command: &str,
     ) -> Result<CommandOutcome, Halt> {
         let Some(key) = key else { return self.run_in_session(cx, ticket, command) };
-        let now_ms = if rules::keys_expire_by_log_time() { cx.time_ms() } else { system_ms().unwrap_or(0) };
+        // Keys expire by log time. Nodes apply an entry at different times, and must agree on what it does.
+        let now_ms = if !KeyBug::KeysExpireByNodeClock.is_seeded() { cx.time_ms() } else { system_ms().unwrap_or(0) };
         let (what, outcome) = match self.keys.find(key, now_ms) {
             Ok(None) => {
                 let outcome = self.run_in_session(cx, ticket, command)?;
@@ -67,7 +70,8 @@ impl Replica {
                 self.sessions.keep(ticket, command, &reply);
                 return Ok(CommandOutcome::Reply(reply));
             }
-            Verdict::Done(_) if !rules::runs_each_ticket_once() => {
+            // A repeated command gets the stored reply instead of running again.
+            Verdict::Done(_) if RsmBug::TicketRunsTwice.is_seeded() => {
                 return self.run(cx, command).map(CommandOutcome::Reply);
             }
             Verdict::Done(reply) => ("copy", CommandOutcome::Reply(reply)),
@@ -88,14 +92,16 @@ impl Replica {
     /// Runs the first timer, if that is due and its method is not refused.
     pub(super) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<(), Halt> {
         let (index, now_ms) = (cx.revision(), cx.time_ms());
-        let due = self.effects.take_due(if rules::runs_only_due_timers() { now_ms } else { u64::MAX });
+        // An entry runs a timer only if that is due. The one for which it was written may have been cancelled.
+        let due = self.effects.take_due(if !EffectBug::TimerRunsEarly.is_seeded() { now_ms } else { u64::MAX });
         let Some(timer) = due else { return Ok(()) };
         self.note(index, &timer.key());
         if let Some(until_ms) = self.panics.refused_until(timer.call(), self.source(cx, timer.call()), now_ms) {
             self.effects.put_back(&timer, Queue::Time, until_ms);
             return Ok(());
         }
-        if !rules::runs_each_timer_once() && index % 8 == 0 {
+        // A timer is removed when it runs.
+        if EffectBug::TimerRunsTwice.is_seeded() && index % 8 == 0 {
             self.effects.put_back(&timer, Queue::Time, timer.due_ms);
         }
         self.hold_time(cx, now_ms);

@@ -14,6 +14,7 @@ use traitwire::log::{Excerpt, LogThrottle};
 
 use super::ledger::Standing;
 use super::state::{Extras, Replica};
+use crate::bugs::tables::TableBug;
 use crate::rsm::RsmConfig;
 use crate::rsm::effects::Effects;
 use crate::rsm::machine::saved::WithoutCbor;
@@ -22,7 +23,7 @@ use crate::rsm::progress::tables::{CHECKPOINT_BYTES, Flush};
 use crate::services::raft::{Entry, Index};
 use crate::shared::problems::Trouble;
 use crate::storage::{Check, Saving};
-use crate::{FatalError, RaftHandle, rules};
+use crate::{FatalError, RaftHandle};
 
 /// A snapshot is taken early by up to this part of the log size, at random.
 const EARLIEST: f64 = 0.25;
@@ -199,7 +200,8 @@ impl Saver {
     pub(super) fn step(&mut self, replica: &Replica, unwanted: Index) -> Needs {
         let ledger = &replica.ledger;
         if let Some((_, mut frozen)) = self.frozen.take_if(|(mark, _)| *mark == ledger.agreed) {
-            if !rules::flushes_only_confirmed_changes() {
+            // The base gets only the changes of its checkpoint. A start applies the later entries again.
+            if TableBug::UnconfirmedChangeInBase.is_seeded() {
                 frozen.flush = replica.checkpoint().1;
             }
             self.save(frozen);

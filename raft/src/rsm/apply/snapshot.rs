@@ -7,12 +7,13 @@ use tokio::time::Instant;
 use super::dyn_machine::invalid;
 use super::head::{Head, Reader};
 use super::state::{Extras, Replica};
+use crate::bugs::RsmBug;
+use crate::bugs::versions::VersionBug;
 use crate::rows::{FrozenRows, Outline, scope};
 use crate::rsm::Snapshot;
 use crate::rsm::keys::Keys;
 use crate::rsm::machine::snapshot::measured;
 use crate::rsm::progress::tables::Flush;
-use crate::rules;
 use crate::services::raft::{Index, Term};
 
 impl Replica {
@@ -36,10 +37,12 @@ impl Replica {
         let has_events = self.versions.has_effects() && (self.machine.machine_type().emits_events)();
         let (outline, records) = self.effects.save(has_events.then_some(self.applied));
         let mut head = Head::new(self.versions.clone(), self.first_digest, self.calendar.setting(), outline);
-        if !rules::snapshots_include_versions() {
+        // A snapshot includes the versions. A node that restores it must go on by the same rules.
+        if VersionBug::SnapshotForgetsVersions.is_seeded() {
             self.program.services().for_each(|service| head.versions.set(service, 1));
         }
-        if rules::snapshots_include_sessions() {
+        // A snapshot includes the sessions. A node that restores it must still recognize repeated commands.
+        if !RsmBug::SnapshotWithoutSessions.is_seeded() {
             head.sessions = self.sessions.clone();
         }
         (head.time_ms, head.commands, head.panics) =

@@ -13,6 +13,7 @@ use super::outcome::CommandOutcome;
 use super::panics::Panics;
 use super::parts::Parts;
 use super::sessions::{Opening, SessionNames, Sessions};
+use crate::bugs::versions::VersionBug;
 use crate::rows::RowStore;
 use crate::rows::scope::Found;
 use crate::rsm::ApplyContext;
@@ -27,7 +28,6 @@ use crate::rsm::machine::program::Program;
 use crate::rsm::machine::version::Versions;
 use crate::rsm::progress::freezes::Freezes;
 use crate::rsm::progress::tables::Tables;
-use crate::rules;
 use crate::services::raft::{self, Command, Index, Payload, Term};
 use crate::services::replicated::retries::RecentCommands;
 use crate::services::rsm::{Ticket, TimerCount};
@@ -333,7 +333,9 @@ impl Replica {
     }
 
     pub(super) fn context_at(&mut self, index: Index, time_ms: u64, seed: u64) -> ApplyContext {
-        let versions = if rules::runs_by_the_logs_version() { self.versions.clone() } else { self.program.newest() };
+        // Commands run by the version in the log. A new program also runs old entries.
+        let versions =
+            if !VersionBug::ProgramVersionApplies.is_seeded() { self.versions.clone() } else { self.program.newest() };
         let mut cx = self.context_with(versions, index, time_ms, seed);
         self.hold_time(&mut cx, time_ms);
         cx

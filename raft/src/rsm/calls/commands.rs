@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use crate::bugs::RsmBug;
 use crate::rsm::log::entry::Action;
 use crate::rsm::{DynRsm, entry_id};
-use crate::rules;
 use crate::services::rsm::ReplyErr;
 
 impl DynRsm {
@@ -17,7 +17,8 @@ impl DynRsm {
             is_known = self.commands.has(name);
         }
         // A state machine that lists no commands decides itself which ones it understands.
-        if is_known.unwrap_or(true) || !rules::refuses_unknown_commands() {
+        // A command is refused while a voter does not know it. Ignoring it would make the states differ.
+        if is_known.unwrap_or(true) || RsmBug::UnknownCommandIgnored.is_seeded() {
             return Ok(());
         }
         let message =

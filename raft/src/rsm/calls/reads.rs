@@ -9,10 +9,10 @@ use tokio::time::Instant;
 use traitwire::RpcResult;
 use traitwire::codegen::{Unwritten, Verbatim};
 
+use crate::bugs::RsmBug;
 use crate::rsm::apply::state::Replica;
 use crate::rsm::large::{LargeAnswers, written};
 use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, refused, stopping, undecodable};
-use crate::rules;
 use crate::services::raft::Index;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
 
@@ -132,11 +132,13 @@ impl DynRsm {
 
     pub(super) async fn confirm_read_by(&self, end: Instant) -> Result<(), ReplyErr> {
         let confirmed = async {
-            if !rules::confirms_leadership_for_reads() && self.raft.get_state().1 {
+            // A leader asks a majority before it answers a read. It may have been deposed without knowing it.
+            if RsmBug::ReadWithoutAsking.is_seeded() && self.raft.get_state().1 {
                 return Ok(());
             }
             let index = self.raft.read_index().await.map_err(refused)?;
-            if !rules::reads_wait_for_apply() || self.progress.applied.reach(index).await {
+            // A read waits until its index is applied. The state may lack acknowledged commands before that.
+            if RsmBug::ReadTooEarly.is_seeded() || self.progress.applied.reach(index).await {
                 Ok(())
             } else {
                 Err(ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None })

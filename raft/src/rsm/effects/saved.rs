@@ -16,8 +16,8 @@ use super::Effects;
 use super::events::Events;
 use super::log::EventLog;
 use super::timers::{Queue, Timers, Unrunnable};
+use crate::bugs::effects::EffectBug;
 use crate::rsm::InvalidInput;
-use crate::rules;
 use crate::services::raft::Index;
 
 /// What the records are.
@@ -52,7 +52,8 @@ impl Effects {
     /// The timers as they are now, and the events if `index` is that of the snapshot.
     pub(in crate::rsm) fn save(&self, index: Option<Index>) -> (Outline, impl Read + Send + use<>) {
         let (own, none) = (self.0.timers.lock(), Timers::default());
-        let own = if rules::snapshots_include_timers() { &*own } else { &none };
+        // A snapshot includes the timers. The entries that have set them are gone with it.
+        let own = if !EffectBug::SnapshotForgetsTimers.is_seeded() { &*own } else { &none };
         let [timed, dated, failed] = [Queue::Time, Queue::Date, Queue::Failed].map(|it| own.queue(it).len() as u64);
         let timers: Vec<_> = own.iter().cloned().collect();
         let events = index.map(|end| (end, self.0.events.lock().clone()));
@@ -78,7 +79,8 @@ impl Effects {
             Some((end, events)) if end == index => events,
             Some(_) | None => Events::beginning_at(index),
         };
-        if !rules::snapshots_include_events() {
+        // A node takes the events from a snapshot. Subscribers of other nodes may continue here.
+        if EffectBug::EventsAreLost.is_seeded() {
             events = Events::default();
         }
         *self.0.events.lock() = events;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::{Lead, RETRY_PAUSE};
+use crate::bugs::effects::EffectBug;
 use crate::rsm::entry_id;
 use crate::rsm::log::calendar::system_ms;
 use crate::rsm::log::entry::{self, Stamp};
-use crate::rules;
 use crate::services::raft::Term;
 
 /// How many timers are in the log and not yet applied. Other commands get their turn between two such batches.
@@ -55,7 +55,7 @@ impl Lead {
 
     /// Writes an entry for each due timer, or one that only notes the time. Returns whether they were applied.
     async fn write_timers(&self, now_ms: u64) -> bool {
-        if !self.progress.has_effects() || !rules::leaders_run_timers(self.raft.status().term) {
+        if !self.progress.has_effects() || (EffectBug::TimerNeverRuns.is_seeded() && self.raft.status().term > 1) {
             return false;
         }
         let count = self.progress.effects.count_due(now_ms, BATCH_MAX).max(1);

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use crate::bugs::health::HealthBug;
 use crate::core::{Core, EntrySpan};
 use crate::rsm::DynRsm;
-use crate::rules;
 use crate::services::raft::Index;
 use crate::shared::problems::Trouble;
 use crate::storage::disk::IDENTITY_NAME;
@@ -71,7 +71,8 @@ impl Scrub {
     }
 
     fn report(&self, checked: Result<(), StorageError>) {
-        if let Some(error) = checked.err().filter(|_| rules::repairs_damage())
+        // A running node replaces the damaged files that it finds. Its next start would need the others.
+        if let Some(error) = checked.err().filter(|_| !HealthBug::DamageStays.is_seeded())
             && !self.rsm.raft.problems().note_damage(self.rsm.raft.id(), &error)
         {
             tracing::debug!(%error, "the files could not be checked");

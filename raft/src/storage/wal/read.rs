@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::super::{Disk, Identity, StorageError, read_all};
 use super::format::{ALIGNMENT, FrameHeader, FramePosition, NoHeader, SegmentHeader, frame_bytes, written_end};
 use super::segments::{damaged, file_name, numbers};
-use crate::rules;
+use crate::bugs::health::HealthBug;
 
 /// Receives the stream while it is read. An error says what does not fit, and becomes [`StorageError::Damaged`].
 pub(super) trait Visit {
@@ -71,7 +71,8 @@ pub(super) fn walk(
     let (number, offset, position) =
         tail.as_ref().map_or((first, 0, FramePosition::START), |tail| (tail.number, tail.offset, tail.position));
     if let Some((segment, place)) = proof(disk, tail.as_ref(), &unread, position)?
-        && rules::tells_damage_from_torn_writes()
+        // A log that is broken before its end counts as damaged. What follows that place was acknowledged.
+        && !HealthBug::DamageCutsTheLog.is_seeded()
     {
         let path = disk.path(&file_name(segment));
         let what = format!(
