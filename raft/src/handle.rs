@@ -252,6 +252,11 @@ impl RaftHandle {
         (status.term, status.role == RaftRole::Leader)
     }
 
+    /// Whether this node believes that it leads. It may have been deposed without knowing it yet.
+    pub fn is_leader(&self) -> bool {
+        self.status().role == RaftRole::Leader
+    }
+
     /// The current role, term and progress of the node.
     pub fn status(&self) -> Status {
         *self.status.borrow()

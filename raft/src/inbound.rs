@@ -29,7 +29,7 @@ use crate::services::raft::{
 };
 use crate::services::rsm::LoadStep;
 use crate::shared::loading::Loading;
-use crate::shared::problems::{Problems, Trouble};
+use crate::shared::problems::{MachineProblem, Problems};
 
 /// The greatest credible index. A log with a new entry each nanosecond would take ages to reach it.
 const INDICES: RangeInclusive<Index> = 1..=u64::MAX >> 1;
@@ -238,7 +238,7 @@ impl RaftService {
                     "this node cannot use snapshot {index} of node {from}, and stays behind: {error}. If the binary \
                      has changed, start the previous one"
                 );
-                self.parts.problems.set(self.parts.id, Trouble::RefusedSnapshot, Some(text));
+                self.parts.problems.set(self.parts.id, MachineProblem::RefusedSnapshot, Some(text));
                 RpcError::invalid_argument(format!("snapshot {index} cannot be restored: {error}"))
             }
             Err(error) if error.is_full() => RpcError::resource_exhausted("the disk is full").not_executed(),

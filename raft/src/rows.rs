@@ -11,27 +11,27 @@
 //! - The newest snapshot holds every change that the base lacks.
 //! - Frozen changes stay in memory until the base has them. So a newer base never changes what a table reads.
 
+mod backend;
 mod base;
 #[cfg(feature = "tables")]
 mod engine;
 mod frozen;
 mod gaps;
+mod header;
 mod memory;
 mod merge;
 pub(crate) mod meter;
-mod outline;
-mod place;
 mod raw;
-pub(crate) mod scope;
+pub(crate) mod serde_context;
 mod store;
 mod stream;
 
-pub(crate) use base::FileScan;
+pub(crate) use backend::Backend;
+pub(crate) use base::FileVerifier;
 pub(crate) use frozen::FrozenRows;
+pub(crate) use header::{TablesHeader, Totals};
 #[cfg(feature = "tables")]
 pub(crate) use merge::{Bytes, Direction, Span};
-pub(crate) use outline::{Outline, Totals};
-pub(crate) use place::Place;
 #[cfg(feature = "tables")]
 pub(crate) use raw::{RawScan, RawTable};
 pub(crate) use store::RowStore;

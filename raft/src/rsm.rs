@@ -21,19 +21,24 @@
 
 mod apply;
 mod calls;
+mod checks;
 mod config;
 pub(crate) mod effects;
 mod error;
 mod handle;
+pub(crate) mod idempotency;
 mod join;
-pub(crate) mod keys;
 mod large;
-mod lead;
+mod leader;
 mod log;
 pub(crate) mod machine;
 mod open;
-mod progress;
-mod upkeep;
+mod repair;
+mod snapshots;
+mod space;
+mod state;
+mod status;
+mod waiters;
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -44,22 +49,22 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use traitwire::CallContext;
 
-use self::apply::lock::StateLock;
 use self::apply::replay::open_rows;
-use self::apply::sessions::SessionNames;
-use self::apply::state::Replica;
 use self::apply::transfers::Transfers;
 use self::apply::{Applier, Start, StopRequest};
 use self::large::LargeAnswers;
-use self::lead::Lead;
+use self::leader::LeaderTasks;
 use self::log::calendar::system_ms;
 use self::log::clock::LogClock;
 use self::log::decision::Decision;
 use self::log::entry::Action;
 pub(crate) use self::log::entry::runs_command;
 use self::log::known_commands::KnownCommands;
-use self::progress::Progress;
-use self::progress::waiters::Waiters;
+use self::state::AppliedState;
+use self::state::lock::StateLock;
+use self::state::sessions::SessionNames;
+use self::status::Progress;
+use self::waiters::Waiters;
 use crate::bugs::RsmBug;
 use crate::core::ClientRefusal;
 use crate::services::raft::Index;
@@ -68,13 +73,10 @@ use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
 
 #[cfg(feature = "bugs")]
 #[doc(hidden)]
-pub use self::upkeep::start_over::start_over;
-pub(crate) use apply::dyn_machine::{DynMachine, MachineType, Use};
-pub(crate) use apply::parts::Parts;
+pub use self::repair::rejoin::start_over;
 #[cfg(feature = "cli")]
-pub(crate) use apply::replay::read_outline;
+pub(crate) use apply::replay::read_tables_header;
 pub(crate) use apply::replay::{inspect_state, replay};
-pub(crate) use apply::run::silence_tracing;
 pub use calls::freeze::Frozen;
 pub use calls::limits::WAIT_MAX;
 pub(crate) use calls::limits::{deadline, deadline_within};
@@ -93,11 +95,14 @@ pub use machine::digest::Digest;
 pub use machine::hints;
 #[doc(hidden)]
 pub use machine::parts::{PartType, Tree};
-pub use machine::program::program_versions;
 pub use machine::snapshot::Snapshot;
 pub use machine::state_machine::{RawStateMachine, StateMachine};
+pub use machine::supported::program_versions;
 pub use machine::version::MACHINERY;
-pub(crate) use upkeep::memory::memory_limit;
+pub(crate) use space::memory::memory_limit;
+pub(crate) use state::dyn_machine::{DynMachine, MachineType, Use};
+pub(crate) use state::parts::Parts;
+pub(crate) use state::run::silence_tracing;
 
 pub use crate::services::rsm::input::{InvalidInput, time_for};
 
@@ -109,7 +114,7 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(7);
 pub(crate) struct DynRsm {
     machine_type: &'static MachineType,
     raft: Arc<RaftHandle>,
-    replica: Arc<StateLock<Replica>>,
+    replica: Arc<StateLock<AppliedState>>,
     waiters: Waiters,
     sessions: SessionNames,
     session_key: (u64, u64),
@@ -117,7 +122,7 @@ pub(crate) struct DynRsm {
     commands: KnownCommands,
     large: LargeAnswers,
     progress: Arc<Progress>,
-    lead: Arc<Lead>,
+    lead: Arc<LeaderTasks>,
     stops: mpsc::Sender<StopRequest>,
     ended: watch::Receiver<Option<Result<(), FatalError>>>,
 }
@@ -130,7 +135,7 @@ impl DynRsm {
         config: RsmConfig,
     ) -> Arc<Self> {
         let (rows, _fails_again_in_the_restore) = open_rows(&raft.snapshot_access().snapshots, None);
-        let start = Start::new(Replica::new(machine, BTreeSet::new(), rows), raft.newest_snapshot().is_some());
+        let start = Start::new(AppliedState::new(machine, BTreeSet::new(), rows), raft.newest_snapshot().is_some());
         Self::start_with(raft, apply_stream, start, config)
     }
 
@@ -149,7 +154,7 @@ impl DynRsm {
         let reporting = progress.clone();
         raft.report_with(move || reporting.report());
         let applying = tokio::spawn(applier.run(apply_stream, stop_requests));
-        let lead = Arc::new(Lead::new(raft.clone(), progress.clone(), clock.clone(), replica.clone()));
+        let lead = Arc::new(LeaderTasks::new(raft.clone(), progress.clone(), clock.clone(), replica.clone()));
         let leading = tokio::spawn(lead.clone().run());
         let (waiting, node) = (waiters.clone(), raft.clone());
         tokio::spawn(async move {

@@ -37,7 +37,7 @@ mod codec;
 mod key;
 mod map;
 mod row;
-mod saved;
+mod serde_impls;
 mod set;
 
 pub use self::codec::{KEY_BYTES_MAX, VALUE_BYTES_MAX, Value};

@@ -169,7 +169,7 @@ impl Waiter<'_> {
     async fn change_of(&self, key: &str, revision: u64) -> Option<Seen> {
         let changed = async {
             // A waiter watches from the revision that it has read. The lock may be free before the watch begins.
-            let after = !LockBug::WaiterWatchesFromNow.is_seeded().then_some(revision);
+            let after = (!LockBug::WaiterWatchesFromNow.is_seeded()).then_some(revision);
             let mut reports = self.kv.watcher().watch(vec![KeyRange::only(key)], after, false, false).await?;
             while let Some(report) = reports.next().await {
                 if let Some(Change { revision, value, version, .. }) = report?.changes.last().cloned() {

@@ -48,7 +48,7 @@ pub(super) trait Service {
     fn recover(&self, data: &Path) -> Result<Recovered, BackupError>;
 
     /// Checks that the state in a snapshot can be read, and describes its tables.
-    fn check_state(&self, state: &mut dyn Read) -> io::Result<Option<crate::rows::Outline>>;
+    fn check_state(&self, state: &mut dyn Read) -> io::Result<Option<crate::rows::TablesHeader>>;
 }
 
 impl Default for Application {

@@ -122,8 +122,8 @@ fn check_other_files(
 
 /// A start does not read them.
 fn check_rows(disk: &RealDisk) -> Result<(), StorageError> {
-    let tables = newest_state(disk)?.and_then(crate::rsm::read_outline).unwrap_or_default();
-    crate::rows::Place::Folder { path: crate::storage::Disk::path(disk, ""), cache_bytes: 0 }.check(&tables)
+    let tables = newest_state(disk)?.and_then(crate::rsm::read_tables_header).unwrap_or_default();
+    crate::rows::Backend::Directory { path: crate::storage::Disk::path(disk, ""), cache_bytes: 0 }.check(&tables)
 }
 
 fn print_identity(out: &mut dyn Write, identity: &NodeIdentity) -> io::Result<()> {

@@ -221,7 +221,7 @@ impl<R: Replicated> Service for Parts<R> {
         backup::recover(data, Machine::<R>::new((self.first)()))
     }
 
-    fn check_state(&self, state: &mut dyn Read) -> io::Result<Option<crate::rows::Outline>> {
+    fn check_state(&self, state: &mut dyn Read) -> io::Result<Option<crate::rows::TablesHeader>> {
         MachineType::for_machine::<Machine<R>>().check_for(crate::rsm::Use::Inspect, state)
     }
 }

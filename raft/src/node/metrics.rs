@@ -15,7 +15,7 @@ use super::DynNode;
 use crate::Status;
 use crate::core::{DiskSpace, RaftRole};
 use crate::services::rsm::VersionInfo;
-use crate::shared::problems::Trouble;
+use crate::shared::problems::MachineProblem;
 
 /// Adds the metrics of a node to those that its server reports.
 pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
@@ -50,7 +50,7 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
         truth(node.rsm.raft().problems().own().is_some())
     });
     gauge("snapshot_fails", "Whether the last snapshot could not be saved, so that the log keeps growing", |node| {
-        truth(node.rsm.raft().problems().has(Trouble::Snapshot))
+        truth(node.rsm.raft().problems().has(MachineProblem::Snapshot))
     });
     gauge("has_problem", "Whether anything limits the node; `status` says what", |node| {
         truth(node.rsm.raft().problems().all().is_some())
@@ -77,7 +77,7 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
         truth(node.rsm.space().refuses_growth)
     });
     gauge("states_differ", "Whether the last comparison has found different replies or states", |node| {
-        truth(node.rsm.raft().problems().has(Trouble::Comparison))
+        truth(node.rsm.raft().problems().has(MachineProblem::Comparison))
     });
     gauge("holds_version", "Whether the node keeps the cluster from raising its versions", |node| {
         truth(node.rsm.versions().holds_version)

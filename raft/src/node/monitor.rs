@@ -18,7 +18,7 @@ use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
 use crate::services::raft::{Index, Membership, NodeId};
 use crate::shared::contacts::reason;
-use crate::shared::problems::Trouble;
+use crate::shared::problems::MachineProblem;
 use crate::{Contacted, KnownMembership, ProblemKind, RaftHandle, SenderRejection};
 
 /// How often the monitor looks at the node.
@@ -136,11 +136,11 @@ impl Monitor {
     fn observe_disk(&mut self) {
         let raft = self.rsm.raft();
         let full = || "the disk is full, and the log takes no entries: add space".to_owned();
-        raft.problems().set(self.id, Trouble::Disk, (raft.status().disk == DiskSpace::Full).then(full));
+        raft.problems().set(self.id, MachineProblem::Disk, (raft.status().disk == DiskSpace::Full).then(full));
         let stalled = raft.disk_busy_for().filter(|busy| *busy >= DISK_STALLS_AFTER);
         let text = |busy: Duration| format!("the disk has not finished a write in {} s: check it", busy.as_secs());
-        raft.problems().set(self.id, Trouble::Stalled, stalled.map(text));
-        if stalled.is_some() && raft.get_state().1 && Instant::now() >= self.hands_over_at {
+        raft.problems().set(self.id, MachineProblem::Stalled, stalled.map(text));
+        if stalled.is_some() && raft.is_leader() && Instant::now() >= self.hands_over_at {
             self.hands_over_at = Instant::now() + DISK_STALLS_AFTER;
             let rsm = self.rsm.clone();
             tokio::spawn(async move { rsm.hand_over().await });
@@ -152,7 +152,7 @@ impl Monitor {
         let (problems, failed, ahead) =
             (self.rsm.raft().problems(), self.rsm.effects().failed_count(), self.rsm.date_ahead());
         let text = || format!("timers have panicked ({failed}): release a new version, or run `debug retry-timers`");
-        problems.set(self.id, Trouble::FailedTimers, (failed > 0).then(text));
+        problems.set(self.id, MachineProblem::FailedTimers, (failed > 0).then(text));
         let text = || {
             format!(
                 "the date that commands see stands still, {} s ahead of the leader's clock: correct the clocks, and \
@@ -160,7 +160,7 @@ impl Monitor {
                 ahead.as_secs()
             )
         };
-        problems.set(self.id, Trouble::Date, (ahead > DATE_AHEAD_MAX).then(text));
+        problems.set(self.id, MachineProblem::Date, (ahead > DATE_AHEAD_MAX).then(text));
     }
 
     /// Follows a change of the membership.

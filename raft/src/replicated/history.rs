@@ -19,7 +19,7 @@ use super::machine::MachineAccess;
 use super::{Machine, Replicated};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
 use crate::rsm::machine::parts::{Described, Layout, Tree};
-use crate::rsm::machine::program::Program;
+use crate::rsm::machine::supported::SupportedVersions;
 use crate::rsm::machine::version::Versions;
 use crate::rsm::{DynMachine, MACHINERY, MachineType, Parts};
 use crate::services::raft::SnapshotBytes;
@@ -104,7 +104,7 @@ pub fn assert_history_holds<R: Replicated>(
     let tested = Tested {
         first: &first,
         access: MachineAccess::for_services::<R>(),
-        program: MachineType::for_machine::<Machine<R>>().program(),
+        program: MachineType::for_machine::<Machine<R>>().supported_versions(),
     };
     if let Err(message) = check(folder.as_ref(), &tested, Box::new(|client| Box::pin(calls(client))), records) {
         panic!("{message}");
@@ -115,7 +115,7 @@ pub fn assert_history_holds<R: Replicated>(
 struct Tested<'a> {
     first: &'a dyn Fn() -> Box<dyn DynMachine>,
     access: MachineAccess,
-    program: Program,
+    program: SupportedVersions,
 }
 
 /// What a test does with a client of the services.
@@ -160,7 +160,7 @@ fn check(folder: &Path, tested: &Tested<'_>, calls: Calls<'_>, records: bool) ->
     written.map_err(|error| format!("{}: {error}", path.display()))
 }
 
-fn is_below(program: &Program, versions: &Versions, newest: &Versions) -> bool {
+fn is_below(program: &SupportedVersions, versions: &Versions, newest: &Versions) -> bool {
     program.services().all(|service| versions.get(service) <= newest.get(service))
 }
 
@@ -168,7 +168,7 @@ fn commands(lines: &[Line]) -> impl Iterator<Item = &String> {
     lines.iter().filter_map(|line| if let Line::Command { call, .. } = line { Some(call) } else { None })
 }
 
-fn free_path(folder: &Path, program: &Program, versions: &Versions) -> PathBuf {
+fn free_path(folder: &Path, program: &SupportedVersions, versions: &Versions) -> PathBuf {
     let names: Vec<_> = program.services().map(|service| format!("{service}-{}", versions.get(service))).collect();
     let path = |count| folder.join(format!("{}{count}.jsonl", names.join("-")));
     let mut paths = std::iter::once(String::new()).chain((2_u64..).map(|count| format!(".{count}"))).map(path);
@@ -254,7 +254,12 @@ fn restore(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<(Box<
 
 /// Upgrades the state of a file step by step, and compares it with what later files have recorded of that. Returns its
 /// digest in the end, unless it needs no upgrade.
-fn upgrade(mut running: Running, program: &Program, file: &File, files: &[File]) -> Result<Option<Sums>, String> {
+fn upgrade(
+    mut running: Running,
+    program: &SupportedVersions,
+    file: &File,
+    files: &[File],
+) -> Result<Option<Sums>, String> {
     let mut upgraded = None;
     while let Some((service, to)) = program.next(&running.versions, |service, _| service != MACHINERY) {
         running.versions.set(service, to);

@@ -16,7 +16,7 @@ use super::methods::Methods;
 use crate::Caller;
 use crate::access::caller_name;
 use crate::node::{DynLeaderClient, Request, Route};
-use crate::rsm::keys::LoggedKey;
+use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::{DynRsm, Submission};
 use crate::services::raft::Member;
 use crate::services::replicated::call::{LoggedCall, bytes_of, read_outcome, read_replay, write_outcome, write_replay};

@@ -22,7 +22,7 @@ use super::methods::Methods;
 use super::undo::{DynState, Typed, Undo};
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::{Effects, Queue};
-use crate::rsm::keys::Keys;
+use crate::rsm::idempotency::IdempotencyCache;
 use crate::services::replicated::call::LoggedCall;
 use crate::services::replicated::key_header::KeyRules;
 use crate::services::replicated::retries::RecentCommands;
@@ -199,7 +199,7 @@ struct Shared {
 struct Inner {
     state: Box<dyn DynState>,
     undo: Undo,
-    keys: Keys,
+    keys: IdempotencyCache,
     /// By their arguments alone, which spares a copy.
     recent: RecentCommands,
     /// Grows with each command.
@@ -218,7 +218,7 @@ impl DynLocalServer {
         let inner = Mutex::new(Inner {
             state,
             undo: Undo::default(),
-            keys: Keys::default(),
+            keys: IdempotencyCache::default(),
             recent: RecentCommands::default(),
             revision,
             time_ms: 0,

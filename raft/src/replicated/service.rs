@@ -74,7 +74,7 @@ impl ReplicaService {
     async fn query(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
         let began = Instant::now();
         // The usual case needs neither retries nor their timer.
-        let confirmed = if self.rsm.raft().get_state().1 { Some(self.rsm.confirm_query().await) } else { None };
+        let confirmed = if self.rsm.raft().is_leader() { Some(self.rsm.confirm_query().await) } else { None };
         let answer = match confirmed {
             Some(Ok(())) => self.answer(name, args).await,
             Some(Err(ReplyErr::WrongLeader { .. })) | None => Box::pin(self.query_any_leader(name, args)).await,

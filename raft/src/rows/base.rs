@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use xxhash_rust::xxh3::Xxh3;
 
+use super::header::{TableId, TablesHeader};
 use super::merge::{Bytes, Direction, Source, Span};
-use super::outline::{Outline, TableId};
 use super::stream::{Row, require};
 use crate::services::raft::Index;
 use crate::storage::{EIO, StorageError};
@@ -29,10 +29,10 @@ pub(super) trait Base: Send + Sync {
     fn view(&self) -> Arc<dyn View>;
 
     /// Applies sorted changes, durably and all or none, and drops the tables that the outline lacks.
-    fn write(&self, index: Index, outline: &Outline, changes: Rows<'_>) -> io::Result<()>;
+    fn write(&self, index: Index, outline: &TablesHeader, changes: Rows<'_>) -> io::Result<()>;
 
     /// Checks that no file is missing, and returns them for a closer look.
-    fn files(&self) -> io::Result<Vec<FileScan>> {
+    fn file_verifiers(&self) -> io::Result<Vec<FileVerifier>> {
         Ok(Vec::new())
     }
 
@@ -88,14 +88,14 @@ pub(super) fn is_damage(error: &io::Error) -> bool {
 }
 
 /// Checks a file against its checksum, piece by piece.
-pub(crate) struct FileScan {
+pub(crate) struct FileVerifier {
     path: PathBuf,
     checksum: u128,
     reading: Option<Box<(File, Xxh3)>>,
     damage: Arc<Damage>,
 }
 
-impl FileScan {
+impl FileVerifier {
     pub(super) fn new(path: &Path, checksum: u128, damage: Arc<Damage>) -> Self {
         Self { path: path.to_owned(), checksum, reading: None, damage }
     }

@@ -3,8 +3,8 @@
 //! Each write is one sorted run, which includes the index. A view holds its files open, so a compaction may drop every
 //! old version of a row.
 
+mod directory;
 mod filter;
-mod folder;
 mod view;
 
 use std::collections::BTreeSet;
@@ -20,11 +20,11 @@ use lsm_tree::config::PinningPolicy;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Config, SeqNo, SequenceNumberCounter};
 use traitwire::sync::{Mutex, RwLock};
 
+use self::directory::{FILES_NAME, check_files, check_manifest};
 use self::filter::Wanted;
-use self::folder::{FILES_NAME, check_files, check_manifest};
 use self::view::{Files, INDEX_TABLE, full_key, guarded};
-use super::base::{Base, Damage, FileScan, Rows, SUSPECT_NAME, View, is_damage};
-use super::outline::Outline;
+use super::base::{Base, Damage, FileVerifier, Rows, SUSPECT_NAME, View, is_damage};
+use super::header::TablesHeader;
 use super::stream::require;
 use crate::services::raft::Index;
 use crate::storage::{Disk, RealDisk};
@@ -68,7 +68,7 @@ struct Tree {
 /// Checks every byte of a base, and changes nothing.
 #[cfg(feature = "cli")]
 pub(super) fn check(folder: &Path) -> io::Result<()> {
-    let mirror = folder::mirror(folder)?;
+    let mirror = directory::mirror(folder)?;
     Engine::open(mirror.path(), false, 0, Arc::default())?.check_all()
 }
 
@@ -106,7 +106,7 @@ impl Engine {
     }
 
     fn check_all(&self) -> io::Result<()> {
-        for mut file in self.files()? {
+        for mut file in self.file_verifiers()? {
             while file.read().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))? {}
         }
         Ok(())
@@ -127,7 +127,7 @@ impl Base for Engine {
         self.tree.view()
     }
 
-    fn write(&self, index: Index, outline: &Outline, changes: Rows<'_>) -> io::Result<()> {
+    fn write(&self, index: Index, outline: &TablesHeader, changes: Rows<'_>) -> io::Result<()> {
         let (tree, began) = (&self.tree, Instant::now());
         while tree.view().runs.len() >= RUNS_MAX {
             self.wake_compactor()?;
@@ -151,7 +151,7 @@ impl Base for Engine {
         self.wake_compactor()
     }
 
-    fn files(&self) -> io::Result<Vec<FileScan>> {
+    fn file_verifiers(&self) -> io::Result<Vec<FileVerifier>> {
         let tree = &self.tree;
         let versions = guarded(|| Ok(tree.lsm.get_version_history_lock()))?;
         check_manifest(&tree.folder)?;
@@ -160,7 +160,7 @@ impl Base for Engine {
         let (_unchanged, view) = (tree.retired.lock(), tree.view());
         let scan = |file: &lsm_tree::Table| {
             require(file.path.try_exists()?, &format!("file {} is gone", file.id()))?;
-            Ok(FileScan::new(&file.path, file.checksum().into_u128(), tree.damage.clone()))
+            Ok(FileVerifier::new(&file.path, file.checksum().into_u128(), tree.damage.clone()))
         };
         view.all().map(scan).collect()
     }

@@ -4,8 +4,8 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use super::base::View;
+use super::header::{NeededBase, TablesHeader, Totals};
 use super::merge::{Direction, Span, merge};
-use super::outline::{NeededBase, Outline, Totals};
 use super::store::{Below, Layers, RowStore};
 use super::stream::{Row, write_rows};
 use crate::bugs::tables::TableBug;
@@ -15,22 +15,22 @@ use crate::services::raft::Index;
 pub(crate) struct FrozenRows {
     store: Arc<RowStore>,
     /// That of a whole snapshot.
-    outline: Outline,
+    outline: TablesHeader,
     below: Below,
     view: Option<Arc<dyn View>>,
 }
 
 impl FrozenRows {
     /// The tables of the outline must have no current changes.
-    pub(super) fn new(store: Arc<RowStore>, outline: Outline) -> Self {
+    pub(super) fn new(store: Arc<RowStore>, outline: TablesHeader) -> Self {
         let below = store.below.lock().clone();
-        Self { view: below.view(), outline: Outline { last_id: below.last_id, ..outline }, store, below }
+        Self { view: below.view(), outline: TablesHeader { last_id: below.last_id, ..outline }, store, below }
     }
 
     /// The rows of this node's checkpoint at an index. `None` if the base has moved on.
     pub(crate) fn from_checkpoint(
         store: &Arc<RowStore>,
-        (index, outline): (Index, &Outline),
+        (index, outline): (Index, &TablesHeader),
         stream: &mut dyn Read,
     ) -> io::Result<Option<Self>> {
         let base = store.base().filter(|base| base.number == outline.base.map(|needed| needed.number));
@@ -41,7 +41,7 @@ impl FrozenRows {
         }
         Ok(Some(Self {
             store: store.clone(),
-            outline: Outline { base: None, ..outline.clone() },
+            outline: TablesHeader { base: None, ..outline.clone() },
             below,
             view: Some(view),
         }))
@@ -58,15 +58,15 @@ impl FrozenRows {
     }
 
     /// All rows, with their outline.
-    pub(crate) fn whole(&self) -> (Outline, Box<dyn Read + Send>) {
+    pub(crate) fn full_snapshot(&self) -> (TablesHeader, Box<dyn Read + Send>) {
         (self.outline.clone(), Box::new(write_rows(self.rows(true))))
     }
 
     /// The same for this node's own disk: only what the base lacks.
-    pub(crate) fn checkpoint(&self) -> (Outline, Box<dyn Read + Send>) {
+    pub(crate) fn checkpoint(&self) -> (TablesHeader, Box<dyn Read + Send>) {
         let number = self.below.base.as_ref().and_then(|base| base.number);
-        let Some((number, view)) = number.zip(self.view.as_ref()) else { return self.whole() };
-        let outline = Outline { base: Some(NeededBase { number, after: view.index() }), ..self.outline.clone() };
+        let Some((number, view)) = number.zip(self.view.as_ref()) else { return self.full_snapshot() };
+        let outline = TablesHeader { base: Some(NeededBase { number, after: view.index() }), ..self.outline.clone() };
         // A checkpoint holds the changed rows. A crash may come before the base has them.
         let has_changes = !TableBug::LogCutBeforeCheckpoint.is_seeded();
         (outline, Box::new(write_rows(self.rows(false).filter(move |_| has_changes))))

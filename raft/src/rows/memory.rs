@@ -7,8 +7,8 @@ use std::sync::Arc;
 use traitwire::sync::Mutex;
 
 use super::base::{Base, Rows, View};
+use super::header::{TableId, TablesHeader};
 use super::merge::{Bytes, Changes, Direction, Source, Span, source};
-use super::outline::{Outline, TableId};
 use super::stream::{read_rows, require, write_rows};
 use crate::services::raft::Index;
 use crate::storage::Disk;
@@ -46,7 +46,7 @@ impl MemoryBase {
         Ok(base)
     }
 
-    fn save(&self, maps: &Maps, outline: &Outline) -> io::Result<()> {
+    fn save(&self, maps: &Maps, outline: &TablesHeader) -> io::Result<()> {
         let Some((disk, name)) = &self.file else { return Ok(()) };
         let mut bytes = (serde_json::to_string(&(maps.index, outline))? + "\n").into_bytes();
         let rows = maps.tables.iter().flat_map(|(id, rows)| Changes::clone(rows).into_iter().map(|row| Ok((*id, row))));
@@ -65,7 +65,7 @@ impl Base for MemoryBase {
         self.view.lock().clone()
     }
 
-    fn write(&self, index: Index, outline: &Outline, changes: Rows<'_>) -> io::Result<()> {
+    fn write(&self, index: Index, outline: &TablesHeader, changes: Rows<'_>) -> io::Result<()> {
         let mut maps = Maps { index, tables: self.view.lock().tables.clone() };
         maps.tables.retain(|id, _| outline.tables.contains_key(id));
         for change in changes {

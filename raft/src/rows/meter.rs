@@ -34,11 +34,11 @@ pub(crate) struct Meter {
     read_rows: u64,
     ends_at: Option<Instant>,
     /// By how much the current changes have grown.
-    pub(crate) grown_bytes: u64,
+    pub(crate) dirty_bytes: u64,
     /// The size of the rows that are gone.
     pub(crate) freed_bytes: u64,
     /// Whether a read from the disk has failed. The call's result is void then, even if it has caught the unwinding.
-    pub(crate) has_failed: bool,
+    pub(crate) has_read_error: bool,
 }
 
 thread_local! {
@@ -47,7 +47,15 @@ thread_local! {
 
 impl Meter {
     const fn new(limit: Limit) -> Self {
-        Self { limit, written_bytes: 0, read_rows: 0, ends_at: None, grown_bytes: 0, freed_bytes: 0, has_failed: false }
+        Self {
+            limit,
+            written_bytes: 0,
+            read_rows: 0,
+            ends_at: None,
+            dirty_bytes: 0,
+            freed_bytes: 0,
+            has_read_error: false,
+        }
     }
 }
 
@@ -60,7 +68,7 @@ pub(crate) fn run<T>(limit: Limit, call: impl FnOnce() -> T) -> (std::thread::Re
 /// Runs a query. It changes nothing, so nothing is left half done if it ends early.
 pub(crate) fn query<T>(method: &str, call: impl FnOnce() -> T) -> RpcResult<T> {
     match run(Limit::Query, call) {
-        (_, Meter { has_failed: true, .. }) => {
+        (_, Meter { has_read_error: true, .. }) => {
             Err(RpcError::unavailable("this node cannot read its tables: ask another"))
         }
         (Err(panic), _) if panic.is::<TooLong>() => Err(RpcError::new(
@@ -97,15 +105,15 @@ pub(super) fn note_write(bytes: u64) {
     );
 }
 
-pub(super) fn note_sizes(grown_bytes: u64, freed_bytes: u64) {
+pub(super) fn note_sizes(dirty_bytes: u64, freed_bytes: u64) {
     METER.with_borrow_mut(|meter| {
-        meter.grown_bytes += grown_bytes;
+        meter.dirty_bytes += dirty_bytes;
         meter.freed_bytes += freed_bytes;
     });
 }
 
 /// Ends the call, without the report of a panic.
 pub(super) fn fail(error: &std::io::Error) -> ! {
-    METER.with_borrow_mut(|meter| meter.has_failed = true);
+    METER.with_borrow_mut(|meter| meter.has_read_error = true);
     resume_unwind(Box::new(format!("a table cannot be read: {error}")))
 }

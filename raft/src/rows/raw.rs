@@ -6,9 +6,9 @@ use std::sync::Arc;
 use traitwire::sync::Mutex;
 
 use super::gaps::Gaps;
+use super::header::{TableId, Totals};
 use super::merge::{Bytes, Changes, Direction, Source, Span, merge, source};
 use super::meter::{self, CHANGE_OVERHEAD_BYTES};
-use super::outline::{TableId, Totals};
 use super::store::RowStore;
 
 /// A scan that steps over this many tombstones in a row notes a gap.

@@ -7,10 +7,10 @@ use std::sync::{Arc, MutexGuard};
 
 use traitwire::sync::Mutex;
 
-use super::base::{FileScan, Rows, View, is_damage};
+use super::backend::{Backend, OpenBase};
+use super::base::{FileVerifier, Rows, View, is_damage};
+use super::header::{TableId, TablesHeader};
 use super::merge::{Bytes, Changes, Direction, Source, Span, source};
-use super::outline::{Outline, TableId};
-use super::place::{OpenBase, Place};
 use super::stream::read_rows;
 use crate::services::raft::Index;
 use crate::storage::StorageError;
@@ -19,7 +19,7 @@ use crate::storage::StorageError;
 const LOADED_BYTES_MIN: u64 = 4 << 20;
 
 pub(crate) struct RowStore {
-    place: Place,
+    place: Backend,
     pub(super) below: Mutex<Below>,
     /// Held while the base is written or replaced.
     writing: Mutex<()>,
@@ -41,7 +41,7 @@ pub(super) struct Below {
 pub(super) struct Layers(pub(super) BTreeMap<(TableId, u64), Arc<Changes>>);
 
 impl Layers {
-    pub(super) fn read(outline: &Outline, stream: &mut dyn Read) -> io::Result<Self> {
+    pub(super) fn read(outline: &TablesHeader, stream: &mut dyn Read) -> io::Result<Self> {
         let mut tables = BTreeMap::<_, Vec<_>>::new();
         read_rows(outline, stream).try_for_each(|row| row.map(|(id, row)| tables.entry(id).or_default().push(row)))?;
         Ok(Self(tables.into_iter().map(|(id, rows)| ((id, 0), Arc::new(Changes::from_iter(rows)))).collect()))
@@ -64,7 +64,7 @@ impl Below {
 }
 
 impl RowStore {
-    pub(crate) fn new(place: Place) -> Arc<Self> {
+    pub(crate) fn new(place: Backend) -> Arc<Self> {
         Arc::new(Self { place, below: Mutex::default(), writing: Mutex::default(), is_closed: false.into() })
     }
 
@@ -101,15 +101,15 @@ impl RowStore {
     }
 
     /// The files of the base. Notes damage if some are missing.
-    pub(crate) fn files(&self) -> Vec<FileScan> {
+    pub(crate) fn file_verifiers(&self) -> Vec<FileVerifier> {
         let Some(opened) = self.base() else { return Vec::new() };
-        let files = opened.base.files();
+        let files = opened.base.file_verifiers();
         files.as_ref().err().into_iter().filter(|error| is_damage(error)).for_each(|error| opened.damage.note(error));
         files.unwrap_or_default()
     }
 
     /// Opens the base that the snapshot at an index needs, unless it is open.
-    pub(crate) fn open(&self, index: Index, outline: &Outline) -> Result<(), StorageError> {
+    pub(crate) fn open(&self, index: Index, outline: &TablesHeader) -> Result<(), StorageError> {
         let is_open = |number| self.base().is_some_and(|base| base.number == Some(number));
         if let Some(needed) = outline.base.filter(|needed| !is_open(needed.number)) {
             self.set_base(Some(self.place.open(needed, index)?));
@@ -118,23 +118,23 @@ impl RowStore {
     }
 
     /// Replaces all rows by those of the snapshot at an index. Returns whether the base had them already.
-    pub(crate) fn restore(&self, index: Index, outline: &Outline, stream: &mut dyn Read) -> io::Result<bool> {
+    pub(crate) fn restore(&self, index: Index, outline: &TablesHeader, stream: &mut dyn Read) -> io::Result<bool> {
         let _writing = self.begin_writing()?;
         self.set_frozen(Layers::default());
         self.below.lock().last_id = outline.last_id;
         self.open(index, outline).map_err(io::Error::other)?;
-        if outline.is_whole() {
+        if outline.is_full() {
             self.set_base(None);
         }
-        let is_folder = matches!(self.place, Place::Folder { .. });
+        let is_folder = matches!(self.place, Backend::Directory { .. });
         if outline.tables.is_empty() && index > 0 && is_folder {
-            let _only_takes_space = self.place.clear();
+            let _only_takes_space = self.place.remove_bases();
         }
         if outline.tables.is_empty() || self.base().is_some_and(|opened| opened.base.view().index() == index) {
             return Ok(true);
         }
         let bytes = outline.totals().bytes;
-        if outline.is_whole() && (bytes >= LOADED_BYTES_MIN || !is_folder) {
+        if outline.is_full() && (bytes >= LOADED_BYTES_MIN || !is_folder) {
             tracing::info!(index, bytes, "loads the rows of a snapshot");
             self.load(index, outline, &mut read_rows(outline, stream))?;
         } else {
@@ -144,9 +144,9 @@ impl RowStore {
     }
 
     /// Replaces the base. The newest snapshot must be whole, because the old base goes first.
-    pub(super) fn load(&self, index: Index, outline: &Outline, rows: Rows<'_>) -> io::Result<()> {
+    pub(super) fn load(&self, index: Index, outline: &TablesHeader, rows: Rows<'_>) -> io::Result<()> {
         self.set_base(None);
-        self.place.clear()?;
+        self.place.remove_bases()?;
         if !outline.tables.is_empty() {
             let opened = self.place.create()?;
             opened.base.write(index, outline, &mut rows.map(|row| self.check_open().and(row)))?;

@@ -5,8 +5,8 @@
 
 use std::io::{self, Read};
 
+use super::header::{TableId, TablesHeader, Totals};
 use super::merge::{Bytes, Change};
-use super::outline::{Outline, TableId, Totals};
 
 pub(super) type Row = (TableId, Change);
 
@@ -56,14 +56,14 @@ impl<I: Iterator<Item = io::Result<Row>>> Read for Writer<I> {
 }
 
 /// Reads rows, and checks that they are in order and are those of the outline. Stop at the first error.
-pub(crate) fn read_rows(outline: &Outline, stream: &mut dyn Read) -> impl Iterator<Item = io::Result<Row>> {
+pub(crate) fn read_rows(outline: &TablesHeader, stream: &mut dyn Read) -> impl Iterator<Item = io::Result<Row>> {
     let stream = io::BufReader::with_capacity(PIECE_BYTES, stream);
     let mut reader = Reader { outline, stream, table: END, key: Bytes::default(), counted: (0, 0), record: Vec::new() };
     std::iter::from_fn(move || reader.step().transpose()).fuse()
 }
 
 struct Reader<'a, R> {
-    outline: &'a Outline,
+    outline: &'a TablesHeader,
     stream: R,
     table: TableId,
     key: Bytes,
@@ -96,7 +96,7 @@ impl<R: Read> Reader<'_, R> {
             let (key, value) = self.record.split_at(key_bytes);
             if !key.is_empty() {
                 require(self.table != END && *self.key < *key, "its rows are out of order")?;
-                require(!value.is_empty() || !self.outline.is_whole(), "a row has no value")?;
+                require(!value.is_empty() || !self.outline.is_full(), "a row has no value")?;
                 self.counted = (self.counted.0 + 1, self.counted.1 + Totals::row_bytes(key, value));
                 self.key = key.into();
                 return Ok(Some((self.table, (self.key.clone(), (!value.is_empty()).then(|| value.into())))));
@@ -104,7 +104,7 @@ impl<R: Read> Reader<'_, R> {
             let table = value.try_into().map_or(TableId::MAX, TableId::from_le_bytes);
             if table == END {
                 let Totals { rows, bytes, .. } = self.outline.totals();
-                return require(!self.outline.is_whole() || self.counted == (rows, bytes), "it lacks rows")
+                return require(!self.outline.is_full() || self.counted == (rows, bytes), "it lacks rows")
                     .map(|()| None);
             }
             require(table > self.table && self.outline.tables.contains_key(&table), "it has rows of an unknown table")?;

@@ -3,24 +3,11 @@
 //! It reads the decisions in each batch before it applies the batch. So it learns what becomes of a command that has
 //! panicked, although it cannot apply the entries after it; `rebuild` goes on from there.
 
-pub(super) mod answers;
-mod decisions;
-pub(super) mod dyn_machine;
-mod halt;
-mod head;
-mod ledger;
-pub(super) mod lock;
-mod outcome;
-mod panics;
-pub(super) mod parts;
+pub(super) mod marker;
 mod rebuild;
 pub(super) mod replay;
-pub(super) mod run;
-mod saver;
-pub(super) mod sessions;
-mod snapshot;
+mod snapshotter;
 mod start;
-pub(super) mod state;
 pub(super) mod transfers;
 
 use std::sync::Arc;
@@ -30,23 +17,23 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use self::answers::Answers;
-use self::halt::Halt;
-use self::ledger::Standing;
-use self::lock::StateLock;
+use self::marker::Answers;
 use self::rebuild::{Initial, Stuck};
-use self::saver::Saver;
+use self::snapshotter::Snapshotter;
 pub(super) use self::start::Start;
-use self::state::{Replica, Upcoming};
+use super::checks::tracker::Standing;
 use super::large::LARGE_BYTES;
 use super::log::decision::Decision;
-use super::progress::Progress;
-use super::progress::waiters::Waiters;
+use super::state::halt::Halt;
+use super::state::lock::StateLock;
+use super::state::{AppliedState, Upcoming};
+use super::status::Progress;
+use super::waiters::Waiters;
 use super::{RsmConfig, deposed, stopping};
 use crate::core::{Committed, RaftRole};
 use crate::services::raft::{self, Index, Payload, Term};
 use crate::services::rsm::{Agreement, StateCheck};
-use crate::shared::problems::Trouble;
+use crate::shared::problems::MachineProblem;
 use crate::{ApplyStream, FatalError, RaftHandle};
 
 /// The most entries that are applied before other tasks run.
@@ -64,10 +51,10 @@ pub(super) type StopRequest = oneshot::Sender<()>;
 /// The task.
 pub(super) struct Applier {
     raft: Arc<RaftHandle>,
-    pub(super) replica: Arc<StateLock<Replica>>,
+    pub(super) replica: Arc<StateLock<AppliedState>>,
     waiters: Waiters,
     pub(super) progress: Arc<Progress>,
-    saver: Saver,
+    saver: Snapshotter,
     answers: Option<Answers>,
     initial: Initial,
     failure: Option<FatalError>,
@@ -97,7 +84,7 @@ impl Applier {
         progress.set_rebuilding(failure.is_some());
         progress.applied.advance(replica.applied);
         progress.view.lock().settled = replica.restored_at;
-        let saver = Saver::new(raft.clone(), config, &replica);
+        let saver = Snapshotter::new(raft.clone(), config, &replica);
         let applier = Self {
             raft,
             replica: Arc::new(StateLock::new(replica)),
@@ -167,7 +154,7 @@ impl Applier {
                 biased;
                 Some(request) = stops.recv() => self.begin_to_stop(request),
                 committed = stream.next() => {
-                    self.raft.problems().set(self.raft.id(), Trouble::RefusedSnapshot, None);
+                    self.raft.problems().set(self.raft.id(), MachineProblem::RefusedSnapshot, None);
                     match committed {
                         None => return Ok(()),
                         Some(Committed::Entries { first, entries }) => self.take(first, &entries).await?,
@@ -291,7 +278,7 @@ impl Applier {
     }
 
     /// Tells the rest of the node about the state, unless that is on its way back to where it was.
-    fn publish(&self, replica: &Replica) {
+    fn publish(&self, replica: &AppliedState) {
         if replica.applied < self.progress.applied.index() {
             return;
         }
@@ -309,9 +296,9 @@ impl Applier {
         view.check = replica.ledger.check().map(|(check, _)| check);
     }
 
-    fn report_comparison(&self, replica: &Replica) {
+    fn report_comparison(&self, replica: &AppliedState) {
         let trouble = replica.ledger.check().and_then(|(_, trouble)| trouble);
-        self.raft.problems().set(self.raft.id(), Trouble::Comparison, trouble.map(str::to_owned));
+        self.raft.problems().set(self.raft.id(), MachineProblem::Comparison, trouble.map(str::to_owned));
     }
 
     /// Notes the replies and takes a snapshot, as far as that is due.

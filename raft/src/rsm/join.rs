@@ -1,10 +1,10 @@
 //! The task that makes a node a member and keeps it one. It founds a cluster, asks to be taken back after the folder
-//! was wiped, and announces a new URL. It also ends a node whose folder was copied. `founding.rs` decides what an empty
+//! was wiped, and announces a new URL. It also ends a node whose folder was copied. `bootstrap.rs` decides what an empty
 //! node does.
 
 pub(super) mod asker;
 mod begin;
-pub(super) mod founding;
+pub(super) mod bootstrap;
 pub(super) mod identity;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use traitwire::log::Excerpt;
 
 use self::asker::{Asker, CopyWatch};
-use self::founding::Answer;
+use self::bootstrap::Answer;
 use super::config::NodeConfig;
 use crate::core::{MembershipChange, RaftRole};
 use crate::program_name::program_name;

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use super::apply::Start;
-use super::apply::answers::{Answered, Answers, program_id};
+use super::apply::marker::{Answered, Answers, program_id};
 use super::apply::replay::{Unfit, check_rows, check_timers, check_versions, open_rows, rehearse};
-use super::apply::state::Replica;
 use super::config::NodeConfig;
 use super::error::OpenError;
 use super::join::Keeper;
 use super::join::identity;
-use super::upkeep::memory::{Quota, memory_limit};
-use super::upkeep::scrub::Scrub;
-use super::upkeep::space::SpaceKeeper;
-use super::upkeep::start_over::{block_on, start_over};
+use super::repair::rejoin::{block_on, start_over};
+use super::repair::scrub::Scrub;
+use super::space::memory::{Quota, memory_limit};
+use super::space::monitor::SpaceKeeper;
+use super::state::AppliedState;
 use super::{DynMachine, DynRsm};
 use crate::core::{RaftConfig, Restored};
 use crate::rows::RowStore;
@@ -71,7 +71,7 @@ impl DynRsm {
         log_recovery(*id, &opened.restored);
         let file = Arc::new(identity::settle(disk.clone(), config, found, &opened.restored)?);
         let NodeIdentity { static_members, skipped, .. } = file.get();
-        let start = resume(config, (disk.clone(), file.ids().0), &opened, Replica::new(machine, skipped, rows))?;
+        let start = resume(config, (disk.clone(), file.ids().0), &opened, AppliedState::new(machine, skipped, rows))?;
         let membership = Membership::from_voters(static_members.keys().copied());
         identity::warn_of_peers(config, identity::membership(&opened.restored).unwrap_or(&membership));
         let mut raft_config = RaftConfig::new(*id, membership, fastrand::u64(..))
@@ -143,7 +143,7 @@ fn resume(
     config: &NodeConfig,
     (disk, incarnation): (Arc<dyn Disk>, Incarnation),
     opened: &Opened,
-    replica: Replica,
+    replica: AppliedState,
 ) -> Result<Start, OpenError> {
     let refused = |what| OpenError::Storage(StorageError::Foreign { path: config.data.clone(), what });
     replica.program.check().and_then(|()| check_versions(&replica, opened)).map_err(refused)?;

@@ -56,7 +56,7 @@ impl ProblemKind {
 
 /// The kind of a problem of the state machine. The node takes part all the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Trouble {
+pub(crate) enum MachineProblem {
     /// A command has panicked, and the node waits for the others.
     Panic,
     /// The nodes have different replies or states.
@@ -84,7 +84,7 @@ pub(crate) enum Trouble {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Node(ProblemKind),
-    Machine(Trouble),
+    Machine(MachineProblem),
     Application(&'static str),
 }
 
@@ -112,7 +112,7 @@ impl Problems {
     }
 
     /// Reports a problem of the state machine, or that it is over.
-    pub(crate) fn set(&self, id: NodeId, trouble: Trouble, text: Option<String>) {
+    pub(crate) fn set(&self, id: NodeId, trouble: MachineProblem, text: Option<String>) {
         match text {
             Some(text) => self.add(id, Kind::Machine(trouble), text),
             None => drop(self.current.lock().remove(&Kind::Machine(trouble))),
@@ -128,7 +128,7 @@ impl Problems {
         }
     }
 
-    pub(crate) fn has(&self, trouble: Trouble) -> bool {
+    pub(crate) fn has(&self, trouble: MachineProblem) -> bool {
         self.current.lock().contains_key(&Kind::Machine(trouble))
     }
 
@@ -143,13 +143,13 @@ impl Problems {
             }
             _ => error.to_string(),
         };
-        self.set_damage(id, Trouble::Damage, format!("{damage}: the node replaces the file; check its disk"));
+        self.set_damage(id, MachineProblem::Damage, format!("{damage}: the node replaces the file; check its disk"));
         self.damage_found.notify_one();
         true
     }
 
     /// Reports damage, and counts it unless it is known.
-    pub(crate) fn set_damage(&self, id: NodeId, trouble: Trouble, text: String) {
+    pub(crate) fn set_damage(&self, id: NodeId, trouble: MachineProblem, text: String) {
         self.damage_count.fetch_add(u64::from(!self.has(trouble)), Ordering::Relaxed);
         self.set(id, trouble, Some(text));
     }
@@ -162,7 +162,7 @@ impl Problems {
     /// Waits until there is damage, for the task that repairs it.
     pub(crate) async fn damage(&self) {
         self.is_repaired.store(true, Ordering::Relaxed);
-        while !self.has(Trouble::Damage) {
+        while !self.has(MachineProblem::Damage) {
             self.damage_found.notified().await;
         }
     }

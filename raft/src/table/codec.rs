@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use traitwire::log::Excerpt;
 
 use super::key::{Key, describe};
-use crate::rows::{Bytes, Span, scope};
-use crate::rsm::machine::saved;
+use crate::rows::{Bytes, Span, serde_context};
+use crate::rsm::machine::cbor;
 
 /// The longest key: 32 KiB. A string counts as three bytes more than it has, and each zero in it twice.
 pub const KEY_BYTES_MAX: usize = 32 << 10;
@@ -44,7 +44,7 @@ pub(super) fn span<K: Key + ?Sized>(range: &impl RangeBounds<K>) -> Span {
 
 /// The value of a row with this key.
 pub(super) fn encode<V: Serialize>(key: &[u8], value: &V) -> Result<Bytes, String> {
-    let value = scope::in_row(|| saved::save_row(value));
+    let value = serde_context::in_row(|| cbor::save_row(value));
     let value = value.map_err(|error| format!("a `{}` cannot be a row: {error}", type_name::<V>()))?;
     match (key.len(), value.len()) {
         (..=KEY_BYTES_MAX, ..=VALUE_BYTES_MAX) => Ok(value.into()),
@@ -64,7 +64,7 @@ pub(super) fn decode_key<K: Key>(stored: &[u8]) -> Result<K, String> {
 }
 
 pub(super) fn decode<V: DeserializeOwned>(key: &[u8], bytes: &[u8]) -> Result<V, String> {
-    saved::load_row(bytes).map_err(|error| {
+    cbor::load_row(bytes).map_err(|error| {
         let (key, name, error) = (describe(key), type_name::<V>(), error.to_string());
         format!(
             "the stored row {key} is not a `{name}`: {}. Rows stay as they were written: give new fields \

@@ -11,20 +11,20 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::rows::meter::{self, Limit};
-use crate::rows::{FrozenRows, Outline, Place, RowStore, scope};
+use crate::rows::{Backend, FrozenRows, RowStore, TablesHeader, serde_context};
 use crate::rsm::{Digest, Snapshot};
 
 /// A snapshot: its index, the outline, the rest and the rows.
 #[derive(Clone)]
-struct Saved(u64, Outline, Vec<u8>, Vec<u8>);
+struct Saved(u64, TablesHeader, Vec<u8>, Vec<u8>);
 
 struct Node<S> {
     state: S,
     store: Arc<RowStore>,
 }
 
-fn folder(path: &Path) -> Place {
-    Place::Folder { path: path.to_owned(), cache_bytes: 64 << 10 }
+fn folder(path: &Path) -> Backend {
+    Backend::Directory { path: path.to_owned(), cache_bytes: 64 << 10 }
 }
 
 fn bytes(mut reader: impl Read) -> Vec<u8> {
@@ -34,18 +34,18 @@ fn bytes(mut reader: impl Read) -> Vec<u8> {
 }
 
 impl<S: Snapshot + Default> Node<S> {
-    fn new(place: Place) -> Self {
+    fn new(place: Backend) -> Self {
         Self { state: S::default(), store: RowStore::new(place) }
     }
 
-    fn open(place: Place, Saved(index, outline, rest, rows): &Saved) -> std::io::Result<Self> {
+    fn open(place: Backend, Saved(index, outline, rest, rows): &Saved) -> std::io::Result<Self> {
         let mut node = Self::new(place);
         node.store.restore(*index, outline, &mut &rows[..])?;
-        scope::restore(&node.store, outline, || node.state.restore(&mut &rest[..])).0.map(|()| node)
+        serde_context::restore(&node.store, outline, || node.state.restore(&mut &rest[..])).0.map(|()| node)
     }
 
     fn freeze(&self, index: u64) -> (Saved, FrozenRows) {
-        let (rest, frozen) = scope::freeze(&self.store, true, || self.state.compact_snapshot());
+        let (rest, frozen) = serde_context::freeze(&self.store, true, || self.state.compact_snapshot());
         let (outline, rows) = frozen.checkpoint();
         (Saved(index, outline, bytes(rest), bytes(rows)), frozen)
     }
@@ -97,7 +97,7 @@ fn change(table: &mut Table<Name, String>, map: &mut BTreeMap<Name, String>, ran
     assert_eq!(table.len(), map.len());
 }
 
-fn live(place: &Place, mut random: fastrand::Rng) {
+fn live(place: &Backend, mut random: fastrand::Rng) {
     let (mut node, mut model) = (Node::<[Table<Name, String>; 2]>::new(place.clone()), Model::default());
     let mut newest = (node.checkpoint(1), model.clone());
     let (mut unflushed, mut backup) = (None, None);
@@ -121,7 +121,7 @@ fn live(place: &Place, mut random: fastrand::Rng) {
             }
             kind => {
                 if let Some(((saved, frozen), model)) = backup.take().filter(|_| kind == 12) {
-                    let (outline, rows) = frozen.whole();
+                    let (outline, rows) = frozen.full_snapshot();
                     newest = (Saved(index, outline, saved.2, bytes(rows)), model);
                 }
                 drop(node);
@@ -148,7 +148,7 @@ proptest! {
 
     #[test]
     fn a_table_is_a_btree_map_through_checkpoints_and_restarts(seed: u64) {
-        live(&Place::Memory, fastrand::Rng::with_seed(seed));
+        live(&Backend::Memory, fastrand::Rng::with_seed(seed));
         live(&folder(tempfile::tempdir().unwrap().path()), fastrand::Rng::with_seed(seed));
     }
 
@@ -195,14 +195,14 @@ fn mistakes_name_their_remedy() {
     assert!(panic(&mut || drop(TableSet::from(["k".repeat(KEY_BYTES_MAX)]))).contains("split the row"));
     assert!(panic(&mut || drop(Table::from_iter((0..32_u8).map(|it| (it, "v".repeat(1 << 20)))))).contains("in steps"));
 
-    let node = Node { state: Table::from([(300_u16, "text".to_owned())]), store: RowStore::new(Place::Memory) };
+    let node = Node { state: Table::from([(300_u16, "text".to_owned())]), store: RowStore::new(Backend::Memory) };
     let saved = node.checkpoint(1);
-    assert_eq!(Node::<Table<i64, String>>::open(Place::Memory, &saved).unwrap().state.get(&300).unwrap(), "text");
-    let other = Node::<Table<u16, u8>>::open(Place::Memory, &saved).unwrap();
+    assert_eq!(Node::<Table<i64, String>>::open(Backend::Memory, &saved).unwrap().state.get(&300).unwrap(), "text");
+    let other = Node::<Table<u16, u8>>::open(Backend::Memory, &saved).unwrap();
     assert!(panic(&mut || assert_eq!(other.state.get(&300), None)).contains("#[serde(default)]"));
-    let error = Node::<Table<String, String>>::open(Place::Memory, &saved).err().unwrap();
+    let error = Node::<Table<String, String>>::open(Backend::Memory, &saved).err().unwrap();
     assert!(error.to_string().contains("keep its key type"), "{error}");
-    let error = Node::<BTreeMap<u16, String>>::open(Place::Memory, &saved).err().unwrap();
+    let error = Node::<BTreeMap<u16, String>>::open(Backend::Memory, &saved).err().unwrap();
     assert!(error.to_string().contains("keep this a `Table`"), "{error}");
     let endless = meter::query("all", || while node.state.contains_key(&300) {}).unwrap_err();
     assert!(endless.message().contains("a page at a time"), "{endless}");
@@ -210,9 +210,9 @@ fn mistakes_name_their_remedy() {
 
 #[test]
 fn a_stream_that_is_cut_or_changed_is_refused_without_a_panic() {
-    let node = Node { state: TableSet::from([1_u8, 2, 3]), store: RowStore::new(Place::Memory) };
+    let node = Node { state: TableSet::from([1_u8, 2, 3]), store: RowStore::new(Backend::Memory) };
     let saved = node.checkpoint(1);
-    let open = |rows| Node::<TableSet<u8>>::open(Place::Memory, &Saved(1, saved.1.clone(), saved.2.clone(), rows));
+    let open = |rows| Node::<TableSet<u8>>::open(Backend::Memory, &Saved(1, saved.1.clone(), saved.2.clone(), rows));
     assert!((0..saved.3.len()).all(|length| open(saved.3[..length].to_vec()).is_err()));
     let (table, row) = (&saved.3[..14], |number: usize| &saved.3[14 + 9 * number..][..9]);
     let with = |rows: &[usize]| {
@@ -262,9 +262,9 @@ fn no_flipped_bit_in_the_files_gives_a_wrong_row() {
             match Node::<Table<u8, u8>>::open(place.clone(), &saved) {
                 Ok(node) => {
                     let (read, meter) = meter::run(Limit::Command, || (node.state.get(&2), node.state.iter().eq(rows)));
-                    assert!(meter.has_failed || read.unwrap() == (Some(20), true), "{path:?} at {offset}");
+                    assert!(meter.has_read_error || read.unwrap() == (Some(20), true), "{path:?} at {offset}");
                     node.store
-                        .files()
+                        .file_verifiers()
                         .into_iter()
                         .for_each(|file| assert!(file.step().and_then(|it| it.step()).is_none()));
                     assert!(node.store.damage().is_some(), "{path:?} at {offset}");

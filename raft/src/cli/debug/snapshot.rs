@@ -11,14 +11,14 @@ use crate::backup::{BackupError, Contents, Kind};
 use crate::cli::application::{Service, application};
 use crate::cli::failure::Failure;
 use crate::cli::output::print_line;
-use crate::rows::Outline;
+use crate::rows::TablesHeader;
 use crate::services::raft::Membership;
 
 /// The years of dates have four digits.
 const YEAR_10000_MS: u64 = 253_402_300_800_000;
 
 /// The keys of the store, or the tables of a service.
-type Counted = (Option<u64>, Option<Outline>);
+type Counted = (Option<u64>, Option<TablesHeader>);
 
 /// Check and describe the file of a backup or a snapshot.
 ///
@@ -57,7 +57,7 @@ impl Snapshot {
                 line["keys"] = json!(keys);
             }
             if let Some(tables) = &tables {
-                line["tables"] = json!({ "rows": tables.totals().rows, "whole": tables.is_whole() });
+                line["tables"] = json!({ "rows": tables.totals().rows, "whole": tables.is_full() });
             }
             if let Kind::Backup(header) = &kind {
                 line["cluster"] = json!(header.cluster);
@@ -78,7 +78,7 @@ impl Snapshot {
         print_line(format_args!("members     {}", members(membership)))?;
         keys.map_or(Ok(()), |keys| print_line(format_args!("keys        {keys}")))?;
         if let Some(tables) = tables {
-            let part = if tables.is_whole() { "" } else { "; the file has only the latest changes" };
+            let part = if tables.is_full() { "" } else { "; the file has only the latest changes" };
             print_line(format_args!("rows        {}{part}", tables.totals().rows))?;
         }
         print_line(format_args!("state       {state_bytes} bytes"))?;

@@ -16,7 +16,7 @@ use crate::access::caller_name;
 use crate::bugs::RsmBug;
 use crate::client::batch::{Attempt, Batcher};
 use crate::client::session::{OpenTicket, Session, Sessions};
-use crate::rsm::keys::LoggedKey;
+use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::{Submission, WAIT_MAX, deadline, deadline_within, time_for};
 use crate::services::replicated::key_header;
 use crate::services::rsm::{CommandKey, CommandOrigin, ReplyErr, Rsm as _, RsmStub, SubmitArgs, Ticket};

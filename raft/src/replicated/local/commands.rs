@@ -6,7 +6,7 @@ use traitwire::{Bytes, CallContext, Idempotency, MethodDescriptor, OrInternal, R
 use super::Shared;
 use crate::access::caller_name;
 use crate::rsm::TIMERS_MAX;
-use crate::rsm::keys::{KEY_BYTES_DEFAULT, LoggedKey};
+use crate::rsm::idempotency::{KEY_BYTES_DEFAULT, LoggedKey};
 use crate::services::replicated::call::{read_outcome, write_outcome};
 use crate::services::replicated::key_header::{self, KeyHeader};
 use crate::services::replicated::retries;

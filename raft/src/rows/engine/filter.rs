@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 use traitwire::sync::Mutex;
 
-use crate::rows::outline::{Outline, TableId};
+use crate::rows::header::{TableId, TablesHeader};
 
 #[derive(Default)]
 pub(super) struct Wanted {
     /// That of the last write. A table with a later id is being written.
-    pub(super) outline: Mutex<Arc<Outline>>,
+    pub(super) outline: Mutex<Arc<TablesHeader>>,
     pub(super) is_closed: Arc<AtomicBool>,
 }
 
 struct Filter {
-    outline: Arc<Outline>,
+    outline: Arc<TablesHeader>,
     is_closed: Arc<AtomicBool>,
 }
 

@@ -11,8 +11,8 @@ use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Slice, Table as File};
 
 use crate::rows::base::View;
+use crate::rows::header::TableId;
 use crate::rows::merge::{Bytes, Direction, Source, Span};
-use crate::rows::outline::TableId;
 use crate::services::raft::Index;
 
 /// The table whose only row, with an empty key, is the index. It is last, where most changes are.

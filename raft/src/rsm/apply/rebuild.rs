@@ -9,12 +9,12 @@ use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::Applier;
-use super::state::Replica;
 use crate::FatalError;
 use crate::bugs::versions::VersionBug;
 use crate::rsm::log::decision::Decision;
+use crate::rsm::state::AppliedState;
 use crate::services::raft::{self, Index, NodeId};
-use crate::shared::problems::Trouble;
+use crate::shared::problems::MachineProblem;
 
 /// A command that has panicked on this node.
 #[derive(Clone)]
@@ -38,7 +38,7 @@ pub(super) enum Initial {
 }
 
 impl Initial {
-    pub(super) fn new(replica: &Replica) -> Self {
+    pub(super) fn new(replica: &AppliedState) -> Self {
         catch_unwind(AssertUnwindSafe(|| replica.snapshot())).map_or(Self::Gone, |state| Self::Unread(Box::new(state)))
     }
 
@@ -132,7 +132,7 @@ impl Applier {
         view.panicked = Some(*index);
         self.progress.urgent.notify_one();
         let text = format!("the command at index {index} has panicked, and waits for the other nodes: {command}");
-        self.raft.problems().set(self.raft.id(), Trouble::Panic, Some(text));
+        self.raft.problems().set(self.raft.id(), MachineProblem::Panic, Some(text));
         self.stuck = Some(stuck);
         Ok(())
     }
@@ -140,7 +140,7 @@ impl Applier {
     /// Builds the state up to the last entry that this node has seen or applied, or up to a command that panics.
     pub(super) async fn rebuild(&mut self) -> Result<(), FatalError> {
         let had_panicked = self.progress.view.lock().panicked.take();
-        self.raft.problems().set(self.raft.id(), Trouble::Panic, None);
+        self.raft.problems().set(self.raft.id(), MachineProblem::Panic, None);
         self.stuck = None;
         let last = self.seen.max(self.progress.applied.index());
         self.replica.lock().known.revisited_to = self.progress.applied.index();

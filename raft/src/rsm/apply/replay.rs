@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::answers::Answered;
-use super::dyn_machine::DynMachine;
-use super::halt::Halt;
-use super::head::Head;
-use super::ledger::{Mismatch, changed_calls};
-use super::state::{Replica, Upcoming};
-use crate::rows::{Outline, Place, RowStore, scope};
+use super::marker::Answered;
+use crate::rows::{Backend, RowStore, TablesHeader, serde_context};
+use crate::rsm::checks::tracker::{Mismatch, changed_calls};
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
+use crate::rsm::state::dyn_machine::DynMachine;
+use crate::rsm::state::halt::Halt;
+use crate::rsm::state::header::Head;
+use crate::rsm::state::{AppliedState, Upcoming};
 use crate::services::raft::{Index, SnapshotMeta};
 use crate::storage::{Opened, Snapshots, StorageError};
 use crate::{FatalError, SnapshotReader};
@@ -33,13 +33,13 @@ pub(crate) fn replay(
 ) -> Result<Box<dyn Read + Send>, FatalError> {
     let (rows, is_open) = open_rows(&opened.storage.snapshots(), None);
     is_open.map_err(|error| FatalError::Disk(error.into()))?;
-    let mut replica = Replica::new(machine, skipped, rows);
+    let mut replica = AppliedState::new(machine, skipped, rows);
     replay_to(&mut replica, opened, opened.restored.last_index())??;
     Ok(Box::new(replica.snapshot()))
 }
 
 /// Restores the snapshot, and applies the entries up to `last`. The outer error is one of reading.
-fn replay_to(replica: &mut Replica, opened: &Opened, last: Index) -> Result<Result<(), Halt>, FatalError> {
+fn replay_to(replica: &mut AppliedState, opened: &Opened, last: Index) -> Result<Result<(), Halt>, FatalError> {
     let unreadable = |error: StorageError| FatalError::Disk(error.into());
     if let Some(meta) = &opened.restored.snapshot {
         let index = meta.last_index;
@@ -76,8 +76,8 @@ pub(in crate::rsm) enum Unfit {
 }
 
 /// Checks that this program has the rules of all versions in a folder.
-pub(in crate::rsm) fn check_versions(replica: &Replica, opened: &Opened) -> Result<(), String> {
-    let Replica { program, .. } = replica;
+pub(in crate::rsm) fn check_versions(replica: &AppliedState, opened: &Opened) -> Result<(), String> {
+    let AppliedState { program, .. } = replica;
     // A head that cannot be read ends the node when it is restored.
     let head = opened.restored.snapshot.as_ref().and_then(|meta| Head::read(reader(opened, meta)).ok());
     if let Some(head) = head {
@@ -100,7 +100,7 @@ pub(in crate::rsm) fn check_versions(replica: &Replica, opened: &Opened) -> Resu
 }
 
 /// Checks that this program can run the pending timers: those of the state if it was replayed, or else of the snapshot.
-pub(in crate::rsm) fn check_timers(replica: &Replica, opened: &Opened) -> Result<(), String> {
+pub(in crate::rsm) fn check_timers(replica: &AppliedState, opened: &Opened) -> Result<(), String> {
     let check = replica.machine.machine_type().check_timer;
     // An entry that an operator skips may take the timer along.
     let known = opened.restored.snapshot.as_ref().map_or(0, |meta| meta.last_index).max(replica.applied);
@@ -119,7 +119,7 @@ pub(in crate::rsm) fn check_timers(replica: &Replica, opened: &Opened) -> Result
 /// Applies the entries that the node had applied when it last ran, and checks that this program gives them the same
 /// replies.
 pub(in crate::rsm) fn rehearse(
-    replica: &mut Replica,
+    replica: &mut AppliedState,
     opened: &Opened,
     answered: &Answered,
     is_lenient: bool,
@@ -150,7 +150,7 @@ pub(in crate::rsm) fn rehearse(
 }
 
 /// Checks that this program can read the first and the last rows of the tables in a restored state.
-pub(in crate::rsm) fn check_rows(replica: &Replica) -> Result<(), String> {
+pub(in crate::rsm) fn check_rows(replica: &AppliedState) -> Result<(), String> {
     let checked = replica.found.check_ends(&replica.tables.store, CHECKED_ROW_BYTES);
     checked.map_err(|mistake| format!("{mistake}. Nothing was changed: start the previous binary again"))
 }
@@ -161,16 +161,16 @@ pub(in crate::rsm) fn open_rows(
     memory: Option<u64>,
 ) -> (Arc<RowStore>, Result<(), StorageError>) {
     let cache_bytes = memory.map_or(CACHE_BYTES_MAX, |memory| CACHE_BYTES_MAX.min(memory / MEMORY_PER_CACHE));
-    let store = RowStore::new(Place::new(snapshots.disk(), cache_bytes));
+    let store = RowStore::new(Backend::new(snapshots.disk(), cache_bytes));
     // A head that cannot be read ends the node when it is restored.
     let read =
-        |meta: SnapshotMeta| Some((meta.last_index, read_outline(SnapshotReader::new(snapshots.clone(), meta))?));
+        |meta: SnapshotMeta| Some((meta.last_index, read_tables_header(SnapshotReader::new(snapshots.clone(), meta))?));
     let opened = snapshots.newest().and_then(read).map_or(Ok(()), |(index, outline)| store.open(index, &outline));
     (store, opened)
 }
 
 /// What a snapshot says about its tables.
-pub(crate) fn read_outline(snapshot: impl Read) -> Option<Outline> {
+pub(crate) fn read_tables_header(snapshot: impl Read) -> Option<TablesHeader> {
     Head::read(snapshot).ok()?.tables
 }
 
@@ -179,10 +179,10 @@ pub(crate) fn inspect_state<T>(
     snapshot: &mut dyn Read,
     inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>,
 ) -> io::Result<T> {
-    let (head, store) = (Head::read(&mut *snapshot)?, RowStore::new(Place::Memory));
+    let (head, store) = (Head::read(&mut *snapshot)?, RowStore::new(Backend::Memory));
     let (outline, [mut rest, mut rows]) = (head.outline(), head.split(snapshot)?);
     store.restore(0, &outline, &mut rows)?;
     head.effects.skip(&mut rest)?;
     head.skip_keys(&mut rest)?;
-    scope::restore(&store, &outline, || inspect(&mut rest)).0
+    serde_context::restore(&store, &outline, || inspect(&mut rest)).0
 }

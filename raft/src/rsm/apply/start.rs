@@ -1,14 +1,14 @@
 //! What the task that applies entries begins with.
 
-use super::answers::Answers;
+use super::marker::Answers;
 use super::rebuild::Initial;
-use super::state::Replica;
 use crate::FatalError;
+use crate::rsm::state::AppliedState;
 use crate::services::raft::Index;
 
 /// What a node begins with.
 pub(in crate::rsm) struct Start {
-    pub(in crate::rsm) replica: Replica,
+    pub(in crate::rsm) replica: AppliedState,
     pub(super) initial: Initial,
     pub(in crate::rsm) answers: Option<Answers>,
     /// What has gone wrong while the folder was opened.
@@ -18,7 +18,7 @@ pub(in crate::rsm) struct Start {
 
 impl Start {
     /// A start with a replica in its initial state.
-    pub(in crate::rsm) fn new(replica: Replica, has_snapshot: bool) -> Self {
+    pub(in crate::rsm) fn new(replica: AppliedState, has_snapshot: bool) -> Self {
         let initial = if has_snapshot { Initial::Gone } else { Initial::new(&replica) };
         Self { replica, initial, answers: None, failure: None, holds_version: false }
     }

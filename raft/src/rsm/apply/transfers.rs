@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use traitwire::sync::Mutex;
 
-use super::head::{Head, Reader};
 use crate::SnapshotReader;
 use crate::rows::{FrozenRows, RowStore};
+use crate::rsm::state::header::{Head, Reader};
 use crate::services::raft::{NodeId, SnapshotBytes, SnapshotMeta};
 use crate::storage::{Piece, SnapshotSender, Snapshots, StorageError};
 
@@ -56,15 +56,16 @@ impl Transfers {
         let mut checkpoint = file();
         let head = Head::read(&mut checkpoint)?;
         let outline = head.outline();
-        let unread: Reader = if outline.is_whole() {
+        let unread: Reader = if outline.is_full() {
             Box::new(file())
         } else {
             let ([mut rest, mut changes], mut copy) = (head.split(&mut checkpoint)?, Vec::new());
             rest.read_to_end(&mut copy)?;
             let rows = FrozenRows::from_checkpoint(&self.store, (meta.last_index, &outline), &mut changes)?;
-            Box::new(
-                head.write_with(Box::new(io::Cursor::new(copy)), Some(rows.ok_or(io::ErrorKind::NotFound)?.whole())),
-            )
+            Box::new(head.write_with(
+                Box::new(io::Cursor::new(copy)),
+                Some(rows.ok_or(io::ErrorKind::NotFound)?.full_snapshot()),
+            ))
         };
         Ok(Transfer { meta: meta.clone(), began: Instant::now(), offset: 0, kept: Vec::new(), unread })
     }

@@ -6,7 +6,7 @@ use std::io::Read;
 use tokio::time::{Instant, timeout_at};
 
 use crate::rsm::DynRsm;
-use crate::rsm::apply::state::Replica;
+use crate::rsm::state::AppliedState;
 use crate::services::raft::{Index, SnapshotMeta};
 use crate::services::rsm::ReplyErr;
 
@@ -40,7 +40,7 @@ impl DynRsm {
             }
             self.lead.make_way_for_freeze().await;
             for _ in 0..TRIES {
-                let freeze = |it: &Replica| (it.applied, it.snapshot(), it.snapshot_bytes_estimate());
+                let freeze = |it: &AppliedState| (it.applied, it.snapshot(), it.snapshot_bytes_estimate());
                 let (applied, state, bytes_estimate) = self.look(freeze).await?;
                 // Other nodes may have committed entries that are not on the disk of this one yet.
                 let mut status = self.raft.watch();

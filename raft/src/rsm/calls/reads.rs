@@ -10,8 +10,8 @@ use traitwire::RpcResult;
 use traitwire::codegen::{Unwritten, Verbatim};
 
 use crate::bugs::RsmBug;
-use crate::rsm::apply::state::Replica;
 use crate::rsm::large::{LargeAnswers, written};
+use crate::rsm::state::AppliedState;
 use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, refused, stopping, undecodable};
 use crate::services::raft::Index;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
@@ -100,7 +100,7 @@ impl DynRsm {
     }
 
     /// Reads the state of this node once it is whole: it is not while the node rebuilds it after a panic.
-    pub(in crate::rsm) async fn look<T>(&self, look: impl FnOnce(&Replica) -> T) -> Result<T, ReplyErr> {
+    pub(in crate::rsm) async fn look<T>(&self, look: impl FnOnce(&AppliedState) -> T) -> Result<T, ReplyErr> {
         let mut end = None;
         loop {
             if let Some(replica) = self.whole() {
@@ -114,7 +114,7 @@ impl DynRsm {
         }
     }
 
-    pub(super) fn whole(&self) -> Option<MutexGuard<'_, Replica>> {
+    pub(super) fn whole(&self) -> Option<MutexGuard<'_, AppliedState>> {
         // Another thread holds the lock for as long as it restores a snapshot.
         self.replica.lock_for_query(|| !self.progress.is_rebuilding())
     }
@@ -133,7 +133,7 @@ impl DynRsm {
     pub(super) async fn confirm_read_by(&self, end: Instant) -> Result<(), ReplyErr> {
         let confirmed = async {
             // A leader asks a majority before it answers a read. It may have been deposed without knowing it.
-            if RsmBug::ReadWithoutAsking.is_seeded() && self.raft.get_state().1 {
+            if RsmBug::ReadWithoutAsking.is_seeded() && self.raft.is_leader() {
                 return Ok(());
             }
             let index = self.raft.read_index().await.map_err(refused)?;

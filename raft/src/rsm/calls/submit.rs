@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use crate::RaftError;
 use crate::access::caller_name::{self, CALLER_BYTES_MAX};
 use crate::core::ProposalResult;
-use crate::rsm::keys::LoggedKey;
+use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::log::entry::{self, Action, RunEntry, Stamp};
-use crate::rsm::progress::budget::{Admitted, COMMAND_OVERHEAD_BYTES};
-use crate::rsm::progress::waiters::NoPlace;
+use crate::rsm::space::budget::{Admitted, COMMAND_OVERHEAD_BYTES};
+use crate::rsm::waiters::NoPlace;
 use crate::rsm::{DynMachine, DynRsm, TIMERS_MAX, deadline, deadline_within, entry_id, refused, stopping};
 use crate::services::raft::{Command, Index};
 use crate::services::rsm::{BatchOutcome, NumberedCommand, ReplyErr, SubmitBatchArgs, Ticket};
@@ -129,12 +129,12 @@ impl DynRsm {
     }
 
     async fn wait_for_disk(&self, bytes: usize) -> Result<Unwritten, ReplyErr> {
-        if self.progress.tables.delays_commands() && self.raft.get_state().1 {
+        if self.progress.tables.delays_commands() && self.raft.is_leader() {
             let waited =
                 Box::pin(tokio::time::timeout_at(deadline_within(SPACE_WAIT_MAX), self.progress.tables.room()));
             waited.await.map_err(|_| ReplyErr::Exhausted("too many changed rows wait for the disk".into()))?;
         }
-        if bytes < LARGE_CALL_BYTES || !self.raft.get_state().1 {
+        if bytes < LARGE_CALL_BYTES || !self.raft.is_leader() {
             return Ok(None);
         }
         let waited =
@@ -150,7 +150,7 @@ impl DynRsm {
         let free_space =
             |_: &_, machine: &dyn DynMachine| commands.iter().all(|it| machine.frees_space_raw(it.command.get()));
         // The log of a node that does not lead refuses them, and names the leader.
-        if admitted.is_some() || !self.raft.get_state().1 || self.try_peek(free_space) == Some(true) {
+        if admitted.is_some() || !self.raft.is_leader() || self.try_peek(free_space) == Some(true) {
             return Ok(admitted);
         }
         if !has_room_for_timers {

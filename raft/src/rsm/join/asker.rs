@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 use traitwire::http::HeaderValue;
 use traitwire::{Code, HttpClientSource, PEER};
 
-use super::founding::Answer;
+use super::bootstrap::Answer;
 use crate::Status;
 use crate::core::RaftRole;
 use crate::outbound::node_client;

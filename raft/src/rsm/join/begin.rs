@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Keeper, waits_to_be_added};
 use crate::outbound::protocol::Protocols;
-use crate::rsm::join::founding::{Answer, Decision, Own, decide, ids};
+use crate::rsm::join::bootstrap::{Answer, Decision, Own, decide, ids};
 use crate::services::raft::{ClusterId, Membership, NodeId};
 use crate::storage::{NodeIdentity, Standing};
 use crate::{KnownMembership, ProblemKind};

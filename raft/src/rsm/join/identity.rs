@@ -126,5 +126,5 @@ pub(in crate::rsm) fn warn_of_peers(config: &NodeConfig, membership: &Membership
 }
 
 fn names<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> String {
-    super::founding::ids(ids)
+    super::bootstrap::ids(ids)
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::decision::Decision;
-use crate::rsm::keys::LoggedKey;
+use crate::rsm::idempotency::LoggedKey;
 use crate::services::raft::{Command, Index, NodeId};
 use crate::services::rsm::Ticket;
 use crate::storage::format::{self, FormatError};

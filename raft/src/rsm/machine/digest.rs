@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use self::walk::Walk;
 use crate::rows::Totals;
-use crate::rows::scope::{self, TABLE_FIELD};
+use crate::rows::serde_context::{self, PLACEHOLDER_FIELD};
 use crate::services::raft::Index;
 
 /// The version of the rules by which digests are computed. Those of another version are not judged. Version 1 was a
@@ -93,10 +93,10 @@ impl Digest {
     /// The digest that `add` makes, with the sums that tables keep in place of their rows.
     pub(crate) fn without_rows(add: impl FnOnce(&mut Self)) -> (Self, Totals) {
         let mut digest = Self::default();
-        let (tables, totals) = scope::sum(|| add(&mut digest));
+        let (tables, totals) = serde_context::digest(|| add(&mut digest));
         if tables > 0 {
             // The names keep apart what releases with other tables or other fields have written.
-            let paths = digest.sums().into_keys().filter(|path| path.ends_with(TABLE_FIELD));
+            let paths = digest.sums().into_keys().filter(|path| path.ends_with(PLACEHOLDER_FIELD));
             let places = paths.fold(0, |seed, path| Self::hash(seed, path.as_bytes()));
             digest.add(&format!("the keys of tables ({:08x})", places as u32), &totals.keys);
             digest.add(&format!("the values of tables ({:08x})", (places ^ totals.fields) as u32), &totals.values);
@@ -166,7 +166,7 @@ impl Digest {
                 paths[*child] = if place == ROOT { name.to_string() } else { format!("{path}/{name}") };
             }
             // Another node may still have a map there, whose sum is that of its keys.
-            let is_table = field.children.iter().any(|child| *self.fields[*child].name == *TABLE_FIELD);
+            let is_table = field.children.iter().any(|child| *self.fields[*child].name == *PLACEHOLDER_FIELD);
             if place > UNCOMPARED && !is_table {
                 let sum = sums.entry(path).or_default();
                 *sum = sum.wrapping_add(field.sum as u32);

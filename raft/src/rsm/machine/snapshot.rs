@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::saved;
+use super::cbor;
 use crate::rsm::Digest;
 
 /// How a state is saved and restored.
@@ -84,16 +84,16 @@ pub trait Snapshot: Send + 'static {
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Snapshot for T {
     fn snapshot(&self) -> Box<dyn Read + Send> {
-        Box::new(saved::save(self))
+        Box::new(cbor::save(self))
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        *self = saved::load(snapshot)?;
+        *self = cbor::load(snapshot)?;
         Ok(())
     }
 
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()> {
-        saved::check::<Self>(snapshot)
+        cbor::check::<Self>(snapshot)
     }
 
     fn add_to_digest(&self, digest: &mut Digest) {
@@ -101,7 +101,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Snapshot for T {
     }
 
     fn compact_snapshot(&self) -> Box<dyn Read + Send> {
-        Box::new(saved::save_cbor(self))
+        Box::new(cbor::save_cbor(self))
     }
 
     fn is_copied_by_snapshots(&self) -> bool {

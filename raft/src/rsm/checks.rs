@@ -1,0 +1,4 @@
+//! Consistency checks.
+
+pub(super) mod tally;
+pub(super) mod tracker;

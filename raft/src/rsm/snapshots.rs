@@ -1,0 +1,4 @@
+//! When a snapshot is due.
+
+pub(super) mod freeze_time;
+pub(super) mod tables;
