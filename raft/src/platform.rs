@@ -33,7 +33,7 @@ thread_local! {
 
 /// Puts a simulator in the place of this thread's machine, or removes it.
 ///
-/// A simulated node cannot block, so it fails to open a damaged folder. The simulator then runs `rsm::start_over`.
+/// A simulated node cannot block, so it fails to open a damaged folder. The simulator then runs `rsm::rejoin_from_peers`.
 #[cfg(feature = "bugs")]
 pub fn simulate(simulator: Option<Arc<dyn Simulator>>) {
     crate::services::raft::draw_ids_from_seed(simulator.is_some());

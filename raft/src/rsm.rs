@@ -19,6 +19,8 @@
 //! - The version of each service is a part of the state, and rises once all members know the next one.
 //! - A command that panics on a majority is aborted: the nodes rebuild their state without it.
 
+// The pages under docs/internals/ explain this module, and have its glossary.
+
 mod apply;
 mod calls;
 mod checks;
@@ -43,37 +45,37 @@ mod waiters;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
 use traitwire::CallContext;
 
-use self::apply::replay::open_rows;
+use self::apply::replay::{new_row_store, open_base};
 use self::apply::transfers::Transfers;
 use self::apply::{Applier, Start, StopRequest};
 use self::large::LargeAnswers;
 use self::leader::LeaderTasks;
 use self::log::calendar::system_ms;
-use self::log::clock::LogClock;
 use self::log::decision::Decision;
 use self::log::entry::Action;
 pub(crate) use self::log::entry::runs_command;
-use self::log::known_commands::KnownCommands;
-use self::state::AppliedState;
+use self::space::budget::Budget;
 use self::state::lock::StateLock;
-use self::state::sessions::SessionNames;
-use self::status::Progress;
+use self::state::{AppliedState, StateHandles};
+use self::status::ApplyStatus;
+use self::status::reporter::Reporter;
 use self::waiters::Waiters;
 use crate::bugs::RsmBug;
-use crate::core::ClientRefusal;
-use crate::services::raft::Index;
+use crate::core::{ClientRefusal, RaftRole};
+use crate::services::raft::{Index, NodeId};
 use crate::services::rsm::{ReplyErr, SpaceReply, StateCheck, VersionsReply};
 use crate::{ApplyStream, Caller, FatalError, RaftError, RaftHandle};
 
 #[cfg(feature = "bugs")]
 #[doc(hidden)]
-pub use self::repair::rejoin::start_over;
+pub use self::repair::rejoin::rejoin_from_peers;
 #[cfg(feature = "cli")]
 pub(crate) use apply::replay::read_tables_header;
 pub(crate) use apply::replay::{inspect_state, replay};
@@ -106,7 +108,7 @@ pub(crate) use state::run::silence_tracing;
 
 pub use crate::services::rsm::input::{InvalidInput, time_for};
 
-/// How long a node that stops waits for its last snapshot.
+/// How long a stopping node waits for its last snapshot. Supervisors commonly kill a process after ten seconds.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// An [`RsmHandle`] without the type of its state machine. The rest of the node works with this, and is compiled once.
@@ -114,94 +116,143 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(7);
 pub(crate) struct DynRsm {
     machine_type: &'static MachineType,
     raft: Arc<RaftHandle>,
-    replica: Arc<StateLock<AppliedState>>,
+    state: Arc<StateLock<AppliedState>>,
+    handles: StateHandles,
+    status: Arc<ApplyStatus>,
+    budget: Arc<Budget>,
+    reporter: Arc<Reporter>,
+    leader: Arc<LeaderTasks>,
     waiters: Waiters,
-    sessions: SessionNames,
-    session_key: (u64, u64),
-    clock: LogClock,
-    commands: KnownCommands,
     large: LargeAnswers,
-    progress: Arc<Progress>,
-    lead: Arc<LeaderTasks>,
+    /// The secret from which this node derives the names of new sessions.
+    session_secret: (u64, u64),
     stops: mpsc::Sender<StopRequest>,
+    /// The result of the applier, once that has ended.
     ended: watch::Receiver<Option<Result<(), FatalError>>>,
 }
 
+/// Starting and stopping.
 impl DynRsm {
+    /// Starts a state machine on a log that the caller has opened. It has no quota, scrub or applied marker.
     pub(crate) fn start(
         raft: Arc<RaftHandle>,
         apply_stream: ApplyStream,
         machine: Box<dyn DynMachine>,
         config: RsmConfig,
     ) -> Arc<Self> {
-        let (rows, _fails_again_in_the_restore) = open_rows(&raft.snapshot_access().snapshots, None);
-        let start = Start::new(AppliedState::new(machine, BTreeSet::new(), rows), raft.newest_snapshot().is_some());
+        let snapshots = &raft.snapshot_access().snapshots;
+        let rows = new_row_store(snapshots, None);
+        // If this fails, so does the restore of the snapshot, which stops the node.
+        let _ = open_base(&rows, snapshots);
+        let state = AppliedState::new(machine, BTreeSet::new(), rows);
+        let start = Start::new(state, raft.newest_snapshot().as_ref());
         Self::start_with(raft, apply_stream, start, config)
     }
 
     fn start_with(raft: Arc<RaftHandle>, apply_stream: ApplyStream, start: Start, config: RsmConfig) -> Arc<Self> {
-        let sessions = start.replica.session_names();
-        let (clock, commands) = (start.replica.clock.clone(), start.replica.commands.clone());
+        let machine_type = start.state.machine.machine_type();
+        let supported = start.state.supported.clone();
+        let holds_version = AtomicBool::new(start.holds_version);
         let waiters = Waiters::default();
-        let (ended_in, ended) = watch::channel(None);
-        let (stops, stop_requests) = mpsc::channel(1);
-        let machine_type = start.replica.machine.machine_type();
-        raft.check_snapshots(|snapshot| machine_type.check_for(Use::Receive, snapshot).map(drop));
         let applier = Applier::new(raft.clone(), start, waiters.clone(), config);
-        let (replica, progress) = (applier.replica.clone(), applier.progress.clone());
+        let state = applier.state.clone();
+        let handles = applier.handles.clone();
+        let status = applier.status.clone();
+        let budget = Arc::new(Budget::new());
+        let reporter = Arc::new(Reporter { status: status.clone(), budget: budget.clone(), supported, holds_version });
+
+        // Raft asks the state machine when it receives a snapshot, sends one, or is polled by its leader.
+        raft.check_snapshots(|snapshot| machine_type.check_for(Use::Receive, snapshot).map(drop));
         let access = raft.snapshot_access();
-        access.sender.get_or_init(|| Box::new(Transfers::new(access.snapshots.clone(), progress.tables.store.clone())));
-        let reporting = progress.clone();
-        raft.report_with(move || reporting.report());
+        access.sender.get_or_init(|| Box::new(Transfers::new(access.snapshots.clone(), handles.tables.store.clone())));
+        let polled = reporter.clone();
+        raft.report_with(move || polled.report());
+
+        let (stops, stop_requests) = mpsc::channel(1);
+        let (result, ended) = watch::channel(None);
+        let leader = Arc::new(LeaderTasks::new(raft.clone(), state.clone(), handles.clone(), reporter.clone()));
         let applying = tokio::spawn(applier.run(apply_stream, stop_requests));
-        let lead = Arc::new(LeaderTasks::new(raft.clone(), progress.clone(), clock.clone(), replica.clone()));
-        let leading = tokio::spawn(lead.clone().run());
-        let (waiting, node) = (waiters.clone(), raft.clone());
-        tokio::spawn(async move {
-            let result = match applying.await {
-                Ok(result) => result,
-                Err(error) if error.is_panic() => {
-                    waiting.close(&stopping());
-                    node.stop().await;
-                    Err(FatalError::MachinePanicked)
-                }
-                // The runtime is shutting down.
-                Err(_) => return,
-            };
-            leading.abort();
-            if let Err(error) = &result {
-                tracing::error!("the state machine has stopped: {error}");
-            }
-            ended_in.send_replace(Some(result));
-        });
-        let session_key = (fastrand::u64(..), fastrand::u64(..));
-        let large = LargeAnswers::default();
+        let leading = tokio::spawn(leader.clone().run());
+        tokio::spawn(supervise(applying, leading, raft.clone(), waiters.clone(), result));
         Arc::new(Self {
             machine_type,
             raft,
-            replica,
+            state,
+            handles,
+            status,
+            budget,
+            reporter,
+            leader,
             waiters,
-            sessions,
-            session_key,
-            clock,
-            commands,
-            large,
-            progress,
-            lead,
+            large: LargeAnswers::default(),
+            session_secret: (fastrand::u64(..), fastrand::u64(..)),
             stops,
             ended,
         })
     }
 
+    pub(crate) async fn stop(&self) {
+        self.waiters.close(&stopping());
+        // A state that is being rebuilt has no snapshot to take.
+        if !self.status.is_rebuilding() && tokio::time::timeout(STOP_WAIT_MAX, self.prepare_to_stop()).await.is_err() {
+            tracing::warn!("stops without a snapshot, which was not saved in {STOP_WAIT_MAX:?}");
+        }
+        // The rows are closed first, because the directory is free for another node once Raft has stopped.
+        let rows = self.handles.tables.store.clone();
+        let _ = self.raft.with_disk(move || rows.close()).await;
+        self.raft.stop().await;
+    }
+
+    /// Waits until the applier has saved its last snapshot, or has ended.
+    async fn prepare_to_stop(&self) {
+        let (sender, prepared) = oneshot::channel();
+        if self.stops.send(StopRequest::Prepare(sender)).await.is_ok() {
+            // The applier answers by dropping the sender.
+            let _ = prepared.await;
+        }
+    }
+
+    pub(crate) async fn join(&self) -> Result<(), FatalError> {
+        let mut ended = self.ended.clone();
+        match ended.wait_for(Option::is_some).await {
+            Ok(result) => result.clone().unwrap_or(Ok(())),
+            // The supervisor has ended without a result: it has panicked, or the runtime has stopped.
+            Err(_) => Err(FatalError::MachinePanicked),
+        }
+    }
+}
+
+/// Waits for the applier to end, stops the rest of the node if that has panicked, and publishes its result.
+async fn supervise(
+    applying: JoinHandle<Result<(), FatalError>>,
+    leading: JoinHandle<()>,
+    raft: Arc<RaftHandle>,
+    waiters: Waiters,
+    ended: watch::Sender<Option<Result<(), FatalError>>>,
+) {
+    let result = match applying.await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => {
+            waiters.close(&stopping());
+            raft.stop().await;
+            Err(FatalError::MachinePanicked)
+        }
+        // The runtime is shutting down.
+        Err(_) => return,
+    };
+    leading.abort();
+    if let Err(error) = &result {
+        tracing::error!("the state machine has stopped: {error}");
+    }
+    ended.send_replace(Some(result));
+}
+
+/// What clients and operators ask for, beside commands and queries.
+impl DynRsm {
     pub(crate) async fn open_session(&self) -> Result<u64, ReplyErr> {
-        let context = CallContext::current();
-        let client = context.as_ref().and_then(|context| context.headers.get(&traitwire::CLIENT_ID));
-        // A known caller cannot pose as many, to end the sessions of others.
-        let caller = Caller::current(self.raft.cluster()).map(|caller| hash_of(caller.to_string()));
-        let owner = caller.or(client.map(|client| hash_of(client.as_bytes()))).map_or(0, |hash| hash >> 32);
-        // The next ids of `fastrand` can be computed from earlier ones. A keyed hash of them cannot.
-        let name = hash_of((self.session_key, fastrand::u64(..)));
-        let reply = self.act(name, Some(owner), Action::OpenSession).await?;
+        // The next numbers of `fastrand` can be computed from earlier ones. A hash of them with a secret cannot.
+        let name = hash_of((self.session_secret, fastrand::u64(..)));
+        let reply = self.submit_action(name, Some(self.session_owner()), Action::OpenSession).await?;
         reply.get().parse().map_err(|_| ReplyErr::NoAnswer {
             message: "the reply is not the name of a session".into(),
             submitted: true,
@@ -209,31 +260,42 @@ impl DynRsm {
         })
     }
 
-    pub(crate) fn log_time(&self) -> Option<Duration> {
-        let (term, leads) = self.raft.get_state();
-        leads.then(|| Duration::from_millis(self.clock.stamp(term)))
-    }
-
-    /// How long it is until the first timer, by the time of the last entry or by the clock of a leader.
-    pub(crate) fn next_timer_in(&self) -> Option<Duration> {
-        let now = self.log_time().unwrap_or(Duration::from_millis(self.clock.applied_ms()));
-        let due_ms = *self.effects().next_due_ms().borrow();
-        due_ms.map(|due_ms| Duration::from_millis(due_ms).saturating_sub(now))
+    /// A number for the client of the current call, by which its sessions are counted. 0 if it is unknown.
+    fn session_owner(&self) -> u64 {
+        // An authenticated caller counts as one, whatever it claims, so that it cannot evict the sessions of others.
+        let hash = if let Some(caller) = Caller::current(self.raft.cluster()) {
+            hash_of(caller.to_string())
+        } else if let Some(context) = CallContext::current()
+            && let Some(client_id) = context.headers.get(&traitwire::CLIENT_ID)
+        {
+            hash_of(client_id.as_bytes())
+        } else {
+            return 0;
+        };
+        // Half of the bits tell clients apart well enough, and are shorter in snapshots.
+        hash >> 32
     }
 
     pub(crate) async fn retry_timers(&self) -> Result<(), ReplyErr> {
-        self.lead.decide_on_request(Decision::RetryTimers).await
+        self.leader.decide_on_request(Decision::RetryTimers).await
     }
 
     pub(crate) async fn reset_date(&self) -> Result<(), ReplyErr> {
-        self.lead.decide_on_request(Decision::ResetDate { wall: system_ms().unwrap_or(0) }).await
+        self.leader.decide_on_request(Decision::ResetDate { wall: system_ms().unwrap_or(0) }).await
     }
 
-    /// How far the date that commands see is ahead of the leader's clock.
-    pub(crate) fn date_ahead(&self) -> Duration {
-        Duration::from_millis(self.progress.calendar.ahead_ms(self.clock.applied_ms()))
+    pub(crate) fn hold_version(&self, holds: bool) {
+        self.reporter.holds_version.store(holds, Ordering::Relaxed);
     }
 
+    /// Hands the leadership over, if this node has it.
+    pub(crate) async fn hand_over(&self) {
+        self.leader.hand_over().await;
+    }
+}
+
+/// What the rest of the node reads.
+impl DynRsm {
     pub(crate) fn machine_type(&self) -> &'static MachineType {
         self.machine_type
     }
@@ -242,65 +304,59 @@ impl DynRsm {
         &self.raft
     }
 
+    /// The timers and the events of the state.
+    pub(crate) fn effects(&self) -> &effects::Effects {
+        &self.handles.effects
+    }
+
     pub(crate) fn applied_index(&self) -> Index {
-        self.progress.applied.index()
+        self.status.applied.get()
+    }
+
+    pub(crate) fn log_time(&self) -> Option<Duration> {
+        let status = self.raft.status();
+        if status.role != RaftRole::Leader {
+            return None;
+        }
+        Some(Duration::from_millis(self.handles.clock.stamp(status.term)))
+    }
+
+    /// How long it is until the first timer: by the clock of a leader, or else by the time of the last entry.
+    pub(crate) fn next_timer_in(&self) -> Option<Duration> {
+        let now = self.log_time().unwrap_or(Duration::from_millis(self.handles.clock.applied_ms()));
+        let due_ms = (*self.effects().next_due_ms().borrow())?;
+        Some(Duration::from_millis(due_ms).saturating_sub(now))
+    }
+
+    /// How far the date that commands see is ahead of the leader's clock.
+    pub(crate) fn date_ahead(&self) -> Duration {
+        Duration::from_millis(self.handles.calendar.ahead_ms(self.handles.clock.applied_ms()))
     }
 
     pub(crate) fn state_check(&self) -> Option<StateCheck> {
-        self.progress.view.lock().check
+        self.status.summary().checks.last_result
     }
 
     pub(crate) fn versions(&self) -> VersionsReply {
-        self.progress.versions()
+        VersionsReply {
+            versions: self.reporter.supported.beside(&self.status.versions()),
+            holds_version: self.reporter.holds_version.load(Ordering::Relaxed),
+            timers: self.effects().timer_counts(),
+            release: Some(crate::program_name::release()),
+        }
     }
 
     pub(crate) fn space(&self) -> SpaceReply {
-        self.progress.budget.measured().space.clone()
+        self.budget.allowance().status.clone()
     }
 
-    pub(crate) fn hold_version(&self, holds: bool) {
-        self.progress.holds_version.store(holds, Ordering::Relaxed);
-    }
-
+    /// Whether the cluster runs timers, and has at least this version of a service.
     pub(crate) fn runs_timers_of(&self, service: &str, version: u32) -> bool {
-        self.progress.has_effects() && self.progress.view().versions.get(service) >= version
+        self.status.rsm_version().runs_timers() && self.status.versions().get(service) >= version
     }
 
     pub(crate) fn waiting(&self) -> usize {
         self.waiters.len()
-    }
-
-    /// The timers and the events of the state.
-    pub(crate) fn effects(&self) -> &effects::Effects {
-        &self.progress.effects
-    }
-
-    /// Hands the leadership over, if this node has it.
-    pub(crate) async fn hand_over(&self) {
-        self.lead.hand_over().await;
-    }
-
-    pub(crate) async fn stop(&self) {
-        self.waiters.close(&stopping());
-        let (request, prepared) = oneshot::channel();
-        // The request is dropped once it is done, and also if the task has ended.
-        let prepare = async { self.stops.send(request).await.is_ok() && prepared.await.is_ok() };
-        if !self.progress.is_rebuilding() && tokio::time::timeout(STOP_WAIT_MAX, prepare).await.is_err() {
-            tracing::warn!("stops without a snapshot, which was not saved in {STOP_WAIT_MAX:?}");
-        }
-        // First, because the directory is free for another node after that.
-        let rows = self.progress.tables.store.clone();
-        let _shutting_down = self.raft.with_disk(move || rows.close()).await;
-        self.raft.stop().await;
-    }
-
-    pub(crate) async fn join(&self) -> Result<(), FatalError> {
-        let mut ended = self.ended.clone();
-        match ended.wait_for(Option::is_some).await {
-            Ok(result) => result.clone().unwrap_or(Ok(())),
-            // The task has ended without a result: it has panicked, or the runtime has stopped.
-            Err(_) => Err(FatalError::MachinePanicked),
-        }
     }
 }
 
@@ -312,19 +368,22 @@ pub(crate) fn undecodable(error: &serde_json::Error, submitted: bool) -> ReplyEr
     }
 }
 
+/// A reply finds its caller by this id, so two pending entries must never have the same. 64 random bits ensure that.
 fn entry_id() -> u64 {
-    // The ids of entries are drawn from all 64 bits. A reply finds its caller by that id.
-    if !RsmBug::IdsCollide.is_seeded() { fastrand::u64(..) } else { fastrand::u64(..4) }
+    if RsmBug::IdsCollide.is_seeded() {
+        return fastrand::u64(..4);
+    }
+    fastrand::u64(..)
 }
 
-/// A hash that is keyed if the value begins with a key. It is the same in every run, so that a simulated run can be
-/// repeated.
+/// A hash that is the same in every run, so that a simulated run can be repeated.
 fn hash_of(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()
 }
 
+/// The error for a caller whose proposal or read Raft has refused.
 fn refused(error: RaftError) -> ReplyErr {
     let not_here = |leader| ReplyErr::WrongLeader { leader, submitted: false };
     match error {
@@ -337,11 +396,20 @@ fn refused(error: RaftError) -> ReplyErr {
     }
 }
 
-fn deposed(leader: Option<crate::services::raft::NodeId>) -> ReplyErr {
-    // A deposed leader admits that waiting commands may take effect. The next leader may commit them.
-    ReplyErr::WrongLeader { leader, submitted: !RsmBug::DeposedMeansNever.is_seeded() }
+/// The error for callers that wait when this node stops leading. The next leader may still commit their commands.
+fn deposed(leader: Option<NodeId>) -> ReplyErr {
+    if RsmBug::DeposedMeansNever.is_seeded() {
+        return ReplyErr::WrongLeader { leader, submitted: false };
+    }
+    ReplyErr::WrongLeader { leader, submitted: true }
 }
 
+/// The error for a caller whose command may be in the log of a node that stops.
 fn stopping() -> ReplyErr {
     ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: true, cause: None }
+}
+
+/// The error for a call that gets no answer, and that is certain to have no effect.
+fn not_submitted(message: impl Into<String>) -> ReplyErr {
+    ReplyErr::NoAnswer { message: message.into(), submitted: false, cause: None }
 }

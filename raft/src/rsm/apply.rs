@@ -1,7 +1,9 @@
 //! The task that applies committed entries in order, and ends the waits of callers.
 //!
 //! It reads the decisions in each batch before it applies the batch. So it learns what becomes of a command that has
-//! panicked, although it cannot apply the entries after it; `rebuild` goes on from there.
+//! panicked, although it cannot apply the entries after it; `rebuild` goes on from there. Between entries, it takes
+//! snapshots (`snapshotter`) and keeps the applied marker up to date (`marker`). `replay` and `start` have what comes
+//! before the task.
 
 pub(super) mod marker;
 mod rebuild;
@@ -11,126 +13,139 @@ mod start;
 pub(super) mod transfers;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use self::marker::Answers;
-use self::rebuild::{Initial, Stuck};
+use self::marker::MarkerWriter;
+use self::rebuild::{PanickedCommand, Recovery};
 use self::snapshotter::Snapshotter;
 pub(super) use self::start::Start;
-use super::checks::tracker::Standing;
+use super::checks::tracker::CheckState;
 use super::large::LARGE_BYTES;
 use super::log::decision::Decision;
 use super::state::halt::Halt;
 use super::state::lock::StateLock;
-use super::state::{AppliedState, Upcoming};
-use super::status::Progress;
+use super::state::{AppliedState, EntryOutcome, PreparedEntry, StateHandles};
+use super::status::ApplyStatus;
 use super::waiters::Waiters;
 use super::{RsmConfig, deposed, stopping};
 use crate::core::{Committed, RaftRole};
 use crate::services::raft::{self, Index, Payload, Term};
 use crate::services::rsm::{Agreement, StateCheck};
 use crate::shared::problems::MachineProblem;
-use crate::{ApplyStream, FatalError, RaftHandle};
+use crate::storage::StorageError;
+use crate::{ApplyStream, FatalError, RaftHandle, Status};
 
-/// The most entries that are applied before other tasks run.
+/// The most entries that are applied before other tasks run. Heartbeats share the thread.
 const TURN_ENTRIES: usize = 128;
 
-/// With tables, a turn also ends after this time, because reads may wait for the disk.
+/// With tables, a turn also ends after this time, because reading a row may wait for the disk.
 const TURN_TIME: Duration = Duration::from_millis(2);
 
-/// How long a node that stops waits for the comparison without which it takes no snapshot.
-const LAST_VERDICT_WAIT: Duration = Duration::from_secs(2);
+/// How long a stopping node waits for the check that its last snapshot needs. The leader may be gone already.
+const LAST_CHECK_WAIT: Duration = Duration::from_secs(2);
 
-/// Asks the task to prepare for a stop. It answers when it has.
-pub(super) type StopRequest = oneshot::Sender<()>;
+/// Asks the applier to end.
+pub(super) enum StopRequest {
+    /// The node is about to stop. The sender is dropped once the last snapshot is saved or given up.
+    Prepare(oneshot::Sender<()>),
+    /// The node must exit, to replace its damaged rows at the next start.
+    Damaged(StorageError),
+}
 
 /// The task.
 pub(super) struct Applier {
     raft: Arc<RaftHandle>,
-    pub(super) replica: Arc<StateLock<AppliedState>>,
+    pub(super) state: Arc<StateLock<AppliedState>>,
+    pub(super) handles: StateHandles,
+    pub(super) status: Arc<ApplyStatus>,
     waiters: Waiters,
-    pub(super) progress: Arc<Progress>,
-    saver: Snapshotter,
-    answers: Option<Answers>,
-    initial: Initial,
-    failure: Option<FatalError>,
+    snapshotter: Snapshotter,
+    /// `None` on a node without a data directory, and after its last write.
+    marker: Option<MarkerWriter>,
+    recovery: Recovery,
     /// The last entry of the stream that was read.
     seen: Index,
-    /// The index of the last entry that declares a command void.
-    last_void_at: Index,
-    /// The command that has panicked, until the log says what becomes of it.
-    stuck: Option<Stuck>,
-    /// Whether a leader has reported how long the log was when it started.
-    knows_history: bool,
     /// The term in which this node leads, as far as waiting callers know.
-    leads_in: Option<Term>,
-    /// Those who wait to stop the node, and until when a snapshot may wait for its verdict.
-    stopping: Option<(Vec<StopRequest>, Instant)>,
+    leader_term: Option<Term>,
+    shutdown: Option<Shutdown>,
+}
+
+/// A stop that waits for the last snapshot.
+struct Shutdown {
+    waiting: Vec<oneshot::Sender<()>>,
+    /// Until when that snapshot may wait for its check.
+    check_deadline: Instant,
+}
+
+/// What one turn has done.
+struct Turn {
+    entry_count: usize,
+    outcomes: Vec<EntryOutcome>,
+    /// Why the next entry could not be applied.
+    halt: Option<Halt>,
 }
 
 impl Applier {
     pub(super) fn new(raft: Arc<RaftHandle>, start: Start, waiters: Waiters, config: RsmConfig) -> Self {
-        let Start { mut replica, initial, answers, failure, holds_version } = start;
-        replica.known.history_end = raft.status().last_index;
-        replica.cluster = Some(raft.cluster().into());
-        let (effects, calendar, freezes) = (replica.effects.clone(), replica.calendar.clone(), replica.freezes.clone());
-        let (program, tables) = (replica.program.clone(), replica.tables.clone());
-        let progress = Arc::new(Progress::new(program, effects, calendar, freezes, tables, replica.known.history_end));
-        progress.holds_version.store(holds_version, Ordering::Relaxed);
-        progress.set_rebuilding(failure.is_some());
-        progress.applied.advance(replica.applied);
-        progress.view.lock().settled = replica.restored_at;
-        let saver = Snapshotter::new(raft.clone(), config, &replica);
+        let Start { mut state, initial, marker, failure, .. } = start;
+        let last_index = raft.status().last_index;
+        state.lookahead.history_end = last_index;
+        state.cluster = Some(raft.cluster().into());
+
+        let status = Arc::new(ApplyStatus::new(last_index));
+        status.set_rebuilding(failure.is_some());
+        status.applied.set(state.position.index);
+        status.note_settled(state.restored.index);
         let applier = Self {
+            snapshotter: Snapshotter::new(raft.clone(), config, &state),
             raft,
-            replica: Arc::new(StateLock::new(replica)),
+            handles: state.handles.clone(),
+            state: Arc::new(StateLock::new(state)),
+            status,
             waiters,
-            progress,
-            saver,
-            answers,
-            initial,
-            failure,
+            marker,
+            recovery: Recovery::new(initial, failure),
             seen: 0,
-            last_void_at: 0,
-            stuck: None,
-            knows_history: false,
-            leads_in: None,
-            stopping: None,
+            leader_term: None,
+            shutdown: None,
         };
-        applier.publish(&applier.replica.lock());
+        applier.publish(&applier.state.lock());
         applier
     }
 
-    /// Applies entries until the node ends.
+    /// Applies entries until the node stops, and then cleans up.
     pub(super) async fn run(
         mut self,
         stream: ApplyStream,
         stops: mpsc::Receiver<StopRequest>,
     ) -> Result<(), FatalError> {
-        let rows = self.progress.tables.store.clone();
+        let rows = self.handles.tables.store.clone();
         let result = match self.apply_all(stream, stops).await {
-            // The stop has interrupted it.
+            // A stop has interrupted the restore of a snapshot.
             Err(FatalError::Snapshot { .. }) if rows.is_closed() => Ok(()),
             result => result,
         };
         self.waiters.close(&stopping());
-        self.saver.abort();
-        let _shutting_down = self.raft.with_disk(move || rows.close()).await;
-        let is_wrong = matches!(result, Err(FatalError::Diverged { .. }));
+        self.snapshotter.abort();
+        // This fails only while the runtime shuts down.
+        let _ = self.raft.with_disk(move || rows.close()).await;
+
         if let Err(FatalError::Diverged { index, .. }) = result {
-            self.progress.view.lock().check = Some(StateCheck { index, agreement: Agreement::Differs });
+            self.status.summary().checks.last_result = Some(StateCheck { index, agreement: Agreement::Differs });
+            if let Some(marker) = self.marker.take() {
+                marker.withdraw().await;
+            }
         }
-        if let Some(answers) = self.answers.take() {
-            answers.end(is_wrong).await;
+        if let Some(marker) = self.marker.take() {
+            marker.finish().await;
         }
         if result.is_err() {
             self.raft.stop().await;
+            return result;
         }
-        result?;
         self.raft.join().await
     }
 
@@ -139,218 +154,271 @@ impl Applier {
         mut stream: ApplyStream,
         mut stops: mpsc::Receiver<StopRequest>,
     ) -> Result<(), FatalError> {
-        self.failure.take().map_or(Ok(()), Err)?;
+        if let Some(failure) = self.recovery.start_failure.take() {
+            return Err(failure);
+        }
         // The log may still have entries before the snapshot, and they need not be applied.
-        if self.raft.newest_snapshot().is_some_and(|meta| meta.last_index > self.progress.applied.index()) {
+        if self.raft.newest_snapshot().is_some_and(|meta| meta.last_index > self.status.applied.get()) {
             self.rebuild().await?;
         }
-        let mut status = self.raft.watch();
+        let mut raft_status = self.raft.watch();
         loop {
-            let gives_up_at = self.stopping.as_ref().map(|(_, until)| *until).filter(|_| !self.saver.is_saving());
-            let wakes_at = self.answers.as_ref().and_then(Answers::due_at).into_iter().chain(gives_up_at).min();
+            let wake_up = self.next_wake_up();
             // Committed entries come before the status, so that callers receive their replies and not the news of a
             // new leader.
             tokio::select! {
                 biased;
-                Some(request) = stops.recv() => self.begin_to_stop(request),
+                Some(request) = stops.recv() => match request {
+                    StopRequest::Prepare(waiting) => self.begin_shutdown(waiting),
+                    StopRequest::Damaged(damage) => return Err(FatalError::Disk(damage.into())),
+                },
                 committed = stream.next() => {
+                    // The node makes progress again, whatever snapshot it has refused.
                     self.raft.problems().set(self.raft.id(), MachineProblem::RefusedSnapshot, None);
                     match committed {
                         None => return Ok(()),
-                        Some(Committed::Entries { first, entries }) => self.take(first, &entries).await?,
-                        Some(Committed::Snapshot(meta)) => self.take_snapshot(meta.last_index).await?,
+                        Some(Committed::Entries { first, entries }) => self.on_entries(first, &entries).await?,
+                        Some(Committed::Snapshot(meta)) => self.on_snapshot(meta.last_index).await?,
                     }
                 }
-                Ok(()) = status.changed() => {
-                    let now = *status.borrow_and_update();
-                    let leads_in = (now.role == RaftRole::Leader).then_some(now.term);
-                    // This node may have led and stepped down since the last change. So a follower checks each time.
-                    if std::mem::replace(&mut self.leads_in, leads_in) != leads_in || leads_in.is_none() {
-                        let over = if leads_in.is_some() { now.term - 1 } else { now.term };
-                        self.waiters.end_up_to(over, &deposed(now.leader));
-                    }
+                Ok(()) = raft_status.changed() => {
+                    let status = *raft_status.borrow_and_update();
+                    self.on_raft_status(&status);
                 }
-                saved = self.saver.ended() => {
+                saved = self.snapshotter.finished() => {
                     saved?;
-                    // The log may have grown enough for another snapshot meanwhile, and perhaps nothing more is written
-                    // to it.
-                    self.follow_up();
+                    // Another snapshot may have become due meanwhile, and no further entry may come to notice it.
+                    self.persist_progress();
                 }
-                () = at(wakes_at) => self.follow_up(),
-                () = self.progress.snapshot_request.notified() => self.follow_up(),
+                () = sleep_until_some(wake_up) => self.persist_progress(),
+                () = self.handles.snapshot_requests.changed() => self.persist_progress(),
             }
-            let tables = &self.progress.tables;
-            if let Some(damage) = tables.gives_up.load(Ordering::Relaxed).then(|| tables.store.damage()).flatten() {
-                return Err(FatalError::Disk(damage.into()));
-            }
-            self.end_if_ready().await;
+            self.finish_shutdown_if_ready().await;
         }
     }
 
-    /// Takes the next entries of the stream.
-    async fn take(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
+    /// When the marker may be written again, or the last snapshot is given up.
+    fn next_wake_up(&self) -> Option<Instant> {
+        let marker_due = self.marker.as_ref().and_then(MarkerWriter::due_at);
+        let check_deadline = match &self.shutdown {
+            // A snapshot that is being saved needs no check any more, and wakes this task when it is done.
+            Some(shutdown) if !self.snapshotter.is_saving() => Some(shutdown.check_deadline),
+            Some(_) | None => None,
+        };
+        [marker_due, check_deadline].into_iter().flatten().min()
+    }
+
+    async fn on_entries(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
         let needs_rebuild = self.look_ahead(first, entries)?;
-        self.saver.count(first, entries);
+        self.snapshotter.count_entries(first, entries);
         self.seen = first + entries.len() as u64 - 1;
         if needs_rebuild {
             self.rebuild().await?;
-        } else if self.stuck.is_none() {
+        } else if !self.recovery.is_blocked() {
             self.apply_in_turns(first, entries).await?;
         }
-        self.progress.seen.advance(self.seen);
+        self.status.seen.set(self.seen);
         Ok(())
     }
 
-    async fn take_snapshot(&mut self, index: Index) -> Result<(), FatalError> {
+    /// The leader has sent a snapshot in place of entries.
+    async fn on_snapshot(&mut self, index: Index) -> Result<(), FatalError> {
         self.seen = index;
-        if index > self.progress.applied.index() {
+        if index > self.status.applied.get() {
             self.rebuild().await?;
         }
-        self.progress.seen.advance(self.seen);
+        self.status.seen.set(self.seen);
         Ok(())
+    }
+
+    /// Ends the waits of the terms in which this node no longer leads. It cannot know what becomes of their entries.
+    fn on_raft_status(&mut self, status: &Status) {
+        if status.role != RaftRole::Leader {
+            // This node may have led and stepped down since the last change, so a follower does this each time.
+            self.leader_term = None;
+            self.waiters.end_up_to(status.term, &deposed(status.leader));
+        } else if self.leader_term != Some(status.term) {
+            self.leader_term = Some(status.term);
+            self.waiters.end_up_to(status.term - 1, &deposed(status.leader));
+        }
     }
 
     /// Applies those of the entries that are new to the state, until one panics. Heartbeats and the first replies leave
-    /// in between.
+    /// between the turns.
     async fn apply_in_turns(&mut self, first: Index, entries: &[raft::Entry]) -> Result<(), FatalError> {
-        let applied = self.replica.lock().applied;
-        let known = (applied + 1).checked_sub(first).expect("the state has all entries before these");
-        let mut done = entries.len().min(usize::try_from(known).unwrap_or(usize::MAX));
+        let next_index = self.state.lock().position.index + 1;
+        let already_applied = next_index.checked_sub(first).expect("the state has all entries before these");
+        let mut done = entries.len().min(usize::try_from(already_applied).unwrap_or(usize::MAX));
         loop {
-            if self.progress.tables.stops_applying() {
-                self.saver.flushed().await?;
+            if self.handles.tables.stops_applying() {
+                self.snapshotter.wait_for_flush().await?;
             }
             let end = entries.len().min(done + TURN_ENTRIES);
-            done += self.apply_turn(first + done as u64, &entries[done..end])?;
-            self.follow_up();
-            if done == entries.len() || self.stuck.is_some() {
+            done += self.take_turn(first + done as u64, &entries[done..end])?;
+            self.persist_progress();
+            if done == entries.len() || self.recovery.is_blocked() {
                 return Ok(());
             }
             tokio::task::yield_now().await;
         }
     }
 
-    /// Applies entries up to a decision, or until their commands and replies have [`LARGE_BYTES`]. Returns their
-    /// number.
-    fn apply_turn(&mut self, first: Index, entries: &[raft::Entry]) -> Result<usize, FatalError> {
-        let mut outcomes = Vec::with_capacity(entries.len());
-        let (mut count, mut bytes, mut halt) = (0, 0, None);
-        let answered = self.progress.applied.index();
-        let mut replica = self.replica.lock();
-        let ends_at = replica.tables.totals().map(|_| Instant::now() + TURN_TIME);
-        let upcoming: Vec<_> = entries.iter().map(Upcoming::new).collect();
-        replica.prefetch(&upcoming);
-        for ((index, entry), upcoming) in (first..).zip(entries).zip(upcoming) {
-            let applied = match replica.apply(index, upcoming) {
-                Ok(applied) => applied,
-                Err(error) => {
-                    self.progress.set_rebuilding(true);
-                    halt = Some(error);
-                    break;
-                }
-            };
-            bytes += entry.command_bytes() + applied.as_ref().map_or(0, |(_, outcome)| outcome.bytes());
-            outcomes.extend(applied.filter(|_| index > answered));
-            count += 1;
-            if matches!(&entry.payload, Payload::Command(command) if Decision::is_in(command)) {
-                self.saver.note_decision(&replica, index);
-                self.report_comparison(&replica);
-                break;
-            }
-            if bytes >= LARGE_BYTES || ends_at.is_some_and(|end| Instant::now() >= end) {
-                break;
-            }
+    /// Applies the first of these entries under one lock, publishes the result, and answers their callers. Returns how
+    /// many it has applied.
+    fn take_turn(&mut self, first: Index, entries: &[raft::Entry]) -> Result<usize, FatalError> {
+        // During a rebuild, this is ahead of the state.
+        let published = self.status.applied.get();
+        let mut state = self.state.lock();
+        let turn = Self::apply_entries(&mut state, first, entries, published);
+        if turn.halt.is_some() {
+            self.status.set_rebuilding(true);
+        } else if state.position.index >= published {
+            self.status.set_rebuilding(false);
         }
-        let (applied, has_checks) = (replica.applied, replica.versions.has_checks());
-        if halt.is_none() && applied >= answered {
-            self.progress.set_rebuilding(false);
+        if entries[..turn.entry_count].last().is_some_and(is_decision) {
+            self.snapshotter.note_decision(&state);
+            let problem = state.digests.problem().map(|(_, text)| text.to_owned());
+            self.raft.problems().set(self.raft.id(), MachineProblem::Comparison, problem);
         }
-        self.publish(&replica);
-        drop(replica);
-        self.waiters.resolve(outcomes.into_iter().map(|(id, outcome)| (id, || outcome.outcome())));
-        self.progress.applied.advance(applied.max(answered));
-        match halt {
-            Some(Halt::Panicked { index, command }) if has_checks => self.get_stuck(Stuck { index, command })?,
+        self.publish(&state);
+        let applied = state.position.index;
+        let aborts_panics = state.versions.rsm().aborts_panicked_commands();
+        drop(state);
+
+        self.waiters.resolve(turn.outcomes.into_iter().map(|entry| (entry.id, || entry.outcome.for_caller())));
+        self.status.applied.set(applied.max(published));
+        match turn.halt {
+            Some(Halt::Panicked { index, command }) if aborts_panics => {
+                self.await_decision(PanickedCommand { index, command })?;
+            }
             Some(halt) => return Err(halt.into()),
             None => {}
         }
-        Ok(count)
+        Ok(turn.entry_count)
     }
 
-    /// Tells the rest of the node about the state, unless that is on its way back to where it was.
-    fn publish(&self, replica: &AppliedState) {
-        if replica.applied < self.progress.applied.index() {
-            return;
-        }
-        if replica.is_used {
-            self.progress.has_begun.store(true, Ordering::Release);
-        }
-        self.progress.set_has_effects(replica.versions.has_effects());
-        replica.effects.note_changes(replica.changes);
-        let mut view = self.progress.view.lock();
-        view.versions.clone_from(&replica.versions);
-        view.marked.clone_from(&replica.ledger.marked);
-        (view.is_used, view.state_values) = (replica.is_used, replica.ledger.state_values);
-        (view.reply_bytes, view.keys) = (replica.sessions.reply_bytes(), replica.keys.usage());
-        view.is_open = replica.ledger.standing() != Standing::Settled;
-        view.check = replica.ledger.check().map(|(check, _)| check);
-    }
+    /// Applies entries until the turn has taken long enough. It also ends after a decision, since a snapshot can only be
+    /// frozen right at the entry that begins a check. Callers have their replies up to the index `answered`.
+    fn apply_entries(state: &mut AppliedState, first: Index, entries: &[raft::Entry], answered: Index) -> Turn {
+        let deadline = state.handles.tables.are_stored().then(|| Instant::now() + TURN_TIME);
+        let prepared: Vec<_> = entries.iter().map(PreparedEntry::new).collect();
+        state.prefetch(&prepared);
 
-    fn report_comparison(&self, replica: &AppliedState) {
-        let trouble = replica.ledger.check().and_then(|(_, trouble)| trouble);
-        self.raft.problems().set(self.raft.id(), MachineProblem::Comparison, trouble.map(str::to_owned));
-    }
-
-    /// Notes the replies and takes a snapshot, as far as that is due.
-    fn follow_up(&mut self) {
-        let replica = self.replica.lock();
-        // The next start must find every decision that the state depends on among the entries that it has applied.
-        let is_whole = !self.progress.is_rebuilding() && replica.applied >= self.last_void_at;
-        match &mut self.answers {
-            Some(answers) if is_whole => answers.note(&replica, self.leads_in.is_some()),
-            Some(answers) => answers.pause(),
-            None => {}
-        }
-        if !is_whole || replica.applied > self.seen {
-            return;
-        }
-        let needs = self.saver.step(&replica, self.progress.snapshot_wanted());
-        drop(replica);
-        let mut view = self.progress.view.lock();
-        (view.needs_state, view.unsaved_bytes) = (needs.state, self.saver.unsaved_bytes());
-        (view.needs_successor, view.saved_extra_bytes) = (needs.successor, self.saver.extras.bytes);
-        if !std::mem::replace(&mut view.needs_mark, needs.mark) && needs.mark {
-            self.progress.urgent.notify_one();
-        }
-    }
-
-    fn begin_to_stop(&mut self, request: StopRequest) {
-        if self.stopping.is_none() {
-            self.saver.begin_to_stop(&self.progress.effects);
-        }
-        self.stopping.get_or_insert_with(|| (Vec::new(), Instant::now() + LAST_VERDICT_WAIT)).0.push(request);
-        self.follow_up();
-    }
-
-    /// Lets the node stop once its last snapshot is saved or given up.
-    async fn end_if_ready(&mut self) {
-        let is_ready = |(_, until): &mut (_, Instant)| self.saver.lets_stop(Instant::now() >= *until);
-        let Some((requests, _)) = self.stopping.take_if(is_ready) else { return };
-        if let Some(mut answers) = self.answers.take() {
-            {
-                let replica = self.replica.lock();
-                if !self.progress.is_rebuilding() && replica.applied >= self.last_void_at {
-                    answers.note_now(&replica, self.leads_in.is_some());
+        let mut turn = Turn { entry_count: 0, outcomes: Vec::with_capacity(entries.len()), halt: None };
+        let mut bytes = 0;
+        for (entry, prepared) in entries.iter().zip(prepared) {
+            let index = first + turn.entry_count as u64;
+            match state.apply(index, prepared) {
+                Ok(Some(applied)) => {
+                    bytes += applied.outcome.bytes();
+                    if index > answered {
+                        turn.outcomes.push(applied);
+                    }
+                }
+                Ok(None) => {}
+                Err(halt) => {
+                    turn.halt = Some(halt);
+                    break;
                 }
             }
-            answers.end(false).await;
+            turn.entry_count += 1;
+            bytes += entry.command_bytes();
+            if is_decision(entry) || bytes >= LARGE_BYTES || deadline.is_some_and(|end| Instant::now() >= end) {
+                break;
+            }
         }
-        drop(requests);
+        turn
+    }
+
+    /// Tells the other tasks about the state, unless a rebuild has taken that back behind what they know.
+    fn publish(&self, state: &AppliedState) {
+        if state.position.index < self.status.applied.get() {
+            return;
+        }
+        if state.position.is_used {
+            self.status.note_begun();
+        }
+        self.status.set_rsm_version(state.versions.rsm());
+        self.handles.effects.note_changes(state.position.change_count);
+
+        let mut summary = self.status.summary();
+        summary.state.versions.clone_from(&state.versions);
+        summary.state.is_used = state.position.is_used;
+        summary.state.reply_bytes = state.dedup.sessions.reply_bytes();
+        summary.state.keys = state.dedup.keys.usage();
+        summary.checks.open_check.clone_from(&state.digests.open_check);
+        summary.checks.has_unconfirmed_replies = state.digests.check_state() != CheckState::Confirmed;
+        summary.checks.state_values = state.digests.state_values;
+        summary.checks.last_result = state.digests.last_result();
+    }
+
+    /// Whether the next start may continue from this state. It must not be half changed, and must be past every entry
+    /// that aborts one of its commands. Otherwise that start would run the command, and panic.
+    fn may_persist(&self, state: &AppliedState) -> bool {
+        !self.status.is_rebuilding() && state.position.index >= self.recovery.last_abort_entry
+    }
+
+    /// Writes the applied marker and takes a snapshot, as far as they are due.
+    fn persist_progress(&mut self) {
+        let state = self.state.lock();
+        if !self.may_persist(&state) {
+            if let Some(marker) = &mut self.marker {
+                marker.pause();
+            }
+            return;
+        }
+        if let Some(marker) = &mut self.marker {
+            marker.write_if_due(&state, self.leader_term);
+        }
+        // A start has replayed entries that the stream has not delivered yet. The cluster may have replaced them.
+        if state.position.index > self.seen {
+            return;
+        }
+        let snapshots = self.snapshotter.step(&state);
+        drop(state);
+
+        let mut summary = self.status.summary();
+        if snapshots.needs.check && !summary.snapshots.needs.check {
+            self.status.check_wanted.notify_one();
+        }
+        summary.snapshots = snapshots;
+    }
+
+    fn begin_shutdown(&mut self, waiting: oneshot::Sender<()>) {
+        match &mut self.shutdown {
+            Some(shutdown) => shutdown.waiting.push(waiting),
+            None => {
+                self.snapshotter.begin_shutdown(&self.state.lock());
+                let check_deadline = Instant::now() + LAST_CHECK_WAIT;
+                self.shutdown = Some(Shutdown { waiting: vec![waiting], check_deadline });
+            }
+        }
+        self.persist_progress();
+    }
+
+    /// Lets the node stop once its last snapshot is saved or given up, and its marker is written.
+    async fn finish_shutdown_if_ready(&mut self) {
+        let is_ready = |shutdown: &mut Shutdown| !self.snapshotter.delays_shutdown(shutdown.check_deadline);
+        let Some(shutdown) = self.shutdown.take_if(is_ready) else { return };
+        if let Some(mut marker) = self.marker.take() {
+            {
+                let state = self.state.lock();
+                if self.may_persist(&state) {
+                    marker.write(&state, self.leader_term);
+                }
+            }
+            marker.finish().await;
+        }
+        drop(shutdown.waiting);
     }
 }
 
-/// Waits until a time. Never returns if there is none.
-async fn at(time: Option<Instant>) {
+fn is_decision(entry: &raft::Entry) -> bool {
+    matches!(&entry.payload, Payload::Command(command) if Decision::is_in(command))
+}
+
+/// Never returns if there is no time.
+async fn sleep_until_some(time: Option<Instant>) {
     match time {
         Some(time) => sleep_until(time).await,
         None => std::future::pending().await,
@@ -358,9 +426,9 @@ async fn at(time: Option<Instant>) {
 }
 
 impl Drop for Applier {
-    /// This also runs if the state machine panics.
+    /// Wakes all that wait for more entries. This also runs if the state machine panics.
     fn drop(&mut self) {
-        self.progress.applied.end();
-        self.progress.seen.end();
+        self.status.applied.close();
+        self.status.seen.close();
     }
 }

@@ -1,9 +1,10 @@
 //! What callers ask of a running state machine: commands, queries and frozen states, and the limits on them.
 
-pub(super) mod commands;
-pub(super) mod dedup;
+mod admission;
+mod commands;
+mod dedup;
 pub(super) mod freeze;
 pub(super) mod limits;
 mod queries;
-pub(super) mod reads;
+mod reads;
 pub(super) mod submit;

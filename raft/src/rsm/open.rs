@@ -1,18 +1,18 @@
-//! Opens a data folder and starts a node with it.
+//! Opens a data directory and starts a node with it.
 
 use std::sync::Arc;
 
 use super::apply::Start;
-use super::apply::marker::{Answered, Answers, program_id};
-use super::apply::replay::{Unfit, check_rows, check_timers, check_versions, open_rows, rehearse};
+use super::apply::marker::{AppliedMarker, MarkerWriter, binary_id};
+use super::apply::replay::{Unfit, check_rows, check_timers, check_versions, new_row_store, open_base, verify_replay};
 use super::config::NodeConfig;
 use super::error::OpenError;
-use super::join::Keeper;
-use super::join::identity;
-use super::repair::rejoin::{block_on, start_over};
+use super::join::{Keeper, identity};
+use super::repair::rejoin::{block_on, rejoin_from_peers};
 use super::repair::scrub::Scrub;
-use super::space::memory::{Quota, memory_limit};
-use super::space::monitor::SpaceKeeper;
+use super::space::memory::memory_limit;
+use super::space::monitor::SpaceMonitor;
+use super::space::quota::{Quota, SavedBy, log_cache_bytes};
 use super::state::AppliedState;
 use super::{DynMachine, DynRsm};
 use crate::core::{RaftConfig, Restored};
@@ -25,16 +25,21 @@ use crate::storage::{
 };
 use crate::{Profile, RaftHandle, RpcTransport, platform};
 
-/// The greatest size of the entries that stay in the log after a snapshot, as a multiple of
-/// [`RsmConfig::snapshot_log_bytes`](super::RsmConfig::snapshot_log_bytes).
+/// The greatest size of the entries that stay in the log after a snapshot, for followers that are behind. It is a
+/// multiple of [`RsmConfig::snapshot_log_bytes`](super::RsmConfig::snapshot_log_bytes).
 const TRAILING_PER_SNAPSHOT: usize = 4;
 
-/// A node replays its log before it starts if its program has changed, and also if its snapshot and its log have at
-/// most this size. Otherwise it replays while it already votes.
-const ALWAYS_REHEARSED_BYTES: u64 = 8 << 20;
+/// A node replays its log before it starts if its binary has changed, and also if its snapshot and its log have at most
+/// this size. With more, that would keep it out of elections for long, so it replays while it already votes.
+const ALWAYS_VERIFIED_BYTES: u64 = 8 << 20;
 
-/// The log cache takes at most this part of the memory: an eighth.
-const MEMORY_PER_LOG_CACHE: u64 = 8;
+/// What a data directory holds.
+struct OpenDirectory {
+    /// `None` if the directory is new, or of the first release.
+    identity: Option<NodeIdentity>,
+    log: Opened,
+    rows: Arc<RowStore>,
+}
 
 impl NodeConfig {
     /// Checks the settings, and whether the data directory belongs to this node. Changes nothing.
@@ -53,136 +58,169 @@ impl NodeConfig {
 impl DynRsm {
     pub(crate) fn open(config: &NodeConfig, machine: Box<dyn DynMachine>) -> Result<Arc<Self>, OpenError> {
         config.check()?;
-        let failed = |error| OpenError::Io { path: config.data.clone(), error };
-        let disk = platform::node_disk(&config.data).map_err(failed)?;
-        let (mut config, signals) = (config.clone(), Arc::new(Signals::default()));
+        let io_error = |error| OpenError::Io { path: config.data.clone(), error };
+        let disk = platform::node_disk(&config.data).map_err(io_error)?;
+        let signals = Arc::new(Signals::default());
+
         let memory = memory_limit();
-        let cache_max = memory.and_then(|memory| usize::try_from(memory / MEMORY_PER_LOG_CACHE).ok());
-        config.log_cache_bytes = config.log_cache_bytes.min(cache_max.unwrap_or(usize::MAX));
-        let quota = Quota::new(config.quota_bytes, memory, &*machine);
-        let (found, opened, rows) = match open_folder(&disk, &config, &signals) {
+        let saved_by = if machine.is_copied_by_snapshots() { SavedBy::Serde } else { SavedBy::Itself };
+        let quota = Quota::new(config.quota_bytes, memory, saved_by);
+        let mut config = config.clone();
+        config.log_cache_bytes = log_cache_bytes(config.log_cache_bytes, memory);
+
+        let OpenDirectory { identity: found, log, rows } = match open_directory(&disk, &config, &signals) {
+            // The simulator has no threads, and calls the repair itself.
             Err(OpenError::Storage(damage)) if damage.is_damage() && !platform::is_simulated() => {
-                config.peers = block_on(start_over(&disk, &config, damage)).map_err(failed)??;
-                open_folder(&disk, &config, &signals)?
+                config.peers = block_on(rejoin_from_peers(&disk, &config, damage)).map_err(io_error)??;
+                open_directory(&disk, &config, &signals)?
             }
             opened => opened?,
         };
-        let config @ NodeConfig { cluster, id, peers, rsm, .. } = &config;
-        log_recovery(*id, &opened.restored);
-        let file = Arc::new(identity::settle(disk.clone(), config, found, &opened.restored)?);
-        let NodeIdentity { static_members, skipped, .. } = file.get();
-        let start = resume(config, (disk.clone(), file.ids().0), &opened, AppliedState::new(machine, skipped, rows))?;
+        log_recovery(config.id, &log.restored);
+        let identity_file = Arc::new(identity::settle(disk.clone(), &config, found, &log.restored)?);
+        let NodeIdentity { static_members, skipped, .. } = identity_file.get();
+        let (incarnation, _) = identity_file.ids();
+        let start = resume(&config, disk.clone(), incarnation, &log, AppliedState::new(machine, skipped, rows))?;
+
+        // A cluster of the first release has its members in the identity file. Later ones have them in the log.
         let membership = Membership::from_voters(static_members.keys().copied());
-        identity::warn_of_peers(config, identity::membership(&opened.restored).unwrap_or(&membership));
-        let mut raft_config = RaftConfig::new(*id, membership, fastrand::u64(..))
-            .incarnation(file.ids().0)
-            .election_timeout(config.election_timeout)
-            .heartbeat(config.heartbeat);
-        raft_config.log_cache_bytes = config.log_cache_bytes;
-        // A log has a segment of room left when it finds its disk full. The entries on their way to it must fit there.
-        let segment_bytes = usize::try_from(disk.segment_bytes()).unwrap_or(usize::MAX);
-        (raft_config.inflight_bytes_max, raft_config.append_bytes_max) = (segment_bytes / 2, segment_bytes / 8);
-        if rsm.snapshot_log_bytes > 0 {
-            // Followers that are behind need some old entries. Their size depends on how large the log gets between
-            // snapshots.
-            let trailing_bytes = rsm.snapshot_log_bytes.saturating_mul(TRAILING_PER_SNAPSHOT);
-            raft_config.trailing_bytes_max = raft_config.trailing_bytes_max.min(trailing_bytes);
-        }
-        let joins = file.standing() == Standing::Joining;
-        let urls = if peers.is_empty() { static_members } else { peers.clone() };
+        identity::warn_of_peers(&config, identity::membership(&log.restored).unwrap_or(&membership));
+        let raft_config = raft_config(&config, membership, incarnation, disk.segment_bytes());
+        let peers = if config.peers.is_empty() { static_members } else { config.peers.clone() };
         let profile = Profile {
-            cluster: cluster.clone(),
-            identity: Some(file.clone()),
-            peers: urls.clone(),
+            cluster: config.cluster.clone(),
+            identity: Some(identity_file.clone()),
+            peers: peers.clone(),
             bootstrap: config.bootstrap,
-            joins,
+            joins: identity_file.standing() == Standing::Joining,
             schema: config.schema.clone(),
             run: Some(RunId::random()),
             http: config.http.clone(),
         };
-        let transport = Arc::new(RpcTransport::new(profile.clone(), *id, &urls));
-        let (raft, apply_stream) = RaftHandle::start(profile, raft_config, opened, transport).map_err(failed)?;
-        tokio::spawn(Keeper::new(raft.clone(), file.clone(), config).run());
-        let rsm = Self::start_with(raft.clone(), apply_stream, start, *rsm);
-        let space = SpaceKeeper::new(rsm.clone(), disk.clone(), signals.clone(), quota);
-        let scrub = Scrub { rsm: rsm.clone(), disk, identity: file, signals };
+        let transport = Arc::new(RpcTransport::new(profile.clone(), config.id, &peers));
+        let (raft, apply_stream) = RaftHandle::start(profile, raft_config, log, transport).map_err(io_error)?;
+        tokio::spawn(Keeper::new(raft.clone(), identity_file.clone(), &config).run());
+
+        let rsm = Self::start_with(raft.clone(), apply_stream, start, config.rsm);
+        let monitor = SpaceMonitor::new(rsm.clone(), disk.clone(), signals.clone(), quota);
+        let scrub = Scrub { rsm: rsm.clone(), disk, identity: identity_file, signals };
         tokio::spawn(async move {
+            // The last two never return, so they run until the node stops.
             tokio::select! {
                 biased;
-                _ended = raft.join() => {}
+                _ = raft.join() => {}
                 () = scrub.run() => {}
-                () = space.run() => {}
+                () = monitor.run() => {}
             }
         });
         Ok(rsm)
     }
 }
 
+fn raft_config(
+    config: &NodeConfig,
+    membership: Membership,
+    incarnation: Incarnation,
+    segment_bytes: u64,
+) -> RaftConfig {
+    let mut raft = RaftConfig::new(config.id, membership, fastrand::u64(..))
+        .incarnation(incarnation)
+        .election_timeout(config.election_timeout)
+        .heartbeat(config.heartbeat);
+    raft.log_cache_bytes = config.log_cache_bytes;
+    // A log has a segment of room left when it finds its disk full. The entries on their way to it must fit there.
+    let segment_bytes = usize::try_from(segment_bytes).unwrap_or(usize::MAX);
+    raft.inflight_bytes_max = segment_bytes / 2;
+    raft.append_bytes_max = segment_bytes / 8;
+    if config.rsm.snapshot_log_bytes > 0 {
+        let trailing_bytes = config.rsm.snapshot_log_bytes.saturating_mul(TRAILING_PER_SNAPSHOT);
+        raft.trailing_bytes_max = raft.trailing_bytes_max.min(trailing_bytes);
+    }
+    raft
+}
+
 /// Reads the identity and opens the log and the tables. Checks the checksums of all files but those of rows.
-fn open_folder(
+fn open_directory(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
     signals: &Arc<Signals>,
-) -> Result<(Option<NodeIdentity>, Opened, Arc<RowStore>), OpenError> {
+) -> Result<OpenDirectory, OpenError> {
     Unfinished::refuse(&**disk)?;
     let found = identity::read(&**disk, config)?;
-    let whose = Identity { cluster: config.cluster.clone(), node: config.id };
+    let owner = Identity { cluster: config.cluster.clone(), node: config.id };
     let wal_config = WalConfig { cache_bytes: config.log_cache_bytes, ..WalConfig::for_disk(&**disk) };
-    let opened = Wal::open_with(disk.clone(), whose, wal_config, signals.clone())?;
+    let log = Wal::open_with(disk.clone(), owner, wal_config, signals.clone())?;
     SnapshotScan::all(&**disk)?;
-    if let (None, Some(cluster_id)) = (&found, identity::membership(&opened.restored).and_then(|it| it.cluster_id)) {
+    // A node writes its identity before any entry that names its cluster. So this one has lost the file.
+    let logged_cluster_id = identity::membership(&log.restored).and_then(|membership| membership.cluster_id);
+    if found.is_none()
+        && let Some(cluster_id) = logged_cluster_id
+    {
         return Err(IdentityFile::missing(&**disk, cluster_id).into());
     }
-    let (rows, is_open) = open_rows(&opened.storage.snapshots(), memory_limit());
-    is_open?;
-    Ok((found, opened, rows))
+    let snapshots = log.storage.snapshots();
+    let rows = new_row_store(&snapshots, memory_limit());
+    open_base(&rows, &snapshots)?;
+    Ok(OpenDirectory { identity: found, log, rows })
 }
 
-/// Checks that this program can continue from a folder, before the node serves or votes.
+/// Checks that this binary can continue from a data directory, before the node serves or votes. `state` is the initial
+/// state. If the log is replayed for that, the node starts from the result.
 fn resume(
     config: &NodeConfig,
-    (disk, incarnation): (Arc<dyn Disk>, Incarnation),
-    opened: &Opened,
-    replica: AppliedState,
+    disk: Arc<dyn Disk>,
+    incarnation: Incarnation,
+    log: &Opened,
+    state: AppliedState,
 ) -> Result<Start, OpenError> {
     let refused = |what| OpenError::Storage(StorageError::Foreign { path: config.data.clone(), what });
-    replica.program.check().and_then(|()| check_versions(&replica, opened)).map_err(refused)?;
-    let (log, is_lenient) = (&opened.restored, config.accepts_changed_replies);
-    let mut start = Start::new(replica, log.snapshot.is_some());
+    state.supported.check().map_err(refused)?;
+    check_versions(&state, log).map_err(refused)?;
+    let mut start = Start::new(state, log.restored.snapshot.as_ref());
     start.holds_version = config.holds_version;
-    if is_lenient {
-        start.be_lenient_to(log.last_index());
+    if config.accepts_changed_replies {
+        start.accept_replies_up_to(log.restored.last_index());
     }
-    let answered = Answered::read(&*disk, incarnation, log)?;
-    let program = program_id((start.replica.machine.machine_type().name)());
-    if let Some(answered) = answered.as_ref().filter(|it| it.program != program || is_small(&*disk, log)) {
-        match rehearse(&mut start.replica, opened, answered, is_lenient) {
+
+    let marker = AppliedMarker::read(&*disk, incarnation, &log.restored)?;
+    let binary = binary_id((start.state.machine.machine_type().name)());
+    let is_same_binary = marker.as_ref().is_some_and(|marker| marker.binary == binary);
+    if let Some(marker) = &marker
+        && (!is_same_binary || is_quick_to_replay(&*disk, &log.restored))
+    {
+        match verify_replay(&mut start.state, log, marker) {
             Ok(()) => {}
             Err(Unfit::Refused(what)) => return Err(refused(what)),
             Err(Unfit::Fails(error)) => start.failure = Some(error),
         }
     }
-    if start.failure.is_none() && answered.as_ref().is_none_or(|it| it.program != program) {
-        check_timers(&start.replica, opened).and_then(|()| check_rows(&start.replica)).map_err(refused)?;
+    if !is_same_binary && start.failure.is_none() {
+        check_timers(&start.state, log).map_err(refused)?;
+        check_rows(&start.state).map_err(refused)?;
     }
-    start.answers = Some(Answers::start(disk, (incarnation, program), answered.as_ref()));
+    start.marker = Some(MarkerWriter::start(disk, incarnation, binary, marker.as_ref()));
     Ok(start)
 }
 
-fn is_small(disk: &dyn Disk, log: &Restored) -> bool {
-    let snapshots = disk.list().unwrap_or_default().into_iter().filter(|name| name.ends_with(".snap"));
-    let snapshot_bytes: u64 = snapshots.filter_map(|name| disk.open(&name).and_then(|file| file.bytes()).ok()).sum();
-    let log_bytes: usize = log.entries.iter().map(Entry::command_bytes).sum();
-    log.evicted.last_index().is_none() && snapshot_bytes + log_bytes as u64 <= ALWAYS_REHEARSED_BYTES
+fn is_quick_to_replay(disk: &dyn Disk, log: &Restored) -> bool {
+    let mut bytes = log.entries.iter().map(Entry::command_bytes).sum::<usize>() as u64;
+    for name in disk.list().unwrap_or_default() {
+        if name.ends_with(".snap") {
+            bytes += disk.open(&name).and_then(|file| file.bytes()).unwrap_or(0);
+        }
+    }
+    // A log that does not fit into its cache is long, and `entries` has only its end.
+    let is_log_in_memory = log.evicted.last_index().is_none();
+    is_log_in_memory && bytes <= ALWAYS_VERIFIED_BYTES
 }
 
 fn log_recovery(id: NodeId, restored: &Restored) {
+    let term = restored.term;
     let last_index = restored.last_index();
     let snapshot_index = restored.snapshot.as_ref().map(|snapshot| snapshot.last_index);
-    if restored.term == 0 && last_index == 0 && snapshot_index.is_none() {
+    if term == 0 && last_index == 0 && snapshot_index.is_none() {
         tracing::info!(id, "the data directory is new");
     } else {
-        let term = restored.term;
         tracing::info!(id, term, last_index, snapshot_index, "recovered the log");
     }
 }

@@ -1,5 +1,9 @@
-//! What keeps the data folder of a node usable: it finds and repairs damage, and keeps space free.
+//! Finds damage in the data directory of a node, and repairs it.
+//!
+//! Every repair is a newer snapshot, which replaces all files before it. A running node takes its own (`scrub`). One
+//! that cannot open its directory gets the leader's (`rejoin`). Damaged `rows` lead from the first to the second.
 
+mod pace;
 pub(super) mod rejoin;
 mod rows;
 pub(super) mod scrub;

@@ -1,21 +1,26 @@
-//! The replicated state of one node: applies log entries to it.
+//! The applied state of one node, and what one entry of the log does to it.
+//!
+//! Everything here is deterministic: nodes that have applied the same entries have the same state. `run` has what a
+//! command does, `decisions` what a decision does, and `snapshot` saves and restores it all.
 
 mod decisions;
 pub(super) mod dyn_machine;
 pub(super) mod halt;
 pub(super) mod header;
 pub(super) mod lock;
-pub(super) mod outcome;
-pub(super) mod panics;
+mod outcome;
+mod panics;
 pub(super) mod parts;
 pub(super) mod run;
 pub(super) mod sessions;
 pub(super) mod snapshot;
+mod time;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::de::IgnoredAny;
 use traitwire::log::{Excerpt, LogThrottle};
 
 use self::dyn_machine::DynMachine;
@@ -24,209 +29,207 @@ use self::outcome::CommandOutcome;
 use self::panics::Panics;
 use self::parts::Parts;
 use self::sessions::{Opening, SessionNames, Sessions};
-use crate::bugs::versions::VersionBug;
+use self::snapshot::RestoredSnapshot;
+use self::time::StateTime;
+use super::ApplyContext;
+use super::checks::tracker::DigestTracker;
+use super::effects::Effects;
+use super::idempotency::IdempotencyCache;
+use super::log::calendar::Calendar;
+use super::log::clock::LogClock;
+use super::log::decision::Decision;
+use super::log::entry::{Action, Entry, RunEntry, Stamp};
+use super::log::known_commands::KnownCommands;
+use super::machine::supported::SupportedVersions;
+use super::machine::version::Versions;
+use super::snapshots::freeze_time::FreezeTime;
+use super::snapshots::requests::SnapshotRequests;
+use super::snapshots::tables::Tables;
 use crate::rows::RowStore;
-use crate::rows::serde_context::RestoredTables;
-use crate::rsm::ApplyContext;
-use crate::rsm::checks::tracker::DigestTracker;
-use crate::rsm::effects::Effects;
-use crate::rsm::idempotency::IdempotencyCache;
-use crate::rsm::log::calendar::Calendar;
-use crate::rsm::log::clock::LogClock;
-use crate::rsm::log::decision::Decision;
-use crate::rsm::log::entry::{Action, Entry, RunEntry, Stamp};
-use crate::rsm::log::known_commands::KnownCommands;
-use crate::rsm::machine::supported::SupportedVersions;
-use crate::rsm::machine::version::Versions;
-use crate::rsm::snapshots::freeze_time::Freezes;
-use crate::rsm::snapshots::tables::Tables;
 use crate::services::raft::{self, Command, Index, Payload, Term};
 use crate::services::replicated::retries::RecentCommands;
-use crate::services::rsm::{Ticket, TimerCount};
 
-/// The contribution of a skipped entry to digests. Nodes that disagree about skipping it have different states.
+/// What a skipped entry adds to the digests. Nodes that disagree about skipping it have different states.
 const SKIPPED: &str = "\0skipped";
 
 static SKIPPED_LOG: LogThrottle = LogThrottle::new(Duration::from_secs(10));
 
-/// The replicated state of one node.
-pub(in crate::rsm) struct AppliedState {
-    pub(in crate::rsm) machine: Box<dyn DynMachine>,
-    pub(in crate::rsm) program: SupportedVersions,
-    pub(in crate::rsm) parts: Parts,
-    pub(in crate::rsm) sessions: Sessions,
-    pub(in crate::rsm) keys: IdempotencyCache,
-    pub(in crate::rsm) recent: RecentCommands,
-    pub(in crate::rsm) panics: Panics,
-    pub(in crate::rsm) versions: Versions,
-    pub(in crate::rsm) clock: LogClock,
-    /// The time that the last command has seen.
-    pub(in crate::rsm) seen_ms: u64,
-    pub(in crate::rsm) calendar: Calendar,
-    pub(in crate::rsm) effects: Effects,
-    pub(in crate::rsm) freezes: Freezes,
-    pub(in crate::rsm) tables: Arc<Tables>,
-    /// The tables in the snapshot from which the state was built.
-    pub(in crate::rsm) found: RestoredTables,
-    /// How often the state has changed in this process.
-    pub(in crate::rsm) changes: u64,
+/// The user's state machine, and all else that follows from the entries up to `position.index`.
+pub(super) struct AppliedState {
+    pub(super) machine: Box<dyn DynMachine>,
+    /// Saves and restores the machine, one service after the other.
+    parts: Parts,
+    /// The versions that this binary can run.
+    pub(super) supported: SupportedVersions,
+    /// The versions in the log, by which commands run.
+    pub(super) versions: Versions,
+    pub(super) position: Position,
+    pub(super) dedup: Dedup,
+    panics: Panics,
+    pub(super) digests: DigestTracker,
+    time: StateTime,
+    pub(super) handles: StateHandles,
+    pub(super) restored: RestoredSnapshot,
+    pub(super) lookahead: Lookahead,
     /// The name of the cluster, by which queries recognize their callers.
-    pub(in crate::rsm) cluster: Option<Arc<str>>,
-    pub(in crate::rsm) commands: KnownCommands,
-    pub(in crate::rsm) applied: Index,
-    /// The term of that entry.
-    pub(in crate::rsm) applied_term: Term,
-    /// The index of the snapshot from which the state was built.
-    pub(in crate::rsm) restored_at: Index,
-    pub(in crate::rsm) restored_extras: Extras,
-    /// The index of the last entry that has raised a version or brought a new state into use. It needs a snapshot.
-    pub(in crate::rsm) raised_at: Index,
-    /// Whether the state is not the initial one, or may not be.
-    pub(in crate::rsm) is_used: bool,
-    pub(in crate::rsm) ledger: DigestTracker,
-    /// The digest of format 1: the CRC-32 of the text of all replies. It is kept for snapshots while everything has
-    /// version 1, because programs that know nothing else continue it.
-    pub(in crate::rsm) first_digest: u32,
-    pub(in crate::rsm) known: Known,
+    pub(super) cluster: Option<Arc<str>>,
+}
+
+/// How far the state has come.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Position {
+    /// The last applied entry.
+    pub(super) index: Index,
+    pub(super) term: Term,
+    /// Whether the state may differ from the initial one.
+    pub(super) is_used: bool,
+    /// How often the state has changed in this process. Live queries run again when this grows.
+    pub(super) change_count: u64,
+}
+
+/// What makes a repeated command take effect only once.
+#[derive(Default)]
+pub(super) struct Dedup {
+    pub(super) sessions: Sessions,
+    pub(super) keys: IdempotencyCache,
+    /// For retries that have neither a request id nor a key. This is in no snapshot.
+    pub(super) recent: RecentCommands,
+}
+
+/// The parts of a state that have locks of their own, so that other tasks can use them without the lock of the state.
+/// Clones share them, and a restore changes them in place.
+#[derive(Clone)]
+pub(super) struct StateHandles {
+    pub(super) clock: LogClock,
+    pub(super) calendar: Calendar,
+    pub(super) effects: Effects,
+    pub(super) commands: KnownCommands,
+    pub(super) session_names: SessionNames,
+    pub(super) tables: Arc<Tables>,
+    pub(super) freeze_time: FreezeTime,
+    pub(super) snapshot_requests: SnapshotRequests,
 }
 
 /// What a node knows about entries before it applies them.
 #[derive(Default)]
-pub(in crate::rsm) struct Known {
+pub(super) struct Lookahead {
     /// Entries that all nodes skip at an operator's request.
-    pub(in crate::rsm) skipped: BTreeSet<Index>,
-    /// Commands that a later entry declares void.
-    pub(in crate::rsm) void: BTreeSet<Index>,
-    /// Entries up to here were written before this node started. Nobody asks for its state at their marks.
-    pub(in crate::rsm) history_end: Index,
-    /// Entries up to here are applied a second time, in a rebuild. Nobody asks for the state at their marks either.
-    pub(in crate::rsm) revisited_to: Index,
-    /// Verdicts up to here are not held against this program, at an operator's request.
-    pub(in crate::rsm) lenient_to: Index,
+    pub(super) skipped: BTreeSet<Index>,
+    /// Commands that a later entry aborts.
+    pub(super) aborted: BTreeSet<Index>,
+    /// The entries up to here were written before this node started.
+    pub(super) history_end: Index,
+    /// The entries up to here are applied a second time, in a rebuild.
+    pub(super) reapplied_end: Index,
+    /// The checks up to here are not held against this binary, at an operator's request.
+    pub(super) accepted_replies_end: Index,
 }
 
-/// What a snapshot holds beside the state.
-#[derive(Clone, Default)]
-pub(in crate::rsm) struct Extras {
-    pub(in crate::rsm) timers: Vec<TimerCount>,
-    /// About the size of its replies and events.
-    pub(in crate::rsm) bytes: u64,
-}
-
-impl Extras {
-    pub(in crate::rsm) fn new(AppliedState { effects, sessions, .. }: &AppliedState) -> Self {
-        Self { timers: effects.timer_counts(), bytes: sessions.reply_bytes() + effects.event_bytes() }
+impl Lookahead {
+    /// Whether an entry is older than this process, or is applied a second time. Its log lines would then be repeats,
+    /// and no leader asks for the state at its check.
+    fn is_replayed(&self, index: Index) -> bool {
+        index <= self.history_end || index <= self.reapplied_end
     }
 }
 
-/// An entry whose head is read once, for both [`AppliedState::prefetch`] and [`AppliedState::apply`].
-pub(in crate::rsm) struct Upcoming<'a> {
+/// An entry that is recognized once, for both [`AppliedState::prefetch`] and [`AppliedState::apply`].
+pub(super) struct PreparedEntry<'a> {
     entry: &'a raft::Entry,
+    /// Its parts, if it is a command in the usual form. Those are found without a parser.
     run: Option<RunEntry<'a>>,
 }
 
-impl<'a> Upcoming<'a> {
-    pub(in crate::rsm) fn new(entry: &'a raft::Entry) -> Self {
-        let run = if let Payload::Command(command) = &entry.payload { RunEntry::recognize(command) } else { None };
+impl<'a> PreparedEntry<'a> {
+    pub(super) fn new(entry: &'a raft::Entry) -> Self {
+        let run = match &entry.payload {
+            Payload::Command(command) => RunEntry::recognize(command),
+            Payload::Membership(_) | Payload::Blank => None,
+        };
         Self { entry, run }
     }
 }
 
-impl AppliedState {
-    /// Whether the command of a ticket has run, and its reply is kept.
-    pub(in crate::rsm) fn has_reply(&self, ticket: &Ticket) -> bool {
-        self.sessions.has_reply(ticket)
-    }
+/// The outcome of an entry, for the caller that waits under its id.
+pub(super) struct EntryOutcome {
+    pub(super) id: u64,
+    pub(super) outcome: CommandOutcome,
+}
 
-    /// Creates the initial state. The entries in `skipped` are not applied.
-    pub(in crate::rsm) fn new(machine: Box<dyn DynMachine>, skipped: BTreeSet<Index>, rows: Arc<RowStore>) -> Self {
+impl AppliedState {
+    /// Creates the initial state. The entries in `skipped` will not be applied.
+    pub(super) fn new(machine: Box<dyn DynMachine>, skipped: BTreeSet<Index>, rows: Arc<RowStore>) -> Self {
         let parts = Parts::new(&*machine);
-        Self {
-            program: machine.machine_type().supported_versions().with_fields(parts.fields(&*machine)),
-            parts,
-            tables: Tables::new(rows),
-            found: RestoredTables::default(),
-            machine,
-            seen_ms: 0,
-            sessions: Sessions::default(),
-            keys: IdempotencyCache::default(),
-            recent: RecentCommands::default(),
-            panics: Panics::default(),
-            versions: Versions::default(),
+        let supported = machine.machine_type().supported_versions().with_fields(parts.fields(&*machine));
+        let dedup = Dedup::default();
+        let handles = StateHandles {
             clock: LogClock::default(),
             calendar: Calendar::default(),
             effects: Effects::default(),
-            freezes: Freezes::default(),
-            changes: 0,
-            cluster: None,
             commands: KnownCommands::default(),
-            applied: 0,
-            applied_term: 0,
-            restored_at: 0,
-            restored_extras: Extras::default(),
-            raised_at: 0,
-            is_used: false,
-            ledger: DigestTracker::default(),
-            first_digest: 0,
-            known: Known { skipped, ..Known::default() },
+            session_names: dedup.sessions.names(),
+            tables: Tables::new(rows),
+            freeze_time: FreezeTime::default(),
+            snapshot_requests: SnapshotRequests::default(),
+        };
+        Self {
+            machine,
+            parts,
+            supported,
+            versions: Versions::default(),
+            position: Position::default(),
+            dedup,
+            panics: Panics::default(),
+            digests: DigestTracker::default(),
+            time: StateTime::default(),
+            handles,
+            restored: RestoredSnapshot::default(),
+            lookahead: Lookahead { skipped, ..Lookahead::default() },
+            cluster: None,
         }
     }
 
-    /// The sessions by the names that clients use.
-    pub(in crate::rsm) fn session_names(&self) -> SessionNames {
-        self.sessions.names()
+    /// Announces the commands in these entries to the state machine, which may load their data into the CPU's cache.
+    pub(super) fn prefetch(&self, entries: &[PreparedEntry<'_>]) {
+        let runs = entries.iter().filter_map(|entry| entry.run.as_ref());
+        self.machine.prefetch(&mut runs.map(|run| run.command));
     }
 
-    /// Announces the commands in these entries to the state machine.
-    pub(in crate::rsm) fn prefetch(&self, entries: &[Upcoming<'_>]) {
-        self.machine.prefetch(&mut entries.iter().filter_map(|entry| Some(entry.run.as_ref()?.command)));
-    }
-
-    /// Applies an entry. Returns its id and the outcome for the waiting caller.
+    /// Applies an entry. Returns `None` for one that no caller waits for.
     ///
     /// # Errors
     /// After [`Halt::Panicked`] the state may be half changed, and must be restored.
-    pub(in crate::rsm) fn apply(
-        &mut self,
-        index: Index,
-        entry: Upcoming<'_>,
-    ) -> Result<Option<(u64, CommandOutcome)>, Halt> {
-        let Upcoming { entry, run } = entry;
-        let outcome = match &entry.payload {
-            Payload::Command(command) if self.known.skipped.contains(&index) => {
-                tracing::warn!(index, "skipped a command at an operator's request: {}", Excerpt(command.json()));
-                self.note_skipped(index);
-                self.skip_timer(index, command);
-                None
+    pub(super) fn apply(&mut self, index: Index, prepared: PreparedEntry<'_>) -> Result<Option<EntryOutcome>, Halt> {
+        let PreparedEntry { entry, run } = prepared;
+        let mut outcome = None;
+        match &entry.payload {
+            Payload::Command(command) if self.lookahead.skipped.contains(&index) => {
+                self.skip_on_request(index, command);
             }
-            Payload::Command(command) if Decision::is_in(command) => {
-                let read = Decision::read(command, entry.term).map_err(|error| Halt::unknown(index, &error))?;
-                if let Some((decision, at)) = read {
-                    self.clock.advance(at);
-                    self.carry_out(index, decision)?;
-                }
-                None
-            }
-            Payload::Command(command) => self.apply_command(index, command, run)?,
+            Payload::Command(command) if Decision::is_in(command) => self.apply_decision(index, entry.term, command)?,
+            Payload::Command(command) => outcome = self.apply_command(index, command, run)?,
             Payload::Membership(membership) => {
                 // Nodes that disagree about the members must not continue, even if their states are the same.
-                self.note(index, membership);
-                self.note_text(&serde_json::to_string(membership).expect("it has string keys"));
-                None
+                self.digest_own_step(index, membership);
+                self.digest_in_first_format(&serde_json::to_string(membership).expect("it has string keys"));
             }
-            Payload::Blank => None,
-        };
-        (self.applied, self.applied_term) = (index, entry.term);
+            Payload::Blank => {}
+        }
+        self.position.index = index;
+        self.position.term = entry.term;
         Ok(outcome)
     }
 
-    /// Removes the timer that a skipped entry would have run. The next entry would run it otherwise.
-    fn skip_timer(&mut self, index: Index, command: &Command) {
-        if self.versions.has_format_4()
+    fn skip_on_request(&mut self, index: Index, command: &Command) {
+        tracing::warn!(index, "skipped a command at an operator's request: {}", Excerpt(command.json()));
+        self.digest_skipped(index);
+        // The entry of a timer names none, so the next such entry would run the timer that was to be skipped.
+        if self.versions.rsm().drops_skipped_timers()
             && let Ok(Some(Entry { at, wall, action: Action::Timer, .. })) = Entry::read(command, true)
         {
-            self.stamped(index, Stamp { at, wall, by: None }, 0);
-            self.effects.take_due(self.clock.advance(at));
+            self.enter_entry(index, Stamp { at, wall, by: None }, 0);
+            let now_ms = self.handles.clock.advance(at);
+            self.handles.effects.take_due(now_ms);
         }
     }
 
@@ -235,131 +238,111 @@ impl AppliedState {
         index: Index,
         command: &Command,
         run: Option<RunEntry<'_>>,
-    ) -> Result<Option<(u64, CommandOutcome)>, Halt> {
-        if let Some(RunEntry { id, stamp, ticket, key, command }) = run {
-            let cx = self.stamped(index, stamp, id);
-            let outcome = self.run_once(&cx, ticket.as_ref(), key, command);
-            // A command that is not JSON has not run: its entry has more members, and needs the parser below.
-            let has_run = matches!(outcome, Ok(CommandOutcome::Reply(_)) | Err(Halt::Panicked { .. }));
-            if has_run || serde_json::from_str::<serde::de::IgnoredAny>(command).is_ok() {
-                self.clock.advance(stamp.at);
-                return Ok(Some((id, outcome?)));
-            }
+    ) -> Result<Option<EntryOutcome>, Halt> {
+        if let Some(run) = run
+            && let Some(outcome) = self.apply_recognized(index, run)?
+        {
+            return Ok(Some(outcome));
         }
-        let read = Entry::read(command, self.versions.has_checks()).map_err(|error| Halt::unknown(index, &error))?;
-        let Some(Entry { id, owner, at, wall, by, action }) = read else {
-            if let Some(suppressed) = SKIPPED_LOG.permit() {
-                tracing::error!(
-                    index,
-                    suppressed,
-                    "skipped an entry that is not a command: {}",
-                    Excerpt(command.json())
-                );
+        let is_strict = self.versions.rsm().refuses_unknown_formats();
+        match Entry::read(command, is_strict) {
+            Ok(Some(entry)) => self.apply_parsed(index, entry).map(Some),
+            Ok(None) => {
+                self.skip_foreign(index, command);
+                Ok(None)
             }
-            self.note_skipped(index);
+            Err(error) => Err(Halt::unknown(index, &error)),
+        }
+    }
+
+    /// The fast path, which reads the JSON of a command only once. Returns `None` if the entry needs the parser.
+    ///
+    /// Recognizing takes the whole end of the entry for the command. If further members follow the command, that text
+    /// is not JSON, and the state machine cannot have run it.
+    fn apply_recognized(&mut self, index: Index, run: RunEntry<'_>) -> Result<Option<EntryOutcome>, Halt> {
+        let RunEntry { id, stamp, ticket: request_id, key, command } = run;
+        let cx = self.enter_entry(index, stamp, id);
+        let outcome = self.run_once(&cx, request_id.as_ref(), key, command);
+        let has_run = matches!(outcome, Ok(CommandOutcome::Reply(_)) | Err(Halt::Panicked { .. }));
+        if !has_run && serde_json::from_str::<IgnoredAny>(command).is_err() {
             return Ok(None);
-        };
-        let mut cx = self.stamped(index, Stamp { at, wall, by: by.as_deref() }, id);
-        self.clock.advance(at);
+        }
+        self.handles.clock.advance(stamp.at);
+        Ok(Some(EntryOutcome { id, outcome: outcome? }))
+    }
+
+    fn apply_parsed(&mut self, index: Index, entry: Entry<'_>) -> Result<EntryOutcome, Halt> {
+        let Entry { id, owner, at, wall, by, action } = entry;
+        let mut cx = self.enter_entry(index, Stamp { at, wall, by: by.as_deref() }, id);
+        self.handles.clock.advance(at);
         let outcome = match action {
-            Action::Run { ticket, key, command } => self.run_once(&cx, ticket.as_ref(), key, command.get())?,
+            Action::Run { ticket: request_id, key, command } => {
+                self.run_once(&cx, request_id.as_ref(), key, command.get())?
+            }
             Action::Timer => {
                 self.run_timer(&mut cx)?;
-                CommandOutcome::Reply("null".to_owned())
+                CommandOutcome::null()
             }
             Action::KnowCommands(names) => {
                 self.know_commands(index, names);
-                CommandOutcome::Reply("null".to_owned())
+                CommandOutcome::null()
             }
             Action::OpenSession => {
-                let opening = Opening { owner: owner.unwrap_or(0), name: owner.map(|_| id) };
-                CommandOutcome::Reply(self.sessions.open(index, opening).to_string())
+                // The random id of the entry is the session's name. The first release wrote no owner, and named
+                // sessions by their index.
+                let opening = match owner {
+                    Some(owner) => Opening { owner, name: Some(id) },
+                    None => Opening { owner: 0, name: None },
+                };
+                CommandOutcome::Reply(self.dedup.sessions.open(index, opening).to_string())
             }
-            Action::Compare { .. } => CommandOutcome::Reply("null".to_owned()),
+            // The first release compared its digests with such entries.
+            Action::Compare { .. } => CommandOutcome::null(),
         };
-        Ok(Some((id, outcome)))
+        Ok(EntryOutcome { id, outcome })
     }
 
-    /// Notes that the initial state is about to change, and checks that this program has the rules for that.
-    pub(in crate::rsm) fn check_used(&mut self, index: Index) -> Result<(), Halt> {
-        self.is_used = true;
+    /// Skips text that is not an entry of any format: another user of the Raft log has written it.
+    fn skip_foreign(&mut self, index: Index, command: &Command) {
+        if let Some(suppressed) = SKIPPED_LOG.permit() {
+            tracing::error!(index, suppressed, "skipped an entry that is not a command: {}", Excerpt(command.json()));
+        }
+        self.digest_skipped(index);
+    }
+
+    /// Notes that the initial state is about to change. A log without versions has version 1 of everything, so this is
+    /// the first moment at which this binary must have the rules of that.
+    fn begin_use(&mut self, index: Index) -> Result<(), Halt> {
+        self.position.is_used = true;
         if self.versions.is_empty() {
-            self.program.can_run(&self.versions).map_err(|reason| Halt::Version { index, reason })?;
+            self.supported.can_run(&self.versions).map_err(|reason| Halt::Version { index, reason })?;
         }
         Ok(())
     }
 
-    /// Adds what the machinery has done at an index to the digest of replies.
-    pub(in crate::rsm) fn note(&mut self, index: Index, what: &impl serde::Serialize) {
-        if self.versions.has_checks() {
-            self.ledger.add(index, what);
+    /// Adds what Traitwire itself has done at an index to the digest of replies.
+    fn digest_own_step(&mut self, index: Index, step: &impl serde::Serialize) {
+        if self.versions.rsm().checks_consistency() {
+            self.digests.add_own_step(index, step);
         }
     }
 
-    /// Adds a text to the digest of format 1.
-    pub(in crate::rsm) fn note_text(&mut self, text: &str) {
-        if self.versions.is_empty() {
-            let mut digest = crc32fast::Hasher::new_with_initial(self.first_digest);
-            digest.update(text.as_bytes());
-            self.first_digest = digest.finalize();
+    fn digest_in_first_format(&mut self, text: &str) {
+        if self.versions.needs_first_formats() {
+            let mut crc = crc32fast::Hasher::new_with_initial(self.digests.first_format_crc);
+            crc.update(text.as_bytes());
+            self.digests.first_format_crc = crc.finalize();
         }
     }
 
-    fn note_skipped(&mut self, index: Index) {
-        self.note(index, &SKIPPED);
-        self.note_text(SKIPPED);
+    fn digest_skipped(&mut self, index: Index) {
+        self.digest_own_step(index, &SKIPPED);
+        self.digest_in_first_format(SKIPPED);
     }
 
-    /// The context of a query.
-    pub(in crate::rsm) fn context(&self) -> ApplyContext {
-        // A new cluster is about to get the versions of its program.
-        let versions = if self.is_used { self.versions.clone() } else { self.program.newest() };
-        let time_ms = self.clock.applied_ms();
-        let mut cx = self.context_with(versions, self.applied, time_ms, self.applied);
-        if let Some(held_ms) = self.held_ms(time_ms) {
-            cx.hold_at(held_ms);
-        }
-        cx.for_current_call(self.cluster.clone())
-    }
-
-    /// The time that calls see instead of this time of the log, if a timer is overdue.
-    pub(in crate::rsm) fn held_ms(&self, time_ms: u64) -> Option<u64> {
-        let held_ms = self.effects.first_time_ms().max(self.seen_ms);
-        (held_ms < time_ms && self.versions.has_format_4()).then_some(held_ms)
-    }
-
-    /// Keeps a command at this time of the log from seeing a time beyond a timer that has not run.
-    pub(in crate::rsm) fn hold_time(&mut self, cx: &mut ApplyContext, time_ms: u64) {
-        self.seen_ms = self.held_ms(time_ms).unwrap_or(time_ms);
-        cx.hold_at(self.seen_ms);
-    }
-
-    /// Corrects the calendar as an entry says, and returns the context of its command.
-    fn stamped(&mut self, index: Index, Stamp { at, wall, by }: Stamp<'_>, seed: u64) -> ApplyContext {
-        let before_ms = self.clock.applied_ms();
-        if let Some(wall) = wall {
-            self.calendar.correct(before_ms, at, wall);
-            self.effects.set_date_offset(self.calendar.setting().offset_ms);
-        }
-        let cx = self.context_at(index, before_ms.max(at), seed);
-        match by {
-            Some(name) => cx.with_caller(name),
-            None => cx,
-        }
-    }
-
-    pub(in crate::rsm) fn context_at(&mut self, index: Index, time_ms: u64, seed: u64) -> ApplyContext {
-        // Commands run by the version in the log. A new program also runs old entries.
-        let versions =
-            if !VersionBug::ProgramVersionApplies.is_seeded() { self.versions.clone() } else { self.program.newest() };
-        let mut cx = self.context_with(versions, index, time_ms, seed);
-        self.hold_time(&mut cx, time_ms);
-        cx
-    }
-
-    fn context_with(&self, versions: Versions, index: Index, time_ms: u64, seed: u64) -> ApplyContext {
-        let first = self.program.services().next().map_or(1, |service| versions.get(service));
-        let cx = ApplyContext::new(index, Duration::from_millis(time_ms), seed).with_version(first);
-        cx.in_log(versions).with_date_ms(self.calendar.date_ms(time_ms))
+    /// Notes that a command or an upgrade has returned, and carries out the timers and events that it has recorded.
+    fn commit_effects(&mut self, cx: &ApplyContext) {
+        self.position.change_count += 1;
+        self.handles.effects.take_from(cx);
     }
 }

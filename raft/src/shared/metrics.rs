@@ -12,6 +12,9 @@ use crate::services::raft::NodeId;
 /// The label with the id of another node.
 type To = [(&'static str, NodeId); 1];
 
+/// The label that says why a snapshot was taken.
+type Reason = [(&'static str, &'static str); 1];
+
 /// The counters of a node. Everything else is read from its status.
 #[derive(Debug)]
 pub struct RaftMetrics {
@@ -27,6 +30,7 @@ pub struct RaftMetrics {
     pub(crate) replays: Counter,
     /// The bytes of the commands written to the log. Snapshots set their pace by it.
     pub(crate) logged_bytes: Counter,
+    snapshots: Family<Reason, Counter>,
     sync_time: Histogram,
     round_trips: Family<To, Histogram>,
 }
@@ -47,6 +51,7 @@ impl Default for RaftMetrics {
             forwarded_commands: Counter::default(),
             replays: Counter::default(),
             logged_bytes: Counter::default(),
+            snapshots: Family::default(),
             sync_time: histogram(),
             round_trips: Family::new_with_constructor(histogram),
         }
@@ -57,6 +62,11 @@ impl RaftMetrics {
     /// Notes that the node follows another leader than before.
     pub(crate) fn leader_changed(&self) {
         self.leader_changes.inc();
+    }
+
+    /// Notes that the node has saved a snapshot of its own.
+    pub(crate) fn snapshot_taken(&self, reason: &'static str) {
+        self.snapshots.get_or_create(&[("reason", reason)]).inc();
     }
 
     /// Notes how long the disk took for a sync.
@@ -90,6 +100,8 @@ impl RaftMetrics {
         registry.register("traitwire_server_forwarded_commands", help, self.forwarded_commands.clone());
         let help = "Calls that have got the stored reply of their idempotency key";
         registry.register("traitwire_server_idempotent_replays", help, self.replays.clone());
+        let help = "Snapshots that this node has taken, by their reason";
+        registry.register("traitwire_server_snapshots_taken", help, self.snapshots.clone());
         let help = "Bytes of the commands that this node has written to its log";
         registry.register_with_unit("traitwire_disk_wal_write", help, Unit::Bytes, self.logged_bytes.clone());
         let help = "Time that the disk takes to make a batch of the log durable";

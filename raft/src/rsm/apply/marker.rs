@@ -1,6 +1,6 @@
-//! The file in which a node notes how far it has applied the log, and the digest of its replies since the last verdict.
+//! The applied marker: how far a node has applied the log, and the digest of its replies since the last confirmed check.
 //!
-//! Verdicts come about once a second. With this file, the next start also notices a changed reply to the very last
+//! Checks come about once a second. With this file, the next start also notices a changed reply to the very last
 //! command. It is `answers.json`, one line that is overwritten in place and never synced:
 //! `{"format":1,"crc32":N,"answered":{…}}`. A file that is missing, old or torn only makes that check shorter.
 
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::core::Restored;
 use crate::platform;
 use crate::rsm::Digest;
-use crate::rsm::checks::tracker::Standing;
+use crate::rsm::checks::tracker::CheckState;
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums};
 use crate::rsm::state::AppliedState;
 use crate::services::raft::{Incarnation, Index, Term};
@@ -29,37 +29,42 @@ const FORMAT: u32 = 1;
 /// The most that is read of the file. A digest with all its fields takes less.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// Under load, the file is written once in this time.
+/// Under load, the file is written once in this time, so that it costs a command next to nothing.
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// After a quiet time, this many writes happen at once.
+/// After a quiet time, this many writes need not wait. So the marker of a few commands in a row is exact at once.
 const BURST: u32 = 64;
 
 #[derive(Serialize, Deserialize)]
 struct Envelope {
     format: u32,
     crc32: u32,
-    answered: Box<RawValue>,
+    #[serde(rename = "answered")]
+    marker: Box<RawValue>,
 }
 
 /// The content of the file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(in crate::rsm) struct Answered {
+pub(in crate::rsm) struct AppliedMarker {
     incarnation: Incarnation,
-    /// See [`program_id`].
-    pub(in crate::rsm) program: u64,
+    /// See [`binary_id`].
+    #[serde(rename = "program")]
+    pub(in crate::rsm) binary: u64,
     /// The last applied entry.
     pub(super) index: Index,
     term: Term,
     /// The format of `replies`.
-    pub(super) digests: u32,
+    #[serde(rename = "digests")]
+    pub(super) digest_format: u32,
     /// The first entry in `replies`; 0 if there is none to check.
-    pub(super) first: Index,
+    #[serde(rename = "first")]
+    pub(super) first_reply: Index,
     pub(super) replies: Sums,
 }
 
-/// Tells the executable that runs now, with its state machine, from others.
-pub(in crate::rsm) fn program_id(machine_name: &str) -> u64 {
+/// A number that changes whenever another executable, or another state machine, runs on the data.
+pub(in crate::rsm) fn binary_id(machine_name: &str) -> u64 {
+    // A simulated run must not depend on a file's date.
     if platform::is_simulated() {
         return 0;
     }
@@ -67,8 +72,11 @@ pub(in crate::rsm) fn program_id(machine_name: &str) -> u64 {
     Digest::hash(0, format!("{file:?} {machine_name}").as_bytes())
 }
 
-impl Answered {
-    /// Reads the file, if it is intact and belongs to this log.
+impl AppliedMarker {
+    /// Reads the file. `None` unless it is intact and belongs to this log.
+    ///
+    /// # Errors
+    /// If a later release has written it.
     pub(in crate::rsm) fn read(
         disk: &dyn Disk,
         incarnation: Incarnation,
@@ -76,127 +84,182 @@ impl Answered {
     ) -> Result<Option<Self>, StorageError> {
         let mut bytes = vec![0; FILE_BYTES_MAX];
         let Ok(length) = disk.open(ANSWERS_NAME).and_then(|file| file.read_at(&mut bytes, 0)) else { return Ok(None) };
+        // The end of a longer, older line may follow.
         let line = bytes[..length].split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let is_intact = |it: &Envelope| crc32fast::hash(it.answered.get().as_bytes()) == it.crc32;
-        let envelope = serde_json::from_slice(line).ok().filter(is_intact);
-        if envelope.as_ref().is_some_and(|it| format::is_flipped(it.format, FORMAT)) {
+        let envelope = serde_json::from_slice(line).ok().filter(Envelope::is_intact);
+        // The checksum does not cover the format's number. A flipped bit there must not look like a later release.
+        if envelope.as_ref().is_some_and(|envelope| format::is_flipped(envelope.format, FORMAT)) {
             return Ok(None);
         }
-        format::check(line, FORMAT)
-            .map_err(|error| StorageError::Foreign { path: disk.path(ANSWERS_NAME), what: error.to_string() })?;
-        let answered = envelope.and_then(|it| serde_json::from_str::<Self>(it.answered.get()).ok());
-        Ok(answered.filter(|it| it.incarnation == incarnation && it.is_in(log)))
+        if let Err(error) = format::check(line, FORMAT) {
+            return Err(StorageError::Foreign { path: disk.path(ANSWERS_NAME), what: error.to_string() });
+        }
+        let Some(envelope) = envelope else { return Ok(None) };
+        let Ok(marker) = serde_json::from_str::<Self>(envelope.marker.get()) else { return Ok(None) };
+        if marker.incarnation != incarnation || !marker.is_in(log) {
+            return Ok(None);
+        }
+        Ok(Some(marker))
     }
 
+    /// Whether the log or its snapshot has the marked entry. A node may apply an entry before its own disk has it.
     fn is_in(&self, log: &Restored) -> bool {
-        let in_memory = self.index.checked_sub(log.first_in_memory()).and_then(|place| log.entries.get(place as usize));
-        let term = in_memory.map(|entry| entry.term).or(log.evicted.span_from(self.index).map(|span| span.term));
-        term == Some(self.term) || log.snapshot.as_ref().is_some_and(|snapshot| snapshot.last_index >= self.index)
+        if log.snapshot.as_ref().is_some_and(|snapshot| snapshot.last_index >= self.index) {
+            return true;
+        }
+        let offset = self.index.checked_sub(log.first_in_memory());
+        let term = match offset.and_then(|offset| log.entries.get(offset as usize)) {
+            Some(entry) => Some(entry.term),
+            None => log.evicted.span_from(self.index).map(|span| span.term),
+        };
+        term == Some(self.term)
     }
 
     fn write(&self, disk: &dyn Disk) -> io::Result<()> {
-        let answered = serde_json::value::to_raw_value(self)?;
-        let crc32 = crc32fast::hash(answered.get().as_bytes());
-        let mut line = serde_json::to_vec(&Envelope { format: FORMAT, crc32, answered })?;
+        let marker = serde_json::value::to_raw_value(self)?;
+        let crc32 = crc32fast::hash(marker.get().as_bytes());
+        let mut line = serde_json::to_vec(&Envelope { format: FORMAT, crc32, marker })?;
         line.push(b'\n');
-        disk.open(ANSWERS_NAME).or_else(|_| disk.create(ANSWERS_NAME))?.write_at(&line, 0)
+        let file = disk.open(ANSWERS_NAME).or_else(|_| disk.create(ANSWERS_NAME))?;
+        file.write_at(&line, 0)
+    }
+}
+
+impl Envelope {
+    fn is_intact(&self) -> bool {
+        crc32fast::hash(self.marker.get().as_bytes()) == self.crc32
     }
 }
 
 /// Keeps the file of a running node up to date.
-pub(in crate::rsm) struct Answers {
+pub(in crate::rsm) struct MarkerWriter {
     disk: Arc<dyn Disk>,
     incarnation: Incarnation,
-    program: u64,
-    /// Whether the file is of another program. It stays until this one has shown that it agrees with the cluster, or
-    /// has answered a caller, so that the other can return if it does not.
+    binary: u64,
+    /// Whether the file is of another binary. It stays until this one has shown that it agrees with the cluster, or has
+    /// led and so answered callers. Until then, the other binary can return if this one is wrong.
     is_inherited: bool,
-    noted: Index,
-    /// The earliest time of the next write.
-    next_at: Instant,
-    is_waiting: bool,
-    latest: watch::Sender<Option<Answered>>,
-    writer: JoinHandle<()>,
+    written_index: Index,
+    /// The earliest time of the next write. It lags behind the clock by up to [`BURST`] intervals.
+    next_write_at: Instant,
+    /// Whether a write was put off until then.
+    is_postponed: bool,
+    latest: watch::Sender<Option<AppliedMarker>>,
+    task: JoinHandle<()>,
 }
 
-impl Answers {
+impl MarkerWriter {
+    /// `found` is the marker that the data directory has.
     pub(in crate::rsm) fn start(
         disk: Arc<dyn Disk>,
-        (incarnation, program): (Incarnation, u64),
-        before: Option<&Answered>,
+        incarnation: Incarnation,
+        binary: u64,
+        found: Option<&AppliedMarker>,
     ) -> Self {
         let (latest, to_write) = watch::channel(None);
-        let now = Instant::now();
         Self {
-            writer: tokio::spawn(write_each(disk.clone(), to_write)),
+            task: tokio::spawn(write_each(disk.clone(), to_write)),
             disk,
             incarnation,
-            program,
-            is_inherited: before.is_some_and(|before| before.program != program),
-            noted: before.map_or(0, |before| before.index),
-            next_at: now.checked_sub(INTERVAL * BURST).unwrap_or(now),
-            is_waiting: false,
+            binary,
+            is_inherited: found.is_some_and(|marker| marker.binary != binary),
+            written_index: found.map_or(0, |marker| marker.index),
+            next_write_at: start_of_burst(Instant::now()),
+            is_postponed: false,
             latest,
         }
     }
 
-    /// When [`Answers::note`] should be called again, if something is not noted yet.
+    /// When [`MarkerWriter::write_if_due`] should be called again, if it has put a write off.
     pub(super) fn due_at(&self) -> Option<Instant> {
-        self.is_waiting.then_some(self.next_at)
+        self.is_postponed.then_some(self.next_write_at)
     }
 
-    /// Notes the progress of a node, unless it is too early for that.
-    pub(super) fn note(&mut self, replica: &AppliedState, leads: bool) {
+    /// Writes the marker of a state, unless it is too early for that.
+    pub(super) fn write_if_due(&mut self, state: &AppliedState, leader_term: Option<Term>) {
         let now = Instant::now();
-        self.is_waiting = now < self.next_at;
-        if !self.is_waiting && self.note_now(replica, leads) {
-            self.next_at = self.next_at.max(now.checked_sub(INTERVAL * BURST).unwrap_or(now)) + INTERVAL;
+        self.is_postponed = now < self.next_write_at;
+        if self.is_postponed {
+            return;
+        }
+        let has_written = self.write(state, leader_term);
+        if has_written {
+            self.next_write_at = self.next_write_at.max(start_of_burst(now)) + INTERVAL;
         }
     }
 
-    /// Leaves the file as it is until the next call of [`Answers::note`].
+    /// Leaves the file as it is until the next call of [`MarkerWriter::write_if_due`].
     pub(super) fn pause(&mut self) {
-        self.is_waiting = false;
+        self.is_postponed = false;
     }
 
-    /// Returns whether there was something to note.
-    pub(super) fn note_now(&mut self, replica: &AppliedState, leads: bool) -> bool {
-        if replica.applied <= self.noted {
+    /// Hands the marker of a state to the task that writes it. Returns false if the file stays as it is.
+    pub(super) fn write(&mut self, state: &AppliedState, leader_term: Option<Term>) -> bool {
+        if state.position.index <= self.written_index {
             return false;
         }
-        self.is_inherited &= !leads && !replica.ledger.has_agreed_on_replies;
+        if leader_term.is_some() || state.digests.is_binary_confirmed {
+            self.is_inherited = false;
+        }
         if self.is_inherited {
             return false;
         }
-        let (replies, calls) = replica.ledger.unsettled();
-        // Replies that are in dispute must not keep another program from starting.
-        let is_disputed = replica.ledger.standing() == Standing::Disputed;
-        let first = calls.values().map(|(first, _)| *first).min().filter(|_| !is_disputed).unwrap_or(0);
-        let (incarnation, program, index, term) =
-            (self.incarnation, self.program, replica.applied, replica.applied_term);
-        self.noted = index;
-        let answered = Answered { incarnation, program, index, term, digests: DIGEST_FORMAT, first, replies };
-        self.latest.send_replace(Some(answered));
+        let replies = state.digests.unconfirmed();
+        let first_reply = if state.digests.check_state() == CheckState::Disputed {
+            // Replies that are in dispute must not keep another binary from starting.
+            0
+        } else {
+            replies.calls.values().map(|(first, _)| *first).min().unwrap_or(0)
+        };
+        self.written_index = state.position.index;
+        self.latest.send_replace(Some(AppliedMarker {
+            incarnation: self.incarnation,
+            binary: self.binary,
+            index: state.position.index,
+            term: state.position.term,
+            digest_format: DIGEST_FORMAT,
+            first_reply,
+            replies: replies.sums,
+        }));
         true
     }
 
-    /// Waits for the last write. If this program's replies have turned out to be wrong, removes them.
-    pub(super) async fn end(self, is_wrong: bool) {
+    /// Waits for the last write.
+    pub(super) async fn finish(self) {
         drop(self.latest);
-        let _cancelled = self.writer.await;
-        if is_wrong && !self.is_inherited {
-            let _absent = self.disk.remove(ANSWERS_NAME);
+        // The task is cancelled only while the runtime shuts down.
+        let _ = self.task.await;
+    }
+
+    /// Removes the marker of this binary, whose replies have turned out to be wrong. It would keep the right one out.
+    pub(super) async fn withdraw(self) {
+        let disk = self.disk.clone();
+        let is_own = !self.is_inherited;
+        self.finish().await;
+        if is_own {
+            // The file may never have been written.
+            let _ = disk.remove(ANSWERS_NAME);
         }
     }
 }
 
-async fn write_each(disk: Arc<dyn Disk>, mut to_write: watch::Receiver<Option<Answered>>) {
+/// The value of `next_write_at` that allows a whole burst now.
+fn start_of_burst(now: Instant) -> Instant {
+    now.checked_sub(INTERVAL * BURST).unwrap_or(now)
+}
+
+/// Writes the latest marker whenever it changes. Those that come during a write replace each other.
+async fn write_each(disk: Arc<dyn Disk>, mut to_write: watch::Receiver<Option<AppliedMarker>>) {
     while to_write.changed().await.is_ok() {
-        let (disk, Some(answered)) = (disk.clone(), to_write.borrow_and_update().clone()) else { continue };
-        let (is_immediate, write) = (disk.is_immediate(), move || answered.write(&*disk));
-        let written = if is_immediate { Ok(write()) } else { tokio::task::spawn_blocking(write).await };
+        let Some(marker) = to_write.borrow_and_update().clone() else { continue };
+        let written = if disk.is_immediate() {
+            Ok(marker.write(&*disk))
+        } else {
+            let disk = disk.clone();
+            tokio::task::spawn_blocking(move || marker.write(&*disk)).await
+        };
         if let Ok(Err(error)) = written {
-            tracing::debug!(%error, "the replies since the last comparison are not noted");
+            tracing::debug!(%error, "the replies since the last consistency check are not noted");
         }
     }
 }

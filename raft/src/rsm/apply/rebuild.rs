@@ -2,50 +2,90 @@
 //! arrives.
 //!
 //! A command that panics may leave the state half changed. The node then applies nothing and answers no query until the
-//! log says how the command has ended on a majority. If it is void, the node rebuilds its state without it. Otherwise
-//! the node stops.
+//! log says how the command has ended on a quorum. If it is aborted, the node rebuilds its state without it. Otherwise
+//! the node exits.
 
 use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
 
 use super::Applier;
 use crate::FatalError;
 use crate::bugs::versions::VersionBug;
 use crate::rsm::log::decision::Decision;
+use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::state::AppliedState;
 use crate::services::raft::{self, Index, NodeId};
 use crate::shared::problems::MachineProblem;
 
+/// What the applier needs to get back to a whole state.
+pub(super) struct Recovery {
+    initial: InitialSnapshot,
+    /// What has gone wrong while the start replayed the log.
+    pub(super) start_failure: Option<FatalError>,
+    /// The command that has panicked here, until the log says what becomes of it.
+    panicked: Option<PanickedCommand>,
+    /// Whether the node has stopped during a rebuild, which therefore cannot read the log.
+    is_abandoned: bool,
+    /// The index of the last entry that aborts a command.
+    pub(super) last_abort_entry: Index,
+    /// Whether a leader has said how much was committed when this node started.
+    knows_history_end: bool,
+}
+
+impl Recovery {
+    pub(super) fn new(initial: InitialSnapshot, start_failure: Option<FatalError>) -> Self {
+        Self {
+            initial,
+            start_failure,
+            panicked: None,
+            is_abandoned: false,
+            last_abort_entry: 0,
+            knows_history_end: false,
+        }
+    }
+
+    /// Whether no entry may be applied, because the state is not whole.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.panicked.is_some() || self.is_abandoned
+    }
+}
+
 /// A command that has panicked on this node.
-#[derive(Clone)]
-pub(super) struct Stuck {
+pub(super) struct PanickedCommand {
     pub(super) index: Index,
+    /// Its text, shortened.
     pub(super) command: String,
 }
 
-impl From<Stuck> for FatalError {
-    fn from(Stuck { index, command }: Stuck) -> Self {
+impl From<PanickedCommand> for FatalError {
+    fn from(PanickedCommand { index, command }: PanickedCommand) -> Self {
         Self::CommandPanicked { index, command }
     }
 }
 
-/// The initial state, from which a node without a snapshot rebuilds.
-pub(super) enum Initial {
+/// The initial state, from which a node without a snapshot rebuilds. It is read only if that happens.
+pub(super) enum InitialSnapshot {
     Unread(Box<dyn Read + Send>),
-    Read(bytes::Bytes),
-    /// The node has a snapshot, or the initial state has none.
+    Read(Bytes),
+    /// The node has a snapshot, or the state machine has panicked when it was frozen.
     Gone,
 }
 
-impl Initial {
-    pub(super) fn new(replica: &AppliedState) -> Self {
-        catch_unwind(AssertUnwindSafe(|| replica.snapshot())).map_or(Self::Gone, |state| Self::Unread(Box::new(state)))
+impl InitialSnapshot {
+    pub(super) fn freeze(state: &AppliedState) -> Self {
+        match catch_unwind(AssertUnwindSafe(|| state.snapshot())) {
+            Ok(snapshot) => Self::Unread(Box::new(snapshot)),
+            Err(_panic) => Self::Gone,
+        }
     }
 
-    fn bytes(&mut self) -> io::Result<bytes::Bytes> {
-        if let Self::Unread(state) = self {
+    /// Keeps the bytes, since there may be another rebuild.
+    fn bytes(&mut self) -> io::Result<Bytes> {
+        if let Self::Unread(snapshot) = self {
             let mut bytes = Vec::new();
-            state.read_to_end(&mut bytes)?;
+            snapshot.read_to_end(&mut bytes)?;
             *self = Self::Read(bytes.into());
         }
         match self {
@@ -55,157 +95,212 @@ impl Initial {
     }
 }
 
+/// How an attempt to apply the log after a snapshot has ended.
+enum Reapplied {
+    /// It has reached the last entry, or a command that panics.
+    Done,
+    /// A newer snapshot has replaced the entries.
+    Superseded,
+    NodeStopped,
+}
+
+/// Reading ahead.
 impl Applier {
     /// Reads the decisions in the next entries of the stream. Returns whether the state must be rebuilt.
     ///
     /// # Errors
-    /// If a command has ended otherwise here than on a majority.
+    /// If a command has ended otherwise here than on a quorum.
     pub(super) fn look_ahead(&mut self, first: Index, entries: &[raft::Entry]) -> Result<bool, FatalError> {
-        if !self.knows_history {
-            let committed = self.raft.status().leader_commit_index;
-            self.knows_history = committed > 0 || self.leads_in.is_some();
-            let known = &mut self.replica.lock().known;
-            known.history_end = known.history_end.max(committed);
-        }
-        let mut needs_rebuild = self.drop_replaced_entries(first, entries);
-        for (place, decision) in (first..).zip(entries).filter_map(|(at, entry)| Some((at, Decision::ahead(entry)?))) {
-            let Some(settled) = decision.settles() else { continue };
-            if let Decision::Void { index, nodes } = decision {
-                needs_rebuild |= self.learn_void(place, index, nodes)?;
+        self.learn_history_end();
+        let mut needs_rebuild = self.forget_replaced_entries(first, entries);
+        for (entry_index, entry) in (first..).zip(entries) {
+            let Some(decision) = Decision::peek(entry) else { continue };
+            let Some(settled) = decision.settled_index() else { continue };
+            if let Decision::Abort { index, nodes } = decision {
+                needs_rebuild |= self.learn_abort(entry_index, index, nodes)?;
             }
-            if let Some(stuck) = self.stuck.take_if(|stuck| stuck.index <= settled).filter(|_| !needs_rebuild) {
-                return Err(stuck.into());
+            // A quorum is past the command that has panicked here. Unless it was aborted, they have run it.
+            let settled_panic = self.recovery.panicked.take_if(|panicked| panicked.index <= settled);
+            if let Some(panicked) = settled_panic
+                && !needs_rebuild
+            {
+                return Err(panicked.into());
             }
-            let mut view = self.progress.view.lock();
-            view.settled = view.settled.max(settled);
+            self.status.note_settled(settled);
         }
         Ok(needs_rebuild)
     }
 
-    /// A node applies entries that it knew as committed before it hears a leader. If the cluster has lost and replaced
-    /// them, they leave the state. Returns whether that is so.
-    fn drop_replaced_entries(&mut self, first: Index, entries: &[raft::Entry]) -> bool {
-        let Some(ahead) = self.progress.applied.index().checked_sub(first) else { return false };
-        let replica = self.replica.lock();
-        let is_replaced = match entries.get(usize::try_from(ahead).unwrap_or(usize::MAX)) {
-            Some(entry) => entry.term != replica.applied_term,
-            None => entries.last().is_some_and(|entry| entry.term > replica.applied_term),
-        };
-        if is_replaced && first + ahead > replica.restored_at {
-            self.progress.set_rebuilding(true);
-            self.progress.applied.advance(first - 1);
-            return true;
+    /// What the cluster has committed while this node was away is history too, like its own log.
+    fn learn_history_end(&mut self) {
+        if self.recovery.knows_history_end {
+            return;
         }
-        false
+        let committed = self.raft.status().leader_commit_index;
+        self.recovery.knows_history_end = committed > 0 || self.leader_term.is_some();
+        let lookahead = &mut self.state.lock().lookahead;
+        lookahead.history_end = lookahead.history_end.max(committed);
     }
 
-    /// Notes that the entry at `place` declares a command void. Returns whether the state contains some of its effect.
-    fn learn_void(&mut self, place: Index, index: Index, nodes: Vec<NodeId>) -> Result<bool, FatalError> {
-        let mut replica = self.replica.lock();
-        self.last_void_at = place;
-        if index <= replica.restored_at || !replica.known.void.insert(index) {
+    /// A start replays what the node had applied, before it hears a leader. If the cluster has lost those entries and
+    /// written others, they must leave the state. Returns whether that is so.
+    fn forget_replaced_entries(&mut self, first: Index, entries: &[raft::Entry]) -> bool {
+        let applied = self.status.applied.get();
+        if applied < first {
+            return false;
+        }
+        let state = self.state.lock();
+        let applied_term = state.position.term;
+        let is_replaced = match entries.get(usize::try_from(applied - first).unwrap_or(usize::MAX)) {
+            Some(entry_at_applied) => entry_at_applied.term != applied_term,
+            // These entries all come earlier. Terms never fall along a log, so a higher one belongs to another history.
+            None => entries.last().is_some_and(|entry| entry.term > applied_term),
+        };
+        // A rebuild cannot go back behind the snapshot.
+        if !is_replaced || applied <= state.restored.index {
+            return false;
+        }
+        self.status.set_rebuilding(true);
+        self.status.applied.set(first - 1);
+        true
+    }
+
+    /// Notes that the entry at `entry_index` aborts the command at `index`, which has panicked on these nodes. Returns
+    /// whether the state may contain some of that command's effect.
+    fn learn_abort(&mut self, entry_index: Index, index: Index, nodes: Vec<NodeId>) -> Result<bool, FatalError> {
+        let mut state = self.state.lock();
+        self.recovery.last_abort_entry = entry_index;
+        // No snapshot contains an aborted command.
+        if index <= state.restored.index {
             return Ok(false);
         }
-        let is_live = place > replica.known.history_end;
-        if is_live {
+        let is_news = state.lookahead.aborted.insert(index);
+        if !is_news {
+            return Ok(false);
+        }
+
+        let has_run_here = index <= state.position.index;
+        if entry_index > state.lookahead.history_end {
             self.raft.metrics().void_commands.inc();
             tracing::warn!(index, ?nodes, "a command has panicked on a quorum of the nodes, and has no effect");
+            // This node may have told a caller that it succeeded. One that only replays history has not.
+            if has_run_here {
+                return Err(FatalError::Diverged { index, agreed: nodes });
+            }
         }
-        match &self.stuck {
-            // This node may have answered a caller otherwise. One that only catches up has not.
-            _ if index <= replica.applied && is_live => Err(FatalError::Diverged { index, agreed: nodes }),
-            Some(stuck) => Ok(index <= stuck.index),
-            None => Ok(index <= replica.applied),
-        }
+        let has_panicked_here = self.recovery.panicked.as_ref().is_some_and(|panicked| index <= panicked.index);
+        Ok(has_run_here || has_panicked_here)
     }
+}
 
-    /// Waits for the decision about a command that has panicked.
+/// Rebuilding.
+impl Applier {
+    /// Reports a command that has panicked, and applies nothing more until the log has a decision about it.
     ///
     /// # Errors
-    /// If the log says that a majority has run it.
-    pub(super) fn get_stuck(&mut self, stuck: Stuck) -> Result<(), FatalError> {
-        let Stuck { index, command } = &stuck;
-        let mut view = self.progress.view.lock();
-        if *index <= view.settled {
-            return Err(stuck.into());
+    /// If the log says already that a quorum has run it.
+    pub(super) fn await_decision(&mut self, panicked: PanickedCommand) -> Result<(), FatalError> {
+        let PanickedCommand { index, command } = &panicked;
+        let mut summary = self.status.summary();
+        if *index <= summary.checks.settled_index {
+            return Err(panicked.into());
         }
-        view.panicked = Some(*index);
-        self.progress.urgent.notify_one();
+        summary.checks.panicked = Some(*index);
+        self.status.check_wanted.notify_one();
         let text = format!("the command at index {index} has panicked, and waits for the other nodes: {command}");
         self.raft.problems().set(self.raft.id(), MachineProblem::Panic, Some(text));
-        self.stuck = Some(stuck);
+        self.recovery.panicked = Some(panicked);
         Ok(())
     }
 
     /// Builds the state up to the last entry that this node has seen or applied, or up to a command that panics.
     pub(super) async fn rebuild(&mut self) -> Result<(), FatalError> {
-        let had_panicked = self.progress.view.lock().panicked.take();
+        let panicked_at = self.status.summary().checks.panicked.take();
         self.raft.problems().set(self.raft.id(), MachineProblem::Panic, None);
-        self.stuck = None;
-        let last = self.seen.max(self.progress.applied.index());
-        self.replica.lock().known.revisited_to = self.progress.applied.index();
-        // A newer snapshot may replace the one that is read, or the entries after it.
-        'again: loop {
-            // A node rebuilds its state after a panic, which may have left it half changed.
-            let restored = match had_panicked.filter(|_| VersionBug::PanicWithoutRebuild.is_seeded()) {
-                Some(index) => Some(index - 1),
-                None => self.restore().await?,
+        self.recovery.panicked = None;
+        self.recovery.is_abandoned = false;
+        let applied = self.status.applied.get();
+        let last = self.seen.max(applied);
+        self.state.lock().lookahead.reapplied_end = applied;
+
+        // This begins again if a newer snapshot replaces the one that is read, or the entries after it.
+        loop {
+            let restored = match panicked_at {
+                Some(index) if VersionBug::PanicWithoutRebuild.is_seeded() => Some(index - 1),
+                Some(_) | None => self.restore().await?,
             };
-            let Some(mut applied) = restored else { continue };
-            while applied < last && self.stuck.is_none() {
-                let Some(entries) = self.raft.read_entries(applied + 1, last).await? else {
-                    if self.raft.newest_snapshot().is_some_and(|meta| meta.last_index > applied) {
-                        continue 'again;
-                    }
-                    // The node has stopped, and the stream is about to end.
-                    self.stuck = Some(Stuck { index: Index::MAX, command: String::new() });
+            let Some(restored) = restored else { continue };
+            match self.reapply(restored, last).await? {
+                Reapplied::Done => break,
+                Reapplied::Superseded => {}
+                Reapplied::NodeStopped => {
+                    self.recovery.is_abandoned = true;
                     return Ok(());
-                };
-                self.apply_in_turns(applied + 1, &entries).await?;
-                applied += entries.len() as u64;
+                }
             }
-            if had_panicked.is_some() {
-                self.saver.want_if_quicker();
-            }
-            self.follow_up();
-            return Ok(());
         }
+        if panicked_at.is_some() && self.snapshotter.replay_is_slow() {
+            let rebuilt = self.state.lock().position.index;
+            self.handles.snapshot_requests.request(SnapshotReason::Panic, rebuilt);
+        }
+        self.persist_progress();
+        Ok(())
+    }
+
+    /// Reads the entries after `applied` and up to `last` from the log, and applies them.
+    async fn reapply(&mut self, mut applied: Index, last: Index) -> Result<Reapplied, FatalError> {
+        while applied < last && !self.recovery.is_blocked() {
+            let Some(entries) = self.raft.read_entries(applied + 1, last).await? else {
+                let has_newer_snapshot = self.raft.newest_snapshot().is_some_and(|meta| meta.last_index > applied);
+                return Ok(if has_newer_snapshot { Reapplied::Superseded } else { Reapplied::NodeStopped });
+            };
+            self.apply_in_turns(applied + 1, &entries).await?;
+            applied += entries.len() as u64;
+        }
+        Ok(Reapplied::Done)
     }
 
     /// Restores the newest snapshot, or the initial state. Returns its index, or `None` if a newer one has replaced it.
     async fn restore(&mut self) -> Result<Option<Index>, FatalError> {
-        self.saver.flushed().await?;
+        // A restore compares the base with its snapshot, so no flush may be changing it.
+        self.snapshotter.wait_for_flush().await?;
         let meta = self.raft.newest_snapshot();
         let (index, term) = meta.as_ref().map_or((0, 0), |meta| (meta.last_index, meta.last_term));
         let failed = |error: io::Error| FatalError::Snapshot { index, error: error.into() };
-        let (state, superseded): (Box<dyn Read + Send>, _) = match meta {
+        let mut superseded = None;
+        let snapshot: Box<dyn Read + Send> = match meta {
             Some(meta) => {
-                self.initial = Initial::Gone;
-                let snapshot = self.raft.read_snapshot(meta);
-                let superseded = snapshot.superseded();
-                (Box::new(self.raft.loading.follow(index, self.saver.measure(snapshot))), Some(superseded))
+                self.recovery.initial = InitialSnapshot::Gone;
+                let file = self.raft.read_snapshot(meta);
+                superseded = Some(file.superseded());
+                Box::new(self.raft.loading.follow(index, self.snapshotter.measure(file)))
             }
-            None => (Box::new(io::Cursor::new(self.initial.bytes().map_err(failed)?)), None),
+            None => Box::new(io::Cursor::new(self.recovery.initial.bytes().map_err(failed)?)),
         };
-        // First, so that no query waits for the lock.
-        self.progress.set_rebuilding(true);
-        let replica = self.replica.clone();
-        let restore = move || replica.lock().restore((index, term), io::BufReader::new(state));
+
+        // This comes first, so that no query waits for the lock while another thread restores.
+        self.status.set_rebuilding(true);
+        let state = self.state.clone();
+        let restore = move || state.lock().restore(index, term, io::BufReader::new(snapshot));
         match self.raft.with_disk(restore).await.map_err(io::Error::other).flatten() {
             Ok(()) => {}
             Err(_) if superseded.is_some_and(|superseded| superseded.get()) => return Ok(None),
             Err(error) => return Err(failed(error)),
         }
-        let mut replica = self.replica.lock();
-        replica.known.void = replica.known.void.split_off(&index);
-        self.saver.restored(&replica);
-        self.publish(&replica);
-        let mut view = self.progress.view.lock();
-        view.settled = view.settled.max(index);
-        if index >= self.progress.applied.index() {
-            self.progress.set_rebuilding(false);
-            self.progress.applied.advance(index);
-        }
+        self.note_restored(index);
         Ok(Some(index))
+    }
+
+    fn note_restored(&mut self, index: Index) {
+        let mut state = self.state.lock();
+        state.lookahead.aborted.retain(|aborted| *aborted >= index);
+        self.snapshotter.note_restored(&state);
+        self.publish(&state);
+        self.status.note_settled(index);
+        // An older snapshot is only the start of a rebuild, and queries must wait for the rest.
+        if index >= self.status.applied.get() {
+            self.status.set_rebuilding(false);
+            self.status.applied.set(index);
+        }
     }
 }

@@ -1,28 +1,43 @@
-//! Builds the state of a node from its folder, before the node starts or without starting it.
+//! Builds the state of a node from its data directory, before the node starts or without starting it.
+//!
+//! A start uses this to refuse a binary that does not fit the data, while the previous one can still return.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::marker::Answered;
+use super::marker::AppliedMarker;
 use crate::rows::{Backend, RowStore, TablesHeader, serde_context};
-use crate::rsm::checks::tracker::{Mismatch, changed_calls};
+use crate::rsm::checks::tracker::Mismatch;
 use crate::rsm::log::decision::Decision;
 use crate::rsm::machine::digest::DIGEST_FORMAT;
+use crate::rsm::space::quota::table_cache_bytes;
 use crate::rsm::state::dyn_machine::DynMachine;
 use crate::rsm::state::halt::Halt;
-use crate::rsm::state::header::Head;
-use crate::rsm::state::{AppliedState, Upcoming};
+use crate::rsm::state::header::{SnapshotBody, SnapshotHeader};
+use crate::rsm::state::{AppliedState, PreparedEntry};
 use crate::services::raft::{Index, SnapshotMeta};
 use crate::storage::{Opened, Snapshots, StorageError};
 use crate::{FatalError, SnapshotReader};
 
-/// The cache of tables takes an eighth of the memory, up to this size. The system's cache does the rest.
-const MEMORY_PER_CACHE: u64 = 8;
-const CACHE_BYTES_MAX: u64 = 256 << 20;
-
-/// How much of its tables a new program decodes before it starts.
+/// How much of its tables a new binary decodes before it starts. All rows would make a start grow with the data.
 const CHECKED_ROW_BYTES: u64 = 64 << 20;
+
+/// Why a replay has ended early.
+enum ReplayError {
+    /// The snapshot or the log cannot be read.
+    Unreadable(FatalError),
+    /// An entry cannot be applied.
+    Halted(Halt),
+}
+
+/// Why a node with this binary must not take part.
+pub(in crate::rsm) enum Unfit {
+    /// The node does not open. The text says what to do.
+    Refused(String),
+    /// The node opens, and exits at once.
+    Fails(FatalError),
+}
 
 /// Restores a snapshot to `machine`, which is in its initial state, and applies all entries of the log, committed or
 /// not, except for those in `skipped`. Returns the state in the format of a snapshot.
@@ -31,158 +46,179 @@ pub(crate) fn replay(
     skipped: BTreeSet<Index>,
     opened: &Opened,
 ) -> Result<Box<dyn Read + Send>, FatalError> {
-    let (rows, is_open) = open_rows(&opened.storage.snapshots(), None);
-    is_open.map_err(|error| FatalError::Disk(error.into()))?;
-    let mut replica = AppliedState::new(machine, skipped, rows);
-    replay_to(&mut replica, opened, opened.restored.last_index())??;
-    Ok(Box::new(replica.snapshot()))
+    let snapshots = opened.storage.snapshots();
+    let rows = new_row_store(&snapshots, None);
+    open_base(&rows, &snapshots).map_err(|error| FatalError::Disk(error.into()))?;
+    let mut state = AppliedState::new(machine, skipped, rows);
+    match replay_to(&mut state, opened, opened.restored.last_index()) {
+        Ok(()) => Ok(Box::new(state.snapshot())),
+        Err(ReplayError::Unreadable(error)) => Err(error),
+        Err(ReplayError::Halted(halt)) => Err(halt.into()),
+    }
 }
 
-/// Restores the snapshot, and applies the entries up to `last`. The outer error is one of reading.
-fn replay_to(replica: &mut AppliedState, opened: &Opened, last: Index) -> Result<Result<(), Halt>, FatalError> {
-    let unreadable = |error: StorageError| FatalError::Disk(error.into());
+/// Restores the snapshot, and applies the entries up to `last`.
+fn replay_to(state: &mut AppliedState, opened: &Opened, last: Index) -> Result<(), ReplayError> {
     if let Some(meta) = &opened.restored.snapshot {
         let index = meta.last_index;
-        let restored = replica.restore((index, meta.last_term), reader(opened, meta));
-        restored.map_err(|error| FatalError::Snapshot { index, error: error.into() })?;
-    }
-    let first = replica.applied + 1;
-    let entries = || opened.entries_from(first).take(last.saturating_sub(first - 1) as usize);
-    for read in entries() {
-        if let Some(Decision::Void { index, .. }) = Decision::ahead(&read.map_err(unreadable)?.1) {
-            replica.known.void.insert(index);
+        if let Err(error) = state.restore(index, meta.last_term, read_snapshot(opened, meta)) {
+            return Err(ReplayError::Unreadable(FatalError::Snapshot { index, error: error.into() }));
         }
     }
-    replica.known.history_end = opened.restored.last_index();
+    let restored = state.position.index;
+    let entries = || opened.entries_from(restored + 1).take(last.saturating_sub(restored) as usize);
+    let unreadable = |error: StorageError| ReplayError::Unreadable(FatalError::Disk(error.into()));
+
+    // A command is aborted by a later entry, so a first pass finds those.
+    for read in entries() {
+        let (_, entry) = read.map_err(unreadable)?;
+        if let Some(Decision::Abort { index, .. }) = Decision::peek(&entry) {
+            state.lookahead.aborted.insert(index);
+        }
+    }
+    state.lookahead.history_end = opened.restored.last_index();
     for read in entries() {
         let (index, entry) = read.map_err(unreadable)?;
-        if let Err(halt) = replica.apply(index, Upcoming::new(&entry)) {
-            return Ok(Err(halt));
-        }
+        state.apply(index, PreparedEntry::new(&entry)).map_err(ReplayError::Halted)?;
     }
-    Ok(Ok(()))
+    Ok(())
 }
 
-fn reader(opened: &Opened, meta: &SnapshotMeta) -> impl Read + use<> {
+fn read_snapshot(opened: &Opened, meta: &SnapshotMeta) -> impl Read + use<> {
     io::BufReader::new(SnapshotReader::new(opened.storage.snapshots(), meta.clone()))
 }
 
-/// Why a node with this program must not take part.
-pub(in crate::rsm) enum Unfit {
-    /// The node does not open. The text says what to do.
-    Refused(String),
-    /// The node opens, and ends at once.
-    Fails(FatalError),
-}
-
-/// Checks that this program has the rules of all versions in a folder.
-pub(in crate::rsm) fn check_versions(replica: &AppliedState, opened: &Opened) -> Result<(), String> {
-    let AppliedState { program, .. } = replica;
-    // A head that cannot be read ends the node when it is restored.
-    let head = opened.restored.snapshot.as_ref().and_then(|meta| Head::read(reader(opened, meta)).ok());
-    if let Some(head) = head {
-        program.can_run(&head.versions)?;
+/// Checks that this binary has the rules of all versions in a data directory.
+pub(in crate::rsm) fn check_versions(state: &AppliedState, opened: &Opened) -> Result<(), String> {
+    let supported = &state.supported;
+    // A header that cannot be read stops the node when it is restored.
+    if let Some(meta) = &opened.restored.snapshot
+        && let Ok(header) = SnapshotHeader::read(read_snapshot(opened, meta))
+    {
+        supported.can_run(&header.versions)?;
     }
-    opened.restored.entries.iter().filter_map(Decision::ahead).try_for_each(|decision| match decision {
-        Decision::Begin(versions) | Decision::Bootstrap { versions, .. } => {
-            versions.iter().try_for_each(|(service, to)| program.knows(service, *to))
+    for decision in opened.restored.entries.iter().filter_map(Decision::peek) {
+        match decision {
+            Decision::Begin(versions) | Decision::Bootstrap { versions, .. } => {
+                for (name, version) in &versions {
+                    supported.knows(name, *version)?;
+                }
+            }
+            Decision::Raise { service, to } => supported.knows(&service, to)?,
+            Decision::BeginCheck { .. }
+            | Decision::EndCheck(_)
+            | Decision::Abort { .. }
+            | Decision::Ran { .. }
+            | Decision::ExpireReplies { .. }
+            | Decision::FreeKeys
+            | Decision::RetryTimers
+            | Decision::ResetDate { .. } => {}
         }
-        Decision::Raise { service, to } => program.knows(&service, to),
-        Decision::Mark { .. }
-        | Decision::Verdict(_)
-        | Decision::Void { .. }
-        | Decision::Ran { .. }
-        | Decision::ExpireReplies { .. }
-        | Decision::FreeKeys
-        | Decision::RetryTimers
-        | Decision::ResetDate { .. } => Ok(()),
-    })
+    }
+    Ok(())
 }
 
-/// Checks that this program can run the pending timers: those of the state if it was replayed, or else of the snapshot.
-pub(in crate::rsm) fn check_timers(replica: &AppliedState, opened: &Opened) -> Result<(), String> {
-    let check = replica.machine.machine_type().check_timer;
-    // An entry that an operator skips may take the timer along.
-    let known = opened.restored.snapshot.as_ref().map_or(0, |meta| meta.last_index).max(replica.applied);
-    if replica.known.skipped.last().is_some_and(|index| *index > known) {
+/// Checks that this binary can run the pending timers: those of the state if it was replayed, or else of the snapshot.
+pub(in crate::rsm) fn check_timers(state: &AppliedState, opened: &Opened) -> Result<(), String> {
+    let check_timer = state.machine.machine_type().check_timer;
+    let snapshot = opened.restored.snapshot.as_ref();
+    // An operator may be skipping a later entry to get rid of the very timer that cannot run.
+    let checked_index = snapshot.map_or(0, |meta| meta.last_index).max(state.position.index);
+    if state.lookahead.skipped.last().is_some_and(|skipped| *skipped > checked_index) {
         return Ok(());
     }
-    let Some(meta) = opened.restored.snapshot.as_ref().filter(|_| replica.applied == 0) else {
-        return replica.effects.check_timers(check);
-    };
-    let mut snapshot = reader(opened, meta);
-    Head::read(&mut snapshot)
-        .and_then(|head| head.effects.check(&mut head.split(&mut snapshot)?[0], check))
-        .unwrap_or(Ok(()))
+    let is_replayed = state.position.index > 0;
+    match snapshot {
+        Some(meta) if !is_replayed => {
+            let mut snapshot = read_snapshot(opened, meta);
+            // A snapshot that cannot be read stops the node when it is restored.
+            let Ok(header) = SnapshotHeader::read(&mut snapshot) else { return Ok(()) };
+            let Ok(mut body) = header.split(&mut snapshot) else { return Ok(()) };
+            header.effects.check(&mut body.plain, check_timer).unwrap_or(Ok(()))
+        }
+        Some(_) | None => state.handles.effects.check_timers(check_timer),
+    }
 }
 
-/// Applies the entries that the node had applied when it last ran, and checks that this program gives them the same
-/// replies.
-pub(in crate::rsm) fn rehearse(
-    replica: &mut AppliedState,
+/// Applies the entries that the node had applied when it last ran, and checks that this binary gives them the same
+/// replies: by the checks in the log, and after the last of those by the marker.
+pub(in crate::rsm) fn verify_replay(
+    state: &mut AppliedState,
     opened: &Opened,
-    answered: &Answered,
-    is_lenient: bool,
+    marker: &AppliedMarker,
 ) -> Result<(), Unfit> {
-    let changed = |calls: String| {
-        Unfit::Refused(format!(
-            "this binary gives other replies than those that were recorded for {calls}. Nothing was changed: start \
-             the previous binary again. To change what a command does or which timer it sets, raise `version` in \
-             `#[service]`, and keep the old rule while `cx.version()` is lower. If the method is unchanged, it is not \
-             deterministic"
-        ))
-    };
-    match replay_to(replica, opened, answered.index).map_err(Unfit::Fails)? {
+    match replay_to(state, opened, marker.index) {
         Ok(()) => {}
-        Err(Halt::Differs(Mismatch { calls, .. })) => return Err(changed(calls)),
-        Err(Halt::Panicked { index, command }) => {
-            return Err(changed(format!("entry {index}, which panics: {command}")));
-        }
-        Err(Halt::Version { reason, .. }) => return Err(Unfit::Refused(reason)),
-        Err(halt @ (Halt::Unknown { .. } | Halt::Unreadable(_))) => return Err(Unfit::Fails(halt.into())),
+        Err(ReplayError::Unreadable(error)) => return Err(Unfit::Fails(error)),
+        Err(ReplayError::Halted(halt)) => return Err(unfit_for(halt)),
     }
-    // The snapshot may be newer than the record, or hold a part of its replies.
-    if is_lenient || answered.digests != DIGEST_FORMAT || answered.first <= replica.restored_at {
-        return Ok(());
+    let are_accepted = state.lookahead.accepted_replies_end > 0;
+    // If the snapshot holds some of the marker's replies, the replay has not repeated them.
+    let is_comparable = marker.digest_format == DIGEST_FORMAT && marker.first_reply > state.restored.index;
+    if is_comparable
+        && !are_accepted
+        && let Some(calls) = state.digests.unconfirmed().describe_changes(&marker.replies)
+    {
+        return Err(changed_replies(&calls));
     }
-    let (sums, calls) = replica.ledger.unsettled();
-    changed_calls(&sums, &calls, &answered.replies).map_or(Ok(()), |calls| Err(changed(calls)))
+    Ok(())
 }
 
-/// Checks that this program can read the first and the last rows of the tables in a restored state.
-pub(in crate::rsm) fn check_rows(replica: &AppliedState) -> Result<(), String> {
-    let checked = replica.found.check_ends(&replica.tables.store, CHECKED_ROW_BYTES);
+/// What it means for a start that an entry cannot be applied, although the last binary has applied it.
+fn unfit_for(halt: Halt) -> Unfit {
+    match halt {
+        Halt::Differs(Mismatch { calls, .. }) => changed_replies(&calls),
+        Halt::Panicked { index, command } => changed_replies(&format!("entry {index}, which panics: {command}")),
+        Halt::Version { reason, .. } => Unfit::Refused(reason),
+        Halt::Unknown { .. } | Halt::Unreadable(_) => Unfit::Fails(halt.into()),
+    }
+}
+
+fn changed_replies(calls: &str) -> Unfit {
+    Unfit::Refused(format!(
+        "this binary gives other replies than those that were recorded for {calls}. Nothing was changed: start the \
+         previous binary again. To change what a command does or which timer it sets, raise `version` in `#[service]`, \
+         and keep the old rule while `cx.version()` is lower. If the method is unchanged, it is not deterministic"
+    ))
+}
+
+/// Checks that this binary can read the first and the last rows of the tables in a restored state.
+pub(in crate::rsm) fn check_rows(state: &AppliedState) -> Result<(), String> {
+    let checked = state.restored.tables.check_ends(&state.handles.tables.store, CHECKED_ROW_BYTES);
     checked.map_err(|mistake| format!("{mistake}. Nothing was changed: start the previous binary again"))
 }
 
-/// The store for the rows of a node with this much memory, and whether the base of its newest snapshot has opened.
-pub(in crate::rsm) fn open_rows(
-    snapshots: &Arc<dyn Snapshots>,
-    memory: Option<u64>,
-) -> (Arc<RowStore>, Result<(), StorageError>) {
-    let cache_bytes = memory.map_or(CACHE_BYTES_MAX, |memory| CACHE_BYTES_MAX.min(memory / MEMORY_PER_CACHE));
-    let store = RowStore::new(Backend::new(snapshots.disk(), cache_bytes));
-    // A head that cannot be read ends the node when it is restored.
-    let read =
-        |meta: SnapshotMeta| Some((meta.last_index, read_tables_header(SnapshotReader::new(snapshots.clone(), meta))?));
-    let opened = snapshots.newest().and_then(read).map_or(Ok(()), |(index, outline)| store.open(index, &outline));
-    (store, opened)
+/// An empty store for the rows of a node with these snapshots and this much memory.
+pub(in crate::rsm) fn new_row_store(snapshots: &Arc<dyn Snapshots>, memory: Option<u64>) -> Arc<RowStore> {
+    RowStore::new(Backend::new(snapshots.disk(), table_cache_bytes(memory)))
 }
 
-/// What a snapshot says about its tables.
+/// Opens the base that the newest snapshot needs, if it needs one.
+pub(in crate::rsm) fn open_base(store: &RowStore, snapshots: &Arc<dyn Snapshots>) -> Result<(), StorageError> {
+    let Some(meta) = snapshots.newest() else { return Ok(()) };
+    let index = meta.last_index;
+    // A header that cannot be read stops the node when it is restored.
+    let Some(tables_header) = read_tables_header(SnapshotReader::new(snapshots.clone(), meta)) else { return Ok(()) };
+    store.open(index, &tables_header)
+}
+
+/// What a snapshot says about its tables. `None` if it has none, or cannot be read.
 pub(crate) fn read_tables_header(snapshot: impl Read) -> Option<TablesHeader> {
-    Head::read(snapshot).ok()?.tables
+    SnapshotHeader::read(snapshot).ok()?.tables
 }
 
-/// Lets `inspect` read the state machine's own part of a snapshot.
+/// Lets `inspect` read the state machine's own bytes in a snapshot. Tables that it deserializes get their rows in memory.
 pub(crate) fn inspect_state<T>(
     snapshot: &mut dyn Read,
     inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>,
 ) -> io::Result<T> {
-    let (head, store) = (Head::read(&mut *snapshot)?, RowStore::new(Backend::Memory));
-    let (outline, [mut rest, mut rows]) = (head.outline(), head.split(snapshot)?);
-    store.restore(0, &outline, &mut rows)?;
-    head.effects.skip(&mut rest)?;
-    head.skip_keys(&mut rest)?;
-    serde_context::restore(&store, &outline, || inspect(&mut rest)).0
+    let header = SnapshotHeader::read(&mut *snapshot)?;
+    let tables_header = header.tables_header();
+    let SnapshotBody { mut plain, mut rows } = header.split(snapshot)?;
+    let store = RowStore::new(Backend::Memory);
+    store.restore(0, &tables_header, &mut rows)?;
+    header.effects.skip(&mut plain)?;
+    header.skip_keys(&mut plain)?;
+    let (result, _tables) = serde_context::restore(&store, &tables_header, || inspect(&mut plain));
+    result
 }

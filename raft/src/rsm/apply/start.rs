@@ -1,30 +1,31 @@
-//! What the task that applies entries begins with.
+//! What the applier begins with.
 
-use super::marker::Answers;
-use super::rebuild::Initial;
+use super::marker::MarkerWriter;
+use super::rebuild::InitialSnapshot;
 use crate::FatalError;
+use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::state::AppliedState;
-use crate::services::raft::Index;
+use crate::services::raft::{Index, SnapshotMeta};
 
-/// What a node begins with.
 pub(in crate::rsm) struct Start {
-    pub(in crate::rsm) replica: AppliedState,
-    pub(super) initial: Initial,
-    pub(in crate::rsm) answers: Option<Answers>,
-    /// What has gone wrong while the folder was opened.
+    pub(in crate::rsm) state: AppliedState,
+    pub(super) initial: InitialSnapshot,
+    pub(in crate::rsm) marker: Option<MarkerWriter>,
+    /// What has gone wrong while the log was replayed. The node then opens, and exits with this.
     pub(in crate::rsm) failure: Option<FatalError>,
     pub(in crate::rsm) holds_version: bool,
 }
 
 impl Start {
-    /// A start with a replica in its initial state.
-    pub(in crate::rsm) fn new(replica: AppliedState, has_snapshot: bool) -> Self {
-        let initial = if has_snapshot { Initial::Gone } else { Initial::new(&replica) };
-        Self { replica, initial, answers: None, failure: None, holds_version: false }
+    /// `state` must be the initial state. `snapshot` is the newest one that the node has.
+    pub(in crate::rsm) fn new(state: AppliedState, snapshot: Option<&SnapshotMeta>) -> Self {
+        let initial = if snapshot.is_some() { InitialSnapshot::Gone } else { InitialSnapshot::freeze(&state) };
+        Self { state, initial, marker: None, failure: None, holds_version: false }
     }
 
-    /// Accepts the replies of this program to the entries up to an index, whatever was recorded.
-    pub(in crate::rsm) fn be_lenient_to(&mut self, index: Index) {
-        self.replica.known.lenient_to = index;
+    /// Accepts the replies of this binary to the entries up to an index, whatever was recorded.
+    pub(in crate::rsm) fn accept_replies_up_to(&mut self, index: Index) {
+        self.state.lookahead.accepted_replies_end = index;
+        self.state.handles.snapshot_requests.request(SnapshotReason::RepliesAccepted, index);
     }
 }

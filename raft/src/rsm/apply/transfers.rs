@@ -1,4 +1,7 @@
-//! Sends snapshots whose rows are in the base. Each is made while it is read, from the checkpoint and a view.
+//! Sends a full snapshot to a follower, although the file on the disk is only a checkpoint.
+//!
+//! The full snapshot is made while the follower reads it, from the checkpoint and a view of the base. So it needs no
+//! disk, but can only be read forward.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -10,102 +13,139 @@ use traitwire::sync::Mutex;
 
 use crate::SnapshotReader;
 use crate::rows::{FrozenRows, RowStore};
-use crate::rsm::state::header::{Head, Reader};
+use crate::rsm::state::header::{Reader, SnapshotBody, SnapshotHeader};
 use crate::services::raft::{NodeId, SnapshotBytes, SnapshotMeta};
 use crate::storage::{Piece, SnapshotSender, Snapshots, StorageError};
 
-/// How long a transfer may keep old files of the base.
+/// A transfer keeps old files of the base on the disk, so it begins again after this time.
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Transfers to other nodes end after this time without a read.
+/// A transfer is dropped after this time without a read, since its follower is probably gone.
 const IDLE_MAX: Duration = Duration::from_secs(120);
-
-/// When a node has last read, and its transfer.
-type Place = (Instant, Arc<Mutex<Option<Transfer>>>);
 
 pub(in crate::rsm) struct Transfers {
     files: Arc<dyn Snapshots>,
     store: Arc<RowStore>,
-    running: Mutex<BTreeMap<NodeId, Place>>,
+    followers: Mutex<BTreeMap<NodeId, Follower>>,
+}
+
+struct Follower {
+    last_read: Instant,
+    /// It has a lock of its own, so that a slow read for one follower does not delay the others.
+    transfer: Arc<Mutex<Option<Transfer>>>,
 }
 
 struct Transfer {
     meta: SnapshotMeta,
     began: Instant,
-    /// The bytes from `offset` on that were read. They are sent again if their reply is lost.
+    /// Where `buffer` begins in the snapshot.
     offset: u64,
-    kept: Vec<u8>,
+    /// The bytes that were read last. They are sent again if their reply is lost.
+    buffer: Vec<u8>,
+    /// The snapshot after those bytes.
     unread: Reader,
 }
 
 impl Transfers {
     pub(in crate::rsm) fn new(files: Arc<dyn Snapshots>, store: Arc<RowStore>) -> Self {
-        Self { files, store, running: Mutex::default() }
+        Self { files, store, followers: Mutex::default() }
     }
 
-    fn place(&self, to: NodeId) -> Arc<Mutex<Option<Transfer>>> {
-        let mut running = self.running.lock();
-        let place = running.remove(&to).map(|(_, place)| place).unwrap_or_default();
-        running.retain(|_, (read_at, _)| read_at.elapsed() < IDLE_MAX);
-        running.insert(to, (Instant::now(), place.clone()));
-        place
+    /// The slot for the transfer to a node. This also drops the idle transfers to others.
+    fn slot_of(&self, node: NodeId) -> Arc<Mutex<Option<Transfer>>> {
+        let mut followers = self.followers.lock();
+        let transfer = followers.remove(&node).map(|follower| follower.transfer).unwrap_or_default();
+        followers.retain(|_, follower| follower.last_read.elapsed() < IDLE_MAX);
+        followers.insert(node, Follower { last_read: Instant::now(), transfer: transfer.clone() });
+        transfer
+    }
+
+    /// Reads a piece with the transfer in a slot, or with a new one. A transfer that fails leaves the slot.
+    fn read_piece(
+        &self,
+        slot: &mut Option<Transfer>,
+        meta: &SnapshotMeta,
+        offset: u64,
+        bytes_max: usize,
+    ) -> io::Result<(SnapshotBytes, bool)> {
+        slot.take_if(|transfer| transfer.meta != *meta || transfer.began.elapsed() >= TRANSFER_TIME_MAX);
+        let mut transfer = match slot.take_if(|transfer| transfer.offset <= offset) {
+            Some(transfer) => transfer,
+            // An earlier piece needs a new transfer. The old one stays if that cannot begin: the request may be a late one.
+            None => self.begin(meta)?,
+        };
+        let piece = transfer.piece(offset, bytes_max)?;
+        *slot = Some(transfer);
+        Ok(piece)
     }
 
     fn begin(&self, meta: &SnapshotMeta) -> io::Result<Transfer> {
-        let file = || SnapshotReader::new(self.files.clone(), meta.clone());
-        let mut checkpoint = file();
-        let head = Head::read(&mut checkpoint)?;
-        let outline = head.outline();
-        let unread: Reader = if outline.is_full() {
-            Box::new(file())
-        } else {
-            let ([mut rest, mut changes], mut copy) = (head.split(&mut checkpoint)?, Vec::new());
-            rest.read_to_end(&mut copy)?;
-            let rows = FrozenRows::from_checkpoint(&self.store, (meta.last_index, &outline), &mut changes)?;
-            Box::new(head.write_with(
-                Box::new(io::Cursor::new(copy)),
-                Some(rows.ok_or(io::ErrorKind::NotFound)?.full_snapshot()),
-            ))
-        };
-        Ok(Transfer { meta: meta.clone(), began: Instant::now(), offset: 0, kept: Vec::new(), unread })
+        let unread = self.full_snapshot(meta)?;
+        Ok(Transfer { meta: meta.clone(), began: Instant::now(), offset: 0, buffer: Vec::new(), unread })
+    }
+
+    /// The snapshot with all rows. Fails with `NotFound` if the base has moved on to a newer checkpoint.
+    fn full_snapshot(&self, meta: &SnapshotMeta) -> io::Result<Reader> {
+        let open_file = || SnapshotReader::new(self.files.clone(), meta.clone());
+        let mut checkpoint = open_file();
+        let header = SnapshotHeader::read(&mut checkpoint)?;
+        let tables_header = header.tables_header();
+        if tables_header.is_full() {
+            return Ok(Box::new(open_file()));
+        }
+        let SnapshotBody { mut plain, rows: mut changes } = header.split(&mut checkpoint)?;
+        let mut plain_bytes = Vec::new();
+        plain.read_to_end(&mut plain_bytes)?;
+        let rows = FrozenRows::from_checkpoint(&self.store, (meta.last_index, &tables_header), &mut changes)?;
+        let rows = rows.ok_or(io::ErrorKind::NotFound)?;
+        Ok(Box::new(header.into_snapshot(Box::new(io::Cursor::new(plain_bytes)), Some(rows.full_snapshot()))))
     }
 }
 
 impl Transfer {
+    /// Up to `bytes_max` bytes from an offset that is not before the last one, and whether they are the last.
     fn piece(&mut self, offset: u64, bytes_max: usize) -> io::Result<(SnapshotBytes, bool)> {
-        let passed = offset - std::mem::replace(&mut self.offset, offset);
-        let known = passed.min(self.kept.len() as u64);
-        self.kept.drain(..known as usize);
-        io::copy(&mut self.unread.by_ref().take(passed - known), &mut io::sink())?;
+        self.skip_to(offset)?;
         // One more byte tells whether the piece is the last.
-        self.unread
-            .by_ref()
-            .take((bytes_max + 1).saturating_sub(self.kept.len()) as u64)
-            .read_to_end(&mut self.kept)?;
-        let piece = self.kept[..bytes_max.min(self.kept.len())].to_vec();
-        Ok((SnapshotBytes(piece.into()), self.kept.len() <= bytes_max))
+        let missing = (bytes_max + 1).saturating_sub(self.buffer.len());
+        self.unread.by_ref().take(missing as u64).read_to_end(&mut self.buffer)?;
+        let is_last = self.buffer.len() <= bytes_max;
+        let piece = self.buffer[..bytes_max.min(self.buffer.len())].to_vec();
+        Ok((SnapshotBytes(piece.into()), is_last))
+    }
+
+    /// Drops the bytes before an offset: first from the buffer, and then from the unread snapshot.
+    fn skip_to(&mut self, offset: u64) -> io::Result<()> {
+        let skipped = offset - self.offset;
+        let buffered = skipped.min(self.buffer.len() as u64);
+        self.offset = offset;
+        self.buffer.drain(..buffered as usize);
+        io::copy(&mut self.unread.by_ref().take(skipped - buffered), &mut io::sink())?;
+        Ok(())
     }
 }
 
 impl SnapshotSender for Transfers {
+    /// `Ok(None)` tells the caller that this snapshot cannot be sent any more.
     fn read(&self, to: NodeId, meta: &SnapshotMeta, offset: u64, bytes_max: usize) -> Piece {
-        if !self.store.has_files() && !self.running.lock().contains_key(&to) {
+        // Without a base, the file holds all rows.
+        if !self.store.has_files() && !self.followers.lock().contains_key(&to) {
             return self.files.read(meta, offset, bytes_max);
         }
         if self.store.damage().is_some() {
             return Ok(None);
         }
-        let place = self.place(to);
-        let mut place = place.lock();
-        place.take_if(|it| it.meta != *meta || it.began.elapsed() >= TRANSFER_TIME_MAX);
-        // A late request for an earlier piece leaves the transfer as it is, unless that can begin again.
-        let transfer = place.take_if(|it| it.offset <= offset).map_or_else(|| self.begin(meta), Ok);
-        let piece = transfer.and_then(|mut it| it.piece(offset, bytes_max).inspect(|_| *place = Some(it)));
-        // Otherwise a newer snapshot has come, or the base has noted its damage.
-        piece.map(Some).or_else(|error| error.downcast::<StorageError>().map_or(Ok(None), Err))
+        let slot = self.slot_of(to);
+        let piece = self.read_piece(&mut slot.lock(), meta, offset, bytes_max);
+        match piece.map_err(io::Error::downcast::<StorageError>) {
+            Ok(piece) => Ok(Some(piece)),
+            Err(Ok(error_of_checkpoint)) => Err(error_of_checkpoint),
+            // A newer snapshot has come, or the base has noted its damage.
+            Err(Err(_)) => Ok(None),
+        }
     }
 
     fn release(&self) {
-        self.running.lock().clear();
+        self.followers.lock().clear();
     }
 }

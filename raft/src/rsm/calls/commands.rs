@@ -11,13 +11,14 @@ use crate::services::rsm::ReplyErr;
 impl DynRsm {
     /// Refuses a command that some voter may not know. Applying it would stop that voter.
     pub(super) async fn check_every_voter_knows(&self, name: &str) -> Result<(), ReplyErr> {
-        let mut is_known = self.commands.has(name);
+        let commands = &self.handles.commands;
+        let mut is_known = commands.has(name);
         if is_known.is_none() {
+            // The log names no commands yet.
             Box::pin(self.name_first_commands()).await?;
-            is_known = self.commands.has(name);
+            is_known = commands.has(name);
         }
         // A state machine that lists no commands decides itself which ones it understands.
-        // A command is refused while a voter does not know it. Ignoring it would make the states differ.
         if is_known.unwrap_or(true) || RsmBug::UnknownCommandIgnored.is_seeded() {
             return Ok(());
         }
@@ -36,10 +37,10 @@ impl DynRsm {
         if names.is_empty() {
             return Ok(());
         }
-        self.begun().await?;
+        self.wait_until_begun().await?;
         // This node may have just started, and not have applied the entry that names them yet.
         self.confirm_read().await?;
-        if self.commands.are_named() {
+        if self.handles.commands.are_named() {
             return Ok(());
         }
         self.know_commands(&names).await.map_err(ReplyErr::not_submitted)
@@ -47,19 +48,21 @@ impl DynRsm {
 
     /// Whether the log says that every voter understands these commands.
     pub(crate) fn has_known_commands(&self, names: &[&str]) -> bool {
-        self.commands.has_all(names)
+        self.handles.commands.has_all(names)
     }
 
     /// Records in the log that every voter understands these commands.
     pub(crate) async fn know_commands(&self, names: &[&str]) -> Result<(), ReplyErr> {
         let names = names.iter().copied().map(str::to_owned).collect();
-        self.act(entry_id(), None, Action::KnowCommands(names)).await.map(drop)
+        self.submit_action(entry_id(), None, Action::KnowCommands(names)).await?;
+        Ok(())
     }
 
     /// How much time has passed on the clock of this leader since the last applied entry. It would be lost with the
     /// leader.
     pub(crate) fn time_since_last_entry(&self) -> Option<Duration> {
-        self.log_time().map(|now| now.saturating_sub(Duration::from_millis(self.clock.applied_ms())))
+        let recorded = Duration::from_millis(self.handles.clock.applied_ms());
+        Some(self.log_time()?.saturating_sub(recorded))
     }
 
     /// Appends an entry that only records the current time.

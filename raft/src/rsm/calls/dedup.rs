@@ -4,48 +4,54 @@ use std::sync::LazyLock;
 
 use serde_json::value::RawValue;
 
-use crate::rsm::idempotency::{KEY_BYTES_DEFAULT, KeyUsage, LoggedKey};
+use crate::rsm::idempotency::{KeyUsage, LoggedKey};
+use crate::rsm::space::quota::key_bytes_max;
 use crate::rsm::{DynRsm, memory_limit};
 use crate::services::replicated::key_header;
 use crate::services::rsm::ReplyErr;
 
-/// Keys may take this part of the quota, and this part of the memory. The quota of tables is one of disk.
-const QUOTA_PART: u64 = 4;
-const MEMORY_PART: u64 = 16;
-
 impl DynRsm {
     pub(crate) fn key_usage(&self) -> KeyUsage {
-        self.progress.view.lock().keys
+        self.status.summary().state.keys
     }
 
+    /// How much all idempotency keys may take.
     pub(crate) fn key_bytes_max(&self) -> u64 {
-        static IN_MEMORY: LazyLock<u64> =
-            LazyLock::new(|| memory_limit().map_or(KEY_BYTES_DEFAULT, |memory| memory / MEMORY_PART));
-        (self.progress.budget.measured().space.quota_bytes.unwrap_or(u64::MAX) / QUOTA_PART).min(*IN_MEMORY)
+        // Each command with a key asks this, and the limit comes from several files.
+        static MEMORY: LazyLock<Option<u64>> = LazyLock::new(memory_limit);
+        key_bytes_max(self.budget.allowance().status.quota_bytes, *MEMORY)
     }
 
     /// Refuses a command with a key if some member cannot keep keys, or if a new one has no room.
     pub(super) async fn admit_key(&self, command: &str) -> Result<(), ReplyErr> {
-        let keeps_keys = || self.progress.view.lock().versions.has_format_4();
-        if !keeps_keys() {
+        if !self.status.rsm_version().keeps_idempotency_keys() {
             // A new leader may not have applied the entry that has raised the version.
             Box::pin(self.confirm_read()).await?;
-            keeps_keys().then_some(()).ok_or_else(key_header::not_available)?;
+            if !self.status.rsm_version().keeps_idempotency_keys() {
+                return Err(key_header::not_available());
+            }
         }
-        let frees_space = || self.try_peek(|_, machine| machine.frees_space_raw(command)) == Some(true);
+        let frees_space = || self.state_if_consistent().is_some_and(|state| state.machine.frees_space_raw(command));
         self.key_usage().check_room(self.key_bytes_max(), frees_space)
     }
 
-    /// Answers a known key without the log, which has no room for its command.
+    /// Answers a known key from the state, without an entry. A new key gets the refusal.
     pub(super) async fn replay_or(&self, key: LoggedKey, refusal: ReplyErr) -> Result<Box<RawValue>, ReplyErr> {
         self.confirm_read().await?;
-        let now_ms = self.clock.stamp(self.raft.status().term);
-        self.look(|replica| replica.outcome_of_key(key, now_ms)).await?.unwrap_or(Err(refusal))
+        let now_ms = self.stamp_ms();
+        let stored = self.with_state(|state| state.outcome_of_key(key, now_ms)).await?;
+        stored.unwrap_or(Err(refusal))
     }
 
-    /// Whether this node has lately run a command with the same text, or may be about to.
+    /// Whether this node has lately run a command with the same text, or cannot rule that out.
     pub(crate) async fn may_have_run(&self, command: &RawValue) -> bool {
-        !self.catches_up(self.raft.status().last_index).await
-            || self.whole().is_none_or(|replica| replica.recent.may_contain(command.get()))
+        // The first copy may be in the log, and not applied yet.
+        if !self.catches_up(self.raft.status().last_index).await {
+            return true;
+        }
+        match self.state_if_consistent() {
+            Some(state) => state.dedup.recent.may_contain(command.get()),
+            None => true,
+        }
     }
 }

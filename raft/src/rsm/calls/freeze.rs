@@ -5,8 +5,8 @@ use std::io::Read;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::rsm::DynRsm;
-use crate::rsm::state::AppliedState;
+use crate::core::Core;
+use crate::rsm::{DynRsm, not_submitted};
 use crate::services::raft::{Index, SnapshotMeta};
 use crate::services::rsm::ReplyErr;
 
@@ -31,36 +31,42 @@ impl fmt::Debug for Frozen {
 
 impl DynRsm {
     pub(crate) async fn freeze(&self, index: Index, until: Instant) -> Result<Frozen, ReplyErr> {
-        let no_answer = |message: String| ReplyErr::NoAnswer { message, submitted: false, cause: None };
-        let late = |_| no_answer(format!("node {} has not caught up to index {index} in time", self.raft.id()));
-        let stopping = || no_answer("the node is stopping".into());
-        timeout_at(until, async {
-            if !self.progress.applied.reach(index).await {
+        match timeout_at(until, self.freeze_once_applied(index)).await {
+            Ok(frozen) => frozen,
+            Err(_) => Err(not_submitted(format!("node {} has not caught up to index {index} in time", self.raft.id()))),
+        }
+    }
+
+    /// Freezes the state at this index or a later one.
+    async fn freeze_once_applied(&self, index: Index) -> Result<Frozen, ReplyErr> {
+        let stopping = || not_submitted("the node is stopping");
+        if !self.status.applied.reach(index).await {
+            return Err(stopping());
+        }
+        self.leader.hand_over_for_freeze().await;
+        for _ in 0..TRIES {
+            let freeze =
+                self.with_state(|state| (state.position.index, state.snapshot(), state.snapshot_bytes_estimate()));
+            let (applied, snapshot, bytes_estimate) = freeze.await?;
+            // Other nodes may have committed entries that are not on the disk of this one yet.
+            let mut status = self.raft.watch();
+            if status.wait_for(|status| status.durable_index >= applied).await.is_err() {
                 return Err(stopping());
             }
-            self.lead.make_way_for_freeze().await;
-            for _ in 0..TRIES {
-                let freeze = |it: &AppliedState| (it.applied, it.snapshot(), it.snapshot_bytes_estimate());
-                let (applied, state, bytes_estimate) = self.look(freeze).await?;
-                // Other nodes may have committed entries that are not on the disk of this one yet.
-                let mut status = self.raft.watch();
-                if status.wait_for(|status| status.durable_index >= applied).await.is_err() {
-                    return Err(stopping());
-                }
-                let meta = self.raft.inspect(move |core| match applied {
-                    // The cluster is new.
-                    0 => {
-                        Some(SnapshotMeta { last_index: 0, last_term: 0, membership: core.membership().clone().into() })
-                    }
-                    applied => core.snapshot_meta(applied),
-                });
-                if let Some(meta) = meta.await.ok_or_else(stopping)? {
-                    return Ok(Frozen { meta, state: Box::new(state), bytes_estimate });
-                }
+            let meta = self.raft.inspect(move |core| meta_at(core, applied)).await.ok_or_else(stopping)?;
+            if let Some(meta) = meta {
+                return Ok(Frozen { meta, state: Box::new(snapshot), bytes_estimate });
             }
-            Err(no_answer("snapshots come faster than the state can be frozen".into()))
-        })
-        .await
-        .map_err(late)?
+        }
+        Err(not_submitted("snapshots come faster than the state can be frozen"))
     }
+}
+
+/// The term and the membership at an index. `None` if a snapshot has replaced that entry.
+fn meta_at(core: &Core, index: Index) -> Option<SnapshotMeta> {
+    if index == 0 {
+        // The cluster is new, and has no entry yet.
+        return Some(SnapshotMeta { last_index: 0, last_term: 0, membership: core.membership().clone().into() });
+    }
+    core.snapshot_meta(index)
 }

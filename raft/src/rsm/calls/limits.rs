@@ -9,6 +9,7 @@ use crate::services::rsm::input::time_for;
 
 /// How long a command or a read may wait if its caller has set no earlier deadline.
 pub const WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// This part of the remaining time of a caller is kept for the answer: a tenth.
 const ANSWER_PART: u32 = 10;
 
@@ -21,7 +22,7 @@ pub(crate) fn deadline(command_bytes: usize) -> Instant {
 /// The same for a call that may take up to `wait_max`.
 pub(crate) fn deadline_within(wait_max: Duration) -> Instant {
     let now = Instant::now();
-    let called = CallContext::current_deadline();
-    let left = called.map(|deadline| deadline.saturating_duration_since(now));
-    now + left.map_or(wait_max, |left| wait_max.min(left - left / ANSWER_PART))
+    let Some(callers_deadline) = CallContext::current_deadline() else { return now + wait_max };
+    let left = callers_deadline.saturating_duration_since(now);
+    now + wait_max.min(left - left / ANSWER_PART)
 }

@@ -1,18 +1,21 @@
 //! Reads of the state, which do not pass through the log.
+//!
+//! A linearizable read first *confirms*: it asks a quorum whether this node still leads, and waits until the node has
+//! applied all that was committed by then (Raft dissertation, 6.4).
 
 use std::hash::Hash;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
 use serde_json::value::{RawValue, to_raw_value};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use traitwire::RpcResult;
 use traitwire::codegen::{Unwritten, Verbatim};
 
 use crate::bugs::RsmBug;
 use crate::rsm::large::{LargeAnswers, written};
 use crate::rsm::state::AppliedState;
-use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, refused, stopping, undecodable};
+use crate::rsm::{ApplyContext, DynMachine, DynRsm, deadline, not_submitted, refused, stopping, undecodable};
 use crate::services::raft::Index;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
 
@@ -25,6 +28,7 @@ const BATCH_TIME: Duration = Duration::from_millis(20);
 /// How often a read looks whether the state has been rebuilt.
 const REBUILD_PAUSE: Duration = Duration::from_millis(10);
 
+/// Answering queries.
 impl DynRsm {
     pub(crate) async fn query_raw(&self, query: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
         self.confirm_read().await?;
@@ -32,19 +36,27 @@ impl DynRsm {
     }
 
     /// Answers queries after a single confirmation. It omits those whose last answer was large, and all that remain
-    /// once the reply is full or the time is over.
+    /// once the reply is full or the time is over. The client asks for those again, each alone.
     pub(crate) async fn query_batch(&self, queries: &[Box<RawValue>]) -> Result<Vec<BatchOutcome>, ReplyErr> {
         self.raft.metrics().batched_queries.inc_by(queries.len() as u64);
         self.confirm_read().await?;
-        // Other tasks get their turn first. Answers that waited here would not count in any limit of the server.
+        // Other tasks get their turn now, and not between the answers. Answers that waited there would not count in any
+        // limit of the server.
         for _ in queries {
             tokio::task::coop::consume_budget().await;
         }
         self.try_peek(|_, machine| machine.prefetch(&mut queries.iter().map(|query| query.get())));
-        let (mut outcomes, mut bytes, began) = (Vec::with_capacity(queries.len()), 0, Instant::now());
+
+        let began = Instant::now();
+        let mut outcomes = Vec::with_capacity(queries.len());
+        let mut bytes = 0;
         for query in queries.iter().map(|query| query.get()) {
-            let omits = bytes >= BATCH_REPLY_BYTES || began.elapsed() >= BATCH_TIME || self.large.expects(&query);
-            let outcome = if omits { BatchOutcome::Omitted } else { self.answer_raw(query).await.into() };
+            let is_batch_over = bytes >= BATCH_REPLY_BYTES || began.elapsed() >= BATCH_TIME;
+            let outcome = if is_batch_over || self.large.expects(&query) {
+                BatchOutcome::Omitted
+            } else {
+                self.answer_raw(query).await.into()
+            };
             bytes += outcome.bytes();
             outcomes.push(outcome);
         }
@@ -52,8 +64,12 @@ impl DynRsm {
     }
 
     async fn answer_raw(&self, query: &str) -> Result<Box<RawValue>, ReplyErr> {
-        let answer = self.answer(&query, |cx, machine| machine.query_raw(cx, query)).await??;
-        let answer = answer.map_err(ReplyErr::Failed)?;
+        let answer = match self.answer(&query, |cx, machine| machine.query_raw(cx, query)).await? {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(failure)) => return Err(ReplyErr::Failed(failure)),
+            Err(invalid_query) => return Err(invalid_query.into()),
+        };
+        // What a serializer has written is JSON, and need not be parsed to prove it.
         let raw = if (self.machine_type.serializes_answers)() {
             to_raw_value(&Verbatim(&answer))
         } else {
@@ -62,67 +78,98 @@ impl DynRsm {
         raw.map_err(|error| undecodable(&error, false))
     }
 
-    /// Answers `query` by calling `look` on the state of this node.
+    /// Calls `read` on the state of this node, and encodes its value without the lock. `query` only identifies the query:
+    /// if its last answer was large, another thread encodes this one.
+    ///
+    /// From the outside in, the errors are those of the node, of `read` (such as an invalid query), and of the method.
     pub(crate) async fn answer<E>(
         &self,
         query: &impl Hash,
-        look: impl FnOnce(&ApplyContext, &dyn DynMachine) -> Result<RpcResult<Unwritten>, E>,
+        read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> Result<RpcResult<Unwritten>, E>,
     ) -> Result<Result<RpcResult<String>, E>, ReplyErr> {
-        let large = match self.large.expected_bytes(query) {
-            Some(bytes) => self.large.turn().await.map(|turn| (turn, bytes)),
-            None => None,
-        };
-        let mut write = match self.look(|replica| look(&replica.context(), &*replica.machine)).await? {
-            Ok(Ok(write)) => write,
+        // The permit comes before the read, so that only a few large values are in memory at a time.
+        let mut large = None;
+        if let Some(expected_bytes) = self.large.expected_bytes(query)
+            && let Some(permit) = self.large.turn().await
+        {
+            large = Some((permit, expected_bytes));
+        }
+        let mut value = match self.with_state(|state| read(&state.query_context(), &*state.machine)).await? {
+            Ok(Ok(value)) => value,
             Ok(Err(error)) => return Ok(Ok(Err(error))),
             Err(error) => return Ok(Err(error)),
         };
-        let answer = if let Some((turn, bytes)) = large {
-            // The other thread gets the buffer and returns the value: an allocator reuses memory sooner if the thread
-            // that has allocated it frees it. The turn ends with the work, whether or not the caller still waits.
-            let buffer = String::with_capacity(bytes);
-            let writing = self.raft.with_disk(move || (written(&mut write, buffer), write, turn));
-            let (answer, _written, _turn) = writing.await.map_err(|_| stopping())?;
-            answer
-        } else {
-            written(&mut write, String::new())
+        let answer = match large {
+            None => written(&mut value, String::new()),
+            Some((permit, expected_bytes)) => {
+                // The other thread gets the buffer and returns the value: an allocator reuses memory sooner if the thread
+                // that has allocated it frees it. The permit stays with the work, whether or not the caller still waits.
+                let buffer = String::with_capacity(expected_bytes);
+                let encoding = self.raft.with_disk(move || (written(&mut value, buffer), value, permit));
+                let (answer, _value, _permit) = encoding.await.map_err(|_| stopping())?;
+                answer
+            }
         };
         self.large.note(query, answer.as_ref().map_or(0, String::len));
         Ok(Ok(answer))
     }
 
+    /// What is known of large answers.
+    pub(crate) fn large(&self) -> &LargeAnswers {
+        &self.large
+    }
+}
+
+/// Reaching the state.
+impl DynRsm {
     pub(crate) async fn read_at<T>(
         &self,
-        look: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T,
+        read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T,
     ) -> Result<T, ReplyErr> {
         self.confirm_read().await?;
-        self.look(|replica| look(&replica.context(), &*replica.machine)).await
+        self.with_state(|state| read(&state.query_context(), &*state.machine)).await
     }
 
-    /// Reads the state of this node once it is whole: it is not while the node rebuilds it after a panic.
-    pub(in crate::rsm) async fn look<T>(&self, look: impl FnOnce(&AppliedState) -> T) -> Result<T, ReplyErr> {
-        let mut end = None;
+    /// Reads the state of this node. If that is being rebuilt, waits for it until the caller's deadline.
+    pub(super) async fn with_state<T>(&self, read: impl FnOnce(&AppliedState) -> T) -> Result<T, ReplyErr> {
+        // Computing the deadline reads the clock, which the usual case need not do.
+        let mut give_up_at = None;
         loop {
-            if let Some(replica) = self.whole() {
-                return Ok(look(&replica));
+            if let Some(state) = self.state_if_consistent() {
+                return Ok(read(&state));
             }
-            if Instant::now() + REBUILD_PAUSE >= *end.get_or_insert_with(|| deadline(0)) {
-                let message = "the node is rebuilding its state".into();
-                return Err(ReplyErr::NoAnswer { message, submitted: false, cause: None });
+            let give_up_at = *give_up_at.get_or_insert_with(|| deadline(0));
+            if Instant::now() + REBUILD_PAUSE >= give_up_at {
+                return Err(not_submitted("the node is rebuilding its state"));
             }
-            Box::pin(tokio::time::sleep(REBUILD_PAUSE)).await;
+            Box::pin(sleep(REBUILD_PAUSE)).await;
         }
     }
 
-    pub(super) fn whole(&self) -> Option<MutexGuard<'_, AppliedState>> {
-        // Another thread holds the lock for as long as it restores a snapshot.
-        self.replica.lock_for_query(|| !self.progress.is_rebuilding())
+    /// Locks the state. `None` while it is half changed by a panic, or being rebuilt.
+    pub(super) fn state_if_consistent(&self) -> Option<MutexGuard<'_, AppliedState>> {
+        self.state.lock_for_query(|| !self.status.is_rebuilding())
     }
 
+    pub(crate) fn try_peek<T>(&self, read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T) -> Option<T> {
+        let state = self.state_if_consistent()?;
+        Some(read(&state.query_context(), &*state.machine))
+    }
+
+    pub(crate) fn peek_at<T>(&self, read: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T) -> T {
+        let state = self.state.lock();
+        read(&state.query_context(), &*state.machine)
+    }
+}
+
+/// Confirming.
+impl DynRsm {
+    /// The commit index, once a quorum has confirmed that this node leads. A follower waits for it before it reads.
     pub(crate) async fn read_index(&self) -> Result<Index, ReplyErr> {
-        let late =
-            |_| ReplyErr::NoAnswer { message: "no quorum has answered in time".into(), submitted: false, cause: None };
-        tokio::time::timeout_at(deadline(0), self.raft.read_index()).await.map_err(late)?.map_err(refused)
+        match timeout_at(deadline(0), self.raft.read_index()).await {
+            Ok(index) => index.map_err(refused),
+            Err(_) => Err(not_submitted("no quorum has answered in time")),
+        }
     }
 
     /// Waits until this node has applied everything that was committed before this call.
@@ -130,23 +177,26 @@ impl DynRsm {
         self.confirm_read_by(deadline(0)).await
     }
 
-    pub(super) async fn confirm_read_by(&self, end: Instant) -> Result<(), ReplyErr> {
-        let confirmed = async {
-            // A leader asks a majority before it answers a read. It may have been deposed without knowing it.
+    pub(super) async fn confirm_read_by(&self, deadline: Instant) -> Result<(), ReplyErr> {
+        let confirmation = async {
             if RsmBug::ReadWithoutAsking.is_seeded() && self.raft.is_leader() {
                 return Ok(());
             }
+            // This node may have been deposed without knowing it, so it asks a quorum.
             let index = self.raft.read_index().await.map_err(refused)?;
-            // A read waits until its index is applied. The state may lack acknowledged commands before that.
-            if RsmBug::ReadTooEarly.is_seeded() || self.progress.applied.reach(index).await {
-                Ok(())
-            } else {
-                Err(ReplyErr::NoAnswer { message: "the node is stopping".into(), submitted: false, cause: None })
+            if RsmBug::ReadTooEarly.is_seeded() {
+                return Ok(());
             }
+            // Until then, the state may lack acknowledged commands.
+            if !self.status.applied.reach(index).await {
+                return Err(not_submitted("the node is stopping"));
+            }
+            Ok(())
         };
-        let late =
-            |_| ReplyErr::NoAnswer { message: "no quorum has answered in time".into(), submitted: false, cause: None };
-        tokio::time::timeout_at(end, confirmed).await.map_err(late)?
+        match timeout_at(deadline, confirmation).await {
+            Ok(confirmed) => confirmed,
+            Err(_) => Err(not_submitted("no quorum has answered in time")),
+        }
     }
 
     /// Waits briefly for this node to apply the log up to `index`. Returns whether it has, and can take part.
@@ -155,21 +205,7 @@ impl DynRsm {
     }
 
     pub(crate) async fn catches_up_within(&self, time: Duration, index: Index) -> bool {
-        let caught_up = tokio::time::timeout(time, self.progress.applied.reach(index)).await == Ok(true);
-        caught_up && self.raft.problems().own().is_none()
-    }
-
-    pub(crate) fn try_peek<T>(&self, look: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T) -> Option<T> {
-        self.whole().map(|replica| look(&replica.context(), &*replica.machine))
-    }
-
-    pub(crate) fn peek_at<T>(&self, look: impl FnOnce(&ApplyContext, &dyn DynMachine) -> T) -> T {
-        let replica = self.replica.lock();
-        look(&replica.context(), &*replica.machine)
-    }
-
-    /// What is known of answers that take long.
-    pub(crate) fn large(&self) -> &LargeAnswers {
-        &self.large
+        let has_caught_up = timeout(time, self.status.applied.reach(index)).await == Ok(true);
+        has_caught_up && self.raft.problems().own().is_none()
     }
 }

@@ -1,78 +1,117 @@
-//! What the reports of the nodes allow a leader to decide. A majority of the voters is taken to be right.
+//! What the reports of the nodes allow a leader to decide. A quorum of the voters is taken to be right.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::rsm::log::decision::{Decision, Finding, Verdict};
+use crate::rsm::log::decision::{CheckResult, Comparison, Decision};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
-use crate::services::raft::{Index, MarkDigests, Membership, NodeId, NodeReport};
+use crate::services::raft::{Index, Membership, NodeId, NodeReport};
 
 type Reports = BTreeMap<NodeId, NodeReport>;
 
-/// How a command after `settled` that has panicked on some node has ended on a majority.
-pub(in crate::rsm) fn ending(reports: &Reports, membership: &Membership, settled: Index) -> Option<Decision> {
-    let majority = |has: &dyn Fn(&NodeReport) -> bool| {
-        let voters = reports.iter().filter(|(node, report)| membership.is_voter(**node) && has(report));
-        let nodes: Vec<_> = voters.map(|(node, _)| *node).collect();
-        membership.has_quorum(|node| nodes.contains(&node)).then_some(nodes)
-    };
-    let panicked: BTreeSet<_> = reports.values().filter_map(|report| report.panicked).collect();
-    panicked.into_iter().filter(|index| *index > settled).find_map(|index| {
-        let void = majority(&|report| report.panicked == Some(index)).map(|nodes| Decision::Void { index, nodes });
-        void.or_else(|| majority(&|report| report.applied >= index).map(|_| Decision::Ran { index }))
-    })
+/// The result of a check so far.
+pub(in crate::rsm) struct Tally {
+    pub(in crate::rsm) result: CheckResult,
+    /// If the result disputes something: the voters that have not reported, and may still change that.
+    pub(in crate::rsm) awaited: Vec<NodeId>,
 }
 
-/// The verdict for a mark, once a majority has reported. If it disputes something, also the voters that may still
-/// change that.
-pub(in crate::rsm) fn verdict(
+/// Decides about the first command that has panicked on some node, once a quorum has either panicked or run it.
+///
+/// Commands up to `settled` are decided already. A node reports their panics again when it replays the log.
+pub(in crate::rsm) fn decide_panic(reports: &Reports, membership: &Membership, settled: Index) -> Option<Decision> {
+    let panicked: BTreeSet<Index> = reports.values().filter_map(|report| report.panicked).collect();
+    for index in panicked.into_iter().filter(|index| *index > settled) {
+        if let Some(nodes) = quorum_where(reports, membership, |report| report.panicked == Some(index)) {
+            return Some(Decision::Abort { index, nodes });
+        }
+        if quorum_where(reports, membership, |report| report.applied >= index).is_some() {
+            return Some(Decision::Ran { index });
+        }
+    }
+    None
+}
+
+/// The voters whose report meets a condition, if they are a quorum.
+fn quorum_where(
     reports: &Reports,
     membership: &Membership,
-    mark: Index,
-) -> Option<(Verdict, Vec<NodeId>)> {
-    let digests: BTreeMap<NodeId, &MarkDigests> = reports
-        .iter()
-        .filter_map(|(node, report)| Some((*node, report.digests.as_ref()?)))
-        .filter(|(node, it)| membership.is_voter(*node) && it.mark == mark && it.format == DIGEST_FORMAT)
-        .collect();
-    let replies = find(&digests.iter().map(|(node, it)| (*node, &it.replies)).collect(), membership)?;
-    let state = find(&digests.iter().filter_map(|(node, it)| Some((*node, it.state.as_ref()?))).collect(), membership);
-    let is_disputed = state.iter().chain([&replies]).any(|finding| matches!(finding, Finding::Disputed { .. }));
-    let mut missing = membership.nodes();
-    missing.retain(|node| is_disputed && membership.is_voter(*node) && !digests.contains_key(node));
-    Some((Verdict { mark, digests: DIGEST_FORMAT, replies, state }, missing))
+    meets: impl Fn(&NodeReport) -> bool,
+) -> Option<Vec<NodeId>> {
+    let voters = reports.iter().filter(|(node, report)| membership.is_voter(**node) && meets(report));
+    let nodes: Vec<NodeId> = voters.map(|(node, _)| *node).collect();
+    membership.has_quorum(|node| nodes.contains(&node)).then_some(nodes)
 }
 
-/// Whether no majority can report digests for a mark any more.
-pub(in crate::rsm) fn is_lost(reports: &Reports, membership: &Membership, mark: Index) -> bool {
-    let lacks =
-        |report: &NodeReport| report.applied >= mark && report.digests.as_ref().is_none_or(|it| it.mark != mark);
-    !membership.has_quorum(|node| !reports.get(&node).is_some_and(lacks))
+/// Compares the digests that the voters have reported for a check. `None` until a quorum has reported.
+pub(in crate::rsm) fn tally_check(reports: &Reports, membership: &Membership, check: Index) -> Option<Tally> {
+    let mut reply_sums = BTreeMap::new();
+    let mut state_sums = BTreeMap::new();
+    for (node, report) in reports {
+        let Some(digests) = &report.digests else { continue };
+        if membership.is_voter(*node) && digests.mark == check && digests.format == DIGEST_FORMAT {
+            reply_sums.insert(*node, &digests.replies);
+            if let Some(state) = &digests.state {
+                state_sums.insert(*node, state);
+            }
+        }
+    }
+    let replies = compare(&reply_sums, membership)?;
+    let state = compare(&state_sums, membership);
+
+    let mut awaited = Vec::new();
+    if matches!(replies, Comparison::Disputed { .. }) || matches!(state, Some(Comparison::Disputed { .. })) {
+        awaited = membership.nodes();
+        awaited.retain(|node| membership.is_voter(*node) && !reply_sums.contains_key(node));
+    }
+    Some(Tally { result: CheckResult { check, digest_format: DIGEST_FORMAT, replies, state }, awaited })
 }
 
+/// Whether no quorum can report digests for a check any more. A node that has installed a later snapshot has none.
+pub(in crate::rsm) fn is_lost(reports: &Reports, membership: &Membership, check: Index) -> bool {
+    let may_report = |node: NodeId| {
+        let Some(report) = reports.get(&node) else { return true };
+        let has_digests = report.digests.as_ref().is_some_and(|digests| digests.mark == check);
+        has_digests || report.applied < check
+    };
+    !membership.has_quorum(may_report)
+}
+
+/// Finds the sum that a quorum has, for each field. `None` if these nodes are not a quorum.
+///
 /// A field that only a minority has, as during an upgrade, is left out unless those nodes differ in it.
-fn find(digests: &BTreeMap<NodeId, &Sums>, membership: &Membership) -> Option<Finding> {
+fn compare(digests: &BTreeMap<NodeId, &Sums>, membership: &Membership) -> Option<Comparison> {
     if !membership.has_quorum(|node| digests.contains_key(&node)) {
         return None;
     }
+    let fields: BTreeSet<&String> = digests.values().flat_map(|sums| sums.keys()).collect();
     let mut agreed = Sums::new();
-    for field in digests.values().flat_map(|sums| sums.keys()).collect::<BTreeSet<_>>() {
-        let sum_of = |node: &NodeId| digests.get(node).and_then(|sums| sums.get(field)).copied();
-        let sums: BTreeSet<_> = digests.keys().filter_map(sum_of).collect();
-        match sums.iter().find(|sum| membership.has_quorum(|node| sum_of(&node) == Some(**sum))) {
-            Some(sum) => drop(agreed.insert(field.clone(), *sum)),
-            None if sums.len() > 1 => return Some(Finding::Disputed { field: field.clone() }),
-            None => {}
+    for field in fields {
+        let sum_of = |node: &NodeId| digests.get(node)?.get(field).copied();
+        let candidates: BTreeSet<_> = digests.keys().filter_map(sum_of).collect();
+        let winner = candidates.iter().find(|sum| membership.has_quorum(|node| sum_of(&node) == Some(**sum)));
+        if let Some(sum) = winner {
+            agreed.insert(field.clone(), *sum);
+        } else if candidates.len() > 1 {
+            return Some(Comparison::Disputed { field: field.clone() });
         }
     }
-    let agrees = |(_, sums): &(&NodeId, &&Sums)| difference(sums, &agreed).is_none();
-    let nodes: Vec<_> = digests.iter().filter(agrees).map(|(node, _)| *node).collect();
-    // If each node is wrong in another field, all would stop.
-    match digests.values().find_map(|sums| difference(sums, &agreed)) {
-        Some(field) if !membership.has_quorum(|node| nodes.contains(&node)) => {
-            Some(Finding::Disputed { field: field.to_owned() })
+
+    let mut agreeing = Vec::new();
+    let mut first_difference = None;
+    for (node, sums) in digests {
+        match difference(sums, &agreed) {
+            None => agreeing.push(*node),
+            Some(field) => first_difference = first_difference.or(Some(field)),
         }
-        Some(_) | None => Some(Finding::Agreed { nodes, sums: agreed }),
     }
+    // Each field may have its quorum although every node is wrong in another one. All of them would then exit.
+    if let Some(field) = first_difference
+        && !membership.has_quorum(|node| agreeing.contains(&node))
+    {
+        return Some(Comparison::Disputed { field: field.to_owned() });
+    }
+    Some(Comparison::Agreed { nodes: agreeing, sums: agreed })
 }
 
 #[cfg(test)]
@@ -88,10 +127,10 @@ mod tests {
         };
         let all: Vec<_> = digests.split(' ').map(|text| (text != "-").then(|| sums(text))).collect();
         let heard = (1..).zip(&all).filter_map(|(node, sums)| Some((node, sums.as_ref()?))).collect();
-        match find(&heard, &Membership::from_voters(1..=all.len() as u64)) {
+        match compare(&heard, &Membership::from_voters(1..=all.len() as u64)) {
             None => "open".to_owned(),
-            Some(Finding::Disputed { field }) => format!("disputed {field}"),
-            Some(Finding::Agreed { nodes, sums }) => {
+            Some(Comparison::Disputed { field }) => format!("disputed {field}"),
+            Some(Comparison::Agreed { nodes, sums }) => {
                 format!("{nodes:?} {}", sums.values().filter_map(|sum| char::from_u32(*sum)).collect::<String>())
             }
         }
@@ -118,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_lost_once_a_majority_has_passed_it_without_digests() {
+    fn a_check_is_lost_once_a_majority_has_passed_it_without_digests() {
         let is_lost = |applied: &[Index]| {
             let reports =
                 (1..).zip(applied).map(|(node, it)| (node, NodeReport { applied: *it, ..Default::default() }));
@@ -132,10 +171,10 @@ mod tests {
         let ending = |nodes: [Option<(Index, Option<Index>)>; 3], settled| {
             let report = |(applied, panicked)| NodeReport { applied, panicked, ..NodeReport::default() };
             let reports = (1..).zip(nodes).filter_map(|(node, it)| Some((node, report(it?)))).collect();
-            ending(&reports, &Membership::from_voters(1..=3), settled)
+            decide_panic(&reports, &Membership::from_voters(1..=3), settled)
         };
         let (panicked, ran, behind) = (Some((6, Some(7))), Some((9, None)), Some((5, None)));
-        assert_eq!(ending([panicked, ran, panicked], 0), Some(Decision::Void { index: 7, nodes: vec![1, 3] }));
+        assert_eq!(ending([panicked, ran, panicked], 0), Some(Decision::Abort { index: 7, nodes: vec![1, 3] }));
         assert_eq!(ending([panicked, ran, ran], 0), Some(Decision::Ran { index: 7 }));
         assert_eq!((ending([panicked, ran, None], 0), ending([panicked, behind, behind], 0)), (None, None));
         assert_eq!(ending([ran, panicked, panicked], 7), None, "they replay what was decided before");

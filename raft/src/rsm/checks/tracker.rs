@@ -1,188 +1,256 @@
-//! The digests of one node between two comparisons, and how they stand with the verdicts in the log.
+//! The digests of one node, and how they stand with the consistency checks in the log.
 //!
-//! A leader writes a *mark*, collects the digests of the nodes at it, and writes a *verdict*. The digest of replies
-//! covers everything since the last mark on which a majority agreed. So a difference stays until a majority judges it.
+//! The digest of replies covers everything since the last confirmed check. So a difference stays in it until a quorum
+//! has compared it.
 
 use std::sync::Arc;
 
 use traitwire::log::Excerpt;
 
 use crate::rsm::Digest;
-use crate::rsm::log::decision::{Finding, Verdict};
+use crate::rsm::log::decision::{CheckResult, Comparison};
 use crate::rsm::machine::digest::{Calls, DIGEST_FORMAT, Sums, difference, differences};
 use crate::rsm::machine::version::MACHINERY;
 use crate::services::raft::{Index, MarkDigests, NodeId};
 use crate::services::rsm::{Agreement, StateCheck};
 
-/// The most methods that a message names.
-const NAMED_MAX: usize = 3;
+/// A message names at most this many methods, so that it stays one readable line.
+const NAMED_METHODS_MAX: usize = 3;
 
+/// Invariant: each reply since the last confirmed check is in either `since_check` or `before_check`.
 #[derive(Default)]
 pub(in crate::rsm) struct DigestTracker {
-    /// The replies since the last mark. `None` if there were none.
-    pub(in crate::rsm) recent: Option<Box<Digest>>,
-    /// The replies before that mark on which no majority has agreed yet.
-    earlier: Sums,
-    earlier_calls: Calls,
-    /// The digests at the last mark, until its verdict.
-    pub(in crate::rsm) marked: Option<Arc<MarkDigests>>,
-    /// The last mark on whose replies this node has agreed with a majority.
-    pub(in crate::rsm) agreed: Index,
-    /// Whether that has happened with replies of services, at a verdict that was new to this node.
-    pub(in crate::rsm) has_agreed_on_replies: bool,
-    /// How many values the state had when it was last compared.
+    /// The replies since the last check began. `None` if there were none.
+    pub(in crate::rsm) since_check: Option<Box<Digest>>,
+    /// The replies before that check which no quorum has confirmed yet.
+    before_check: ReplyDigests,
+    /// What this node reports for the check that has begun, until its result.
+    pub(in crate::rsm) open_check: Option<Arc<MarkDigests>>,
+    /// The last check that has confirmed the replies of this node.
+    pub(in crate::rsm) confirmed_check: Index,
+    /// Whether a check has confirmed replies of services since this process started. The binary is then the right one.
+    pub(in crate::rsm) is_binary_confirmed: bool,
+    /// How many values the state had when it was last hashed.
     pub(in crate::rsm) state_values: Option<u64>,
-    judged: Index,
-    replies_trouble: Option<String>,
-    state_trouble: Option<(Agreement, String)>,
+    /// The digest of format 1: the CRC-32 of the text of all replies. Snapshots keep it while everything has version 1,
+    /// because the first release continues it.
+    pub(in crate::rsm) first_format_crc: u32,
+    findings: Findings,
+}
+
+/// The digests of some replies, by method.
+#[derive(Clone, Default)]
+pub(in crate::rsm) struct ReplyDigests {
+    pub(in crate::rsm) sums: Sums,
+    /// The first and the last entry of each method.
+    pub(in crate::rsm) calls: Calls,
+}
+
+/// What the checks so far have found.
+#[derive(Default)]
+struct Findings {
+    /// The last check that has ended; 0 if none has.
+    check: Index,
+    /// Describes a dispute about the replies.
+    replies: Option<String>,
+    /// Describes a difference in the states. It stays until a later check compares them again.
+    state: Option<(Agreement, String)>,
 }
 
 /// Where the replies of a node stand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::rsm) enum Standing {
-    /// A majority has agreed on all of them.
-    Settled,
-    /// All of them are before this mark, whose verdict is to come.
-    Marked(Index),
-    /// The last verdict has found no majority.
+pub(in crate::rsm) enum CheckState {
+    /// A quorum has confirmed all of them.
+    Confirmed,
+    /// The check at this index covers all of them, and its result is to come.
+    AwaitingResult(Index),
+    /// The last check has found no quorum with the same replies.
     Disputed,
-    /// Some need a mark.
-    Open,
+    /// No check covers the latest ones.
+    Unchecked,
 }
 
-/// This node has other replies than a majority.
+/// What to do with replies that differ from those of a quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::rsm) enum OnMismatch {
+    Fail,
+    /// An operator has said that the replies of this binary are the right ones.
+    Accept,
+}
+
+/// This node has other replies than a quorum.
 #[derive(Debug)]
 pub(in crate::rsm) struct Mismatch {
-    pub(in crate::rsm) mark: Index,
-    pub(in crate::rsm) nodes: Vec<NodeId>,
-    /// The methods and their entries.
+    pub(in crate::rsm) check: Index,
+    pub(in crate::rsm) quorum: Vec<NodeId>,
+    /// Names the methods and their entries.
     pub(in crate::rsm) calls: String,
 }
 
 impl DigestTracker {
-    /// Adds what the machinery has done at an index.
-    pub(in crate::rsm) fn add(&mut self, index: Index, what: &impl serde::Serialize) {
-        self.recent.get_or_insert_default().add_reply(MACHINERY, index, what);
+    /// Adds what Traitwire itself has done at an index, such as skipping a command. Nodes must agree on that too.
+    pub(in crate::rsm) fn add_own_step(&mut self, index: Index, step: &impl serde::Serialize) {
+        self.since_check.get_or_insert_default().add_reply(MACHINERY, index, step);
     }
 
-    /// Forgets the replies, because the state was replaced.
-    pub(in crate::rsm) fn restart(&mut self) {
-        (self.recent, self.marked) = (None, None);
-        self.earlier.clear();
-        self.earlier_calls.clear();
+    /// Forgets the replies, because a snapshot has replaced the state. A snapshot holds only confirmed ones.
+    pub(in crate::rsm) fn reset(&mut self) {
+        self.since_check = None;
+        self.before_check = ReplyDigests::default();
+        self.open_check = None;
     }
 
-    pub(in crate::rsm) fn standing(&self) -> Standing {
-        match &self.marked {
-            _ if self.recent.is_none() && self.earlier.is_empty() => Standing::Settled,
-            _ if self.replies_trouble.is_some() => Standing::Disputed,
-            Some(marked) if self.recent.is_none() => Standing::Marked(marked.mark),
-            Some(_) | None => Standing::Open,
+    pub(in crate::rsm) fn check_state(&self) -> CheckState {
+        let has_new_replies = self.since_check.is_some();
+        if !has_new_replies && self.before_check.sums.is_empty() {
+            return CheckState::Confirmed;
+        }
+        if self.findings.replies.is_some() {
+            return CheckState::Disputed;
+        }
+        match &self.open_check {
+            Some(digests) if !has_new_replies => CheckState::AwaitingResult(digests.mark),
+            Some(_) | None => CheckState::Unchecked,
         }
     }
 
-    /// The replies on which no majority has agreed yet.
-    pub(in crate::rsm) fn unsettled(&self) -> (Sums, Calls) {
-        let (mut sums, mut calls) = (self.earlier.clone(), self.earlier_calls.clone());
-        if let Some(recent) = &self.recent {
-            recent.add_sums_to(&mut sums);
-            recent.add_calls_to(&mut calls);
-            // Another node may not have run a command that this one has, and only common fields are compared.
-            sums.entry(MACHINERY.to_owned()).or_default();
+    /// The replies that no quorum has confirmed yet.
+    pub(in crate::rsm) fn unconfirmed(&self) -> ReplyDigests {
+        let mut replies = self.before_check.clone();
+        if let Some(digest) = &self.since_check {
+            digest.add_sums_to(&mut replies.sums);
+            digest.add_calls_to(&mut replies.calls);
+            // Only fields that both nodes have are compared. A node that has skipped a command has this field and lacks
+            // that of the method, so one that has run the command needs this field for the difference to show.
+            replies.sums.entry(MACHINERY.to_owned()).or_default();
         }
-        (sums, calls)
+        replies
     }
 
-    pub(in crate::rsm) fn mark(&mut self, mark: Index, state: Option<Digest>) {
-        (self.earlier, self.earlier_calls) = self.unsettled();
-        self.recent = None;
-        self.state_values = state.as_ref().map(Digest::values).or(self.state_values);
-        let (replies, state) = (self.earlier.clone(), state.as_ref().map(Digest::sums));
-        self.marked = Some(Arc::new(MarkDigests { format: DIGEST_FORMAT, mark, replies, state }));
+    /// Keeps the digests for the check that begins at this index. `state` is that of the state, if it is compared.
+    pub(in crate::rsm) fn begin_check(&mut self, check: Index, state: Option<Digest>) {
+        self.before_check = self.unconfirmed();
+        self.since_check = None;
+        if let Some(state) = &state {
+            self.state_values = Some(state.values());
+        }
+        self.open_check = Some(Arc::new(MarkDigests {
+            format: DIGEST_FORMAT,
+            mark: check,
+            replies: self.before_check.sums.clone(),
+            state: state.as_ref().map(Digest::sums),
+        }));
     }
 
-    /// Compares this node with a verdict. With `is_lenient`, its replies count as right. Returns whether it
-    /// has agreed on replies of services.
-    pub(in crate::rsm) fn judge(&mut self, verdict: Verdict, is_lenient: bool) -> Result<bool, Mismatch> {
-        let Verdict { mark, digests, replies, state } = verdict;
-        // A snapshot is taken at a mark, so its verdict can follow without one.
-        let Some(own) = self.marked.take_if(|marked| marked.mark == mark) else { return Ok(false) };
-        let is_comparable = digests == DIGEST_FORMAT;
-        let has_replies = self.earlier_calls.keys().any(|method| method != MACHINERY);
-        self.judged = mark;
-        self.replies_trouble = match replies {
-            Finding::Agreed { nodes, sums } => {
-                let calls = changed_calls(&own.replies, &self.earlier_calls, &sums);
-                if let Some(calls) = calls.filter(|_| is_comparable && !is_lenient) {
-                    return Err(Mismatch { mark, nodes, calls });
+    /// Compares this node with the result of a check. Returns whether that has confirmed replies of services.
+    pub(in crate::rsm) fn end_check(&mut self, result: CheckResult, on_mismatch: OnMismatch) -> Result<bool, Mismatch> {
+        let CheckResult { check, digest_format, replies, state } = result;
+        // A snapshot is taken where a check begins. A node that has restored it meets the result without digests.
+        let Some(own) = self.open_check.take_if(|digests| digests.mark == check) else { return Ok(false) };
+        // A release with another format of digests has written this result. It cannot be held against this node.
+        let is_comparable = digest_format == DIGEST_FORMAT;
+        let has_service_replies = self.before_check.calls.keys().any(|method| method != MACHINERY);
+        self.findings.check = check;
+
+        match replies {
+            Comparison::Agreed { nodes, sums } => {
+                if is_comparable
+                    && on_mismatch == OnMismatch::Fail
+                    && let Some(calls) = self.before_check.describe_changes(&sums)
+                {
+                    return Err(Mismatch { check, quorum: nodes, calls });
                 }
-                self.agreed = mark;
-                self.earlier.clear();
-                self.earlier_calls.clear();
-                None
+                self.confirmed_check = check;
+                self.before_check = ReplyDigests::default();
+                self.findings.replies = None;
             }
-            Finding::Disputed { field } => Some(format!(
-                "up to index {mark} the nodes have different replies (`{}`), and no majority has the same. No node \
-                 takes snapshots: start the missing nodes, or the binary that all ran before, or restore a backup. If \
-                 all run one binary, that method is not deterministic",
-                Excerpt(&field)
-            )),
-        };
-        if let Some((finding, own)) = state.zip(own.state.as_ref()).filter(|_| is_comparable) {
-            self.state_trouble = judge_state(mark, finding, own);
+            Comparison::Disputed { field } => self.findings.replies = Some(describe_dispute(check, &field)),
         }
-        Ok(has_replies && self.agreed == mark)
+        if is_comparable
+            && let Some(comparison) = state
+            && let Some(own_state) = &own.state
+        {
+            self.findings.state = describe_state_difference(check, comparison, own_state);
+        }
+        Ok(has_service_replies && self.confirmed_check == check)
     }
 
-    /// The result of the last comparison, and what is wrong.
-    pub(in crate::rsm) fn check(&self) -> Option<(StateCheck, Option<&str>)> {
-        let (agreement, trouble) = match (&self.replies_trouble, &self.state_trouble) {
-            (Some(trouble), _) => (Agreement::Disputed, Some(trouble.as_str())),
-            (None, Some((agreement, trouble))) => (*agreement, Some(trouble.as_str())),
-            (None, None) => (Agreement::Agreed, None),
-        };
-        (self.judged > 0).then_some((StateCheck { index: self.judged, agreement }, trouble))
+    /// The result of the last check, for the status. `None` before the first.
+    pub(in crate::rsm) fn last_result(&self) -> Option<StateCheck> {
+        if self.findings.check == 0 {
+            return None;
+        }
+        let agreement = self.problem().map_or(Agreement::Agreed, |(agreement, _)| agreement);
+        Some(StateCheck { index: self.findings.check, agreement })
+    }
+
+    /// What the checks have found wrong. Disputed replies come first, since they also stop all snapshots.
+    pub(in crate::rsm) fn problem(&self) -> Option<(Agreement, &str)> {
+        if let Some(text) = &self.findings.replies {
+            return Some((Agreement::Disputed, text));
+        }
+        let (agreement, text) = self.findings.state.as_ref()?;
+        Some((*agreement, text))
     }
 }
 
-fn judge_state(mark: Index, finding: Finding, own: &Sums) -> Option<(Agreement, String)> {
+impl ReplyDigests {
+    /// Names the methods whose replies differ from recorded ones, and their entries. `None` if nothing differs.
+    pub(in crate::rsm) fn describe_changes(&self, recorded: &Sums) -> Option<String> {
+        let changed_paths: Vec<&str> = differences(&self.sums, recorded).collect();
+        if changed_paths.is_empty() {
+            return None;
+        }
+        let has_changed = |method: &str| changed_paths.iter().any(|path| is_path_of(method, path));
+        // If one side has skipped a command, only Traitwire's own sum differs. Any method may then be the cause.
+        let knows_method = self.calls.keys().any(|method| method != MACHINERY && has_changed(method));
+        let suspects = self.calls.iter().filter(|(method, _)| !knows_method || has_changed(method));
+
+        let mut named = Vec::new();
+        for (method, (first, last)) in suspects.take(NAMED_METHODS_MAX) {
+            if first == last {
+                named.push(format!("`{method}` in entry {first}"));
+            } else {
+                named.push(format!("`{method}` in entries {first} to {last}"));
+            }
+        }
+        Some(named.join(", "))
+    }
+}
+
+/// Whether the path of a sum is that of a method's replies, such as `jobs.take`, or of a field, such as `jobs.take/id`.
+fn is_path_of(method: &str, path: &str) -> bool {
+    path.strip_prefix(method).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn describe_dispute(check: Index, field: &str) -> String {
+    format!(
+        "up to index {check} the nodes have different replies (`{}`), and no majority has the same. No node takes \
+         snapshots: start the missing nodes, or the binary that all ran before, or restore a backup. If all run one \
+         binary, that method is not deterministic",
+        Excerpt(field)
+    )
+}
+
+/// `None` if the state of this node is that of a quorum.
+fn describe_state_difference(check: Index, comparison: Comparison, own: &Sums) -> Option<(Agreement, String)> {
     const CAUSE: &str = "A command depends on its node, or stores something else than before without a new `version`";
-    Some(match finding {
-        Finding::Agreed { nodes, sums } => {
+    match comparison {
+        Comparison::Agreed { nodes, sums } => {
             let field = Excerpt(difference(own, &sums)?);
             let text = format!(
-                "at index {mark} the state of this node differs in `{field}` from that of the nodes {nodes:?}, which \
+                "at index {check} the state of this node differs in `{field}` from that of the nodes {nodes:?}, which \
                  are a majority. {CAUSE}: correct that, and start this node with an empty directory"
             );
-            (Agreement::Differs, text)
+            Some((Agreement::Differs, text))
         }
-        Finding::Disputed { field } => {
+        Comparison::Disputed { field } => {
             let field = Excerpt(&field);
             let text = format!(
-                "at index {mark} the states of the nodes differ in `{field}`, and no majority has the same. {CAUSE}: \
+                "at index {check} the states of the nodes differ in `{field}`, and no majority has the same. {CAUSE}: \
                  correct that, and restore a backup of the right node"
             );
-            (Agreement::Disputed, text)
+            Some((Agreement::Disputed, text))
         }
-    })
-}
-
-/// Names the methods whose replies differ from recorded ones, and their entries.
-pub(in crate::rsm) fn changed_calls(own: &Sums, calls: &Calls, recorded: &Sums) -> Option<String> {
-    let paths: Vec<_> = differences(own, recorded).collect();
-    let is_changed = |method: &str| {
-        paths.iter().any(|path| path.strip_prefix(method).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
-    };
-    // The machinery alone differs if one side has not run a command.
-    let is_known = calls.keys().any(|method| method != MACHINERY && is_changed(method));
-    let named = calls.iter().filter(|(method, _)| !is_known || is_changed(method)).take(NAMED_MAX).map(
-        |(method, (first, last))| {
-            if first == last {
-                format!("`{method}` in entry {first}")
-            } else {
-                format!("`{method}` in entries {first} to {last}")
-            }
-        },
-    );
-    (!paths.is_empty()).then(|| named.collect::<Vec<_>>().join(", "))
+    }
 }

@@ -1,137 +1,133 @@
-//! When a leader compares the nodes, and how long it waits for them.
+//! The leader's part in consistency checks and panics: it polls the members, and writes what their reports show.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::poll::{ANSWER_TIME, Poll};
+use super::poll::ANSWER_TIME;
 use super::{LeaderTasks, RETRY_PAUSE};
-use crate::rsm::checks::tally;
+use crate::rsm::checks::policy::{CheckInputs, includes_state, is_check_due};
+use crate::rsm::checks::tally::{Tally, decide_panic, is_lost, tally_check};
 use crate::rsm::log::decision::Decision;
-use crate::rsm::status::View;
 use crate::services::raft::{Index, Term};
 use crate::services::rsm::Agreement;
 
-/// The time between two comparisons while there are new replies, and while there are none.
-const BUSY_INTERVAL: Duration = Duration::from_secs(1);
-const IDLE_INTERVAL: Duration = Duration::from_secs(9);
-
-/// States are compared so rarely that the nodes add at most this many values to digests in a second.
-const STATE_VALUES_PER_S: u64 = 20_000;
-
-/// A larger state holds up commands noticeably, so it is compared only as often as snapshots are taken.
-const STATE_VALUES_MAX: u64 = 1_000_000;
-
-/// How long a difference waits for voters that are behind, before it is written to the log as disputed.
+/// How long a dispute waits for voters that are behind, before it is written to the log. They may still make a quorum.
 const DISPUTE_WAIT: Duration = Duration::from_secs(1);
 
-/// How often a leader looks at its own progress, if nothing wakes it.
+/// How often the task looks at the applier's summary, if nothing wakes it.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long a leader stays before it hands over for a snapshot. The others need its marks for theirs, and would
-/// otherwise hand back at once.
-const LEAD_MIN: Duration = Duration::from_secs(3);
+/// How long a leader stays before it hands over for a snapshot. The others need its checks for their snapshots, and
+/// would otherwise hand back at once.
+const TENURE_MIN: Duration = Duration::from_secs(3);
+
+/// The checks of this leader so far.
+struct CheckHistory {
+    /// The check that waits for its result.
+    open: Option<Index>,
+    last_check_at: Instant,
+    last_state_check_at: Option<Instant>,
+}
 
 impl LeaderTasks {
-    /// Compares the nodes, and decides about commands that have panicked.
+    /// Compares the nodes, and decides about commands that have panicked. Never returns.
     pub(super) async fn check_nodes(&self, term: Term) {
-        // The mark that waits for its verdict.
-        let (mut open, began) = (None, Instant::now());
-        let (mut marked_at, mut compared_at) = (Instant::now(), None);
+        let elected_at = Instant::now();
+        let mut history = CheckHistory { open: None, last_check_at: Instant::now(), last_state_check_at: None };
         loop {
-            if began.elapsed() >= LEAD_MIN && std::mem::take(&mut self.progress.view.lock().needs_successor) {
-                self.make_way_for_freeze().await;
+            if elected_at.elapsed() >= TENURE_MIN {
+                let needs_successor = std::mem::take(&mut self.status.summary().snapshots.needs.successor);
+                if needs_successor {
+                    self.hand_over_for_freeze().await;
+                }
             }
-            let view = self.progress.view();
-            let decision = if open.is_some() || view.panicked.is_some() {
-                self.collect(&mut open).await
-            } else if is_due(&view, marked_at.elapsed()) {
-                Some(Decision::Mark { with_state: is_state_due(&view, compared_at.as_ref().map(Instant::elapsed)) })
-            } else {
-                let _no_news = timeout(LOOK_INTERVAL, self.progress.urgent.notified()).await;
-                None
+            let Some(decision) = self.next_decision(&mut history).await else { continue };
+            let Ok(index) = self.decide(term, decision.clone()).await else {
+                sleep(RETRY_PAUSE).await;
+                continue;
             };
-            let Some(decision) = decision else { continue };
-            match (self.decide(term, decision.clone()).await, decision) {
-                (Err(_), _) => sleep(RETRY_PAUSE).await,
-                (Ok(index), Decision::Mark { with_state }) => {
-                    (open, marked_at) = (Some(index), Instant::now());
-                    compared_at = if with_state { Some(marked_at) } else { compared_at };
+            if let Decision::BeginCheck { with_state } = decision {
+                history.open = Some(index);
+                history.last_check_at = Instant::now();
+                if with_state {
+                    history.last_state_check_at = Some(history.last_check_at);
                 }
-                (Ok(_), Decision::Verdict(_)) => {
-                    open = None;
-                    self.hand_over_if_wrong().await;
-                }
-                (Ok(_), _) => {}
+            } else if let Decision::EndCheck(_) = decision {
+                history.open = None;
+                self.hand_over_if_state_differs().await;
             }
         }
     }
 
-    /// Collects reports until they allow a decision. Returns `None` after a while, since the members may have changed.
-    /// Gives the mark up if too many have passed it without digests, as after a snapshot from the leader.
-    async fn collect(&self, mark: &mut Option<Index>) -> Option<Decision> {
-        let mut poll = Poll::begin(&self.raft, &self.progress);
-        let (began, mut disputed_at) = (Instant::now(), None);
+    /// What to write next. Returns `None` after a short wait if there is nothing.
+    async fn next_decision(&self, history: &mut CheckHistory) -> Option<Decision> {
+        let summary = self.status.summary().clone();
+        if history.open.is_some() || summary.checks.panicked.is_some() {
+            return self.collect_reports(&mut history.open).await;
+        }
+        let inputs = CheckInputs {
+            has_unconfirmed_replies: summary.checks.has_unconfirmed_replies,
+            since_last_check: history.last_check_at.elapsed(),
+            since_last_state_check: history.last_state_check_at.map(|at| at.elapsed()),
+            state_values: summary.checks.state_values,
+            snapshot_needs_check: summary.snapshots.needs.check,
+            log_needs_state_check: summary.snapshots.needs.state_check,
+        };
+        if summary.state.versions.rsm().checks_consistency() && is_check_due(&inputs) {
+            return Some(Decision::BeginCheck { with_state: includes_state(&inputs) });
+        }
+        let _ = timeout(LOOK_INTERVAL, self.status.check_wanted.notified()).await;
+        None
+    }
+
+    /// Polls the members until their reports decide a panic or the open check. Gives the check up if no quorum can report
+    /// for it any more. Returns `None` then, and also after a while, so that the next poll includes new members.
+    async fn collect_reports(&self, open_check: &mut Option<Index>) -> Option<Decision> {
+        let mut poll = self.poll();
+        let began = Instant::now();
+        let mut disputed_since = None;
         while began.elapsed() < 2 * ANSWER_TIME {
-            let known = self.raft.membership().borrow().clone();
-            let view = self.progress.view();
-            if mark.is_none() && view.panicked.is_none() {
+            let membership = self.raft.membership().borrow().membership.clone();
+            let checks = self.status.summary().checks.clone();
+            if open_check.is_none() && checks.panicked.is_none() {
                 break;
             }
+            // A member that cannot report counts as agreeing with this node, or it would hold up all snapshots.
             let mut reports = poll.reports().clone();
-            // Members that cannot report are not compared, and must not hold up snapshots.
             let own = reports[&self.raft.id()].clone();
             reports.extend(poll.unable().iter().map(|node| (*node, own.clone())));
-            if let Some(decision) = tally::ending(&reports, &known.membership, view.settled) {
+
+            // A panic comes first, since a node that has panicked never reaches a later check.
+            if let Some(decision) = decide_panic(&reports, &membership, checks.settled_index) {
                 return Some(decision);
             }
-            if let Some((verdict, missing)) = mark.and_then(|mark| tally::verdict(&reports, &known.membership, mark)) {
-                let is_final = missing.iter().all(|node| poll.has_failed(*node));
-                if is_final || disputed_at.get_or_insert_with(Instant::now).elapsed() >= DISPUTE_WAIT {
-                    return Some(Decision::Verdict(verdict));
+            if let Some(check) = *open_check {
+                if let Some(Tally { result, awaited }) = tally_check(&reports, &membership, check) {
+                    let is_final = awaited.iter().all(|node| poll.has_failed(*node));
+                    if is_final || disputed_since.get_or_insert_with(Instant::now).elapsed() >= DISPUTE_WAIT {
+                        return Some(Decision::EndCheck(result));
+                    }
+                }
+                if is_lost(&reports, &membership, check) {
+                    *open_check = None;
                 }
             }
-            mark.take_if(|mark| tally::is_lost(&reports, &known.membership, *mark));
             tokio::select! {
                 biased;
                 () = poll.next() => {}
-                () = self.progress.urgent.notified() => {}
+                () = self.status.check_wanted.notified() => {}
                 () = sleep(LOOK_INTERVAL) => {}
             }
         }
         None
     }
 
-    /// A leader sends its state to nodes that are behind, so one that differs from the majority makes way.
-    async fn hand_over_if_wrong(&self) {
-        if self.progress.view().check.is_some_and(|check| check.agreement == Agreement::Differs) {
+    /// A leader sends its state to nodes that are behind, so one whose state differs from a quorum's must not lead.
+    async fn hand_over_if_state_differs(&self) {
+        let result = self.status.summary().checks.last_result;
+        if result.is_some_and(|result| result.agreement == Agreement::Differs) {
             self.hand_over().await;
         }
-    }
-}
-
-fn is_due(view: &View, since_last: Duration) -> bool {
-    let interval = if view.is_open { BUSY_INTERVAL } else { IDLE_INTERVAL };
-    view.versions.has_checks() && (since_last >= interval || (view.needs_mark && view.is_open))
-}
-
-fn is_state_due(view: &View, since_last: Option<Duration>) -> bool {
-    let Some(values) = view.state_values else { return true };
-    let is_paid_for = |time: Duration| values as f64 <= time.as_secs_f64() * STATE_VALUES_PER_S as f64;
-    view.needs_state || (values <= STATE_VALUES_MAX && since_last.is_none_or(is_paid_for))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn larger_states_are_compared_less_often() {
-        let is_due = |values, needs_state, seconds| {
-            let view = View { state_values: Some(values), needs_state, ..View::default() };
-            is_state_due(&view, Some(Duration::from_secs(seconds)))
-        };
-        assert!(is_due(100, false, 1) && !is_due(200_000, false, 9) && is_due(200_000, false, 10));
-        assert!(!is_due(5_000_000, false, 86_400) && is_due(5_000_000, true, 1));
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use traitwire::{Code, RpcError, RpcResult};
 
 use crate::RaftHandle;
-use crate::rsm::status::Progress;
+use crate::rsm::status::reporter::Reporter;
 use crate::services::raft::{NodeId, NodeReport};
 
 /// How long a member may take to answer.
@@ -21,12 +21,16 @@ pub(super) const ANSWER_TIME: Duration = Duration::from_secs(5);
 const PAUSE_FIRST: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
+/// A member, and the result of a call to it.
+type MemberAnswer = (NodeId, RpcResult<NodeReport>);
+
 /// The calls end when this is dropped.
-pub(super) struct Poll<'a> {
-    raft: &'a RaftHandle,
-    progress: &'a Progress,
-    answers: mpsc::Receiver<(NodeId, RpcResult<NodeReport>)>,
+pub(super) struct ReportPoll<'a> {
+    own_id: NodeId,
+    reporter: &'a Reporter,
+    answers: mpsc::Receiver<MemberAnswer>,
     reports: BTreeMap<NodeId, NodeReport>,
+    /// The members whose binary or transport has no reports.
     unable: BTreeSet<NodeId>,
     /// The members whose first call has not ended.
     awaited: BTreeSet<NodeId>,
@@ -35,29 +39,26 @@ pub(super) struct Poll<'a> {
     _calls: JoinSet<()>,
 }
 
-impl<'a> Poll<'a> {
-    pub(super) fn begin(raft: &'a Arc<RaftHandle>, progress: &'a Progress) -> Self {
-        let mut awaited = BTreeSet::from_iter(raft.membership().borrow().membership.nodes());
-        awaited.remove(&raft.id());
-        let (answer, answers) = mpsc::channel(awaited.len().max(1));
-        let (mut calls, runtime) = (JoinSet::new(), &raft.inbox.runtime);
-        for node in awaited.iter().copied() {
-            let (raft, answer) = (raft.clone(), answer.clone());
-            let call = async move {
-                let mut pause = PAUSE_FIRST;
-                loop {
-                    sleep(pause).await;
-                    pause = PAUSE_MAX.min(2 * pause);
-                    let late = |_| Err(RpcError::deadline_exceeded("no answer in time"));
-                    let report = timeout(ANSWER_TIME, raft.report_of(node)).await.unwrap_or_else(late);
-                    let _dropped = answer.send((node, report)).await;
-                }
-            };
+impl<'a> ReportPoll<'a> {
+    pub(super) fn begin(raft: &Arc<RaftHandle>, reporter: &'a Reporter) -> Self {
+        let mut others = BTreeSet::from_iter(raft.membership().borrow().membership.nodes());
+        others.remove(&raft.id());
+        let (sender, answers) = mpsc::channel(others.len().max(1));
+        let mut calls = JoinSet::new();
+        for node in &others {
             // A WebSocket to a peer serves only the runtime that has opened it.
-            calls.spawn_on(call, runtime);
+            calls.spawn_on(keep_asking(raft.clone(), *node, sender.clone()), &raft.inbox.runtime);
         }
-        let (reports, unable, failed) = Default::default();
-        Self { raft, progress, answers, reports, unable, awaited, failed, _calls: calls }
+        Self {
+            own_id: raft.id(),
+            reporter,
+            answers,
+            reports: BTreeMap::new(),
+            unable: BTreeSet::new(),
+            awaited: others,
+            failed: BTreeSet::new(),
+            _calls: calls,
+        }
     }
 
     /// Waits until a call has ended. Never returns if this node is alone.
@@ -78,25 +79,46 @@ impl<'a> Poll<'a> {
         }
     }
 
-    /// Waits until a call to each member has ended.
-    pub(super) async fn until_all_have_ended(&mut self) {
+    /// Waits until a call to each member has ended, with a report or without.
+    pub(super) async fn wait_for_all(&mut self) {
         while !self.awaited.is_empty() {
             self.next().await;
         }
     }
 
-    /// The latest report of each member that has sent one, this node included.
+    /// The same, but leaves out the members that take longer than this.
+    pub(super) async fn wait_for_all_within(&mut self, time: Duration) {
+        let _ = timeout(time, self.wait_for_all()).await;
+    }
+
+    /// The latest report of each member that has sent one, and a fresh one of this node.
     pub(super) fn reports(&mut self) -> &BTreeMap<NodeId, NodeReport> {
-        self.reports.insert(self.raft.id(), self.progress.report());
+        self.reports.insert(self.own_id, self.reporter.report());
         &self.reports
     }
 
-    /// The members whose program or transport has no reports.
+    /// The members whose binary or transport has no reports.
     pub(super) fn unable(&self) -> &BTreeSet<NodeId> {
         &self.unable
     }
 
+    /// Whether the last call to a member has failed.
     pub(super) fn has_failed(&self, node: NodeId) -> bool {
         self.failed.contains(&node)
+    }
+}
+
+/// Calls one member until the task is aborted.
+async fn keep_asking(raft: Arc<RaftHandle>, node: NodeId, answers: mpsc::Sender<MemberAnswer>) {
+    let mut pause = PAUSE_FIRST;
+    loop {
+        sleep(pause).await;
+        pause = PAUSE_MAX.min(2 * pause);
+        let report = match timeout(ANSWER_TIME, raft.report_of(node)).await {
+            Ok(report) => report,
+            Err(_) => Err(RpcError::deadline_exceeded("no answer in time")),
+        };
+        // This fails only if the poll was dropped, which also aborts this task.
+        let _ = answers.send((node, report)).await;
     }
 }

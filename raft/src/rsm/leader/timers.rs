@@ -1,6 +1,6 @@
 //! The leader's part in timers: it sleeps until one is due, and writes an entry for each.
 //!
-//! Such an entry names no timer. It runs the first one if that is due, so an entry too many does nothing.
+//! Such an entry names no timer. It runs the first one if that is due, so an entry too many only records the log time.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::services::raft::Term;
 /// How many timers are in the log and not yet applied. Other commands get their turn between two such batches.
 const BATCH_MAX: usize = 128;
 
-/// A new leader continues from the time of the last entry. So a leader writes one whenever this part of the wait for
-/// the next timer has passed, or [`UNNOTED_MIN_MS`]. A failed leader delays a timer by no more than that.
-const UNNOTED_PART: u64 = 8;
-const UNNOTED_MIN_MS: u64 = 250;
+/// A new leader continues from the log time of the last entry, so the time after that is lost with the old one. A leader
+/// therefore writes an entry whenever this part of the wait for the next timer has passed, or [`UNRECORDED_MIN_MS`].
+const UNRECORDED_PART: u64 = 8;
+const UNRECORDED_MIN_MS: u64 = 250;
 
 /// How many batches a new leader runs before it accepts commands, if dates have passed during an outage.
 const FIRST_BATCHES_MAX: u64 = 32;
@@ -30,41 +30,72 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 impl LeaderTasks {
     /// Never returns while the node runs.
     pub(super) async fn run_timers(&self, term: Term) {
-        let (effects, ready) = (&self.progress.effects, &self.progress.ready_term);
-        let (mut next_due, mut batches) = (effects.next_due_ms(), 0);
+        let effects = &self.handles.effects;
+        let clock = &self.handles.clock;
+        let mut next_due = effects.next_due_ms();
+        let mut batch_count = 0;
         loop {
-            if !effects.has_dates() || batches >= FIRST_BATCHES_MAX {
-                ready.advance(term);
+            // Dates pass while there is no leader. Commands wait for those timers, but not without end.
+            if !effects.has_dates() || batch_count >= FIRST_BATCHES_MAX {
+                self.ready_term.set(term);
             }
-            let Ok(Some(due_ms)) = next_due.wait_for(Option::is_some).await.map(|due| *due) else { return };
-            self.progress.tables.room().await;
-            let (noted_ms, now_ms) = (self.clock.applied_ms(), self.clock.stamp(term));
-            let unnoted_max_ms = (due_ms.saturating_sub(noted_ms) / UNNOTED_PART).max(UNNOTED_MIN_MS);
-            let wait_ms = due_ms.min(noted_ms.saturating_add(unnoted_max_ms)).saturating_sub(now_ms);
-            if wait_ms > 0 && (!effects.has_dates() || self.progress.calendar.correction(now_ms).is_none()) {
-                ready.advance(term);
-                let _has_changed = timeout(Duration::from_millis(wait_ms).min(SLEEP_MAX), next_due.changed()).await;
+            let Ok(Some(due_ms)) = next_due.wait_for(Option::is_some).await.map(|due_ms| *due_ms) else { return };
+            self.handles.tables.wait_out_stall().await;
+
+            let recorded_ms = clock.applied_ms();
+            let now_ms = clock.stamp(term);
+            let wait_ms = next_entry_ms(recorded_ms, due_ms).saturating_sub(now_ms);
+            // If the calendar is off, a date may have passed unnoticed. An entry corrects it.
+            let is_calendar_off = effects.has_dates() && self.handles.calendar.correction(now_ms).is_some();
+            if wait_ms > 0 && !is_calendar_off {
+                self.ready_term.set(term);
+                // An earlier timer ends the sleep.
+                let _ = timeout(Duration::from_millis(wait_ms).min(SLEEP_MAX), next_due.changed()).await;
                 continue;
             }
-            batches += 1;
-            if !self.write_timers(now_ms).await {
+            batch_count += 1;
+            let is_applied = self.write_timers(now_ms).await;
+            if !is_applied {
                 sleep(RETRY_PAUSE).await;
             }
         }
     }
 
-    /// Writes an entry for each due timer, or one that only notes the time. Returns whether they were applied.
+    /// Writes an entry for each due timer, or one that only records the time. Returns whether they were applied.
     async fn write_timers(&self, now_ms: u64) -> bool {
-        if !self.progress.has_effects() || (EffectBug::TimerNeverRuns.is_seeded() && self.raft.status().term > 1) {
+        if !self.status.rsm_version().runs_timers() {
             return false;
         }
-        let count = self.progress.effects.count_due(now_ms, BATCH_MAX).max(1);
-        // The calendar has a tolerance, and a timer must not run before its date.
-        let wall =
-            if self.progress.effects.has_dates() { system_ms() } else { self.progress.calendar.correction(now_ms) };
+        // Every leader runs the timers, also those that were set in earlier terms.
+        if EffectBug::TimerNeverRuns.is_seeded() && self.raft.status().term > 1 {
+            return false;
+        }
+        let effects = &self.handles.effects;
+        let count = effects.count_due(now_ms, BATCH_MAX).max(1);
+        // The calendar has a tolerance, and a timer must not run before its date. So these entries carry the exact one.
+        let wall = if effects.has_dates() { system_ms() } else { self.handles.calendar.correction(now_ms) };
         let stamp = Stamp { at: now_ms, wall, by: None };
         let entries = (0..count).map(|_| entry::timer(entry_id(), stamp)).collect();
         let Ok((first, _)) = self.raft.propose(entries).await else { return false };
-        self.progress.applied.reach(first + count as u64 - 1).await
+        self.status.applied.reach(first + count as u64 - 1).await
+    }
+}
+
+/// The log time at which to write the next entry, if the last one has `recorded_ms` and the first timer `due_ms`. With a
+/// timer 80 s ahead, that is after 10 s: a failed leader then delays the timer by no more than that.
+fn next_entry_ms(recorded_ms: u64, due_ms: u64) -> u64 {
+    let unrecorded_max_ms = (due_ms.saturating_sub(recorded_ms) / UNRECORDED_PART).max(UNRECORDED_MIN_MS);
+    due_ms.min(recorded_ms.saturating_add(unrecorded_max_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_is_recorded_after_an_eighth_of_the_wait() {
+        for (due_ms, expected) in [(81_000, 11_000), (2_000, 1_250), (1_100, 1_100), (500, 500)] {
+            assert_eq!(next_entry_ms(1_000, due_ms), expected, "{due_ms}");
+        }
     }
 }

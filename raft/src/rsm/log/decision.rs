@@ -1,4 +1,4 @@
-//! The entries that a leader writes of its own accord, from version 2 of the machinery on.
+//! The entries that a leader writes on its own, from version 2 of `rsm` on.
 //!
 //! An entry is `{"format":2,"term":7,"at":1500,"decision":{…}}`. It counts only if it is in the log with that term: the
 //! leader knew the whole log before it, and nobody else has written since.
@@ -11,11 +11,13 @@ use crate::rsm::machine::digest::Sums;
 use crate::rsm::machine::parts::Layout;
 use crate::services::raft::{Command, Entry, Index, NodeId, Payload, SnapshotBytes, Term};
 
-/// How decisions begin. Each has the lowest format that knows its kind.
-const BEGINNINGS: [&str; 2] = [r#"{"format":2,"#, r#"{"format":4,"term":"#];
+/// How the text of a decision begins. Each has the lowest format that knows its kind, so that an older release can read
+/// as many as possible. Commands have format 4 too, but no `term`.
+const FORMAT_2_PREFIX: &str = r#"{"format":2,"#;
+const FORMAT_4_PREFIX: &str = r#"{"format":4,"term":"#;
 
-/// Programs that know only format 1 skip an entry that they cannot read, but stop at a command that they cannot read.
-/// So an entry that raises a version ends like this. No type accepts the number.
+/// A release that knows only format 1 skips an entry that it cannot read, but exits at a command that it cannot read.
+/// It must not continue past a raised version, so such an entry ends like this. No type accepts the number.
 const STOPS_FORMAT_1: &str =
     r#","id":0,"action":{"run":{"command":{"the log has format 2, and this program reads format 1":1e999}}}}"#;
 
@@ -24,7 +26,7 @@ const STOPS_FORMAT_1: &str =
 struct Envelope {
     format: u32,
     term: Term,
-    /// The time of the log, in milliseconds.
+    /// The log time, in milliseconds.
     at: u64,
     decision: Decision,
 }
@@ -37,13 +39,16 @@ pub(in crate::rsm) enum Decision {
     Begin(BTreeMap<String, u32>),
     /// All members know the next version of a service.
     Raise { service: String, to: u32 },
-    /// Each node keeps its digests at this entry, for the leader to collect.
-    Mark { with_state: bool },
-    /// What the digests at a mark have shown.
-    Verdict(Verdict),
-    /// The command at this index has panicked on these nodes, which are a majority. It has no effect.
-    Void { index: Index, nodes: Vec<NodeId> },
-    /// A majority has run the command at this index without a panic.
+    /// A consistency check begins: each node keeps its digests at this entry, for the leader to collect.
+    #[serde(rename = "mark")]
+    BeginCheck { with_state: bool },
+    /// A consistency check ends with this result.
+    #[serde(rename = "verdict")]
+    EndCheck(CheckResult),
+    /// The command at this index has panicked on these nodes, which are a quorum. It has no effect.
+    #[serde(rename = "void")]
+    Abort { index: Index, nodes: Vec<NodeId> },
+    /// A quorum has run the command at this index without a panic.
     Ran { index: Index },
     /// Like `Begin`, with the initial state. If that is too large for an entry, the nodes take a snapshot instead.
     Bootstrap { versions: BTreeMap<String, u32>, state: Option<InitialState> },
@@ -65,81 +70,103 @@ pub(in crate::rsm) struct InitialState {
     pub(in crate::rsm) bytes: SnapshotBytes,
 }
 
-/// The result of a comparison.
+/// The result of a consistency check.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(in crate::rsm) struct Verdict {
-    pub(in crate::rsm) mark: Index,
-    /// The format of the digests.
-    pub(in crate::rsm) digests: u32,
-    pub(in crate::rsm) replies: Finding,
+pub(in crate::rsm) struct CheckResult {
+    /// The index of the entry that has begun the check.
+    #[serde(rename = "mark")]
+    pub(in crate::rsm) check: Index,
+    #[serde(rename = "digests")]
+    pub(in crate::rsm) digest_format: u32,
+    pub(in crate::rsm) replies: Comparison,
+    /// `None` if the check did not include the states, or no quorum has reported one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::rsm) state: Option<Finding>,
+    pub(in crate::rsm) state: Option<Comparison>,
 }
 
 /// What the digests of the nodes say about replies, or about states.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(in crate::rsm) enum Finding {
-    /// These nodes, a majority, have these sums.
+pub(in crate::rsm) enum Comparison {
+    /// These nodes, a quorum, have these sums.
     Agreed { nodes: Vec<NodeId>, sums: Sums },
-    /// No majority agrees about this field.
+    /// No quorum agrees about this field.
     Disputed { field: String },
 }
 
 impl Decision {
-    /// The entry of a leader in `term`, whose clock shows `at`.
+    /// The entry of a leader in `term`, at the log time `at`.
     pub(in crate::rsm) fn encode(self, term: Term, at: u64) -> Command {
-        let raises = matches!(self, Self::Begin(_) | Self::Bootstrap { .. } | Self::Raise { .. });
-        let is_new = matches!(
-            self,
-            Self::Bootstrap { .. }
-                | Self::ExpireReplies { .. }
-                | Self::FreeKeys
-                | Self::RetryTimers
-                | Self::ResetDate { .. }
-        );
-        let envelope = Envelope { format: if is_new { 4 } else { 2 }, term, at, decision: self };
+        let sets_versions = matches!(self, Self::Begin(_) | Self::Bootstrap { .. } | Self::Raise { .. });
+        let envelope = Envelope { format: self.lowest_format(), term, at, decision: self };
         let mut json = serde_json::to_string(&envelope).expect("it has string keys and no other way to fail");
-        if raises {
+        if sets_versions {
+            // The suffix replaces the closing brace.
             json.pop();
             json.push_str(STOPS_FORMAT_1);
         }
         Command::from_json(json).expect("both parts are JSON")
     }
 
-    /// Whether an entry is written as a decision is.
-    pub(in crate::rsm) fn is_in(command: &Command) -> bool {
-        command.json().starts_with(BEGINNINGS[0]) || command.json().starts_with(BEGINNINGS[1])
-    }
-
-    /// Reads an entry of the log with this term. Returns the decision and its time, unless it does not count.
-    pub(in crate::rsm) fn read(command: &Command, term: Term) -> serde_json::Result<Option<(Self, u64)>> {
-        let envelope: Envelope = match command.json().strip_suffix(STOPS_FORMAT_1) {
-            Some(begun) => serde_json::from_str(&format!("{begun}}}"))?,
-            None => serde_json::from_str(command.json())?,
-        };
-        Ok((envelope.term == term).then_some((envelope.decision, envelope.at)))
-    }
-
-    /// The decision in an entry that is not applied yet. One that cannot be read stops the node when it is applied.
-    pub(in crate::rsm) fn ahead(entry: &Entry) -> Option<Self> {
-        match &entry.payload {
-            Payload::Command(command) if Self::is_in(command) => Some(Self::read(command, entry.term).ok()??.0),
-            Payload::Command(_) | Payload::Blank | Payload::Membership(_) => None,
+    /// The first format of entries that has this kind of decision.
+    fn lowest_format(&self) -> u32 {
+        match self {
+            Self::Begin(_)
+            | Self::Raise { .. }
+            | Self::BeginCheck { .. }
+            | Self::EndCheck(_)
+            | Self::Abort { .. }
+            | Self::Ran { .. } => 2,
+            Self::Bootstrap { .. }
+            | Self::ExpireReplies { .. }
+            | Self::FreeKeys
+            | Self::RetryTimers
+            | Self::ResetDate { .. } => 4,
         }
     }
 
-    /// The index up to which a majority has finished all commands, if this decision shows that.
-    pub(in crate::rsm) fn settles(&self) -> Option<Index> {
+    /// Whether an entry begins like a decision. This is asked of every entry, so it parses nothing.
+    pub(in crate::rsm) fn is_in(command: &Command) -> bool {
+        command.json().starts_with(FORMAT_2_PREFIX) || command.json().starts_with(FORMAT_4_PREFIX)
+    }
+
+    /// Reads an entry that is in the log with this term. Returns the decision and its log time, or `None` if it was
+    /// written for another term, and so does not count.
+    pub(in crate::rsm) fn read(command: &Command, term: Term) -> serde_json::Result<Option<(Self, u64)>> {
+        let envelope: Envelope = match command.json().strip_suffix(STOPS_FORMAT_1) {
+            Some(unclosed) => serde_json::from_str(&format!("{unclosed}}}"))?,
+            None => serde_json::from_str(command.json())?,
+        };
+        if envelope.term != term {
+            return Ok(None);
+        }
+        Ok(Some((envelope.decision, envelope.at)))
+    }
+
+    /// The decision in an entry that is not applied yet. One that cannot be read stops the node when it is applied, so
+    /// it is ignored here.
+    pub(in crate::rsm) fn peek(entry: &Entry) -> Option<Self> {
+        let Payload::Command(command) = &entry.payload else { return None };
+        if !Self::is_in(command) {
+            return None;
+        }
+        match Self::read(command, entry.term) {
+            Ok(Some((decision, _))) => Some(decision),
+            Ok(None) | Err(_) => None,
+        }
+    }
+
+    /// The index up to which a quorum has run or aborted all commands, if this decision shows that.
+    pub(in crate::rsm) fn settled_index(&self) -> Option<Index> {
         match self {
-            Self::Verdict(Verdict { mark: index, replies: Finding::Agreed { .. }, .. })
-            | Self::Void { index, .. }
+            Self::EndCheck(CheckResult { check: index, replies: Comparison::Agreed { .. }, .. })
+            | Self::Abort { index, .. }
             | Self::Ran { index } => Some(*index),
             Self::Begin(_)
             | Self::Raise { .. }
-            | Self::Mark { .. }
-            | Self::Verdict(_)
+            | Self::BeginCheck { .. }
+            | Self::EndCheck(_)
             | Self::Bootstrap { .. }
             | Self::ExpireReplies { .. }
             | Self::FreeKeys
@@ -156,11 +183,25 @@ mod tests {
 
     #[test]
     fn a_decision_counts_only_in_its_term() {
-        for decision in [Decision::Mark { with_state: true }, Decision::Raise { service: "seats".into(), to: 2 }] {
+        for decision in [Decision::BeginCheck { with_state: true }, Decision::Raise { service: "seats".into(), to: 2 }]
+        {
             let entry = decision.clone().encode(7, 1_500);
             assert!(Decision::is_in(&entry));
             assert_eq!(Decision::read(&entry, 7).unwrap(), Some((decision, 1_500)));
             assert_eq!(Decision::read(&entry, 8).unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn decisions_keep_their_stored_names() {
+        let replies = Comparison::Disputed { field: "a".into() };
+        let result = CheckResult { check: 5, digest_format: 2, replies, state: None };
+        for (decision, stored) in [
+            (Decision::BeginCheck { with_state: true }, r#"{"mark":{"with_state":true}}"#),
+            (Decision::EndCheck(result), r#"{"verdict":{"mark":5,"digests":2,"replies":{"disputed":{"field":"a"}}}}"#),
+            (Decision::Abort { index: 7, nodes: vec![1] }, r#"{"void":{"index":7,"nodes":[1]}}"#),
+        ] {
+            assert_eq!(serde_json::to_string(&decision).unwrap(), stored);
         }
     }
 

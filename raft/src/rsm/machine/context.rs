@@ -309,7 +309,7 @@ impl ApplyContext {
 
     /// Without a log that holds dates, the timer gets the time at which the date is expected.
     pub(crate) fn set_date_timer(&self, method: &str, key: String, date_ms: u64, call: String) {
-        if !self.versions.as_ref().is_some_and(Versions::has_format_4) {
+        if !self.versions.as_ref().is_some_and(|versions| versions.rsm().has_date_timers()) {
             return self.set_timer(
                 method,
                 key,

@@ -1,76 +1,90 @@
-//! The versions that a program can run.
+//! The versions that this binary can run, and how they relate to those in a log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+
+use traitwire::log::Excerpt;
 
 use super::version::{MACHINERY, TABLE, Versions};
 use crate::rsm::RawStateMachine;
 use crate::services::rsm::VersionInfo;
 
-/// The versions of the machinery that this program runs.
+/// Traitwire's own versions. [`RsmVersion`](super::version::RsmVersion) has the rules of each.
 ///
-/// | version | what it adds |
+/// | version | the formats that it adds |
 /// |---|---|
 /// | 1 | |
-/// | 2 | entries and heads of snapshots of format 2, digests of format 2, void commands, states in CBOR |
-/// | 3 | entries and heads of snapshots of format 3: callers, dates, timers and events |
-/// | 4 | entries and heads of snapshots of format 4: see [`Versions::has_format_4`] |
-const MACHINERY_VERSIONS: RangeInclusive<u32> = 1..=4;
+/// | 2 | entries, snapshot headers and digests of format 2; states in CBOR |
+/// | 3 | entries and snapshot headers of format 3: callers, dates, timers and events |
+/// | 4 | entries and snapshot headers of format 4: idempotency keys, tables, and further kinds of timers |
+const RSM_VERSIONS: RangeInclusive<u32> = 1..=4;
 
-/// The versions that a program can run: of the machinery, of its services, and of its tables.
+/// A table is a map in memory with version 1, and on disk with version 2.
+const TABLE_VERSIONS: RangeInclusive<u32> = 1..=2;
+
+/// The versions that this binary can run: of Traitwire itself, of its services, and of its tables.
 #[derive(Clone, Debug)]
-pub(crate) struct SupportedVersions(Vec<(&'static str, RangeInclusive<u32>)>, Fields);
+pub(crate) struct SupportedVersions {
+    /// Traitwire's own range first, and then that of each service.
+    ranges: Vec<(&'static str, RangeInclusive<u32>)>,
+    fields: Fields,
+}
 
-/// The fields of an initial state by the names that they have as tables.
+/// The fields of an initial state, by the names that their versions would have as tables, such as `table:jobs.open`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fields {
     pub(crate) tables: BTreeSet<String>,
     pub(crate) others: BTreeSet<String>,
 }
 
-const TABLE_VERSIONS: RangeInclusive<u32> = 1..=2;
-
 impl SupportedVersions {
     pub(crate) fn new(services: Vec<(&'static str, RangeInclusive<u32>)>) -> Self {
-        let mut all = vec![(MACHINERY, MACHINERY_VERSIONS)];
+        let mut ranges = vec![(MACHINERY, RSM_VERSIONS)];
         for service in services {
-            // Services with one prefix share a version. A name without versions does not matter.
-            if !all.contains(&service) && service != (MACHINERY, 1..=1) {
-                all.push(service);
+            // Services with one prefix share a version. A service may be named `rsm` while it has no versions.
+            if !ranges.contains(&service) && service != (MACHINERY, 1..=1) {
+                ranges.push(service);
             }
         }
-        Self(all, Fields::default())
+        Self { ranges, fields: Fields::default() }
     }
 
     pub(crate) fn with_fields(self, fields: Fields) -> Self {
-        Self(self.0, fields)
+        Self { fields, ..self }
     }
 
     pub(crate) fn has_tables(&self) -> bool {
-        !self.1.tables.is_empty()
+        !self.fields.tables.is_empty()
     }
 
-    /// Whether other members may have maps in place of all tables.
+    /// Whether other members may still have maps in place of all tables, because no table has a version in the log.
     pub(crate) fn may_meet_maps(&self, log: &Versions) -> bool {
         self.has_tables() && !log.iter().any(|(name, _)| name.starts_with(TABLE))
     }
 
-    /// Whether all members know every table of this program, so that new ones may go to the disk.
+    /// Whether new tables may go to the disk. A table that the initial state lacks has no version of its own, so they
+    /// wait until the whole upgrade is complete.
     pub(crate) fn stores_tables(&self, log: &Versions) -> bool {
-        self.next(log, |_, _| true).is_none()
+        self.are_reached_by(log)
     }
 
+    /// Whether a log has the newest version of everything.
+    pub(crate) fn are_reached_by(&self, log: &Versions) -> bool {
+        self.all().all(|(name, range)| log.get(name) >= *range.end())
+    }
+
+    /// Each name with its range, in the order in which versions rise.
     fn all(&self) -> impl Iterator<Item = (&str, RangeInclusive<u32>)> {
-        let tables = self.1.tables.iter().map(|name| (name.as_str(), TABLE_VERSIONS));
+        let tables = self.fields.tables.iter().map(|name| (name.as_str(), TABLE_VERSIONS));
         // Tables rise before services, whose upgrade methods may fill them.
-        let (machinery, services) = self.0.split_at(1);
-        machinery.iter().cloned().chain(tables).chain(services.iter().cloned())
+        let (rsm, services) = self.ranges.split_at(1);
+        rsm.iter().cloned().chain(tables).chain(services.iter().cloned())
     }
 
     /// Checks that each name has one range of versions, which begins at 1 or later.
     pub(crate) fn check(&self) -> Result<(), String> {
-        for (place, (name, versions)) in self.0.iter().enumerate() {
-            if self.0[..place].iter().any(|(earlier, _)| earlier == name) {
+        for (position, (name, versions)) in self.ranges.iter().enumerate() {
+            if self.ranges[..position].iter().any(|(earlier, _)| earlier == name) {
                 return Err(format!("two services have the name `{name}`: give them the same `version` and `oldest`"));
             }
             if versions.is_empty() || *versions.start() == 0 {
@@ -82,62 +96,78 @@ impl SupportedVersions {
 
     /// The names of the services.
     pub(crate) fn services(&self) -> impl Iterator<Item = &'static str> {
-        self.0.iter().skip(1).map(|(name, _)| *name)
+        self.ranges.iter().skip(1).map(|(name, _)| *name)
     }
 
     pub(crate) fn newest(&self) -> Versions {
-        self.all().map(|(name, versions)| (name.to_owned(), *versions.end())).collect::<BTreeMap<_, _>>().into()
+        let newest: BTreeMap<_, _> = self.all().map(|(name, range)| (name.to_owned(), *range.end())).collect();
+        newest.into()
     }
 
-    /// The first step from the versions of a log towards those of this program that `is_allowed` accepts.
+    /// The first step from the versions of a log towards those of this binary that `is_allowed` accepts: a name, and
+    /// its next version.
     pub(crate) fn next(&self, log: &Versions, is_allowed: impl Fn(&str, u32) -> bool) -> Option<(&str, u32)> {
-        let steps = self.all().filter(|(name, versions)| log.get(name) < *versions.end());
-        steps.map(|(name, _)| (name, log.get(name) + 1)).find(|(name, to)| is_allowed(name, *to))
-    }
-
-    /// Checks that this program can work on a state with these versions.
-    pub(crate) fn can_run(&self, log: &Versions) -> Result<(), String> {
-        log.iter().try_for_each(|(name, version)| self.knows(name, version))?;
-        match self.0.iter().find(|(name, versions)| log.get(name) < *versions.start()) {
-            None => Ok(()),
-            Some((name, versions)) => Err(format!(
-                "the data holds version {} of `{name}`, and this binary has dropped the rules before version {} \
-                 (`oldest`). Start a binary that still has them, and let the cluster raise its version first",
-                log.get(name),
-                versions.start()
-            )),
+        for (name, range) in self.all() {
+            let current = log.get(name);
+            if current < *range.end() && is_allowed(name, current + 1) {
+                return Some((name, current + 1));
+            }
         }
+        None
     }
 
-    /// Checks that this program is not older than a version.
+    /// Checks that this binary can work on a state with these versions: none is too new, and none too old.
+    pub(crate) fn can_run(&self, log: &Versions) -> Result<(), String> {
+        for (name, version) in log.iter() {
+            self.knows(name, version)?;
+        }
+        for (name, range) in &self.ranges {
+            let version = log.get(name);
+            let oldest = *range.start();
+            if version < oldest {
+                return Err(format!(
+                    "the data holds version {version} of `{name}`, and this binary has dropped the rules before \
+                     version {oldest} (`oldest`). Start a binary that still has them, and let the cluster raise its \
+                     version first"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a version in the log is not too new for this binary.
     pub(crate) fn knows(&self, name: &str, version: u32) -> Result<(), String> {
-        if self.1.others.contains(name) && !self.1.tables.contains(name) {
+        if self.fields.others.contains(name) && !self.fields.tables.contains(name) {
             return Err(format!(
                 "the data has `{name}` on disk, and this binary has another type there. Start a binary in which it \
                  is a `Table` or a `TableSet`: only a field with a new name can take the rows back into memory"
             ));
         }
-        // A table may be dropped like any other field.
-        let unlisted = if name.starts_with(TABLE) { *TABLE_VERSIONS.end() } else { 1 };
-        let listed = self.0.iter().find(|(known, _)| *known == name).map(|(_, versions)| *versions.end());
-        let (newest, is_unknown) = (listed.unwrap_or(unlisted), listed.is_none() && !name.starts_with(TABLE));
-        if version <= newest {
-            return Ok(());
-        }
-        let name = traitwire::log::Excerpt(name);
-        if is_unknown {
+        let newest = match self.ranges.iter().find(|(known, _)| *known == name) {
+            Some((_, range)) => *range.end(),
+            // A table may be dropped like any other field, so this binary need not have it.
+            None if name.starts_with(TABLE) => *TABLE_VERSIONS.end(),
+            // Version 1 is the same as having no version.
+            None if version <= 1 => return Ok(()),
+            None => {
+                return Err(format!(
+                    "the data has version {version} of `{}`, and this binary has no such service. Use the binary of \
+                     that service",
+                    Excerpt(name)
+                ));
+            }
+        };
+        if version > newest {
             return Err(format!(
-                "the data has version {version} of `{name}`, and this binary has no such service. Use the binary of \
-                 that service"
+                "the data has version {version} of `{}`, and this binary has version {newest}. A version cannot be \
+                 taken back: start a binary with version {version} or later",
+                Excerpt(name)
             ));
         }
-        Err(format!(
-            "the data has version {version} of `{name}`, and this binary has version {newest}. A version cannot be \
-             taken back: start a binary with version {version} or later"
-        ))
+        Ok(())
     }
 
-    /// The versions of this program beside those of a log.
+    /// The versions of this binary beside those of a log.
     pub(crate) fn beside(&self, log: &Versions) -> Vec<VersionInfo> {
         let info = |(name, versions): (&str, RangeInclusive<u32>)| VersionInfo {
             name: name.to_owned(),
@@ -149,10 +179,10 @@ impl SupportedVersions {
     }
 }
 
-/// The versions that a program with the state machine `M` can run, each beside the version of a new cluster.
+/// The versions that a binary with the state machine `M` can run, each beside the version of a new cluster.
 pub fn program_versions<M: RawStateMachine>() -> Vec<VersionInfo> {
-    let program = SupportedVersions::new(M::service_versions());
-    program.beside(&program.newest())
+    let supported = SupportedVersions::new(M::service_versions());
+    supported.beside(&supported.newest())
 }
 
 #[cfg(test)]
@@ -164,7 +194,8 @@ mod tests {
     }
 
     fn program() -> SupportedVersions {
-        SupportedVersions(vec![(MACHINERY, 1..=2), ("seats", 2..=4), ("names", 1..=2)], Fields::default())
+        let ranges = vec![(MACHINERY, 1..=2), ("seats", 2..=4), ("names", 1..=2)];
+        SupportedVersions { ranges, fields: Fields::default() }
     }
 
     #[test]

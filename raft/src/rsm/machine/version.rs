@@ -1,4 +1,4 @@
-//! The versions of the services in a log.
+//! The versions in a log, and the rules that depend on Traitwire's own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,24 +44,112 @@ impl Versions {
         Arc::make_mut(&mut self.0).insert(name.to_owned(), version);
     }
 
-    /// Whether everything has version 1.
+    /// Whether everything has version 1, as in a log that has not begun, or one of the first release.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether the nodes compare their replies and states, and void commands that panic.
-    pub(crate) fn has_checks(&self) -> bool {
-        self.get(MACHINERY) >= 2
+    /// Whether a member may run the first release, which reads only JSON states and the CRC-32 as the digest.
+    pub(crate) fn needs_first_formats(&self) -> bool {
+        self.is_empty()
     }
 
-    /// Whether entries may have callers and dates or run timers, and snapshots may hold events.
-    pub(crate) fn has_effects(&self) -> bool {
-        self.get(MACHINERY) >= 3
+    /// Traitwire's own version.
+    pub(crate) fn rsm(&self) -> RsmVersion {
+        RsmVersion(self.get(MACHINERY))
+    }
+}
+
+/// Traitwire's own version in a log. A rule that changes a result or a stored format applies only once all members have
+/// it, or old and new nodes would disagree. Each such rule has a predicate here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RsmVersion(pub(crate) u32);
+
+/// The rules of version 2.
+impl RsmVersion {
+    /// The nodes compare their replies and their states.
+    pub(crate) fn checks_consistency(self) -> bool {
+        self.0 >= 2
     }
 
-    /// Whether snapshots name their parts, replies expire, panics count by caller, and timers hold back the time of
-    /// commands, may have dates, and are kept if they fail. Snapshots may have tables and idempotency keys.
-    pub(crate) fn has_format_4(&self) -> bool {
-        self.get(MACHINERY) >= 4
+    /// A command that panics on a quorum is aborted. Without this, each node exits at it.
+    pub(crate) fn aborts_panicked_commands(self) -> bool {
+        self.0 >= 2
+    }
+
+    /// A node exits at an entry of an unknown format. Without this, it skips the entry, as the first release does.
+    pub(crate) fn refuses_unknown_formats(self) -> bool {
+        self.0 >= 2
+    }
+}
+
+/// The rules of version 3.
+impl RsmVersion {
+    /// An entry may name its caller, and carry the leader's date.
+    pub(crate) fn stamps_callers_and_dates(self) -> bool {
+        self.0 >= 3
+    }
+
+    /// The leader writes entries that run timers.
+    pub(crate) fn runs_timers(self) -> bool {
+        self.0 >= 3
+    }
+
+    /// Snapshots hold the latest events.
+    pub(crate) fn saves_events(self) -> bool {
+        self.0 >= 3
+    }
+}
+
+/// The rules of version 4.
+impl RsmVersion {
+    /// The time that a command sees waits at the first timer that has not run.
+    pub(crate) fn holds_command_time(self) -> bool {
+        self.0 >= 4
+    }
+
+    /// A timer may wait for a date instead of a log time.
+    pub(crate) fn has_date_timers(self) -> bool {
+        self.0 >= 4
+    }
+
+    /// A timer that panics is kept, and runs again after an upgrade or at an operator's request.
+    pub(crate) fn keeps_failed_timers(self) -> bool {
+        self.0 >= 4
+    }
+
+    /// If an operator skips an entry that would run a timer, the timer is dropped too.
+    pub(crate) fn drops_skipped_timers(self) -> bool {
+        self.0 >= 4
+    }
+
+    /// A panic counts against its caller first, so that one caller cannot block a method for all.
+    pub(crate) fn counts_panics_by_source(self) -> bool {
+        self.0 >= 4
+    }
+
+    /// The header of a snapshot has format 4, and names the service of each part of the state.
+    pub(crate) fn names_state_parts(self) -> bool {
+        self.0 >= 4
+    }
+
+    /// The entry that bootstraps a cluster holds its initial state.
+    pub(crate) fn logs_initial_state(self) -> bool {
+        self.0 >= 4
+    }
+
+    /// The leader drops the stored replies of idle sessions.
+    pub(crate) fn expires_replies(self) -> bool {
+        self.0 >= 4
+    }
+
+    /// Commands may have idempotency keys.
+    pub(crate) fn keeps_idempotency_keys(self) -> bool {
+        self.0 >= 4
+    }
+
+    /// An operator can have the failed timers retried, and the date reset.
+    pub(crate) fn takes_operator_decisions(self) -> bool {
+        self.0 >= 4
     }
 }

@@ -1,56 +1,66 @@
-//! Reads the files of tables now and then. A node cannot repair those itself, so it ends once the others can do without
-//! it, and fetches the state at its next start.
+//! Verifies the files of tables now and then. A node cannot repair those itself, so it exits once the others can do
+//! without it, and fetches the state at its next start.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::pace::{MEGABYTE_PAUSE, PAUSE_FIRST, next_pause};
 use crate::rows::FileVerifier;
 use crate::rsm::DynRsm;
+use crate::rsm::apply::StopRequest;
 use crate::shared::problems::MachineProblem;
 use crate::storage::StorageError;
 
-/// How often a node checks that the files exist, or that it may end.
+/// How often a node checks that the files exist, or that it may exit.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Never returns. The pause before each round doubles from the first to the longest.
-pub(super) async fn watch(rsm: &DynRsm, [mut pause, pause_max]: [Duration; 2], megabyte_pause: Duration) {
-    let contents = async {
-        loop {
-            sleep(pause).await;
-            pause = pause_max.min(2 * pause);
-            for mut file in files(rsm).await {
-                while let Ok(Some(rest)) = rsm.raft.with_disk(move || file.step()).await {
-                    file = rest;
-                    sleep(megabyte_pause).await;
-                }
-            }
-        }
-    };
-    let names = async {
-        loop {
-            sleep(INTERVAL).await;
-            files(rsm).await;
-            act_on_damage(rsm).await;
-        }
-    };
-    tokio::join!(contents, names);
+/// How long the others get to elect a leader and apply the log, before they are asked whether they have.
+const SETTLE_TIME: Duration = Duration::from_millis(500);
+
+/// Never returns. The row store notes the damage that either loop finds.
+pub(super) async fn watch(rsm: &DynRsm) {
+    tokio::join!(watch_contents(rsm), watch_names(rsm));
 }
 
-async fn files(rsm: &DynRsm) -> Vec<FileVerifier> {
-    let store = rsm.progress.tables.store.clone();
-    if store.has_files() {
-        rsm.raft.with_disk(move || store.file_verifiers()).await.unwrap_or_default()
-    } else {
-        Vec::new()
+async fn watch_contents(rsm: &DynRsm) {
+    let mut pause = PAUSE_FIRST;
+    loop {
+        sleep(pause).await;
+        pause = next_pause(pause);
+        for mut verifier in list_files(rsm).await {
+            while let Ok(Some(unfinished)) = rsm.raft.with_disk(move || verifier.step()).await {
+                verifier = unfinished;
+                sleep(MEGABYTE_PAUSE).await;
+            }
+        }
     }
 }
 
+async fn watch_names(rsm: &DynRsm) {
+    loop {
+        sleep(INTERVAL).await;
+        // Listing the files notices those that are missing.
+        list_files(rsm).await;
+        act_on_damage(rsm).await;
+    }
+}
+
+async fn list_files(rsm: &DynRsm) -> Vec<FileVerifier> {
+    let store = rsm.handles.tables.store.clone();
+    if !store.has_files() {
+        return Vec::new();
+    }
+    rsm.raft.with_disk(move || store.file_verifiers()).await.unwrap_or_default()
+}
+
+/// Reports damaged rows, hands over, and has the node exit if the others have a quorum that has applied as much as it has.
 async fn act_on_damage(rsm: &DynRsm) {
-    let (raft, tables) = (&rsm.raft, &rsm.progress.tables);
-    let Some(StorageError::Damaged { path, what, .. }) = tables.store.damage() else {
-        return raft.problems().set(raft.id(), MachineProblem::Rows, None);
+    let raft = &rsm.raft;
+    let store = &rsm.handles.tables.store;
+    let Some(StorageError::Damaged { path, what, .. }) = store.damage() else {
+        raft.problems().set(raft.id(), MachineProblem::Rows, None);
+        return;
     };
     let text = format!(
         "{} is damaged ({what}). This node exits once the others have a quorum without it, and fetches their data at \
@@ -58,15 +68,18 @@ async fn act_on_damage(rsm: &DynRsm) {
         path.display()
     );
     raft.problems().set_damage(raft.id(), MachineProblem::Rows, text);
+
     let applied = rsm.applied_index();
     if raft.is_leader() {
         rsm.hand_over().await;
     }
-    sleep(INTERVAL / 4).await;
-    let reports = rsm.lead.reports().await;
-    let is_ready = |id| id != raft.id() && reports.get(&id).is_some_and(|it| it.applied >= applied);
-    if raft.membership().borrow().membership.has_quorum(is_ready) {
-        tables.gives_up.store(true, Ordering::Relaxed);
-        rsm.progress.snapshot_request.notify_one();
+    sleep(SETTLE_TIME).await;
+    let reports = rsm.leader.reports().await;
+    let has_all_data = |node| node != raft.id() && reports.get(&node).is_some_and(|report| report.applied >= applied);
+    let can_be_spared = raft.membership().borrow().membership.has_quorum(has_all_data);
+    // A snapshot from the leader may have replaced the damaged base meanwhile.
+    if can_be_spared && let Some(damage) = store.damage() {
+        // If the channel is full, the node is about to stop anyway, or the next round asks again.
+        let _ = rsm.stops.try_send(StopRequest::Damaged(damage));
     }
 }

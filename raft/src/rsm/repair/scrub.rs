@@ -1,8 +1,6 @@
-//! Reads the files of a running node now and then, and replaces damaged ones.
+//! Reads the log and the snapshot of a running node now and then, and replaces damaged files by a new snapshot.
 //!
-//! Every repair is a newer snapshot, which replaces all files before it. A running node takes one from its own state.
-//! It needs a leader for that: for an entry that begins another segment, and for the verdict on its state. A node that
-//! cannot load its state [gets one from the leader](super::rejoin).
+//! That needs a leader: for an entry that begins another segment, and for the check that confirms the state.
 
 use std::io::ErrorKind::NotFound;
 use std::path::PathBuf;
@@ -11,9 +9,11 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::pace::{MEGABYTE_PAUSE, PAUSE_FIRST, next_pause};
 use crate::bugs::health::HealthBug;
 use crate::core::{Core, EntrySpan};
 use crate::rsm::DynRsm;
+use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::services::raft::Index;
 use crate::shared::problems::MachineProblem;
 use crate::storage::disk::IDENTITY_NAME;
@@ -21,15 +21,10 @@ use crate::storage::folder::{SnapshotScan, evict_cold_files};
 use crate::storage::wal::Signals;
 use crate::storage::{Disk, IdentityFile, StorageError, snapshot_name};
 
-/// The pause before each round doubles from the first to the longest.
-const PAUSE_FIRST: Duration = Duration::from_secs(4);
-const PAUSE_MAX: Duration = Duration::from_secs(3_600);
-
-/// The pause after each megabyte of a regular round.
-const MEGABYTE_PAUSE: Duration = Duration::from_millis(250);
+/// One read of the log returns up to a segment, so it is followed by this many pauses of a megabyte.
 const SEGMENT_MEGABYTES: u32 = 8;
 
-/// How often a node checks that its files exist.
+/// How often a node checks that its files exist. That is cheap, and a node with open files notices nothing otherwise.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a repair waits for an entry or a snapshot before it asks again.
@@ -42,22 +37,27 @@ pub(in crate::rsm) struct Scrub {
     pub(in crate::rsm) signals: Arc<Signals>,
 }
 
+/// Finding damage.
 impl Scrub {
     /// Never returns.
     pub(in crate::rsm) async fn run(self) {
-        let rows = super::rows::watch(&self.rsm, [PAUSE_FIRST, PAUSE_MAX], MEGABYTE_PAUSE);
-        tokio::join!(self.watch_contents(), self.watch_names(), rows);
+        tokio::join!(self.watch_contents(), self.watch_names(), super::rows::watch(&self.rsm));
     }
 
+    /// Reads all files in rounds. Damage that anybody finds interrupts a round, and is repaired first.
     async fn watch_contents(&self) {
         let mut pause = PAUSE_FIRST;
         loop {
+            let round = async {
+                sleep(pause).await;
+                self.verify_files(MEGABYTE_PAUSE).await
+            };
             tokio::select! {
                 biased;
                 () = self.rsm.raft.problems().damage() => self.repair().await,
-                checked = async { sleep(pause).await; self.check(MEGABYTE_PAUSE).await } => {
-                    pause = PAUSE_MAX.min(2 * pause);
-                    self.report(checked);
+                verified = round => {
+                    pause = next_pause(pause);
+                    self.report(verified);
                 }
             }
         }
@@ -66,76 +66,76 @@ impl Scrub {
     async fn watch_names(&self) {
         loop {
             sleep(LIST_INTERVAL).await;
-            self.report(self.check_names().await);
+            self.report(self.verify_names().await);
         }
     }
 
-    fn report(&self, checked: Result<(), StorageError>) {
-        // A running node replaces the damaged files that it finds. Its next start would need the others.
-        if let Some(error) = checked.err().filter(|_| !HealthBug::DamageStays.is_seeded())
-            && !self.rsm.raft.problems().note_damage(self.rsm.raft.id(), &error)
-        {
+    /// Makes damage a problem of the node, which starts the repair.
+    fn report(&self, verified: Result<(), StorageError>) {
+        let Err(error) = verified else { return };
+        if HealthBug::DamageStays.is_seeded() {
+            return;
+        }
+        let raft = &self.rsm.raft;
+        let is_damage = raft.problems().note_damage(raft.id(), &error);
+        if !is_damage {
             tracing::debug!(%error, "the files could not be checked");
         }
     }
 
-    /// Checks that the directory has all files that a start needs.
-    async fn check_names(&self) -> Result<(), StorageError> {
-        let (identity, snapshot) = (self.identity.clone(), self.rsm.raft.newest_snapshot());
-        let segments = self.signals.needed_segments(snapshot.as_ref().map_or(0, |meta| meta.last_index) + 1);
-        let mut needed = segments.chain(snapshot.as_ref().map(snapshot_name));
-        let list = move |disk: &dyn Disk| {
+    /// Checks that the directory has all files that a start needs. A missing identity is written again at once.
+    async fn verify_names(&self) -> Result<(), StorageError> {
+        let snapshot = self.rsm.raft.newest_snapshot();
+        let first_needed_entry = snapshot.as_ref().map_or(0, |meta| meta.last_index) + 1;
+        let mut needed = self.signals.needed_segments(first_needed_entry).chain(snapshot.as_ref().map(snapshot_name));
+        let identity = self.identity.clone();
+        let find_missing = move |disk: &dyn Disk| {
             let names = disk.list().map_err(|error| StorageError::Io { path: disk.path(""), error })?;
             if !names.iter().any(|name| name == IDENTITY_NAME) {
                 identity.repair()?;
             }
-            Ok(needed.find(|name| !names.contains(name)).map(|name| missing(disk.path(&name))))
+            Ok(needed.find(|name| !names.contains(name)).map(|name| disk.path(&name)))
         };
+        let Some(path) = self.on_disk_thread(find_missing).await? else { return Ok(()) };
         // A newer snapshot may have replaced the file meanwhile.
-        self.blocking(list).await?.filter(|_| self.rsm.raft.newest_snapshot() == snapshot).map_or(Ok(()), Err)
+        if self.rsm.raft.newest_snapshot() != snapshot {
+            return Ok(());
+        }
+        Err(missing(path))
     }
 
-    /// Reads all files, with a pause after each megabyte.
-    async fn check(&self, pause: Duration) -> Result<(), StorageError> {
+    /// Reads all files, with this pause after each megabyte.
+    async fn verify_files(&self, megabyte_pause: Duration) -> Result<(), StorageError> {
         let identity = self.identity.clone();
         let begin = move |disk: &dyn Disk| {
             identity.repair()?;
+            // The system's cache would hide damage on the disk.
             evict_cold_files(disk);
             SnapshotScan::begin(disk)
         };
-        let mut scan = self.blocking(begin).await?;
-        // The open file would keep the space of a snapshot that was replaced.
-        while let Some(rest) = scan.filter(|scan| scan.index() >= self.rsm.raft.status().snapshot_index) {
-            scan = self.blocking(move |_| rest.step()).await?;
-            sleep(pause).await;
+        let mut unfinished = self.on_disk_thread(begin).await?;
+        while let Some(scan) = unfinished {
+            // The open file would keep the space of a snapshot that was replaced.
+            if scan.index() < self.rsm.raft.status().snapshot_index {
+                break;
+            }
+            unfinished = self.on_disk_thread(move |_| scan.step()).await?;
+            sleep(megabyte_pause).await;
         }
-        self.check_log(SEGMENT_MEGABYTES * pause).await?;
-        self.check_names().await
+        self.verify_log(SEGMENT_MEGABYTES * megabyte_pause).await?;
+        self.verify_names().await
     }
 
-    async fn blocking<T: Default + Send + 'static>(
-        &self,
-        work: impl FnOnce(&dyn Disk) -> Result<T, StorageError> + Send + 'static,
-    ) -> Result<T, StorageError> {
-        let disk = self.disk.clone();
-        self.rsm.raft.with_disk(move || work(&*disk)).await.unwrap_or_else(|_shutting_down| Ok(T::default()))
-    }
-
-    /// Reads the committed entries. A busy log is compacted faster than that, and what is left of it is new.
-    async fn check_log(&self, segment_pause: Duration) -> Result<(), StorageError> {
-        let raft = &self.rsm.raft;
-        let status = raft.status();
-        let (mut first, last) = (0, status.commit_index.min(status.durable_index));
-        let from = |first: Index| {
-            raft.inspect(move |core: &Core| {
-                let first = first.max(core.base_index() + 1);
-                core.term_at(first).filter(|_| first <= last).map(|term| EntrySpan { first, last, term })
-            })
-        };
-        while let Some(span) = from(first).await.flatten() {
-            match raft.entries.read(span).await {
-                Ok(entries) => first = span.first + entries.len() as u64,
-                Err(_compacted) if from(span.first).await.flatten() != Some(span) => {}
+    /// Reads the entries that are committed now. A busy log is compacted faster than that, and what is left of it is new.
+    async fn verify_log(&self, segment_pause: Duration) -> Result<(), StorageError> {
+        let status = self.rsm.raft.status();
+        let last = status.commit_index.min(status.durable_index);
+        let mut next = 0;
+        while let Some(span) = self.span_in_log(next, last).await {
+            match self.rsm.raft.entries.read(span).await {
+                Ok(entries) => next = span.first + entries.len() as u64,
+                // A snapshot has replaced these entries during the read.
+                Err(_) if self.span_in_log(span.first, last).await != Some(span) => {}
                 Err(StorageError::Io { path, error }) if error.kind() == NotFound => return Err(missing(path)),
                 Err(error) => return Err(error),
             }
@@ -144,37 +144,66 @@ impl Scrub {
         Ok(())
     }
 
+    /// Those of the entries from `first` to `last` that the log still has. `None` if there are none.
+    async fn span_in_log(&self, first: Index, last: Index) -> Option<EntrySpan> {
+        let find = move |core: &Core| {
+            let first = first.max(core.base_index() + 1);
+            if first > last {
+                return None;
+            }
+            Some(EntrySpan { first, last, term: core.term_at(first)? })
+        };
+        self.rsm.raft.inspect(find).await?
+    }
+
+    /// Runs work that blocks. While the runtime shuts down, it finds nothing.
+    async fn on_disk_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Disk) -> Result<Option<T>, StorageError> + Send + 'static,
+    ) -> Result<Option<T>, StorageError> {
+        let disk = self.disk.clone();
+        self.rsm.raft.with_disk(move || work(&*disk)).await.unwrap_or(Ok(None))
+    }
+}
+
+/// Repairing it.
+impl Scrub {
     /// Replaces the files until they pass a check.
     async fn repair(&self) {
-        let (raft, mut pause) = (&self.rsm.raft, REPAIR_PAUSE);
+        let raft = &self.rsm.raft;
         // The only voter stops accepting writes with the next measurement.
-        self.rsm.progress.budget.request.notify_one();
+        self.rsm.budget.request_measurement();
+        let mut pause = REPAIR_PAUSE;
         loop {
             self.replace_files().await;
-            let Err(error) = self.check(Duration::ZERO).await else { break };
+            let Err(error) = self.verify_files(Duration::ZERO).await else { break };
             tracing::warn!(id = raft.id(), "the files are still damaged, and are replaced again in {pause:?}: {error}");
             sleep(pause).await;
-            pause = PAUSE_MAX.min(2 * pause);
+            pause = next_pause(pause);
         }
         raft.problems().set(raft.id(), MachineProblem::Damage, None);
         tracing::info!(id = raft.id(), "the damage is repaired: a new snapshot has replaced the old one and the log");
     }
 
-    /// Moves the log to another segment, and takes a snapshot that contains all entries of the earlier ones.
+    /// Moves the log to another segment, and waits for a snapshot that contains all entries of the earlier ones.
     async fn replace_files(&self) {
-        let (rsm, mut status) = (&self.rsm, self.rsm.raft.watch());
+        let rsm = &self.rsm;
+        let requests = &rsm.handles.snapshot_requests;
+        let mut status = rsm.raft.watch();
         self.signals.distrust_segments();
         loop {
-            let is_coming = self.signals.are_replaced_by(rsm.progress.snapshot_wanted());
-            if !is_coming || rsm.raft.problems().has(MachineProblem::Snapshot) {
-                // A follower gets an entry within ten seconds, when its leader notes the time. A leader may commit none
-                // until another node has got a whole snapshot.
+            let requested_index = requests.lock().files_replaced_up_to();
+            let is_requested = self.signals.are_replaced_by(requested_index);
+            let has_failed = rsm.raft.problems().has(MachineProblem::Snapshot);
+            if !is_requested || has_failed {
+                // The snapshot must contain an entry of the new segment. A follower gets one within ten seconds, when its
+                // leader begins a check. A leader writes one, and asks again later if it cannot commit that now.
                 if rsm.raft.is_leader() {
-                    let _asked_again = timeout(REPAIR_PAUSE, rsm.note_time()).await;
+                    let _ = timeout(REPAIR_PAUSE, rsm.note_time()).await;
                 }
-                rsm.progress.want_snapshot(rsm.applied_index());
+                requests.request(SnapshotReason::Repair, rsm.applied_index());
             }
-            let replaced = status.wait_for(|it| self.signals.are_replaced_by(it.snapshot_index));
+            let replaced = status.wait_for(|status| self.signals.are_replaced_by(status.snapshot_index));
             if timeout(REPAIR_PAUSE, replaced).await.is_ok() {
                 return;
             }

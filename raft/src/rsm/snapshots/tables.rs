@@ -1,162 +1,171 @@
-//! How large the tables are, and how far their changes are ahead of the disk.
+//! What all tasks of a node know about its tables: their size, and their [dirty rows](super::dirty_rows).
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 use traitwire::sync::Mutex;
 
+use super::dirty_rows::{DirtyRows, Sums, checkpoint_bytes};
+use super::reason::SnapshotReason;
 use crate::rows::meter::Meter;
 use crate::rows::{FrozenRows, RowStore, Totals};
 use crate::services::raft::Index;
 use crate::services::rsm::TableSpace;
 
-/// A checkpoint is due after this much of changes or of log, unless the rest of the state is larger.
-pub(in crate::rsm) const CHECKPOINT_BYTES: usize = 16 << 20;
-
-/// With this many times those changes in memory, a leader delays commands, and any node stops applying them.
-const DELAYED_FROM: u64 = 3;
-const STOPPED_FROM: u64 = 4;
-
-/// Each freeze adds a layer to read through, so this many make a checkpoint due.
-const FREEZES_MAX: u64 = 8;
-
+/// The tables of a node. A state without tables has this too.
 pub(in crate::rsm) struct Tables {
     pub(in crate::rsm) store: Arc<RowStore>,
-    /// The size of the state without rows, in its last snapshot.
-    pub(in crate::rsm) rest_bytes: Arc<AtomicUsize>,
-    /// Whether the node should end, to replace its damaged base at the next start.
-    pub(in crate::rsm) gives_up: AtomicBool,
-    /// As of the last freeze or comparison. `None` without stored tables.
+    /// The size of the plain state, with its idempotency keys, in the last snapshot that was read to its end.
+    pub(in crate::rsm) measured_plain_bytes: Arc<AtomicUsize>,
+    /// As of the last freeze or consistency check. `None` without stored tables.
     totals: Mutex<Option<Totals>>,
-    /// The memory that all changes so far have taken, and the part of it that is free again.
-    changed: AtomicU64,
-    flushed: AtomicU64,
-    /// The sum of all reasons for a checkpoint so far, and the part of it before the last one.
-    urge: AtomicU64,
-    met: AtomicU64,
-    has_flushed: Notify,
+    dirty_rows: Mutex<DirtyRows>,
+    flushed: Notify,
 }
 
-/// What is left to do once a checkpoint is on the disk.
+/// The frozen rows of a checkpoint, which move into the base once that is on the disk.
 pub(in crate::rsm) struct Flush {
     tables: Arc<Tables>,
     pub(in crate::rsm) rows: FrozenRows,
-    changed: u64,
-    urge: u64,
+    sums: Sums,
 }
 
+/// The size of the tables.
 impl Tables {
     pub(in crate::rsm) fn new(store: Arc<RowStore>) -> Arc<Self> {
-        let (rest_bytes, gives_up, totals, changed, flushed, urge, met, has_flushed) = Default::default();
-        Arc::new(Self { store, rest_bytes, gives_up, totals, changed, flushed, urge, met, has_flushed })
+        Arc::new(Self {
+            store,
+            measured_plain_bytes: Arc::default(),
+            totals: Mutex::default(),
+            dirty_rows: Mutex::default(),
+            flushed: Notify::new(),
+        })
     }
 
-    pub(in crate::rsm) fn totals(&self) -> Option<Totals> {
-        *self.totals.lock()
+    /// Whether the state has stored tables, so that its snapshots are checkpoints.
+    pub(in crate::rsm) fn are_stored(&self) -> bool {
+        self.totals.lock().is_some()
     }
 
+    /// Takes the totals that a consistency check has summed up. Only a freeze or a restore makes tables stored.
     pub(in crate::rsm) fn update_totals(&self, totals: Totals) {
-        self.totals.lock().iter_mut().for_each(|known| *known = totals);
+        if let Some(known) = &mut *self.totals.lock() {
+            *known = totals;
+        }
     }
 
-    /// The size of the rest of the state, if that has stored tables.
-    pub(in crate::rsm) fn rest_bytes(&self) -> Option<u64> {
-        self.totals().map(|_| self.rest_bytes.load(Relaxed) as u64)
+    /// The size of the plain state. `None` without stored tables.
+    pub(in crate::rsm) fn plain_bytes(&self) -> Option<u64> {
+        if !self.are_stored() {
+            return None;
+        }
+        Some(self.measured_plain_bytes.load(Ordering::Relaxed) as u64)
     }
 
     pub(in crate::rsm) fn row_bytes(&self) -> u64 {
-        self.totals().map_or(0, |totals| totals.bytes)
+        self.totals.lock().map_or(0, |totals| totals.bytes)
     }
 
+    /// The sizes for the status. `None` without stored tables.
     pub(in crate::rsm) fn space(&self) -> Option<TableSpace> {
-        self.totals().map(|it| TableSpace { rows: it.rows, row_bytes: it.bytes, file_bytes: self.store.file_bytes() })
+        let totals = (*self.totals.lock())?;
+        Some(TableSpace { rows: totals.rows, row_bytes: totals.bytes, file_bytes: self.store.file_bytes() })
+    }
+}
+
+/// The dirty rows.
+impl Tables {
+    pub(in crate::rsm) fn note_command(&self, meter: &Meter) {
+        self.dirty_rows.lock().note_command(meter.dirty_bytes, meter.freed_bytes);
     }
 
-    pub(in crate::rsm) fn note_changes(&self, meter: &Meter) {
-        self.changed.fetch_add(meter.dirty_bytes, Relaxed);
-        self.urge.fetch_add(meter.dirty_bytes + meter.freed_bytes, Relaxed);
-    }
-
-    pub(in crate::rsm) fn note_frozen(self: &Arc<Self>, rows: FrozenRows) -> Flush {
+    /// Notes a freeze of the state. If that is for a checkpoint, the caller goes on with the returned flush.
+    pub(in crate::rsm) fn note_freeze(self: &Arc<Self>, rows: FrozenRows) -> Flush {
         *self.totals.lock() = rows.totals();
-        self.urge.fetch_add(rows.totals().map_or(0, |_| self.due_bytes() / FREEZES_MAX), Relaxed);
-        Flush { tables: self.clone(), rows, changed: self.changed.load(Relaxed), urge: self.urge.load(Relaxed) }
-    }
-
-    pub(in crate::rsm) fn note_restored(&self, totals: Option<Totals>, needs_checkpoint: bool) {
-        *self.totals.lock() = totals;
-        self.note_flushed(self.changed.load(Relaxed));
-        self.met.store(self.urge.load(Relaxed), Relaxed);
-        if needs_checkpoint {
-            self.want_checkpoint();
+        let mut dirty_rows = self.dirty_rows.lock();
+        if rows.totals().is_some() {
+            dirty_rows.note_freeze(self.checkpoint_bytes());
         }
+        Flush { tables: self.clone(), rows, sums: dirty_rows.sums() }
     }
 
-    pub(in crate::rsm) fn want_checkpoint(&self) {
-        self.urge.fetch_add(self.due_bytes(), Relaxed);
+    /// Notes that a snapshot has replaced all rows, so that no earlier change is in memory or needs a checkpoint.
+    pub(in crate::rsm) fn note_restored(&self, totals: Option<Totals>) {
+        *self.totals.lock() = totals;
+        let sums = self.dirty_rows.lock().sums();
+        self.dirty_rows.lock().note_checkpoint(sums);
+        self.note_flushed(sums);
     }
 
-    fn note_flushed(&self, changed: u64) {
-        self.flushed.fetch_max(changed, Relaxed);
-        self.has_flushed.notify_waiters();
+    pub(in crate::rsm) fn note_rows_not_in_base(&self) {
+        self.dirty_rows.lock().note_rows_not_in_base(self.checkpoint_bytes());
     }
 
-    fn due_bytes(&self) -> u64 {
-        CHECKPOINT_BYTES.max(self.rest_bytes.load(Relaxed)) as u64
+    pub(in crate::rsm) fn checkpoint_due(&self) -> Option<SnapshotReason> {
+        self.dirty_rows.lock().checkpoint_due(self.checkpoint_bytes())
     }
 
-    pub(in crate::rsm) fn needs_checkpoint(&self) -> bool {
-        self.urge.load(Relaxed).saturating_sub(self.met.load(Relaxed)) >= self.due_bytes()
-    }
-
-    fn exceeds(&self, times: u64) -> bool {
-        self.changed.load(Relaxed).saturating_sub(self.flushed.load(Relaxed)) >= times * self.due_bytes()
-    }
-
-    pub(in crate::rsm) fn delays_commands(&self) -> bool {
-        self.exceeds(DELAYED_FROM)
+    pub(in crate::rsm) fn stalls_writes(&self) -> bool {
+        self.dirty_rows.lock().stalls_writes(self.checkpoint_bytes())
     }
 
     pub(in crate::rsm) fn stops_applying(&self) -> bool {
-        self.exceeds(STOPPED_FROM)
+        self.dirty_rows.lock().stops_applying(self.checkpoint_bytes())
     }
 
-    /// Waits until commands need not be delayed.
-    pub(in crate::rsm) async fn room(&self) {
-        while let (flushed, true) = (self.has_flushed.notified(), self.delays_commands()) {
+    /// Waits until writes are not stalled.
+    pub(in crate::rsm) async fn wait_out_stall(&self) {
+        loop {
+            // This comes before the check, or a flush between the two would wake nobody.
+            let flushed = self.flushed.notified();
+            if !self.stalls_writes() {
+                return;
+            }
             flushed.await;
         }
+    }
+
+    fn note_flushed(&self, sums: Sums) {
+        self.dirty_rows.lock().note_flushed(sums);
+        self.flushed.notify_waiters();
+    }
+
+    fn checkpoint_bytes(&self) -> u64 {
+        checkpoint_bytes(self.measured_plain_bytes.load(Ordering::Relaxed))
     }
 }
 
 impl Flush {
-    /// Notes that its checkpoint is being saved. Returns it unless it has nothing to do.
+    /// Notes that its checkpoint is being saved. Returns `None` if there is nothing to write to the base.
     pub(in crate::rsm) fn begin(self) -> Option<Self> {
-        self.tables.met.fetch_max(self.urge, Relaxed);
-        if !self.rows.needs_flush() {
-            self.tables.note_flushed(self.changed);
+        self.tables.dirty_rows.lock().note_checkpoint(self.sums);
+        if self.rows.needs_flush() {
+            return Some(self);
         }
-        self.rows.needs_flush().then_some(self)
+        self.tables.note_flushed(self.sums);
+        None
     }
 
-    /// Whether to insist after a failure. The node applies nothing meanwhile, which bounds its memory.
-    pub(in crate::rsm) fn is_needed(&self) -> bool {
-        self.tables.stops_applying() && self.tables.store.damage().is_none() && !self.tables.store.is_closed()
+    /// Whether to try again after a failure, instead of leaving the rows to the next checkpoint. A node that has stopped
+    /// applying entries waits for this flush, which bounds its memory. A damaged or closed base will never take them.
+    pub(in crate::rsm) fn must_be_retried(&self) -> bool {
+        let store = &self.tables.store;
+        self.tables.stops_applying() && store.damage().is_none() && !store.is_closed()
     }
 
-    /// This blocks, and so does dropping it afterwards.
+    /// Writes the rows of the checkpoint at this index to the base. This blocks, and so does dropping it afterwards.
     pub(in crate::rsm) fn run(&self, index: Index) -> io::Result<()> {
-        let Self { tables, rows, changed, .. } = self;
-        let had_files = tables.store.has_files();
-        rows.flush(index)?;
-        if !had_files && tables.store.has_files() {
-            // The first checkpoint holds all rows, and the next one frees that space.
-            tables.urge.fetch_add(tables.row_bytes(), Relaxed);
+        let tables = &self.tables;
+        let had_base = tables.store.has_files();
+        self.rows.flush(index)?;
+        if !had_base && tables.store.has_files() {
+            // A checkpoint without a base holds all rows, and now the base has them too.
+            let row_bytes = tables.row_bytes();
+            tables.dirty_rows.lock().note_rows_stored_twice(row_bytes);
         }
-        tables.note_flushed(*changed);
+        tables.note_flushed(self.sums);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
-//! How many bytes of commands a leader may still accept before a node runs out of memory or disk.
+//! How many bytes of commands a leader may still admit.
 //!
 //! Measuring takes too long for each command. So each measurement grants a budget, and a command that finds it used up
-//! waits for the next one. A refusal is never in the log, so nodes need not agree on their limits.
+//! waits for the next one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, MutexGuard, OnceLock};
@@ -10,122 +10,169 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 use traitwire::sync::Mutex;
 
+use super::policy::{Obstacle, SpaceLimits};
 use crate::services::rsm::{ReplyErr, SpaceReply};
 
-/// What a command is taken to add beside its text.
-pub(in crate::rsm) const COMMAND_OVERHEAD_BYTES: u64 = 128;
-
-/// The result of a measurement.
+/// What the monitor has last found, for commands, reports and the status.
 #[derive(Clone, Debug, Default)]
-pub(in crate::rsm) struct Measured {
-    pub(in crate::rsm) space: SpaceReply,
-    /// This node's own quota, and how much its disk can take.
-    pub(in crate::rsm) own_quota: Option<u64>,
-    pub(in crate::rsm) own_room: Option<u64>,
-    /// The budget, as if no command were under way.
-    pub(in crate::rsm) budget: u64,
-    /// The part of it that waits for the next measurement, because commands may add more than their size.
-    pub(in crate::rsm) withheld: u64,
-    /// What limits it.
-    pub(in crate::rsm) limit: String,
-    /// Whether a snapshot is about to raise it.
-    pub(in crate::rsm) is_relieved: bool,
-    /// Whether the replies of sessions take more than is left.
+pub(in crate::rsm) struct Allowance {
+    pub(in crate::rsm) status: SpaceReply,
+    pub(in crate::rsm) own_limits: SpaceLimits,
+    /// How many bytes of commands fit, as if none were in flight.
+    pub(super) budget: u64,
+    /// The part of the budget that may be admitted before the next measurement.
+    pub(super) granted: u64,
+    /// `None` before the first measurement.
+    pub(super) obstacle: Option<Obstacle>,
+    /// Whether a snapshot is about to raise the budget.
+    pub(super) is_snapshot_pending: bool,
+    /// Whether the stored replies of sessions take more than the budget.
     pub(in crate::rsm) is_filled_by_replies: bool,
 }
 
-/// The counters only grow.
+/// Counts the bytes of commands since the node started, so that no command needs a lock.
+///
+/// Invariant: `ended <= admitted`, and the difference is in flight.
 pub(in crate::rsm) struct Budget {
     admitted: AtomicU64,
     /// The part of `admitted` that is applied, or has failed.
     ended: AtomicU64,
     /// How far `admitted` may grow.
-    granted: AtomicU64,
-    /// The size of the largest commands that have found no room. The next measurement takes it.
-    pub(in crate::rsm) asked: AtomicU64,
-    pub(in crate::rsm) request: Notify,
-    measured: Mutex<Measured>,
+    admitted_max: AtomicU64,
+    /// The largest command that has begun to wait since the last measurement.
+    waiting_bytes: AtomicU64,
+    measurement_wanted: Notify,
+    allowance: Mutex<Allowance>,
     /// Wakes commands in the order in which they came.
     published: Notify,
-    /// How many bytes of large commands may be on their way to this node's disk, and a permit for each.
-    unwritten: OnceLock<(u32, Arc<Semaphore>)>,
+    /// Unset on a node without a data directory.
+    unwritten: OnceLock<UnwrittenLimit>,
 }
 
-/// Commands that count as under way until this is dropped.
-pub(in crate::rsm) struct Admitted<'a>(&'a Budget, u64);
+/// Bounds the large commands that are on their way to this node's disk, with a permit for each byte.
+struct UnwrittenLimit {
+    bytes_max: u32,
+    permits: Arc<Semaphore>,
+}
+
+/// Commands that count as in flight until this is dropped.
+pub(in crate::rsm) struct Admitted<'a> {
+    budget: &'a Budget,
+    bytes: u64,
+}
 
 impl Drop for Admitted<'_> {
     fn drop(&mut self) {
-        self.0.ended.fetch_add(self.1, Ordering::Relaxed);
+        self.budget.ended.fetch_add(self.bytes, Ordering::Relaxed);
     }
 }
 
+/// The bytes of the commands that had ended when a measurement began. It may miss those that end later.
+pub(super) struct MeasurementStart(u64);
+
+/// What commands call.
 impl Budget {
-    /// A budget without a limit, until it is closed.
+    /// A budget without a limit, until a monitor enforces one.
     pub(in crate::rsm) fn new() -> Self {
-        let (admitted, ended, asked, request, measured, published, unwritten) = Default::default();
-        Self { admitted, ended, granted: AtomicU64::new(u64::MAX), asked, request, measured, published, unwritten }
+        Self {
+            admitted: AtomicU64::new(0),
+            ended: AtomicU64::new(0),
+            admitted_max: AtomicU64::new(u64::MAX),
+            waiting_bytes: AtomicU64::new(0),
+            measurement_wanted: Notify::new(),
+            allowance: Mutex::default(),
+            published: Notify::new(),
+            unwritten: OnceLock::new(),
+        }
     }
 
-    /// Lets commands wait for the first measurement.
-    pub(in crate::rsm) fn close(&self, unwritten_max: u32) {
-        self.granted.store(0, Ordering::Relaxed);
-        self.unwritten.get_or_init(|| (unwritten_max, Arc::new(Semaphore::new(unwritten_max as usize))));
+    pub(in crate::rsm) fn allowance(&self) -> MutexGuard<'_, Allowance> {
+        self.allowance.lock()
     }
 
-    /// Waits until these bytes fit into what the log has left if its disk fills up now.
-    pub(in crate::rsm) async fn wait_for_disk(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
-        let (most, permits) = self.unwritten.get()?;
-        let bytes = u32::try_from(bytes).unwrap_or(*most).min(*most);
+    /// Has the monitor measure now, instead of at its next interval.
+    pub(in crate::rsm) fn request_measurement(&self) {
+        self.measurement_wanted.notify_one();
+    }
+
+    /// Admits these bytes, if the last measurement has granted enough.
+    pub(in crate::rsm) fn try_admit(&self, bytes: u64) -> Option<Admitted<'_>> {
+        let admitted_max = self.admitted_max.load(Ordering::Relaxed);
+        let add = |admitted: u64| admitted.checked_add(bytes).filter(|sum| *sum <= admitted_max);
+        self.admitted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        Some(Admitted { budget: self, bytes })
+    }
+
+    /// Admits these bytes. Waits until the deadline, as long as a measurement or a snapshot may make room for them.
+    pub(in crate::rsm) async fn admit(&self, bytes: u64, deadline: Instant) -> Result<Admitted<'_>, ReplyErr> {
+        // The first measurement may have begun before this call, and so may not know of this command.
+        let mut is_first_measurement = true;
+        loop {
+            let published = self.published.notified();
+            self.waiting_bytes.fetch_max(bytes, Ordering::Relaxed);
+            self.request_measurement();
+            let is_late = timeout_at(deadline, published).await.is_err();
+            if let Some(admitted) = self.try_admit(bytes) {
+                return Ok(admitted);
+            }
+
+            let allowance = self.allowance();
+            let is_hopeless = !is_first_measurement && !allowance.is_snapshot_pending;
+            if let Some(obstacle) = allowance.obstacle
+                && allowance.budget < bytes
+                && (is_late || is_hopeless)
+            {
+                return Err(ReplyErr::Exhausted(obstacle.message()));
+            }
+            if is_late {
+                return Err(ReplyErr::Exhausted("the commands under way take the space that is left".into()));
+            }
+            is_first_measurement = false;
+        }
+    }
+
+    /// Waits until these bytes would still fit into the log if its disk filled up now. The caller holds the permit until
+    /// they are written. `None` if the node has no such limit.
+    pub(in crate::rsm) async fn reserve_unwritten(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        let UnwrittenLimit { bytes_max, permits } = self.unwritten.get()?;
+        // A larger command takes all permits, and so goes alone.
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(*bytes_max);
         if permits.available_permits() < bytes as usize {
-            self.request.notify_one();
+            self.request_measurement();
         }
         permits.clone().acquire_many_owned(bytes).await.ok()
     }
+}
 
-    /// Begins a measurement. The commands that end from now on may be missing in it.
-    pub(in crate::rsm) fn begin_measuring(&self) -> impl FnOnce(Measured) {
-        let ended = self.ended.load(Ordering::Relaxed);
-        move |measured| {
-            self.granted.store(ended.saturating_add(measured.budget - measured.withheld), Ordering::Relaxed);
-            *self.measured.lock() = measured;
-            self.published.notify_waiters();
-        }
+/// What the monitor calls.
+impl Budget {
+    /// From now on, commands need a grant, and so wait for the first measurement.
+    pub(super) fn enforce(&self, unwritten_bytes_max: u32) {
+        self.admitted_max.store(0, Ordering::Relaxed);
+        self.unwritten.get_or_init(|| UnwrittenLimit {
+            bytes_max: unwritten_bytes_max,
+            permits: Arc::new(Semaphore::new(unwritten_bytes_max as usize)),
+        });
     }
 
-    pub(in crate::rsm) fn measured(&self) -> MutexGuard<'_, Measured> {
-        self.measured.lock()
+    pub(super) async fn measurement_wanted(&self) {
+        self.measurement_wanted.notified().await;
     }
 
-    pub(in crate::rsm) fn try_take(&self, bytes: u64) -> Option<Admitted<'_>> {
-        let granted = self.granted.load(Ordering::Relaxed);
-        let add = |admitted: u64| admitted.checked_add(bytes).filter(|admitted| *admitted <= granted);
-        self.admitted.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok().map(|_| Admitted(self, bytes))
+    pub(super) fn begin_measurement(&self) -> MeasurementStart {
+        MeasurementStart(self.ended.load(Ordering::Relaxed))
     }
 
-    /// Takes bytes, and waits until `end` if a measurement or a snapshot may make room for them.
-    pub(in crate::rsm) async fn take(&self, bytes: u64, end: Instant) -> Result<Admitted<'_>, ReplyErr> {
-        // The first measurement may have begun before the call.
-        for round in 0.. {
-            let published = self.published.notified();
-            self.asked.fetch_max(bytes, Ordering::Relaxed);
-            self.request.notify_one();
-            let is_late = timeout_at(end, published).await.is_err();
-            if let Some(admitted) = self.try_take(bytes) {
-                return Ok(admitted);
-            }
-            let measured = self.measured();
-            if measured.budget < bytes
-                && (is_late || (round > 0 && !measured.is_relieved))
-                && !measured.limit.is_empty()
-            {
-                return Err(ReplyErr::Exhausted(measured.limit.clone()));
-            }
-            if is_late {
-                break;
-            }
-        }
-        Err(ReplyErr::Exhausted("the commands under way take the space that is left".into()))
+    /// The largest command that has begun to wait since the last call; 0 if none has.
+    pub(super) fn take_waiting_bytes(&self) -> u64 {
+        self.waiting_bytes.swap(0, Ordering::Relaxed)
+    }
+
+    /// Ends a measurement. The commands that it may have missed count against what it grants.
+    pub(super) fn publish(&self, MeasurementStart(ended): MeasurementStart, allowance: Allowance) {
+        self.admitted_max.store(ended.saturating_add(allowance.granted), Ordering::Relaxed);
+        *self.allowance.lock() = allowance;
+        self.published.notify_waiters();
     }
 }
 
@@ -134,20 +181,21 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn commands_under_way_count_against_the_next_measurement() {
+    async fn commands_in_flight_count_against_the_next_measurement() {
         let budget = Budget::new();
-        let measure =
-            || budget.begin_measuring()(Measured { budget: 100, limit: "full".into(), ..Measured::default() });
+        let allowance =
+            || Allowance { budget: 100, granted: 100, obstacle: Some(Obstacle::Disk), ..Allowance::default() };
+        let measure = || budget.publish(budget.begin_measurement(), allowance());
         measure();
-        let first = budget.try_take(70).unwrap();
+        let first = budget.try_admit(70).unwrap();
         measure();
-        assert!(budget.try_take(31).is_none());
-        let publish = budget.begin_measuring();
+        assert!(budget.try_admit(31).is_none());
+        let start = budget.begin_measurement();
         drop(first);
-        publish(Measured { budget: 100, ..Measured::default() });
-        assert!(budget.try_take(31).is_none(), "that measurement may have missed the first command");
+        budget.publish(start, allowance());
+        assert!(budget.try_admit(31).is_none(), "that measurement may have missed the first command");
         measure();
-        assert!(budget.try_take(100).is_some());
-        assert_eq!(budget.take(101, Instant::now()).await.err(), Some(ReplyErr::Exhausted("full".into())));
+        assert!(budget.try_admit(100).is_some());
+        assert_eq!(budget.admit(101, Instant::now()).await.err(), Some(ReplyErr::Exhausted(Obstacle::Disk.message())));
     }
 }

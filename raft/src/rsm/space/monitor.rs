@@ -1,8 +1,4 @@
-//! Measures the state and the disk of a node, takes snapshots before the space ends, and grants a leader its
-//! [budget](crate::rsm::space::budget).
-//!
-//! Invariant: growth is refused while the disk still has room for one more snapshot and one more segment. So commands
-//! that free space, and the snapshot after them, find room.
+//! The task that measures the state and the disk of a node, asks the [policy](super::policy), and publishes the budget.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +7,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::memory::{Quota, resident_bytes};
+use super::budget::Allowance;
+use super::memory::resident_bytes;
+use super::policy::{
+    Demand, EarlySnapshotInputs, Grant, LastRequest, Obstacle, PlainSize, SpaceLimits, SpaceMeasurement, StateSize,
+    disk_room, early_snapshot, grant, quorum_room,
+};
+use super::quota::Quota;
 use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
-use crate::rsm::space::budget::{COMMAND_OVERHEAD_BYTES, Measured};
-use crate::rsm::status::View;
 use crate::services::raft::{Index, NodeId};
 use crate::services::rsm::SpaceReply;
 use crate::shared::problems::MachineProblem;
@@ -23,211 +23,235 @@ use crate::storage::Disk;
 use crate::storage::usage::{Usage, make_reserve};
 use crate::storage::wal::Signals;
 
-/// The time between two measurements: usually, on a disk with less than [`AMPLE_BYTES`], and at least.
+/// The time between two measurements while no command waits.
 const INTERVAL: Duration = Duration::from_secs(1);
-const SHORT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The same with less room than [`AMPLE_ROOM_BYTES`], which a fast disk could fill within a second.
+const LOW_DISK_INTERVAL: Duration = Duration::from_millis(100);
+const AMPLE_ROOM_BYTES: u64 = 1 << 30;
+
+/// Waiting commands cause at most a hundred measurements a second, since each lists the data directory.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
-const AMPLE_BYTES: u64 = 1 << 30;
 
-/// Early snapshots write at most this much in a second, unless they gain more than a sixteenth of their size.
-const EARLY_BYTES_PER_S: u64 = 20 << 20;
-const WORTHY_PART: u64 = 16;
-
-/// How long a snapshot counts as on its way after it was asked for.
-const RELIEF_TIME: Duration = Duration::from_secs(30);
-
-/// How long a refusal counts as a problem, unless there is room again.
-const REFUSAL_TIME: Duration = Duration::from_secs(30);
-
-/// A refusal is a problem of the node only if the state can grow by less than this part: a quarter.
-const LAST_PART: u64 = 4;
-
-/// One measurement grants this part of what the quota leaves: a quarter.
-const GRANTED_PART: u64 = 4;
-
-/// The size of a state in bytes.
-struct Size {
-    /// Without its rows. Every snapshot writes this much.
-    written: u64,
-    /// What the quota counts. Without an estimate, all of the log may have become state.
-    least: u64,
-    most: u64,
-    /// A snapshot with the replies and events, or a compaction, and a quarter more for growth and the small files.
-    on_disk: u64,
-    replies: u64,
-}
-
-/// How large the state may get, and how much the disk can take. `None` is no limit.
-#[derive(Clone, Copy, Default)]
-struct Limits {
-    quota: Option<u64>,
-    room: Option<u64>,
-}
-
-pub(in crate::rsm) struct SpaceKeeper {
+pub(in crate::rsm) struct SpaceMonitor {
     rsm: Arc<DynRsm>,
     disk: Arc<dyn Disk>,
     signals: Arc<Signals>,
     quota: Quota,
-    /// The state machine's last estimate of its size.
+    /// The last estimate of the state machine, with the timers and the idempotency keys. `None` if it makes none.
     estimate: Option<u64>,
-    /// The highest quota that each other member has reported to this leader.
+    /// The highest quota that each other member has reported to this leader. `None` is no limit.
     highest_quotas: BTreeMap<NodeId, Option<u64>>,
-    /// The last snapshot that was asked for, and when.
-    wanted: Option<(Index, Instant)>,
-    /// The size of the last commands that have found no room, and when.
-    refused: Option<(u64, Instant)>,
+    /// The index of the last snapshot that was requested, and when.
+    last_request: Option<(Index, Instant)>,
+    /// The size of the last command that has found no room, and when.
+    last_refusal: Option<(u64, Instant)>,
 }
 
-impl SpaceKeeper {
+impl SpaceMonitor {
     pub(in crate::rsm) fn new(rsm: Arc<DynRsm>, disk: Arc<dyn Disk>, signals: Arc<Signals>, quota: Quota) -> Self {
-        rsm.progress.budget.close(u32::try_from(disk.segment_bytes() / 2).unwrap_or(u32::MAX));
-        Self { rsm, disk, signals, quota, estimate: None, highest_quotas: BTreeMap::new(), wanted: None, refused: None }
+        // A log that finds its disk full has one segment left. Large commands on their way may take half of it.
+        rsm.budget.enforce(u32::try_from(disk.segment_bytes() / 2).unwrap_or(u32::MAX));
+        Self {
+            rsm,
+            disk,
+            signals,
+            quota,
+            estimate: None,
+            highest_quotas: BTreeMap::new(),
+            last_request: None,
+            last_refusal: None,
+        }
     }
 
     /// Never returns.
     pub(in crate::rsm) async fn run(mut self) {
-        let rsm = self.rsm.clone();
         loop {
-            let publish = rsm.progress.budget.begin_measuring();
-            let others = self.ask_members().await;
-            let (unsaved, disk) = (rsm.progress.view.lock().unsaved_bytes, self.disk.clone());
-            let usage = rsm.raft.with_disk(move || Usage::measure(&*disk)).await;
-            let usage = usage.ok().and_then(Result::ok).unwrap_or_default();
-            let (size, own) = self.weigh(usage, unsaved);
-            let measured = self.judge(usage, &size, own, others);
-            publish(self.unless_only_copy_is_damaged(measured));
-            let (room, disk) = (own.room.unwrap_or(u64::MAX), self.disk.clone());
-            if usage.lacks_reserve && room >= 2 * disk.segment_bytes() {
-                let _shutting_down = rsm.raft.with_disk(move || make_reserve(&*disk)).await;
+            let start = self.rsm.budget.begin_measurement();
+            let measurement = self.measure().await;
+            let mut allowance = self.act_on(&measurement);
+            self.protect_lone_voter(&mut allowance);
+            self.rsm.budget.publish(start, allowance);
+
+            let room = measurement.own.room.unwrap_or(u64::MAX);
+            // The reserve takes a segment, and must not itself use up the room.
+            if measurement.usage.lacks_reserve && room >= 2 * measurement.segment_bytes {
+                let disk = self.disk.clone();
+                // This fails only while the runtime shuts down.
+                let _ = self.rsm.raft.with_disk(move || make_reserve(&*disk)).await;
             }
+
             sleep(INTERVAL_MIN).await;
-            let interval = if room < AMPLE_BYTES { SHORT_INTERVAL } else { INTERVAL };
-            let _nobody_waits = timeout(interval, rsm.progress.budget.request.notified()).await;
+            let interval = if room < AMPLE_ROOM_BYTES { LOW_DISK_INTERVAL } else { INTERVAL };
+            let _ = timeout(interval, self.rsm.budget.measurement_wanted()).await;
         }
     }
 
-    /// The size of the state, and this node's limits. `unsaved` is the size of the entries in no snapshot.
-    fn weigh(&mut self, usage: Usage, unsaved: u64) -> (Size, Limits) {
-        let (rsm, tables) = (&self.rsm, &self.rsm.progress.tables);
-        let View { reply_bytes, saved_extra_bytes, is_used, keys, .. } = rsm.progress.view();
-        let estimate = rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
-        let timers = rsm.effects().timer_bytes();
-        let rest = tables.rest_bytes().map(|bytes| bytes + timers);
-        self.estimate =
-            estimate.map_or(self.estimate, |bytes| Some(bytes? + timers + keys.bytes)).filter(|_| rest.is_none());
-        let written = rest.or(self.estimate).unwrap_or(usage.snapshot_bytes.saturating_sub(saved_extra_bytes));
-        let (least, unmeasured) = (written + tables.row_bytes(), self.estimate.map_or(unsaved, |_| 0));
-        let most = least + unmeasured;
-        let quota = match rest {
-            Some(rest) => self.quota.with_tables(rest),
-            // A node cannot tell how much of the state is in tables before it has loaded it.
-            None if !is_used && (usage.snapshot_bytes > 0 || !rsm.raft.is_leader()) => self.quota.with_tables(0),
-            None => self.quota.bytes(estimate.map(|_| least..=most), resident_bytes()),
+    async fn measure(&mut self) -> SpaceMeasurement {
+        let others = self.limits_of_others().await;
+        // This is read before the disk. A snapshot that ends in between is then counted twice, and not missed.
+        let unsaved_log_bytes = self.rsm.status.summary().snapshots.unsaved_log_bytes;
+        let disk = self.disk.clone();
+        let usage = match self.rsm.raft.with_disk(move || Usage::measure(&*disk)).await {
+            Ok(Ok(usage)) => usage,
+            // A disk that cannot be listed sets no limit. The scrub reports it.
+            Ok(Err(_)) | Err(_) => Usage::default(),
         };
-        let on_disk = (most + reply_bytes + rsm.effects().event_bytes()) / 4 * 5;
-        let room = usage.free_bytes.map(|free| free.saturating_sub(on_disk + self.disk.segment_bytes() / 4 * 5));
-        (Size { written, least, most, on_disk, replies: reply_bytes }, Limits { quota, room })
-    }
 
-    /// Derives the budget from a measurement, and asks for a snapshot if that would raise it.
-    fn judge(&mut self, usage: Usage, size: &Size, own: Limits, others: Limits) -> Measured {
-        let (rsm, quota) = (self.rsm.clone(), own.quota.into_iter().chain(others.quota).min());
-        let in_quota = quota.map_or(u64::MAX, |quota| quota.saturating_sub(size.most));
-        // A command takes space in the log, and then in a snapshot.
-        let in_room = own.room.into_iter().chain(others.room).min().unwrap_or(u64::MAX) / 2;
-        let (budget, asked) = (in_quota.min(in_room), rsm.progress.budget.asked.swap(0, Ordering::Relaxed));
-        let refused = (asked > 0).then(|| (asked, Instant::now())).or(self.refused);
-        self.refused = refused.filter(|(bytes, at)| budget < *bytes && at.elapsed() < REFUSAL_TIME);
-
-        // A snapshot frees the old log and what the state has lost, and measures what the log has added to the state.
-        let freed = usage.old_log_bytes + usage.snapshot_bytes.saturating_sub(size.on_disk);
-        let is_short = own.room.is_some_and(|room| freed >= room);
-        self.signals.is_short.store(is_short, Ordering::Relaxed);
-        let gain = if is_short { freed } else { 0 } + self.refused.map_or(0, |_| size.most - size.least);
-        let is_relieved = self.want_snapshot(gain, size.written);
-
-        let has_room = budget >= COMMAND_OVERHEAD_BYTES.max(size.most / LAST_PART);
-        let limit = limit(has_room.then_some(budget), quota.filter(|_| in_quota <= in_room));
-        let is_full = (self.refused.is_some() || budget < COMMAND_OVERHEAD_BYTES) && !is_relieved && !has_room;
-        rsm.raft.problems().set(rsm.raft.id(), MachineProblem::Space, is_full.then(|| limit.clone()));
-        let space = SpaceReply {
-            state_bytes: if usage.snapshot_bytes == 0 { size.most } else { size.least },
-            quota_bytes: quota,
-            disk_free_bytes: usage.free_bytes,
-            refuses_growth: is_full || rsm.raft.status().disk == DiskSpace::Full,
-            tables: rsm.progress.tables.space(),
+        let is_state_readable = self.update_estimate();
+        let size = self.state_size(&usage, unsaved_log_bytes);
+        let segment_bytes = self.disk.segment_bytes();
+        let own = SpaceLimits {
+            quota: self.own_quota(&size, &usage, is_state_readable),
+            room: usage.free_bytes.map(|free| disk_room(free, &size, segment_bytes)),
         };
-        let withheld = budget.saturating_sub(asked.max(in_quota / GRANTED_PART));
-        let is_filled_by_replies = size.replies > budget.max(self.disk.segment_bytes() / 8);
-        let Limits { quota: own_quota, room: own_room } = own;
-        Measured { space, own_quota, own_room, budget, withheld, limit, is_relieved, is_filled_by_replies }
-    }
 
-    /// The only voter could not start from damaged files, and would lose what it accepts before the repair.
-    fn unless_only_copy_is_damaged(&self, measured: Measured) -> Measured {
-        let raft = &self.rsm.raft;
-        let is_lasting = raft.problems().has(MachineProblem::Rows);
-        if !(is_lasting || raft.problems().has(MachineProblem::Damage))
-            || raft.membership().borrow().membership.voters.len() > 1
-        {
-            return measured;
+        let waiting_bytes = self.rsm.budget.take_waiting_bytes();
+        if waiting_bytes > 0 {
+            self.last_refusal = Some((waiting_bytes, Instant::now()));
         }
-        let limit = if is_lasting { "has damaged tables: see `status`" } else { "is repairing its files: try again" };
-        let limit = format!("the only voter {limit}");
-        Measured { budget: 0, withheld: 0, limit, is_relieved: !is_lasting, ..measured }
+        let demand = self.last_refusal.map(|(bytes, at)| Demand { bytes, age: at.elapsed() });
+        SpaceMeasurement { size, usage, segment_bytes, own, others, waiting_bytes, demand }
+    }
+
+    /// Asks the state machine for its size. Returns false, and keeps the last estimate, while the state is being rebuilt.
+    fn update_estimate(&mut self) -> bool {
+        let peeked = self.rsm.try_peek(|_, machine| machine.snapshot_bytes_estimate());
+        if self.rsm.handles.tables.are_stored() {
+            // The last checkpoint gives the size.
+            self.estimate = None;
+        } else if let Some(reported) = peeked {
+            let key_bytes = self.rsm.key_usage().bytes;
+            self.estimate = reported.map(|bytes| bytes + self.rsm.effects().timer_bytes() + key_bytes);
+        }
+        peeked.is_some()
+    }
+
+    fn state_size(&self, usage: &Usage, unsaved_log_bytes: u64) -> StateSize {
+        let tables = &self.rsm.handles.tables;
+        let effects = self.rsm.effects();
+        let summary = self.rsm.status.summary().clone();
+        let plain = if let Some(bytes) = tables.plain_bytes() {
+            PlainSize::Saved { bytes: bytes + effects.timer_bytes(), unsaved_log_bytes }
+        } else if let Some(bytes) = self.estimate {
+            PlainSize::Estimated(bytes)
+        } else {
+            // The file also holds replies and events, which the quota does not count.
+            let bytes = usage.snapshot_bytes.saturating_sub(summary.snapshots.saved_extra_bytes);
+            PlainSize::Saved { bytes, unsaved_log_bytes }
+        };
+        StateSize::new(plain, tables.row_bytes(), summary.state.reply_bytes, effects.event_bytes())
+    }
+
+    fn own_quota(&mut self, size: &StateSize, usage: &Usage, is_state_readable: bool) -> Option<u64> {
+        if self.rsm.handles.tables.are_stored() {
+            return self.quota.with_tables(size.plain);
+        }
+        // A node that has yet to load its state, from its snapshot or from the leader, cannot tell how much of it is in
+        // tables. If it reported the default quota, that might stop a cluster with many rows.
+        let is_used = self.rsm.status.summary().state.is_used;
+        if !is_used && (usage.snapshot_bytes > 0 || !self.rsm.raft.is_leader()) {
+            return self.quota.with_tables(0);
+        }
+        self.quota.in_memory(is_state_readable.then_some(size.total), resident_bytes())
     }
 
     /// What a leader must respect: the lowest quota of the others, and the room that enough of them have for a quorum.
-    /// A member that does not answer has no room, and its highest quota: a low one may be due to a peak of memory.
-    async fn ask_members(&mut self) -> Limits {
+    async fn limits_of_others(&mut self) -> SpaceLimits {
         let raft = &self.rsm.raft;
         if !raft.is_leader() {
             self.highest_quotas.clear();
-            return Limits::default();
+            return SpaceLimits::default();
         }
-        let mut reports = self.rsm.lead.reports().await;
+        let mut reports = self.rsm.leader.reports().await;
         reports.remove(&raft.id());
+        let membership = raft.membership().borrow().membership.clone();
+
         for (node, report) in &reports {
             let highest = self.highest_quotas.entry(*node).or_default();
-            *highest = report.quota_bytes.and(report.quota_bytes.max(*highest));
+            *highest = report.quota_bytes.map(|quota| quota.max(highest.unwrap_or(0)));
         }
-        let membership = raft.membership().borrow().membership.clone();
         self.highest_quotas.retain(|node, _| membership.has(*node));
-        let quota = |(node, highest): (_, &_)| reports.get(node).map_or(*highest, |report| report.quota_bytes);
-        let voters = membership.voters.iter().filter_map(|voter| reports.get(voter));
-        let mut rooms: Vec<_> = voters.map(|report| report.room_bytes.unwrap_or(u64::MAX)).collect();
-        rooms.sort_unstable();
-        let room = rooms.into_iter().rev().take(membership.voters.len() / 2).min();
-        Limits { quota: self.highest_quotas.iter().filter_map(quota).min(), room }
+        // A member that does not answer counts with its highest quota, since its last may be due to a peak of memory.
+        let quotas = self.highest_quotas.iter().filter_map(|(node, highest)| match reports.get(node) {
+            Some(report) => report.quota_bytes,
+            None => *highest,
+        });
+
+        let voter_reports = membership.voters.iter().filter_map(|voter| reports.get(voter));
+        let rooms = voter_reports.map(|report| report.room_bytes.unwrap_or(u64::MAX)).collect();
+        SpaceLimits { quota: quotas.min(), room: quorum_room(rooms, membership.voters.len()) }
     }
 
-    /// Asks for a snapshot of `written` bytes if it gains enough, and none is on its way. Returns whether one is now.
-    fn want_snapshot(&mut self, gain: u64, written: u64) -> bool {
-        let (saved, applied) = (self.rsm.raft.status().snapshot_index, self.rsm.applied_index());
-        let pause = Duration::from_secs(written / EARLY_BYTES_PER_S) + INTERVAL;
-        let is_rested = self.wanted.is_none_or(|(_, at)| at.elapsed() >= pause);
-        let is_coming = self.wanted.is_some_and(|(index, at)| saved < index && at.elapsed() < RELIEF_TIME);
-        let fails = self.rsm.raft.problems().has(MachineProblem::Snapshot);
-        let is_worth_it = gain > if is_rested { 0 } else { written / WORTHY_PART };
-        let asks = is_worth_it && applied > saved && if fails { is_rested } else { !is_coming };
-        if asks {
-            self.wanted = Some((applied, Instant::now()));
-            self.rsm.progress.want_snapshot(applied);
+    /// Asks the policy, requests a snapshot if that helps, and reports a node that is full.
+    fn act_on(&mut self, measurement: &SpaceMeasurement) -> Allowance {
+        let SpaceMeasurement { size, usage, own, .. } = *measurement;
+        let grant = grant(measurement);
+        if !grant.refuses_demand {
+            self.last_refusal = None;
         }
-        !fails && (asks || is_coming)
-    }
-}
+        self.signals.is_short.store(grant.is_disk_low, Ordering::Relaxed);
+        let is_snapshot_pending = self.request_snapshot_if_useful(&grant, size.plain);
 
-/// Tells a caller why its command is refused. `room` is the budget if that is not small, and `quota` is the limit if
-/// the disk is not.
-fn limit(room: Option<u64>, quota: Option<u64>) -> String {
-    match (room, quota) {
-        (Some(room), _) => format!("the quota or the disk leaves room for {room} bytes, and this command is larger"),
-        (None, Some(quota)) => format!(
-            "the state has reached its quota of {quota} bytes, so only commands that free space run: delete data, or \
-             raise `--quota-bytes` on all nodes"
-        ),
-        (None, None) => "the disk is full, so only commands that free space run: delete data, or add space".to_owned(),
+        let raft = &self.rsm.raft;
+        let is_full = grant.is_full && !is_snapshot_pending;
+        raft.problems().set(raft.id(), MachineProblem::Space, is_full.then(|| grant.obstacle.message()));
+        let status = SpaceReply {
+            // Before the first snapshot, the least size may be 0 however much was written.
+            state_bytes: if usage.snapshot_bytes == 0 { size.total.most } else { size.total.least },
+            quota_bytes: grant.quota,
+            disk_free_bytes: usage.free_bytes,
+            refuses_growth: is_full || raft.status().disk == DiskSpace::Full,
+            tables: self.rsm.handles.tables.space(),
+        };
+        Allowance {
+            status,
+            own_limits: own,
+            budget: grant.budget,
+            granted: grant.granted,
+            obstacle: Some(grant.obstacle),
+            is_snapshot_pending,
+            is_filled_by_replies: grant.is_filled_by_replies,
+        }
+    }
+
+    /// Returns whether a snapshot is pending afterwards.
+    fn request_snapshot_if_useful(&mut self, grant: &Grant, plain_bytes: u64) -> bool {
+        let saved = self.rsm.raft.status().snapshot_index;
+        let applied = self.rsm.applied_index();
+        let early = early_snapshot(&EarlySnapshotInputs {
+            gain: grant.snapshot_gain,
+            plain_bytes,
+            has_new_entries: applied > saved,
+            last_snapshot_failed: self.rsm.raft.problems().has(MachineProblem::Snapshot),
+            last_request: self
+                .last_request
+                .map(|(index, at)| LastRequest { age: at.elapsed(), is_met: saved >= index }),
+        });
+        if early.request {
+            self.last_request = Some((applied, Instant::now()));
+            self.rsm.handles.snapshot_requests.request(grant.snapshot_reason(), applied);
+        }
+        early.is_pending
+    }
+
+    /// Takes the budget away from the only voter of a cluster while its files are damaged.
+    fn protect_lone_voter(&self, allowance: &mut Allowance) {
+        let raft = &self.rsm.raft;
+        let obstacle = if raft.problems().has(MachineProblem::Rows) {
+            Obstacle::LoneVoterDamaged
+        } else if raft.problems().has(MachineProblem::Damage) {
+            Obstacle::LoneVoterRepairing
+        } else {
+            return;
+        };
+        if raft.membership().borrow().membership.voters.len() > 1 {
+            return;
+        }
+        allowance.budget = 0;
+        allowance.granted = 0;
+        allowance.obstacle = Some(obstacle);
+        // The repair is a snapshot, and commands may wait for it.
+        allowance.is_snapshot_pending = obstacle == Obstacle::LoneVoterRepairing;
     }
 }

@@ -9,148 +9,196 @@ use super::panics::Panics;
 use super::run::silence_tracing;
 use crate::bugs::versions::VersionBug;
 use crate::rows::meter::{self, Limit};
-use crate::rsm::log::decision::{Decision, InitialState};
+use crate::rsm::checks::tracker::OnMismatch;
+use crate::rsm::log::decision::{CheckResult, Decision, InitialState};
 use crate::rsm::machine::parts::Described;
 use crate::rsm::machine::snapshot::read_now;
 use crate::rsm::machine::version::{MACHINERY, TABLE};
+use crate::rsm::snapshots::reason::SnapshotReason;
 use crate::rsm::{Digest, Snapshot};
-use crate::services::raft::{Index, SnapshotBytes};
+use crate::services::raft::{Command, Index, SnapshotBytes, Term};
 
-/// An initial state of this size is not written to the log.
-const INITIAL_BYTES_END: u64 = 256 << 10;
+/// An initial state of this size or more is not written to the log, so that its entry stays a small one.
+const INITIAL_BYTES_LIMIT: u64 = 256 << 10;
 
 impl AppliedState {
-    pub(in crate::rsm) fn carry_out(&mut self, index: Index, decision: Decision) -> Result<(), Halt> {
-        let refused = |reason| Halt::Version { index, reason };
+    /// Applies the decision in an entry with this index and term.
+    pub(super) fn apply_decision(&mut self, index: Index, term: Term, command: &Command) -> Result<(), Halt> {
+        let read = Decision::read(command, term).map_err(|error| Halt::unknown(index, &error))?;
+        // One that was written for another term does not count.
+        let Some((decision, at_ms)) = read else { return Ok(()) };
+        let now_ms = self.handles.clock.advance(at_ms);
         match decision {
-            Decision::Begin(versions) if self.versions.is_empty() => self.begin(versions).map_err(refused)?,
-            Decision::Bootstrap { versions, state } if self.versions.is_empty() => {
-                let is_used = self.is_used;
-                self.begin(versions).map_err(refused)?;
-                match state.filter(|_| !is_used) {
-                    Some(state) => self.adopt(&state).map_err(refused)?,
-                    None => self.raised_at = index,
-                }
-                if self.program.has_tables() {
-                    self.tables.want_checkpoint();
-                }
+            // Only the first of these counts.
+            Decision::Begin(_) | Decision::Bootstrap { .. } if !self.versions.is_empty() => {}
+            Decision::Begin(versions) => self.begin(index, versions)?,
+            Decision::Bootstrap { versions, state } => self.bootstrap(index, versions, state)?,
+            Decision::Raise { service, to } => self.raise(index, &service, to)?,
+            Decision::BeginCheck { with_state } => {
+                let is_state_hashed = with_state && !self.lookahead.is_replayed(index);
+                let state = if is_state_hashed { Some(self.hash_state()) } else { None };
+                self.digests.begin_check(index, state);
             }
-            Decision::Raise { service, to } if self.versions.get(&service).checked_add(1) == Some(to) => {
-                self.program.knows(&service, to).map_err(refused)?;
-                self.check_used(index)?;
-                if self.versions.has_format_4() {
-                    self.retry_timers();
-                } else {
-                    self.seen_ms = self.clock.applied_ms();
-                }
-                self.versions.set(&service, to);
-                self.note_used_parts();
-                self.raised_at = index;
-                if service != MACHINERY && !service.starts_with(TABLE) {
-                    self.upgrade(index, &service, to)?;
-                }
-            }
-            Decision::Mark { with_state } => {
-                let state = (with_state && !self.is_replayed(index)).then(|| {
-                    let (digest, totals) = Digest::without_rows(|digest| self.machine.add_to_digest(digest));
-                    self.tables.update_totals(totals);
-                    digest
-                });
-                self.ledger.mark(index, state);
-            }
-            Decision::Verdict(verdict) => {
-                let has_agreed = self.ledger.judge(verdict, index <= self.known.lenient_to)?;
-                self.ledger.has_agreed_on_replies |= has_agreed && index > self.known.history_end;
-            }
-            Decision::ExpireReplies { index } => self.sessions.expire_replies(index),
-            Decision::FreeKeys => self.keys.free(self.clock.applied_ms()),
+            Decision::EndCheck(result) => self.end_check(index, result)?,
+            Decision::ExpireReplies { index } => self.dedup.sessions.expire_replies(index),
+            Decision::FreeKeys => self.dedup.keys.free(now_ms),
             Decision::RetryTimers => self.retry_timers(),
             Decision::ResetDate { wall } => {
-                self.calendar.reset(self.clock.applied_ms(), wall);
-                self.effects.set_date_offset(self.calendar.setting().offset_ms);
+                self.handles.calendar.reset(now_ms, wall);
+                self.move_date_timers();
             }
-            // What these say is known before the command is applied.
-            Decision::Void { .. } | Decision::Ran { .. } => {}
-            Decision::Begin(_) | Decision::Bootstrap { .. } | Decision::Raise { .. } => {}
+            // The applier reads these ahead, since it must know them before it applies their command.
+            Decision::Abort { .. } | Decision::Ran { .. } => {}
         }
         Ok(())
     }
 
+    fn begin(&mut self, index: Index, versions: BTreeMap<String, u32>) -> Result<(), Halt> {
+        self.versions = versions.into();
+        self.position.is_used = true;
+        self.supported.can_run(&self.versions).map_err(|reason| Halt::Version { index, reason })
+    }
+
+    /// Begins a cluster with these versions, and with the initial state of its first leader.
+    fn bootstrap(
+        &mut self,
+        index: Index,
+        versions: BTreeMap<String, u32>,
+        state: Option<InitialState>,
+    ) -> Result<(), Halt> {
+        let was_used = self.position.is_used;
+        self.begin(index, versions)?;
+        match state {
+            Some(state) if !was_used => self.adopt(&state).map_err(|reason| Halt::Version { index, reason })?,
+            // The log does not say what the state is, so a snapshot must.
+            Some(_) | None => self.handles.snapshot_requests.request(SnapshotReason::NewState, index),
+        }
+        if self.supported.has_tables() {
+            self.handles.tables.note_rows_not_in_base();
+        }
+        Ok(())
+    }
+
+    /// Raises the version of a service, of a table or of `rsm`. Versions rise by single steps, so any other is ignored.
+    fn raise(&mut self, index: Index, name: &str, to: u32) -> Result<(), Halt> {
+        if self.versions.get(name).checked_add(1) != Some(to) {
+            return Ok(());
+        }
+        self.supported.knows(name, to).map_err(|reason| Halt::Version { index, reason })?;
+        self.begin_use(index)?;
+        let old_rules = self.versions.rsm();
+        if old_rules.keeps_failed_timers() {
+            // The new version may have fixed what has made them panic.
+            self.retry_timers();
+        }
+        if !old_rules.holds_command_time() {
+            // Calls have seen log time so far. If the time is held from now on, it must not go back behind that.
+            self.time.last_seen_ms = self.handles.clock.applied_ms();
+        }
+        self.versions.set(name, to);
+        self.note_used_parts();
+        self.handles.snapshot_requests.request(SnapshotReason::VersionRaised, index);
+        let is_service = name != MACHINERY && !name.starts_with(TABLE);
+        if is_service {
+            self.upgrade(index, name, to)?;
+        }
+        Ok(())
+    }
+
+    /// Runs the upgrade method of a service.
     fn upgrade(&mut self, index: Index, service: &str, to: u32) -> Result<(), Halt> {
-        // No snapshot is taken before the nodes have compared what follows.
-        self.note(index, &to);
-        let cx = self.context_at(index, self.clock.applied_ms(), index);
-        let _silent = self.is_replayed(index).then(silence_tracing);
-        let upgrade = || {
-            // The entry that raises a version runs the upgrade method.
+        // This counts as an unconfirmed reply, so no snapshot holds the upgraded state before a check.
+        self.digest_own_step(index, &to);
+        let cx = self.command_context(index, self.handles.clock.applied_ms(), index);
+        let _silence = self.lookahead.is_replayed(index).then(silence_tracing);
+        // A panic here stops all nodes, so the changes to tables have no limit.
+        let (returned, meter) = meter::run(Limit::None, || {
             if !VersionBug::UpgradeLeftOut.is_seeded() {
                 self.machine.upgrade_service(&cx, service, to);
             }
-        };
-        // A panic here ends all nodes, so the changes have no limit.
-        let (upgraded, meter) = meter::run(Limit::None, upgrade);
-        self.note_rows(&meter)?;
-        upgraded.map_err(|_| {
+        });
+        self.account_for_rows(&meter)?;
+        if returned.is_err() {
             let reason = format!("the upgrade of `{service}` to version {to} has panicked: correct it");
-            Halt::Version { index, reason }
-        })?;
-        self.finish(&cx);
+            return Err(Halt::Version { index, reason });
+        }
+        self.commit_effects(&cx);
         Ok(())
     }
 
-    fn begin(&mut self, versions: BTreeMap<String, u32>) -> Result<(), String> {
-        self.versions = versions.into();
-        self.is_used = true;
-        self.program.can_run(&self.versions)
+    /// The digest of the state. This reads no rows: tables contribute their totals, which it also notes for the quota.
+    fn hash_state(&self) -> Digest {
+        let (digest, totals) = Digest::without_rows(|digest| self.machine.add_to_digest(digest));
+        self.handles.tables.update_totals(totals);
+        digest
     }
 
-    /// The state for the log of a new cluster. `None` if it is too large.
+    fn end_check(&mut self, index: Index, result: CheckResult) -> Result<(), Halt> {
+        let on_mismatch =
+            if index <= self.lookahead.accepted_replies_end { OnMismatch::Accept } else { OnMismatch::Fail };
+        let has_confirmed_replies = self.digests.end_check(result, on_mismatch)?;
+        if has_confirmed_replies && index > self.lookahead.history_end {
+            self.digests.is_binary_confirmed = true;
+        }
+        Ok(())
+    }
+
+    /// The state for the first entry of a new cluster. `None` if it is too large.
     pub(in crate::rsm) fn initial_state(&self) -> io::Result<Option<InitialState>> {
-        let save = || self.parts.save(&*self.machine, <dyn Snapshot>::compact_snapshot).take(INITIAL_BYTES_END);
+        let save = || self.parts.save(&*self.machine, <dyn Snapshot>::compact_snapshot).take(INITIAL_BYTES_LIMIT);
         let bytes = read_now(save)?;
-        if bytes.len() as u64 == INITIAL_BYTES_END {
+        if bytes.len() as u64 == INITIAL_BYTES_LIMIT {
             return Ok(None);
         }
+        // Every node would exit at an entry whose state cannot be read.
         (self.machine.machine_type().check_snapshot)(&mut &bytes[..])?;
         Ok(Some(InitialState { parts: self.parts.layout(), bytes: SnapshotBytes(bytes.into()) }))
     }
 
-    /// Takes over the state with which the cluster began. An equal one stays, with the fields that are not saved.
+    /// Takes over the state with which the cluster began.
     fn adopt(&mut self, state: &InitialState) -> Result<(), String> {
+        // An equal state stays as it is, so that it keeps its fields that are not saved.
         if self.initial_state().is_ok_and(|own| own.as_ref() == Some(state)) {
             return Ok(());
         }
         let described = Described { layout: state.parts.as_ref(), commands: None };
-        self.parts.restore(&mut *self.machine, described, &mut &state.bytes.0[..]).map_err(|error| {
-            format!(
+        if let Err(error) = self.parts.restore(&mut *self.machine, described, &mut &state.bytes.0[..]) {
+            return Err(format!(
                 "this binary cannot read the state with which the cluster began: {error}. Keep old services and \
                  fields, and give new fields a default"
-            )
-        })?;
+            ));
+        }
         self.note_used_parts();
-        self.changes += 1;
+        self.position.change_count += 1;
         Ok(())
     }
 
-    pub(in crate::rsm) fn know_commands(&mut self, index: Index, names: Vec<String>) {
-        self.is_used |= !names.is_empty();
-        let are_first = !self.commands.are_named();
-        self.commands.add(names);
-        if are_first && !self.versions.has_format_4() {
-            self.parts.note_first_commands(self.commands.get().as_ref());
+    /// Notes that every voter understands these commands. An entry without names only records the log time.
+    pub(super) fn know_commands(&mut self, index: Index, names: Vec<String>) {
+        if !names.is_empty() {
+            self.position.is_used = true;
         }
-        if self.note_used_parts() && !are_first {
-            self.raised_at = index;
+        let commands = &self.handles.commands;
+        let are_first = !commands.are_named();
+        commands.add(names);
+        if are_first && !self.versions.rsm().names_state_parts() {
+            self.parts.note_first_commands(commands.get().as_ref());
+        }
+        // A service that an upgrade has added begins with an initial state that the log does not hold.
+        let has_new_service = self.note_used_parts();
+        if has_new_service && !are_first {
+            self.handles.snapshot_requests.request(SnapshotReason::NewState, index);
         }
     }
 
-    /// Returns whether the state of another service has come into use.
-    pub(in crate::rsm) fn note_used_parts(&mut self) -> bool {
-        self.parts.note_used(self.commands.get().as_ref(), &self.versions)
+    /// Adds the services that the log now allows to the snapshots. Returns whether there is a new one.
+    pub(super) fn note_used_parts(&mut self) -> bool {
+        self.parts.note_used(self.handles.commands.get().as_ref(), &self.versions)
     }
 
+    /// Makes the failed timers due again, and forgets all panics, so that their methods are not refused.
     fn retry_timers(&mut self) {
         self.panics = Panics::default();
-        self.effects.retry_failed(self.clock.applied_ms());
+        self.handles.effects.retry_failed(self.handles.clock.applied_ms());
     }
 }

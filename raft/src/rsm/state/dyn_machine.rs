@@ -4,7 +4,7 @@ use std::any::{Any, type_name};
 use std::io::{self, Read};
 use std::ops::RangeInclusive;
 
-use super::header::Head;
+use super::header::{SnapshotBody, SnapshotHeader};
 use crate::rows::{Backend, RowStore, TablesHeader, read_rows, serde_context};
 use crate::rsm::machine::parts;
 use crate::rsm::machine::supported::SupportedVersions;
@@ -42,7 +42,7 @@ pub(crate) struct MachineType {
     pub(crate) part_types: fn() -> Option<Tree<PartType>>,
     /// Checks the state machine's own part of a snapshot.
     pub(crate) check_snapshot: Check,
-    /// Checks that a whole snapshot, with its head, can be restored.
+    /// Checks that a snapshot of this node, with its header, can be restored.
     pub(crate) check_state: Check,
 }
 
@@ -64,55 +64,81 @@ impl MachineType {
         }
     }
 
-    /// The versions that a program with this state machine can run.
+    /// The versions that a binary with this state machine can run.
     pub(crate) fn supported_versions(&self) -> SupportedVersions {
         SupportedVersions::new((self.service_versions)())
     }
 
-    fn check_parts(&self, head: &Head, state: &mut dyn Read) -> io::Result<()> {
+    /// Checks the state machine's own bytes in a snapshot.
+    fn check_parts(&self, header: &SnapshotHeader, bytes: &mut dyn Read) -> io::Result<()> {
         match (self.part_types)() {
-            Some(types) => parts::check(&types, head.described(), state),
-            None => (self.check_snapshot)(state),
+            Some(types) => parts::check(&types, header.described(), bytes),
+            None => (self.check_snapshot)(bytes),
         }
     }
 
-    /// Checks a whole snapshot, with its head. Returns what that says about tables.
+    /// Checks that a snapshot is fit for a purpose, and changes nothing. Returns what its header says about tables.
     pub(crate) fn check_for(&self, purpose: Use, snapshot: &mut dyn Read) -> io::Result<Option<TablesHeader>> {
         let mut snapshot = io::BufReader::new(snapshot);
-        let head = Head::read(&mut snapshot)?;
-        let (outline, [mut rest, mut rows]) = (head.outline(), head.split(&mut snapshot)?);
+        let header = SnapshotHeader::read(&mut snapshot)?;
+        let SnapshotBody { mut plain, mut rows } = header.split(&mut snapshot)?;
         if purpose == Use::Inspect {
-            head.effects.skip(&mut rest)?;
+            header.effects.skip(&mut plain)?;
         } else {
-            self.supported_versions().can_run(&head.versions).map_err(invalid)?;
-            head.effects.check(&mut rest, self.check_timer)?.map_err(invalid)?;
+            self.supported_versions().can_run(&header.versions).map_err(invalid)?;
+            let can_run_timers = header.effects.check(&mut plain, self.check_timer)?;
+            can_run_timers.map_err(invalid)?;
         }
-        head.skip_keys(&mut rest)?;
-        if !outline.is_full() && matches!(purpose, Use::Receive | Use::Restore) {
+        header.skip_keys(&mut plain)?;
+
+        let tables_header = header.tables_header();
+        if purpose.needs_all_rows() && !tables_header.is_full() {
             return Err(invalid("it holds only the latest changes of its tables".to_owned()));
         }
-        let (checked, found) =
-            serde_context::restore(&RowStore::new(Backend::Memory), &outline, || self.check_parts(&head, &mut rest));
+        // The tables connect to an empty store. That is enough to learn their types.
+        let store = RowStore::new(Backend::Memory);
+        let (checked, tables) =
+            serde_context::restore(&store, &tables_header, || self.check_parts(&header, &mut plain));
         checked?;
-        let decodes_rows = matches!(purpose, Use::Restore | Use::Inspect);
-        if head.tables.is_some() {
-            read_rows(&outline, &mut rows).try_for_each(|row| match row? {
-                (table, (key, Some(value))) if decodes_rows => found.check_row(table, &key, &value).map_err(invalid),
-                _ => Ok(()),
-            })?;
+
+        if header.tables.is_some() {
+            // Reading the rows checks their order and their number.
+            for change in read_rows(&tables_header, &mut rows) {
+                let (table, (key, value)) = change?;
+                if purpose.decodes_rows()
+                    && let Some(value) = value
+                {
+                    tables.check_row(table, &key, &value).map_err(invalid)?;
+                }
+            }
         }
-        Ok(head.tables)
+        Ok(header.tables)
     }
 }
 
-/// What a snapshot is checked for. A running cluster decodes no rows, because a bad one must not stop its snapshots.
+/// What a snapshot is checked for.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Use {
+    /// This node has just saved it.
     Own,
+    /// The leader has sent it.
     Receive,
+    /// An operator restores it as a backup.
     Restore,
-    /// Its versions and timers do not matter.
+    /// An operator looks into it. Its versions and timers do not matter.
     Inspect,
+}
+
+impl Use {
+    /// A checkpoint is of use only beside the base of its own node.
+    fn needs_all_rows(self) -> bool {
+        matches!(self, Self::Receive | Self::Restore)
+    }
+
+    /// A running cluster decodes no rows, because a bad one must not stop its snapshots.
+    fn decodes_rows(self) -> bool {
+        matches!(self, Self::Restore | Self::Inspect)
+    }
 }
 
 pub(in crate::rsm) fn invalid(message: String) -> io::Error {

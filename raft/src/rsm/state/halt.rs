@@ -11,13 +11,13 @@ use crate::storage::StorageError;
 
 #[derive(Debug)]
 pub(in crate::rsm) enum Halt {
-    /// This program does not understand an entry.
+    /// This binary does not understand an entry.
     Unknown { index: Index, reason: String },
-    /// This program lacks the rules of the version that an entry needs.
+    /// This binary lacks the rules of the version that an entry needs.
     Version { index: Index, reason: String },
     /// A command has panicked. The text is shortened.
     Panicked { index: Index, command: String },
-    /// A majority has other replies.
+    /// A quorum has other replies.
     Differs(Mismatch),
     /// A row cannot be read from the disk.
     Unreadable(Box<StorageError>),
@@ -41,9 +41,9 @@ impl From<Halt> for FatalError {
             Halt::Unknown { index, reason } | Halt::Version { index, reason } => Self::Command { index, reason },
             Halt::Unreadable(damage) => Self::Disk(damage.into()),
             Halt::Panicked { index, command } => Self::CommandPanicked { index, command },
-            Halt::Differs(Mismatch { mark, nodes, calls }) => {
+            Halt::Differs(Mismatch { check, quorum, calls }) => {
                 tracing::error!("this node has other replies than the majority for {calls}");
-                Self::Diverged { index: mark, agreed: nodes }
+                Self::Diverged { index: check, agreed: quorum }
             }
         }
     }

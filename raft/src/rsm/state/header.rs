@@ -1,11 +1,13 @@
-//! The part of a snapshot before that of the state machine: its length in 8 bytes (little-endian), and JSON.
+//! The header of a snapshot: its length in 8 bytes (little-endian), and JSON.
 //!
-//! The head has format 1, without a number, while everything has version 1. Format 2 adds `versions` and `panics`. The
-//! versions in it are also those of what follows: the sessions, and the state of each service. Format 3 adds `calendar`
-//! and `effects`, whose records follow the head. Format 4 adds `parts`, `held_ms`, and further kinds of timers.
+//! | format | adds |
+//! |---|---|
+//! | 1, without a number | the sessions, the log time, the known commands, and the CRC-32 of the replies |
+//! | 2 | `versions` and `panics`. The versions are also those of what follows: the state of each service |
+//! | 3 | `calendar`, and `effects`, whose records follow the header |
+//! | 4 | `parts`, `held_ms`, further kinds of timers, `key_bytes` and `tables` |
 //!
-//! Format 4 may also have `key_bytes`, the size of the idempotency keys that precede the state, and `tables`. With
-//! tables, the records and the state come in pieces, and rows follow them.
+//! With tables, the records, the keys and the state machine's bytes come in pieces, and the rows follow them.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -14,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::panics::Panics;
 use super::sessions::Sessions;
-use crate::rows;
+use crate::rows::TablesHeader;
 use crate::rsm::effects::Outline;
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::log::calendar::Setting;
@@ -25,44 +27,46 @@ use crate::storage::format;
 
 pub(in crate::rsm) type Reader = Box<dyn Read + Send>;
 
-const FORMAT: u32 = 4;
+const NEWEST_FORMAT: u32 = 4;
 
 /// The greatest length. The sessions take far less, since their replies have at most 64 MiB.
-const HEAD_BYTES_MAX: u64 = 256 << 20;
+const HEADER_BYTES_MAX: u64 = 256 << 20;
 
-/// Programs that know only format 1 ignore unknown fields. They fail at this one, and quote it.
+/// A release that knows only format 1 ignores unknown fields. It fails at this text in place of a number, and quotes it.
 const STOPS_FORMAT_1: &str = "needs format 2";
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::rsm) struct Head {
+pub(in crate::rsm) struct SnapshotHeader {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     format: Option<u32>,
     digest: FirstDigest,
-    /// The time of the log.
+    /// The log time.
     #[serde(default)]
-    pub(in crate::rsm) time_ms: u64,
+    pub(super) time_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::rsm) commands: Option<BTreeSet<String>>,
+    pub(super) commands: Option<BTreeSet<String>>,
     #[serde(default, skip_serializing_if = "Versions::is_empty")]
     pub(in crate::rsm) versions: Versions,
     #[serde(default, skip_serializing_if = "Panics::is_empty")]
-    pub(in crate::rsm) panics: Panics,
+    pub(super) panics: Panics,
     #[serde(default, skip_serializing_if = "Setting::is_unset")]
-    pub(in crate::rsm) calendar: Setting,
+    pub(super) calendar: Setting,
     #[serde(default, skip_serializing_if = "Outline::is_empty")]
     pub(in crate::rsm) effects: Outline,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::rsm) parts: Option<Layout>,
-    /// The time that commands see, if a timer holds it back.
+    pub(super) parts: Option<Layout>,
+    /// The command time, if a timer holds it back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::rsm) held_ms: Option<u64>,
+    pub(super) held_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::rsm) tables: Option<rows::TablesHeader>,
+    pub(in crate::rsm) tables: Option<TablesHeader>,
+    /// The size of the idempotency keys, which precede the state machine's bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(in crate::rsm) key_bytes: Option<u64>,
-    pub(in crate::rsm) sessions: Sessions,
+    pub(super) key_bytes: Option<u64>,
+    pub(super) sessions: Sessions,
 }
 
+/// The digest of format 1. Later formats have [`STOPS_FORMAT_1`] in its place.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum FirstDigest {
@@ -70,89 +74,109 @@ enum FirstDigest {
     Gone(String),
 }
 
-impl Head {
-    /// A head of the lowest format that holds all this. Only format 1 has `first_digest`.
-    pub(in crate::rsm) fn new(versions: Versions, first_digest: u32, calendar: Setting, effects: Outline) -> Self {
-        let format = if calendar.is_unset() && effects.is_empty() { 2 } else { 3 };
-        let format = if versions.has_format_4() { FORMAT } else { format };
-        let (format, digest) = match versions.is_empty() && format == 2 {
-            true => (None, FirstDigest::Checksum(first_digest)),
-            false => (Some(format), FirstDigest::Gone(STOPS_FORMAT_1.to_owned())),
+/// What follows the header.
+pub(in crate::rsm) struct SnapshotBody<'a> {
+    /// The timers and events, the idempotency keys, and the state machine's bytes.
+    pub(in crate::rsm) plain: Box<dyn Read + 'a>,
+    pub(in crate::rsm) rows: Box<dyn Read + 'a>,
+}
+
+impl SnapshotHeader {
+    /// A header of the lowest format that holds all this, so that the previous release can read it during an upgrade.
+    pub(super) fn new(versions: Versions, first_format_crc: u32, calendar: Setting, effects: Outline) -> Self {
+        let format = if versions.rsm().names_state_parts() {
+            Some(4)
+        } else if !calendar.is_unset() || !effects.is_empty() {
+            Some(3)
+        } else if !versions.needs_first_formats() {
+            Some(2)
+        } else {
+            None
         };
-        let (panics, parts, held_ms, sessions) = Default::default();
+        let digest = match format {
+            Some(_) => FirstDigest::Gone(STOPS_FORMAT_1.to_owned()),
+            None => FirstDigest::Checksum(first_format_crc),
+        };
         Self {
             format,
             digest,
             time_ms: 0,
             commands: None,
             versions,
-            panics,
+            panics: Panics::default(),
             calendar,
             effects,
-            parts,
-            held_ms,
+            parts: None,
+            held_ms: None,
             tables: None,
             key_bytes: None,
-            sessions,
+            sessions: Sessions::default(),
         }
     }
 
-    pub(in crate::rsm) fn described(&self) -> Described<'_> {
+    /// What tells which services the state machine's bytes hold.
+    pub(super) fn described(&self) -> Described<'_> {
         Described { layout: self.parts.as_ref(), commands: self.commands.as_ref() }
     }
 
-    pub(in crate::rsm) fn first_digest(&self) -> u32 {
-        if let FirstDigest::Checksum(checksum) = self.digest { checksum } else { 0 }
-    }
-
-    /// A whole snapshot. `rest` is the records and the state.
-    pub(in crate::rsm) fn write_with(
-        mut self,
-        rest: Reader,
-        rows: Option<(rows::TablesHeader, Reader)>,
-    ) -> impl Read + Send {
-        let Some((outline, rows)) = rows else { return self.write().chain(rest) };
-        self.tables = Some(outline);
-        self.write().chain(pieces::join(rest, rows))
-    }
-
-    /// Divides what follows the head into the rest and the rows. With tables, the rest is copied to memory.
-    pub(in crate::rsm) fn split<'a>(&self, snapshot: &'a mut dyn Read) -> io::Result<[Box<dyn Read + 'a>; 2]> {
-        if self.tables.is_none() {
-            return Ok([Box::new(snapshot), Box::new(io::empty())]);
+    pub(super) fn first_format_crc(&self) -> u32 {
+        match self.digest {
+            FirstDigest::Checksum(crc) => crc,
+            FirstDigest::Gone(_) => 0,
         }
-        let mut rest = Vec::new();
-        pieces::read_first(snapshot, &mut |first| first.read_to_end(&mut rest))?;
-        Ok([Box::new(io::Cursor::new(rest)), Box::new(snapshot)])
-    }
-
-    pub(in crate::rsm) fn skip_keys(&self, rest: &mut dyn Read) -> io::Result<()> {
-        IdempotencyCache::skip(rest, self.key_bytes.unwrap_or(0))
     }
 
     /// An empty one if there are no tables.
-    pub(in crate::rsm) fn outline(&self) -> rows::TablesHeader {
+    pub(in crate::rsm) fn tables_header(&self) -> TablesHeader {
         self.tables.clone().unwrap_or_default()
     }
 
-    fn write(&self) -> impl Read + Send + use<> {
-        let head = serde_json::to_vec(self).expect("it has string keys and a Vec takes all");
-        io::Cursor::new((head.len() as u64).to_le_bytes()).chain(io::Cursor::new(head))
+    /// The bytes of a snapshot with this header. `rows` is `None` for a state without stored tables.
+    pub(in crate::rsm) fn into_snapshot(
+        mut self,
+        plain: Reader,
+        rows: Option<(TablesHeader, Reader)>,
+    ) -> impl Read + Send {
+        let Some((tables_header, rows)) = rows else { return self.encode().chain(plain) };
+        self.tables = Some(tables_header);
+        self.encode().chain(pieces::join(plain, rows))
     }
 
+    /// Divides what follows this header in a snapshot. With tables, the plain part is copied to memory, because the rows
+    /// behind it must be restored first.
+    pub(in crate::rsm) fn split<'a>(&self, snapshot: &'a mut dyn Read) -> io::Result<SnapshotBody<'a>> {
+        if self.tables.is_none() {
+            return Ok(SnapshotBody { plain: Box::new(snapshot), rows: Box::new(io::empty()) });
+        }
+        let mut plain = Vec::new();
+        pieces::read_first(snapshot, &mut |first| first.read_to_end(&mut plain))?;
+        Ok(SnapshotBody { plain: Box::new(io::Cursor::new(plain)), rows: Box::new(snapshot) })
+    }
+
+    pub(in crate::rsm) fn skip_keys(&self, plain: &mut dyn Read) -> io::Result<()> {
+        IdempotencyCache::skip(plain, self.key_bytes.unwrap_or(0))
+    }
+
+    fn encode(&self) -> impl Read + Send + use<> {
+        let json = serde_json::to_vec(self).expect("it has string keys and a Vec takes all");
+        let length = (json.len() as u64).to_le_bytes();
+        io::Cursor::new(length).chain(io::Cursor::new(json))
+    }
+
+    /// Reads the header, and nothing after it.
     pub(in crate::rsm) fn read(mut snapshot: impl Read) -> io::Result<Self> {
         let invalid = |message| io::Error::new(io::ErrorKind::InvalidData, message);
         let mut length = [0; 8];
         snapshot.read_exact(&mut length)?;
         let length = u64::from_le_bytes(length);
-        if length > HEAD_BYTES_MAX {
-            return Err(invalid(format!("its head of {length} bytes exceeds the limit of {HEAD_BYTES_MAX}")));
+        if length > HEADER_BYTES_MAX {
+            return Err(invalid(format!("its head of {length} bytes exceeds the limit of {HEADER_BYTES_MAX}")));
         }
-        let mut head = Vec::new();
-        snapshot.take(length).read_to_end(&mut head)?;
-        if head.len() as u64 != length {
+        let mut json = Vec::new();
+        snapshot.take(length).read_to_end(&mut json)?;
+        if json.len() as u64 != length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        format::read(&head, FORMAT).map_err(|error| invalid(format!("its head {error}")))
+        format::read(&json, NEWEST_FORMAT).map_err(|error| invalid(format!("its head {error}")))
     }
 }

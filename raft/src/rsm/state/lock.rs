@@ -6,7 +6,8 @@ use traitwire::sync::{Mutex, RwLock};
 
 pub(in crate::rsm) struct StateLock<T> {
     state: Mutex<T>,
-    /// Held by all that wait for the state. New queries wait behind the node, which writes.
+    /// Held by all that wait for the state: shared by queries, and alone by the node. So once the node waits, no
+    /// further query gets ahead of it.
     turnstile: RwLock<()>,
 }
 
@@ -20,10 +21,22 @@ impl<T> StateLock<T> {
         self.state.lock()
     }
 
-    /// Locks the state if it `is_available`. A query never waits for a holder that made this false before it locked.
+    /// Locks the state for a query. Returns `None` unless it `is_available`.
+    ///
+    /// A restore makes that false, and then holds the lock for seconds. So it is asked before each wait, and once more
+    /// under the lock, since a command may have panicked meanwhile.
     pub(in crate::rsm) fn lock_for_query(&self, is_available: impl Fn() -> bool) -> Option<MutexGuard<'_, T>> {
-        is_available().then_some(())?;
+        if !is_available() {
+            return None;
+        }
         let _passing = self.turnstile.read();
-        is_available().then(|| self.state.lock()).filter(|_| is_available())
+        if !is_available() {
+            return None;
+        }
+        let state = self.state.lock();
+        if !is_available() {
+            return None;
+        }
+        Some(state)
     }
 }

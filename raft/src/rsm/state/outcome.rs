@@ -19,17 +19,29 @@ pub(in crate::rsm) enum CommandOutcome {
 }
 
 impl CommandOutcome {
-    /// The stored reply of an idempotency key.
-    pub(in crate::rsm) fn replay(reply: String) -> Self {
-        Self::Reply(if reply.starts_with(NOT_RUN) { reply } else { write_replay(&reply) })
+    /// The reply to an entry that has nothing to say.
+    pub(super) fn null() -> Self {
+        Self::Reply("null".to_owned())
+    }
+
+    /// The stored reply of an idempotency key, marked so that the caller can tell it from a first reply.
+    pub(super) fn replay(reply: String) -> Self {
+        if reply.starts_with(NOT_RUN) {
+            return Self::Reply(reply);
+        }
+        Self::Reply(write_replay(&reply))
     }
 
     /// The length of the reply.
     pub(in crate::rsm) fn bytes(&self) -> usize {
-        if let Self::Reply(reply) = self { reply.len() } else { 0 }
+        match self {
+            Self::Reply(reply) => reply.len(),
+            Self::Error(_) => 0,
+        }
     }
 
-    pub(in crate::rsm) fn outcome(self) -> Outcome {
+    /// What the caller receives. This parses the reply, so only the node at which a caller waits does it.
+    pub(in crate::rsm) fn for_caller(self) -> Outcome {
         match self {
             Self::Reply(reply) if reply.starts_with(NOT_RUN) => {
                 Err(ReplyErr::Failed(RpcError::internal(&reply[NOT_RUN.len_utf8()..]).not_executed()))

@@ -1,4 +1,4 @@
-//! Runs one command on the state: once for each ticket and idempotency key, and not at all if it is void.
+//! Runs one command on the state: once for each request id and idempotency key, and not at all if it is aborted.
 
 use std::sync::LazyLock;
 
@@ -20,57 +20,62 @@ use crate::rsm::effects::Queue;
 use crate::rsm::idempotency::LoggedKey;
 use crate::rsm::log::calendar::system_ms;
 use crate::rsm::waiters::Outcome;
-use crate::services::raft::Index;
 use crate::services::rsm::{ReplyErr, Ticket};
 
 impl AppliedState {
-    /// Runs a command, unless its key or its ticket shows that it has run before.
-    pub(in crate::rsm) fn run_once(
+    /// Runs a command, unless its idempotency key or its request id shows that it has run before.
+    ///
+    /// If it does not run, a word for the reason enters the digest in place of its reply. Those words are stored in the
+    /// results of checks, so they never change.
+    pub(super) fn run_once(
         &mut self,
         cx: &ApplyContext,
-        ticket: Option<&Ticket>,
+        request_id: Option<&Ticket>,
         key: Option<LoggedKey>,
         command: &str,
     ) -> Result<CommandOutcome, Halt> {
-        let Some(key) = key else { return self.run_in_session(cx, ticket, command) };
+        let Some(key) = key else { return self.run_in_session(cx, request_id, command) };
         // Keys expire by log time. Nodes apply an entry at different times, and must agree on what it does.
-        let now_ms = if !KeyBug::KeysExpireByNodeClock.is_seeded() { cx.time_ms() } else { system_ms().unwrap_or(0) };
-        let (what, outcome) = match self.keys.find(key, now_ms) {
+        let now_ms = if KeyBug::KeysExpireByNodeClock.is_seeded() { system_ms().unwrap_or(0) } else { cx.time_ms() };
+        match self.dedup.keys.find(key, now_ms) {
             Ok(None) => {
-                let outcome = self.run_in_session(cx, ticket, command)?;
+                let outcome = self.run_in_session(cx, request_id, command)?;
                 if let CommandOutcome::Reply(reply) = &outcome {
-                    self.keys.keep(key, now_ms, reply);
+                    self.dedup.keys.keep(key, now_ms, reply);
                 }
-                return Ok(outcome);
+                Ok(outcome)
             }
-            // A follower has sent it again, and for its caller this is the first reply.
-            Ok(Some(reply)) if ticket.is_some_and(|it| self.has_reply(it)) => ("copy", CommandOutcome::Reply(reply)),
-            Ok(Some(reply)) => ("replay", CommandOutcome::replay(reply)),
-            Err(error) => ("key taken", CommandOutcome::Error(error)),
-        };
-        self.note(cx.revision(), &what);
-        Ok(outcome)
+            // A follower has forwarded the same call again. Its caller has not seen a reply, so this is not a replay.
+            Ok(Some(reply)) if request_id.is_some_and(|id| self.dedup.sessions.has_reply(id)) => {
+                Ok(self.answer_without_running(cx, "copy", CommandOutcome::Reply(reply)))
+            }
+            Ok(Some(reply)) => Ok(self.answer_without_running(cx, "replay", CommandOutcome::replay(reply))),
+            Err(error) => Ok(self.answer_without_running(cx, "key taken", CommandOutcome::Error(error))),
+        }
     }
 
-    /// What another command with a key would get at this log time, if it would not run.
+    /// What a command with this key would get at this log time. `None` if it would run.
     pub(in crate::rsm) fn outcome_of_key(&self, key: LoggedKey, now_ms: u64) -> Option<Outcome> {
-        Some(self.keys.find(key, now_ms).transpose()?.and_then(|reply| CommandOutcome::replay(reply).outcome()))
+        match self.dedup.keys.find(key, now_ms) {
+            Ok(None) => None,
+            Ok(Some(reply)) => Some(CommandOutcome::replay(reply).for_caller()),
+            Err(error) => Some(Err(error)),
+        }
     }
 
     fn run_in_session(
         &mut self,
         cx: &ApplyContext,
-        ticket: Option<&Ticket>,
+        request_id: Option<&Ticket>,
         command: &str,
     ) -> Result<CommandOutcome, Halt> {
-        let Some(ticket) = ticket else { return self.run(cx, command).map(CommandOutcome::Reply) };
-        let (what, outcome) = match self.sessions.check(ticket, cx.revision(), command) {
+        let Some(request_id) = request_id else { return self.run(cx, command).map(CommandOutcome::Reply) };
+        let (reason, outcome) = match self.dedup.sessions.check(request_id, cx.revision(), command) {
             Verdict::Run => {
                 let reply = self.run(cx, command)?;
-                self.sessions.keep(ticket, command, &reply);
+                self.dedup.sessions.keep(request_id, command, &reply);
                 return Ok(CommandOutcome::Reply(reply));
             }
-            // A repeated command gets the stored reply instead of running again.
             Verdict::Done(_) if RsmBug::TicketRunsTwice.is_seeded() => {
                 return self.run(cx, command).map(CommandOutcome::Reply);
             }
@@ -78,106 +83,129 @@ impl AppliedState {
             Verdict::NoSession => ("no session", CommandOutcome::Error(ReplyErr::NoSession)),
             Verdict::TooManyUnanswered => ("too many", CommandOutcome::Error(ReplyErr::TooManyUnanswered)),
             Verdict::NumberTaken => {
-                let number = ticket.number;
+                let number = request_id.number;
                 let message = format!(
                     "another command of the session already used number {number}: give each command its own number"
                 );
                 ("number taken", CommandOutcome::Error(ReplyErr::Invalid(message)))
             }
         };
-        self.note(cx.revision(), &what);
-        Ok(outcome)
+        Ok(self.answer_without_running(cx, reason, outcome))
     }
 
-    /// Runs the first timer, if that is due and its method is not refused.
-    pub(in crate::rsm) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<(), Halt> {
-        let (index, now_ms) = (cx.revision(), cx.time_ms());
-        // An entry runs a timer only if that is due. The one for which it was written may have been cancelled.
-        let due = self.effects.take_due(if !EffectBug::TimerRunsEarly.is_seeded() { now_ms } else { u64::MAX });
-        let Some(timer) = due else { return Ok(()) };
-        self.note(index, &timer.key());
-        if let Some(until_ms) = self.panics.refused_until(timer.call(), self.source(cx, timer.call()), now_ms) {
-            self.effects.put_back(&timer, Queue::Time, until_ms);
+    /// Adds the reason to the digest, so that a node that does run the command differs.
+    fn answer_without_running(&mut self, cx: &ApplyContext, reason: &str, outcome: CommandOutcome) -> CommandOutcome {
+        self.digest_own_step(cx.revision(), &reason);
+        outcome
+    }
+
+    /// Runs the first timer, if that is due and its method is not refused for its panics.
+    pub(super) fn run_timer(&mut self, cx: &mut ApplyContext) -> Result<(), Halt> {
+        let index = cx.revision();
+        let now_ms = cx.time_ms();
+        // The timer for which the entry was written may have been cancelled, and the next one may not be due.
+        let due_by_ms = if EffectBug::TimerRunsEarly.is_seeded() { u64::MAX } else { now_ms };
+        let Some(timer) = self.handles.effects.take_due(due_by_ms) else { return Ok(()) };
+        self.digest_own_step(index, &timer.key());
+
+        let source = self.panic_source(cx, timer.call());
+        if let Some(until_ms) = self.panics.refused_until(timer.call(), source, now_ms) {
+            self.handles.effects.put_back(&timer, Queue::Time, until_ms);
             return Ok(());
         }
-        // A timer is removed when it runs.
-        if EffectBug::TimerRunsTwice.is_seeded() && index % 8 == 0 {
-            self.effects.put_back(&timer, Queue::Time, timer.due_ms);
+        if EffectBug::TimerRunsTwice.is_seeded() && index.is_multiple_of(8) {
+            self.handles.effects.put_back(&timer, Queue::Time, timer.due_ms);
         }
-        self.hold_time(cx, now_ms);
+
+        // This timer no longer holds the time back.
+        self.set_command_time(cx, now_ms);
         cx.set_running_timer(timer.key());
-        let has_panicked = self.run(cx, timer.call())?.starts_with(NOT_RUN);
-        if has_panicked && !self.is_replayed(index) {
+        let is_aborted = self.run(cx, timer.call())?.starts_with(NOT_RUN);
+        if is_aborted && !self.lookahead.is_replayed(index) {
             tracing::error!(index, "a timer has panicked, and has no effect: {}", Excerpt(timer.call()));
         }
-        match self.versions.has_format_4() {
-            true if has_panicked => self.effects.put_back(&timer, Queue::Failed, now_ms),
-            true => self.panics.note_success(timer.call()),
-            false => {}
+        if self.versions.rsm().keeps_failed_timers() {
+            if is_aborted {
+                self.handles.effects.put_back(&timer, Queue::Failed, now_ms);
+            } else {
+                self.panics.note_success(timer.call());
+            }
         }
         Ok(())
     }
 
-    /// Whether an entry is older than this process, or is applied a second time.
-    pub(in crate::rsm) fn is_replayed(&self, index: Index) -> bool {
-        index <= self.known.history_end.max(self.known.revisited_to)
+    /// What a panic of a command counts against, beside its method: the caller, or without one the arguments.
+    fn panic_source<'a>(&self, cx: &'a ApplyContext, command: &'a str) -> Option<&'a str> {
+        if !self.versions.rsm().counts_panics_by_source() {
+            return None;
+        }
+        Some(cx.caller().unwrap_or(command))
     }
 
-    /// What a panic of a command counts against, beside its method.
-    fn source<'a>(&self, cx: &'a ApplyContext, command: &'a str) -> Option<&'a str> {
-        self.versions.has_format_4().then(|| cx.caller().unwrap_or(command))
-    }
-
+    /// Calls the state machine, and returns its reply. That begins with [`NOT_RUN`] if a panic keeps it from running.
     fn run(&mut self, cx: &ApplyContext, command: &str) -> Result<String, Halt> {
         let index = cx.revision();
-        self.check_used(index)?;
+        self.begin_use(index)?;
         if let Some(message) = self.reason_not_to_run(cx, command) {
-            self.note(index, &"not run");
+            self.digest_own_step(index, &"not run");
             return Ok(format!("{NOT_RUN}{message}"));
         }
-        self.recent.note(command, cx.time_ms());
-        let _silent = self.is_replayed(index).then(silence_tracing);
-        let limit = if self.program.may_meet_maps(&self.versions) { Limit::None } else { Limit::Command };
-        let Self { machine, ledger, versions, .. } = self;
-        let run = || match versions.has_checks() {
-            true => cx.digesting(&mut ledger.recent, || machine.apply_raw(cx, command)),
-            false => machine.apply_raw(cx, command),
+        self.dedup.recent.note(command, cx.time_ms());
+        let _silence = self.lookahead.is_replayed(index).then(silence_tracing);
+
+        // A member that still has maps would run a command of any size, so this node must too.
+        let limit = if self.supported.may_meet_maps(&self.versions) { Limit::None } else { Limit::Command };
+        let (returned, meter) = meter::run(limit, || {
+            if self.versions.rsm().checks_consistency() {
+                cx.digesting(&mut self.digests.since_check, || self.machine.apply_raw(cx, command))
+            } else {
+                self.machine.apply_raw(cx, command)
+            }
+        });
+        self.account_for_rows(&meter)?;
+        let reply = match returned {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(invalid)) => return Err(Halt::Unknown { index, reason: invalid.0 }),
+            Err(_panic) => return Err(Halt::Panicked { index, command: Excerpt(command).to_string() }),
         };
-        let (reply, meter) = meter::run(limit, run);
-        self.note_rows(&meter)?;
-        let reply = reply.map_err(|_| Halt::Panicked { index, command: Excerpt(command).to_string() })?;
-        let reply = reply.map_err(|error| Halt::Unknown { index, reason: error.0 })?;
-        self.note_text(&reply);
-        self.finish(cx);
+        self.digest_in_first_format(&reply);
+        self.commit_effects(cx);
         Ok(reply)
     }
 
-    /// Notes what a command has done to tables. Those that must stay in memory cannot wait for a checkpoint.
-    pub(in crate::rsm) fn note_rows(&self, meter: &Meter) -> Result<(), Halt> {
-        if let Some(damage) = meter.has_read_error.then(|| self.tables.store.damage()).flatten() {
+    /// Notes what a call has done to tables.
+    ///
+    /// # Errors
+    /// If it could not read a row. That is a fault of this node, so it must become neither a reply nor an abort.
+    pub(super) fn account_for_rows(&self, meter: &Meter) -> Result<(), Halt> {
+        let tables = &self.handles.tables;
+        if meter.has_read_error
+            && let Some(damage) = tables.store.damage()
+        {
             return Err(Halt::Unreadable(damage.into()));
         }
-        if meter.dirty_bytes + meter.freed_bytes > 0
-            && (self.tables.totals().is_some() || self.program.stores_tables(&self.versions))
-        {
-            self.tables.note_changes(meter);
+        let has_changed_rows = meter.dirty_bytes > 0 || meter.freed_bytes > 0;
+        // During an upgrade from maps, the rows must stay in memory. No checkpoint could end a write stall then.
+        if has_changed_rows && (tables.are_stored() || self.supported.stores_tables(&self.versions)) {
+            tables.note_command(meter);
         }
         Ok(())
     }
 
-    /// Notes that the state may have changed, and carries out what was recorded meanwhile.
-    pub(in crate::rsm) fn finish(&mut self, cx: &ApplyContext) {
-        self.changes += 1;
-        self.effects.take_from(cx);
-    }
-
+    /// The message for the caller, if the command's method is refused for its panics, or the log aborts this command.
     fn reason_not_to_run(&mut self, cx: &ApplyContext, command: &str) -> Option<String> {
-        if self.panics.is_empty() && self.known.void.is_empty() {
+        if self.panics.is_empty() && self.lookahead.aborted.is_empty() {
             return None;
         }
-        let (now_ms, source) = (cx.time_ms(), self.source(cx, command));
-        let refusal = self.panics.refusal(command, source, now_ms);
-        refusal.or_else(|| self.known.void.contains(&cx.revision()).then(|| self.panics.note(command, source, now_ms)))
+        let now_ms = cx.time_ms();
+        let source = self.panic_source(cx, command);
+        if let Some(refusal) = self.panics.refusal(command, source, now_ms) {
+            return Some(refusal);
+        }
+        if self.lookahead.aborted.contains(&cx.revision()) {
+            return Some(self.panics.note(command, source, now_ms));
+        }
+        None
     }
 }
 

@@ -1,108 +1,185 @@
-//! Saves the replicated state of a node, and restores it.
+//! Freezes the applied state for a snapshot, and restores it from one.
+//!
+//! A snapshot is the [header](super::header), the timers and events, the idempotency keys, the state machine's own
+//! bytes, and the rows of its tables.
 
 use std::io::{self, Read};
 
 use tokio::time::Instant;
 
 use super::dyn_machine::invalid;
-use super::header::{Head, Reader};
-use super::{AppliedState, Extras};
+use super::header::{Reader, SnapshotBody, SnapshotHeader};
+use super::{AppliedState, Position};
 use crate::bugs::RsmBug;
 use crate::bugs::versions::VersionBug;
-use crate::rows::{FrozenRows, TablesHeader, serde_context};
-use crate::rsm::Snapshot;
+use crate::rows::serde_context::{self, RestoredTables};
+use crate::rows::{FrozenRows, TablesHeader};
 use crate::rsm::idempotency::IdempotencyCache;
 use crate::rsm::machine::snapshot::measured;
 use crate::rsm::snapshots::tables::Flush;
+use crate::rsm::{Snapshot, effects};
 use crate::services::raft::{Index, Term};
+use crate::services::rsm::TimerCount;
+
+/// Until its first freeze, a node guesses that a freeze takes this part of the time of a restore. Encoding is quicker
+/// than reading and decoding.
+const FREEZE_PART_OF_RESTORE: u32 = 3;
+
+/// The snapshot from which a state was built. It is empty for a state that was built from the log alone.
+#[derive(Default)]
+pub(in crate::rsm) struct RestoredSnapshot {
+    pub(in crate::rsm) index: Index,
+    pub(in crate::rsm) extras: SnapshotExtras,
+    pub(in crate::rsm) tables: RestoredTables,
+}
+
+/// What a snapshot holds beside the state.
+#[derive(Clone, Default)]
+pub(in crate::rsm) struct SnapshotExtras {
+    pub(in crate::rsm) timers: Vec<TimerCount>,
+    /// About the size of its stored replies and its events.
+    pub(in crate::rsm) bytes: u64,
+}
 
 impl AppliedState {
-    /// The current state, to be read later.
+    /// Freezes the state with all its rows, for a backup or a rebuild. It can be read while commands continue.
     pub(in crate::rsm) fn snapshot(&self) -> impl Read + Send + use<> {
-        self.freeze(FrozenRows::full_snapshot).0
+        let (snapshot, _no_flush) = self.freeze(FrozenRows::full_snapshot);
+        snapshot
     }
 
-    /// The same for this node's own disk, which has most rows already.
+    /// The same for this node's own disk, whose base has most rows already.
     pub(in crate::rsm) fn checkpoint(&self) -> (impl Read + Send + use<>, Flush) {
         self.freeze(FrozenRows::checkpoint)
     }
 
     /// About the size of [`AppliedState::snapshot`], if that is known.
     pub(in crate::rsm) fn snapshot_bytes_estimate(&self) -> Option<u64> {
-        let with_rows = self.tables.rest_bytes().map(|rest| rest + self.tables.row_bytes());
-        with_rows.or_else(|| Some(self.machine.snapshot_bytes_estimate()? + self.keys.usage().bytes))
+        let tables = &self.handles.tables;
+        if let Some(plain_bytes) = tables.plain_bytes() {
+            return Some(plain_bytes + tables.row_bytes());
+        }
+        Some(self.machine.snapshot_bytes_estimate()? + self.dedup.keys.usage().bytes)
     }
 
+    /// The extras that a snapshot would have now.
+    pub(in crate::rsm) fn extras(&self) -> SnapshotExtras {
+        let effects = &self.handles.effects;
+        SnapshotExtras {
+            timers: effects.timer_counts(),
+            bytes: self.dedup.sessions.reply_bytes() + effects.event_bytes(),
+        }
+    }
+
+    /// `read_rows` chooses the rows that go into the snapshot.
     fn freeze(&self, read_rows: fn(&FrozenRows) -> (TablesHeader, Reader)) -> (impl Read + Send + use<>, Flush) {
-        let has_events = self.versions.has_effects() && (self.machine.machine_type().emits_events)();
-        let (outline, records) = self.effects.save(has_events.then_some(self.applied));
-        let mut head = Head::new(self.versions.clone(), self.first_digest, self.calendar.setting(), outline);
-        // A snapshot includes the versions. A node that restores it must go on by the same rules.
+        let tables = &self.handles.tables;
+        let saves_events = self.versions.rsm().saves_events() && (self.machine.machine_type().emits_events)();
+        let (effects_header, effects) = self.handles.effects.save(saves_events.then_some(self.position.index));
+        let mut header = self.header(effects_header);
+
+        let encode = if self.versions.needs_first_formats() {
+            <dyn Snapshot>::snapshot
+        } else {
+            <dyn Snapshot>::compact_snapshot
+        };
+        let stores_new_tables = self.supported.stores_tables(&self.versions);
+        let began = Instant::now();
+        let (machine, frozen_rows) =
+            serde_context::freeze(&tables.store, stores_new_tables, || self.parts.save(&*self.machine, encode));
+        self.handles.freeze_time.note_freeze(began.elapsed());
+
+        let (key_bytes, keys) = self.dedup.keys.save();
+        if key_bytes > 0 {
+            header.key_bytes = Some(key_bytes);
+        }
+        let plain = effects.chain(measured(keys.chain(machine), tables.measured_plain_bytes.clone()));
+        let has_tables = frozen_rows.totals().is_some();
+        let rows = has_tables.then(|| read_rows(&frozen_rows));
+        (header.into_snapshot(Box::new(plain), rows), tables.note_freeze(frozen_rows))
+    }
+
+    fn header(&self, effects: effects::Outline) -> SnapshotHeader {
+        let calendar = self.handles.calendar.setting();
+        let mut header = SnapshotHeader::new(self.versions.clone(), self.digests.first_format_crc, calendar, effects);
         if VersionBug::SnapshotForgetsVersions.is_seeded() {
-            self.program.services().for_each(|service| head.versions.set(service, 1));
+            for service in self.supported.services() {
+                header.versions.set(service, 1);
+            }
         }
-        // A snapshot includes the sessions. A node that restores it must still recognize repeated commands.
+        // A node that restores the snapshot must still recognize repeated commands.
         if !RsmBug::SnapshotWithoutSessions.is_seeded() {
-            head.sessions = self.sessions.clone();
+            header.sessions = self.dedup.sessions.clone();
         }
-        (head.time_ms, head.commands, head.panics) =
-            (self.clock.applied_ms(), self.commands.get(), self.panics.clone());
-        head.held_ms = self.held_ms(head.time_ms);
-        head.parts = self.parts.layout().filter(|_| self.versions.has_format_4());
-        let form = if self.versions.is_empty() { <dyn Snapshot>::snapshot } else { <dyn Snapshot>::compact_snapshot };
-        let (began, stores_new) = (Instant::now(), self.program.stores_tables(&self.versions));
-        let (state, frozen) =
-            serde_context::freeze(&self.tables.store, stores_new, || self.parts.save(&*self.machine, form));
-        self.freezes.note(began.elapsed());
-        let (key_bytes, keys) = self.keys.save();
-        head.key_bytes = (key_bytes > 0).then_some(key_bytes);
-        let rest = records.chain(measured(keys.chain(state), self.tables.rest_bytes.clone()));
-        let rows = frozen.totals().map(|_| read_rows(&frozen));
-        (head.write_with(Box::new(rest), rows), self.tables.note_frozen(frozen))
+        header.time_ms = self.handles.clock.applied_ms();
+        header.held_ms = self.held_time_ms(header.time_ms);
+        header.commands = self.handles.commands.get();
+        header.panics = self.panics.clone();
+        if self.versions.rsm().names_state_parts() {
+            header.parts = self.parts.layout();
+        }
+        header
     }
 
     /// Replaces the state by that after the entry at `index` with `term`. After an error it may be half replaced.
-    pub(in crate::rsm) fn restore(&mut self, (index, term): (Index, Term), mut snapshot: impl Read) -> io::Result<()> {
-        let head = Head::read(&mut snapshot)?;
-        // The initial state has no version yet.
+    pub(in crate::rsm) fn restore(&mut self, index: Index, term: Term, mut snapshot: impl Read) -> io::Result<()> {
+        let header = SnapshotHeader::read(&mut snapshot)?;
+        // The initial state, at index 0, has no versions yet.
         if index > 0 {
-            self.program.can_run(&head.versions).map_err(invalid)?;
+            self.supported.can_run(&header.versions).map_err(invalid)?;
         }
-        let (outline, [mut rest, mut rows]) = (head.outline(), head.split(&mut snapshot)?);
-        let is_in_base = self.tables.store.restore(index, &outline, &mut rows)?;
-        // A snapshot is measured once it was read to its end.
+        let SnapshotBody { mut plain, mut rows } = header.split(&mut snapshot)?;
+        let tables = self.handles.tables.clone();
+
+        // The rows come first, because the tables in the state machine connect to them while it is restored.
+        let base_has_rows = tables.store.restore(index, &header.tables_header(), &mut rows)?;
+        // The size of a snapshot is measured once it was read to its end.
         io::copy(&mut rows, &mut io::sink())?;
-        let effects = head.effects.read(&mut rest)?;
-        let mut state = measured(rest, self.tables.rest_bytes.clone());
-        self.keys = IdempotencyCache::read(&mut state, head.key_bytes.unwrap_or(0), head.time_ms)?;
-        let began = Instant::now();
-        let restore = || self.parts.restore(&mut *self.machine, head.described(), &mut state);
-        let (restored, found) = serde_context::restore(&self.tables.store, &outline, restore);
-        self.found = restored.map(|_| found)?;
-        let is_left_in_memory =
-            head.tables.is_none() && self.program.has_tables() && self.program.stores_tables(&head.versions);
-        self.tables.note_restored(head.tables.as_ref().map(TablesHeader::totals), !is_in_base || is_left_in_memory);
-        // With tables, most of that time may have gone into reading rows, which a freeze does not do.
-        if self.machine.is_copied_by_snapshots() && head.tables.is_none() {
-            // A guess until the first freeze: encoding is quicker than reading and decoding.
-            self.freezes.note(began.elapsed() / 3);
+        let effects = header.effects.read(&mut plain)?;
+        self.restore_keys_and_machine(&header, &mut measured(plain, tables.measured_plain_bytes.clone()))?;
+
+        tables.note_restored(header.tables.as_ref().map(TablesHeader::totals));
+        let has_tables_as_maps = header.tables.is_none() && self.supported.has_tables();
+        if !base_has_rows || (has_tables_as_maps && self.supported.stores_tables(&header.versions)) {
+            tables.note_rows_not_in_base();
         }
-        self.effects.restore(effects, index);
-        self.calendar.restore(head.calendar);
-        self.effects.set_date_offset(head.calendar.offset_ms);
-        self.seen_ms = head.held_ms.unwrap_or(head.time_ms);
-        self.changes += 1;
+
+        self.handles.effects.restore(effects, index);
         self.machine.note_restored(index);
-        self.first_digest = head.first_digest();
-        let Head { time_ms, commands, versions, panics, sessions, .. } = head;
-        sessions.replace(&mut self.sessions);
-        self.clock.restore(time_ms);
-        self.commands.restore(commands);
-        (self.versions, self.panics) = (versions, panics);
-        (self.applied, self.applied_term, self.restored_at, self.is_used) = (index, term, index, index > 0);
+        self.restore_from_header(header);
+        self.position = Position { index, term, is_used: index > 0, change_count: self.position.change_count + 1 };
         self.note_used_parts();
-        self.restored_extras = Extras::new(self);
-        self.ledger.restart();
+        self.restored.index = index;
+        self.restored.extras = self.extras();
         Ok(())
+    }
+
+    fn restore_keys_and_machine(&mut self, header: &SnapshotHeader, plain: &mut dyn Read) -> io::Result<()> {
+        self.dedup.keys = IdempotencyCache::read(plain, header.key_bytes.unwrap_or(0), header.time_ms)?;
+        let began = Instant::now();
+        let (result, restored_tables) =
+            serde_context::restore(&self.handles.tables.store, &header.tables_header(), || {
+                self.parts.restore(&mut *self.machine, header.described(), plain)
+            });
+        result?;
+        self.restored.tables = restored_tables;
+        // With tables, most of that time may have gone into reading rows, which a freeze does not do.
+        if self.machine.is_copied_by_snapshots() && header.tables.is_none() {
+            self.handles.freeze_time.note_freeze(began.elapsed() / FREEZE_PART_OF_RESTORE);
+        }
+        Ok(())
+    }
+
+    fn restore_from_header(&mut self, header: SnapshotHeader) {
+        self.digests.reset();
+        self.digests.first_format_crc = header.first_format_crc();
+        self.handles.calendar.restore(header.calendar);
+        self.move_date_timers();
+        self.handles.clock.restore(header.time_ms);
+        self.time.last_seen_ms = header.held_ms.unwrap_or(header.time_ms);
+        header.sessions.replace(&mut self.dedup.sessions);
+        self.handles.commands.restore(header.commands);
+        self.versions = header.versions;
+        self.panics = header.panics;
     }
 }

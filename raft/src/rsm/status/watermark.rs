@@ -1,46 +1,42 @@
-//! The index up to which this node has applied the log, and the tasks that wait for more.
+//! A number that tasks can wait for, such as the index up to which the log is applied.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-use crate::services::raft::Index;
-
-/// The index up to which the log is applied. Tasks that wait for the same index wake up in the order in which they
-/// came.
+/// Tasks that wait for the same value wake up in the order in which they came.
 #[derive(Default)]
-pub(in crate::rsm) struct Applied {
-    index: AtomicU64,
-    has_ended: AtomicBool,
+pub(in crate::rsm) struct Watermark {
+    value: AtomicU64,
+    is_closed: AtomicBool,
     changed: Notify,
 }
 
-impl Applied {
-    pub(in crate::rsm) fn index(&self) -> Index {
-        self.index.load(Ordering::Acquire)
+impl Watermark {
+    pub(in crate::rsm) fn get(&self) -> u64 {
+        self.value.load(Ordering::Acquire)
     }
 
-    /// Notes that the log is applied up to an index.
-    pub(in crate::rsm) fn advance(&self, index: Index) {
-        self.index.store(index, Ordering::Release);
+    pub(in crate::rsm) fn set(&self, value: u64) {
+        self.value.store(value, Ordering::Release);
         self.changed.notify_waiters();
     }
 
-    /// Notes that nothing more will be applied.
-    pub(in crate::rsm) fn end(&self) {
-        self.has_ended.store(true, Ordering::Release);
+    /// Notes that the value will not rise any more.
+    pub(in crate::rsm) fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
         self.changed.notify_waiters();
     }
 
-    /// Waits until the log is applied up to an index. False if that will never happen.
-    pub(in crate::rsm) async fn reach(&self, index: Index) -> bool {
+    /// Waits until the value is at least this one. Returns false if that will never happen.
+    pub(in crate::rsm) async fn reach(&self, value: u64) -> bool {
         loop {
-            // Created before the check, so that no change between the two is missed.
+            // This comes before the checks, or a change between them and the wait would wake nobody.
             let changed = self.changed.notified();
-            if self.index() >= index {
+            if self.get() >= value {
                 return true;
             }
-            if self.has_ended.load(Ordering::Acquire) {
+            if self.is_closed.load(Ordering::Acquire) {
                 return false;
             }
             changed.await;

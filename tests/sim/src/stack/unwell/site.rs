@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use traitwire::{Bytes, Call, RpcError, RpcResult, Transport};
 use traitwire_kv::kv_raft::server::{self, NodeState};
 use traitwire_raft::platform::{self, Simulator};
-use traitwire_raft::rsm::{NodeConfig, OpenError, RsmConfig, start_over};
+use traitwire_raft::rsm::{NodeConfig, OpenError, RsmConfig, rejoin_from_peers};
 use traitwire_raft::services::raft::{ClusterId, NodeId};
 use traitwire_raft::storage::{Disk, StorageError};
 
@@ -89,7 +89,7 @@ impl Site {
     fn search(&self, disk: Fenced, config: NodeConfig, damage: StorageError) {
         let (id, log) = (config.id, self.log.clone());
         let search = tokio::spawn(async move {
-            let members = start_over(&(Arc::new(disk) as Arc<dyn Disk>), &config, damage).await;
+            let members = rejoin_from_peers(&(Arc::new(disk) as Arc<dyn Disk>), &config, damage).await;
             log.line(|| format!("n{id} has looked for a leader: {members:?}"));
         });
         self.state().searches.insert(id, search);

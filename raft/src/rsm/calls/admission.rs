@@ -1,0 +1,89 @@
+//! Makes commands wait for memory and disk, or refuses them, before they enter the log.
+//!
+//! A node that does not lead lets all commands pass. Its log refuses them, and names the leader.
+
+use std::time::Duration;
+
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout_at};
+
+use super::submit::Submission;
+use crate::rsm::space::budget::Admitted;
+use crate::rsm::space::policy::COMMAND_OVERHEAD_BYTES;
+use crate::rsm::{DynRsm, TIMERS_MAX, deadline, deadline_within};
+use crate::services::rsm::ReplyErr;
+
+/// How long a command waits for space that is about to become free.
+const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// That wait ends this much before a short deadline, or halfway to it, so that the refusal still reaches the caller.
+const REFUSAL_MARGIN: Duration = Duration::from_millis(20);
+
+/// Calls with smaller commands do not wait for the leader's disk. Thousands of them fit into what a full log has left.
+const LARGE_CALL_BYTES: usize = 4 << 10;
+
+// The waits are boxed because they are rare, and every command's future would otherwise have room for them.
+impl DynRsm {
+    /// Waits while too many changed rows are in memory.
+    pub(super) async fn wait_out_write_stall(&self) -> Result<(), ReplyErr> {
+        let tables = &self.handles.tables;
+        if !tables.stalls_writes() || !self.raft.is_leader() {
+            return Ok(());
+        }
+        let wait = Box::pin(timeout_at(deadline_within(SPACE_WAIT_MAX), tables.wait_out_stall()));
+        wait.await.map_err(|_| ReplyErr::Exhausted("too many changed rows wait for the disk".into()))
+    }
+
+    /// Waits until the log has room for commands of this length even if its disk fills up. They count against that room
+    /// until the permit is dropped. Small commands need none.
+    pub(super) async fn reserve_log_space(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, ReplyErr> {
+        if bytes < LARGE_CALL_BYTES || !self.raft.is_leader() {
+            return Ok(None);
+        }
+        let wait = Box::pin(timeout_at(deadline(bytes), self.budget.reserve_unwritten(bytes as u64)));
+        wait.await.map_err(|_| ReplyErr::Exhausted("too many commands wait for the log".into()))
+    }
+
+    /// Takes commands from the budget, or refuses them. Returns `None` for commands that pass without a budget.
+    pub(super) async fn admit(&self, commands: &[Submission<'_>]) -> Result<Option<Admitted<'_>>, ReplyErr> {
+        let bytes =
+            commands.iter().map(|submission| submission.command.get().len() as u64 + COMMAND_OVERHEAD_BYTES).sum();
+        let has_room_for_timers = !self.effects().is_full();
+        if let Some(admitted) = self.budget.try_admit(bytes)
+            && has_room_for_timers
+        {
+            return Ok(Some(admitted));
+        }
+        if !self.raft.is_leader() || self.all_free_space(commands) {
+            return Ok(None);
+        }
+
+        let refusal = if has_room_for_timers {
+            let deadline = deadline_within(SPACE_WAIT_MAX);
+            let margin = REFUSAL_MARGIN.min((deadline - Instant::now()) / 2);
+            match Box::pin(self.budget.admit(bytes, deadline - margin)).await {
+                Ok(admitted) => return Ok(Some(admitted)),
+                Err(refusal) => refusal,
+            }
+        } else {
+            ReplyErr::Exhausted(format!("{TIMERS_MAX} timers are pending, which is the limit"))
+        };
+        // The first copies of these commands may have taken the last room. Their retries only fetch the replies.
+        if commands.iter().all(|submission| self.has_reply_for(submission)) {
+            return Ok(None);
+        }
+        Err(refusal)
+    }
+
+    /// Whether the state machine says of each command that it frees space. False while the state is being rebuilt.
+    fn all_free_space(&self, commands: &[Submission<'_>]) -> bool {
+        let Some(state) = self.state_if_consistent() else { return false };
+        commands.iter().all(|submission| state.machine.frees_space_raw(submission.command.get()))
+    }
+
+    /// Whether the command has run under its request id, and its reply is kept.
+    fn has_reply_for(&self, submission: &Submission<'_>) -> bool {
+        let Some(request_id) = &submission.ticket else { return false };
+        self.state_if_consistent().is_some_and(|state| state.dedup.sessions.has_reply(request_id))
+    }
+}

@@ -1,0 +1,85 @@
+//! Finds the node that should lead instead of this one. The log alone does not say: a node that has all of it may still
+//! be applying it, and serves nothing until then.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::LeaderTasks;
+use crate::services::raft::{Index, NodeId};
+
+/// How long a leader waits for a voter that is ready to take over.
+const SEARCH_TIME: Duration = Duration::from_millis(200);
+
+/// A new leader that takes longer than this to apply what is committed looks for another one.
+const APPLY_TIME: Duration = Duration::from_millis(500);
+
+impl LeaderTasks {
+    /// Hands the leadership over, if possible to a voter that has applied the log. Otherwise Raft chooses one.
+    pub(in crate::rsm) async fn hand_over(&self) {
+        let has_others = self.raft.membership().borrow().membership.nodes().len() > 1;
+        let mut successor = None;
+        if has_others && self.raft.is_leader() {
+            successor = self.voter_that_has_applied(self.status.applied.get()).await;
+        }
+        self.raft.transfer(successor).await;
+    }
+
+    /// Hands over to a voter that is ready, as long as this new leader is still applying the entries of earlier ones.
+    pub(super) async fn hand_over_while_behind(&self) {
+        let inherited = self.raft.status().last_index;
+        while self.status.seen.get() < inherited {
+            let committed = self.raft.status().commit_index;
+            let is_behind = || self.status.seen.get() < committed;
+            sleep(APPLY_TIME).await;
+            if !is_behind() {
+                continue;
+            }
+            let successor = self.voter_that_has_applied(committed).await;
+            // This node may have caught up during the search.
+            if let Some(successor) = successor
+                && is_behind()
+            {
+                tracing::info!(to = successor, "hands the leadership to a node that has applied the log");
+                self.raft.transfer(Some(successor)).await;
+            }
+        }
+    }
+
+    /// Hands over if freezing the state would cost this node its leadership anyway.
+    pub(in crate::rsm) async fn hand_over_for_freeze(&self) {
+        let freeze_time = &self.handles.freeze_time;
+        if !freeze_time.needs_successor(&self.raft) {
+            return;
+        }
+        if let Some(successor) = self.voter_that_has_applied(self.status.applied.get()).await {
+            tracing::info!(to = successor, "hands the leadership over, because freezing its state takes long");
+            self.raft.transfer(Some(successor)).await;
+        }
+        if self.raft.is_leader() {
+            freeze_time.note_failed_search();
+        }
+        // Either way, the snapshot need not wait any longer.
+        self.handles.snapshot_requests.reconsider();
+    }
+
+    /// Another voter that reports within [`SEARCH_TIME`] that it has applied the log up to an index.
+    async fn voter_that_has_applied(&self, index: Index) -> Option<NodeId> {
+        let mut voters = self.raft.membership().borrow().membership.voters.clone();
+        voters.retain(|voter| *voter != self.raft.id());
+        let mut poll = self.poll();
+        let search = async {
+            while !voters.iter().all(|voter| poll.has_failed(*voter)) {
+                poll.next().await;
+                let reports = poll.reports();
+                for voter in &voters {
+                    if reports.get(voter).is_some_and(|report| report.applied >= index) {
+                        return Some(*voter);
+                    }
+                }
+            }
+            None
+        };
+        timeout(SEARCH_TIME, search).await.unwrap_or(None)
+    }
+}

@@ -1,0 +1,144 @@
+//! Gives a new cluster its versions, and raises them once all members offer the next.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::{LeaderTasks, RETRY_PAUSE};
+use crate::bugs::versions::VersionBug;
+use crate::rsm::log::decision::Decision;
+use crate::rsm::machine::version::{MACHINERY, TABLE, Versions};
+use crate::rsm::{refused, stopping};
+use crate::services::raft::{NodeReport, Term};
+use crate::services::rsm::ReplyErr;
+
+/// How long the leader of a new cluster waits to learn whether a member runs an older binary. The first commands wait too.
+const BEGIN_WAIT: Duration = Duration::from_millis(300);
+
+/// How often a leader asks the members whether they are ready for a version that its own binary has.
+const RAISE_INTERVAL: Duration = Duration::from_secs(1);
+
+impl LeaderTasks {
+    /// Makes sure that the log has the versions of a new cluster. Commands must wait for that.
+    ///
+    /// # Errors
+    /// If this node does not lead.
+    pub(in crate::rsm) async fn begin_cluster(&self) -> Result<(), ReplyErr> {
+        if self.status.has_begun() {
+            return Ok(());
+        }
+        let _alone = self.beginning.lock().await;
+        let term = self.raft.status().term;
+        if !self.status.has_begun() {
+            // The log may have them in an entry that this node has yet to read.
+            let committed = self.raft.read_index().await.map_err(refused)?;
+            if !self.status.seen.reach(committed).await {
+                return Err(stopping());
+            }
+        }
+        if self.status.has_begun() {
+            return Ok(());
+        }
+
+        let versions = self.first_versions().await;
+        if versions.is_empty() {
+            // Version 1 of everything needs no entry.
+            self.status.note_begun();
+            return Ok(());
+        }
+        self.decide(term, self.first_decision(versions)).await?;
+        if !self.status.has_begun() {
+            // The term has changed, so the decision does not count.
+            return Err(ReplyErr::WrongLeader { leader: None, submitted: false });
+        }
+        Ok(())
+    }
+
+    /// The newest versions that all members have. Those that do not answer are taken to run this binary, as the nodes of
+    /// a new cluster should.
+    async fn first_versions(&self) -> BTreeMap<String, u32> {
+        let supported = &self.reporter.supported;
+        let mut poll = self.poll();
+        poll.wait_for_all_within(BEGIN_WAIT).await;
+        let mut versions = BTreeMap::from(supported.newest());
+        for report in poll.reports().values() {
+            // A member that holds the version offers nothing yet. A new cluster has no older release to return to.
+            if report.offers.is_empty() {
+                continue;
+            }
+            let common = lowered_to_offers(&versions, report);
+            // A member that is too old for this binary is ignored, and will exit.
+            if supported.can_run(&common).is_ok() {
+                versions = common.into();
+            }
+        }
+        if !poll.unable().is_empty() {
+            // A member without reports knows only version 1 of `rsm`, and has no tables.
+            versions.retain(|name, _| name != MACHINERY && !name.starts_with(TABLE));
+        }
+        versions
+    }
+
+    fn first_decision(&self, versions: BTreeMap<String, u32>) -> Decision {
+        if !Versions::from(versions.clone()).rsm().logs_initial_state() {
+            return Decision::Begin(versions);
+        }
+        let initial_state = self.state.lock().initial_state();
+        match initial_state {
+            Ok(state) => Decision::Bootstrap { versions, state },
+            Err(error) => {
+                tracing::warn!(%error, "the initial state cannot be saved, so later releases must keep it as it is");
+                Decision::Begin(versions)
+            }
+        }
+    }
+
+    /// Raises the versions step by step, as all members offer them. Returns once they are those of this binary.
+    pub(super) async fn raise_versions(&self, term: Term) {
+        while !self.reporter.supported.are_reached_by(&self.status.versions()) {
+            let Some((service, to)) = self.next_version().await else {
+                sleep(RAISE_INTERVAL).await;
+                continue;
+            };
+            let decided = self.decide(term, Decision::Raise { service: service.to_owned(), to }).await;
+            if decided.is_ok() && self.status.versions().get(service) == to {
+                tracing::info!(service, version = to, "all members know the next version, and it applies from now on");
+            } else {
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// A name whose next version every member offers, and that version. A member without it would exit at the entry.
+    async fn next_version(&self) -> Option<(&str, u32)> {
+        let supported = &self.reporter.supported;
+        let versions = self.status.versions();
+        // If this node itself holds the version, the others need not be asked.
+        let own = self.reporter.report();
+        supported.next(&versions, |name, to| offers(&own, name, to))?;
+
+        let mut poll = self.poll();
+        poll.wait_for_all().await;
+        let members = self.raft.membership().borrow().membership.nodes();
+        let reports = poll.reports();
+        supported.next(&versions, |name, to| {
+            let is_ready = |member| reports.get(member).is_some_and(|report| offers(report, name, to));
+            members.iter().all(is_ready) || VersionBug::RaiseWithoutAsking.is_seeded()
+        })
+    }
+}
+
+fn offers(report: &NodeReport, name: &str, version: u32) -> bool {
+    report.offers.get(name).is_some_and(|offered| *offered >= version)
+}
+
+/// Lowers each version to what a member offers. A name that it does not list has version 1.
+fn lowered_to_offers(versions: &BTreeMap<String, u32>, report: &NodeReport) -> Versions {
+    let mut lowered = versions.clone();
+    for (name, version) in &mut lowered {
+        let offered = report.offers.get(name).copied().unwrap_or(1);
+        *version = offered.min(*version);
+    }
+    lowered.into()
+}

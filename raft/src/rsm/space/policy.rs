@@ -1,0 +1,275 @@
+//! From a measurement to a budget: the size of the state, the room on the disks, and when a snapshot would help.
+//!
+//! Invariant: growth is refused while the disk still has space for one more snapshot and one more segment. So commands
+//! that free space, and the snapshot after them, find room.
+#![deny(clippy::disallowed_methods, clippy::disallowed_types, clippy::wildcard_enum_match_arm)]
+
+use std::time::Duration;
+
+use super::quota::SizeRange;
+use crate::rsm::snapshots::reason::SnapshotReason;
+use crate::storage::usage::Usage;
+
+/// What a command is taken to add beside its text.
+pub(in crate::rsm) const COMMAND_OVERHEAD_BYTES: u64 = 128;
+
+/// One measurement grants this part of what the quota leaves, since a command may add more than its own length.
+const GRANTED_PART: u64 = 4;
+
+/// A node is nearly full if its state can grow by less than this part. Otherwise a refusal is due to a large command.
+const NEARLY_FULL_PART: u64 = 4;
+
+/// A refusal counts for this long, unless its command would fit by then.
+const REFUSAL_LIFETIME: Duration = Duration::from_secs(30);
+
+/// Stored replies are not worth an entry that expires them until they take this part of a segment.
+const REPLIES_SEGMENT_PART: u64 = 8;
+
+/// Early snapshots pause for this time, and a second more for each [`EARLY_BYTES_PER_S`] that they write.
+const EARLY_PAUSE_MIN: Duration = Duration::from_secs(1);
+const EARLY_BYTES_PER_S: u64 = 20 << 20;
+
+/// An early snapshot skips that pause if it gains more than this part of what it writes.
+const GAIN_PART_MIN: u64 = 16;
+
+/// A requested snapshot counts as pending for at most this long. It may be waiting for a check that never comes.
+const PENDING_MAX: Duration = Duration::from_secs(30);
+
+/// What is known of the size of the plain state, with its timers and idempotency keys.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum PlainSize {
+    /// The state machine has just estimated it, so it includes all applied entries.
+    Estimated(u64),
+    /// It had this size in the last snapshot. All entries since then may have become state.
+    Saved { bytes: u64, unsaved_log_bytes: u64 },
+}
+
+/// The size of a state in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct StateSize {
+    /// Without its rows. Every snapshot writes this much.
+    pub(super) plain: u64,
+    /// With its rows. This is what the quota counts.
+    pub(super) total: SizeRange,
+    /// The stored replies of sessions.
+    pub(super) replies: u64,
+    /// What the next snapshot or compaction may need of the disk.
+    pub(super) on_disk: u64,
+}
+
+impl StateSize {
+    pub(super) fn new(plain: PlainSize, row_bytes: u64, reply_bytes: u64, event_bytes: u64) -> Self {
+        let (plain, unmeasured) = match plain {
+            PlainSize::Estimated(bytes) => (bytes, 0),
+            PlainSize::Saved { bytes, unsaved_log_bytes } => (bytes, unsaved_log_bytes),
+        };
+        let least = plain + row_bytes;
+        let total = SizeRange { least, most: least + unmeasured };
+        Self { plain, total, replies: reply_bytes, on_disk: with_margin(total.most + reply_bytes + event_bytes) }
+    }
+}
+
+/// Adds a quarter, for growth and for the small files.
+fn with_margin(bytes: u64) -> u64 {
+    bytes / 4 * 5
+}
+
+/// What is left of the free disk after one more snapshot and one more segment.
+pub(super) fn disk_room(free_bytes: u64, size: &StateSize, segment_bytes: u64) -> u64 {
+    free_bytes.saturating_sub(size.on_disk + with_margin(segment_bytes))
+}
+
+/// How large the state may get, and how much the disk can take. `None` is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::rsm) struct SpaceLimits {
+    pub(in crate::rsm) quota: Option<u64>,
+    pub(in crate::rsm) room: Option<u64>,
+}
+
+/// The room that enough of the other voters have to form a quorum with the leader. `rooms` are those of the voters that
+/// have answered. With five voters and rooms of 90, 70, 20 and 10, the leader needs two others, so it is 70.
+pub(super) fn quorum_room(mut rooms: Vec<u64>, voter_count: usize) -> Option<u64> {
+    rooms.sort_unstable();
+    rooms.into_iter().rev().take(voter_count / 2).min()
+}
+
+/// The largest command that has lately waited for room.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Demand {
+    pub(super) bytes: u64,
+    pub(super) age: Duration,
+}
+
+/// All that a grant depends on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SpaceMeasurement {
+    pub(super) size: StateSize,
+    pub(super) usage: Usage,
+    pub(super) segment_bytes: u64,
+    pub(super) own: SpaceLimits,
+    /// The lowest quota of the other members, and their [`quorum_room`]. A follower has no limits here.
+    pub(super) others: SpaceLimits,
+    /// The largest command that has begun to wait since the last measurement; 0 if none has.
+    pub(super) waiting_bytes: u64,
+    pub(super) demand: Option<Demand>,
+}
+
+/// What keeps a larger command out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::rsm) enum Obstacle {
+    /// The node is far from full, but has only this budget.
+    CommandTooLarge {
+        budget: u64,
+    },
+    Quota(u64),
+    Disk,
+    /// The only voter could not start from its damaged files, and would lose what it accepts before the repair.
+    LoneVoterRepairing,
+    /// The same if its rows are damaged, which it cannot repair.
+    LoneVoterDamaged,
+}
+
+/// The result of a measurement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Grant {
+    /// The lowest quota of all members.
+    pub(super) quota: Option<u64>,
+    /// How many bytes of commands fit, as if none were in flight.
+    pub(super) budget: u64,
+    /// The part of the budget that may be admitted before the next measurement.
+    pub(super) granted: u64,
+    pub(super) obstacle: Obstacle,
+    /// Whether the demand is recent, and still does not fit.
+    pub(super) refuses_demand: bool,
+    /// Whether the node is nearly full and turns commands away. That is a problem, unless a snapshot is pending.
+    pub(super) is_full: bool,
+    /// Whether a snapshot would free at least as much of the disk as is left.
+    pub(super) is_disk_low: bool,
+    /// By how much a snapshot would raise the limits.
+    pub(super) snapshot_gain: u64,
+    /// Whether the stored replies take more than the budget, so that they should expire sooner.
+    pub(super) is_filled_by_replies: bool,
+}
+
+pub(super) fn grant(measurement: &SpaceMeasurement) -> Grant {
+    let SpaceMeasurement { size, usage, segment_bytes, own, others, waiting_bytes, demand } = *measurement;
+    let quota = lowest(own.quota, others.quota);
+    let left_in_quota = quota.map_or(u64::MAX, |quota| quota.saturating_sub(size.total.most));
+    // A command takes space twice: in the log, and then in a snapshot.
+    let left_on_disk = lowest(own.room, others.room).unwrap_or(u64::MAX) / 2;
+    let budget = left_in_quota.min(left_on_disk);
+    // A waiting command that fits into the budget gets through even if it exceeds the usual part.
+    let granted = budget.min(waiting_bytes.max(left_in_quota / GRANTED_PART));
+
+    let is_nearly_full = budget < COMMAND_OVERHEAD_BYTES.max(size.total.most / NEARLY_FULL_PART);
+    let obstacle = match quota {
+        _ if !is_nearly_full => Obstacle::CommandTooLarge { budget },
+        Some(quota) if left_in_quota <= left_on_disk => Obstacle::Quota(quota),
+        Some(_) | None => Obstacle::Disk,
+    };
+    let refuses_demand = demand.is_some_and(|demand| demand.bytes > budget && demand.age < REFUSAL_LIFETIME);
+    let is_full = is_nearly_full && (refuses_demand || budget < COMMAND_OVERHEAD_BYTES);
+
+    // A snapshot frees the old log, and what the state has lost since the last one.
+    let freed_bytes = usage.old_log_bytes + usage.snapshot_bytes.saturating_sub(size.on_disk);
+    let is_disk_low = own.room.is_some_and(|room| freed_bytes >= room);
+    let mut snapshot_gain = 0;
+    if is_disk_low {
+        snapshot_gain += freed_bytes;
+    }
+    if refuses_demand {
+        // It also measures the state, which may turn out to be as small as its least size.
+        snapshot_gain += size.total.most - size.total.least;
+    }
+
+    let is_filled_by_replies = size.replies > budget.max(segment_bytes / REPLIES_SEGMENT_PART);
+    Grant {
+        quota,
+        budget,
+        granted,
+        obstacle,
+        refuses_demand,
+        is_full,
+        is_disk_low,
+        snapshot_gain,
+        is_filled_by_replies,
+    }
+}
+
+/// The lower of two limits, where `None` is no limit.
+fn lowest(one: Option<u64>, other: Option<u64>) -> Option<u64> {
+    [one, other].into_iter().flatten().min()
+}
+
+impl Grant {
+    /// The reason under which a snapshot for this grant is requested.
+    pub(super) fn snapshot_reason(&self) -> SnapshotReason {
+        if self.is_disk_low { SnapshotReason::LowDisk } else { SnapshotReason::Quota }
+    }
+}
+
+impl Obstacle {
+    /// Tells a caller why its command is refused.
+    pub(in crate::rsm) fn message(self) -> String {
+        match self {
+            Self::CommandTooLarge { budget } => {
+                format!("the quota or the disk leaves room for {budget} bytes, and this command is larger")
+            }
+            Self::Quota(quota) => format!(
+                "the state has reached its quota of {quota} bytes, so only commands that free space run: delete data, \
+                 or raise `--quota-bytes` on all nodes"
+            ),
+            Self::Disk => "the disk is full, so only commands that free space run: delete data, or add space".into(),
+            Self::LoneVoterRepairing => "the only voter is repairing its files: try again".into(),
+            Self::LoneVoterDamaged => "the only voter has damaged tables: see `status`".into(),
+        }
+    }
+}
+
+/// The monitor's last request for a snapshot.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LastRequest {
+    pub(super) age: Duration,
+    /// Whether a saved snapshot contains its index.
+    pub(super) is_met: bool,
+}
+
+/// All that the request for an early snapshot depends on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EarlySnapshotInputs {
+    /// See [`Grant::snapshot_gain`].
+    pub(super) gain: u64,
+    /// What the snapshot would write.
+    pub(super) plain_bytes: u64,
+    /// Whether entries were applied after the newest snapshot.
+    pub(super) has_new_entries: bool,
+    pub(super) last_snapshot_failed: bool,
+    pub(super) last_request: Option<LastRequest>,
+}
+
+/// What the monitor does about an early snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct EarlySnapshot {
+    pub(super) request: bool,
+    /// Whether commands can expect a snapshot to make room, and should wait for it.
+    pub(super) is_pending: bool,
+}
+
+pub(super) fn early_snapshot(inputs: &EarlySnapshotInputs) -> EarlySnapshot {
+    let pause = EARLY_PAUSE_MIN + Duration::from_secs(inputs.plain_bytes / EARLY_BYTES_PER_S);
+    let has_paused = inputs.last_request.is_none_or(|last| last.age >= pause);
+    let gain_min = if has_paused { 0 } else { inputs.plain_bytes / GAIN_PART_MIN };
+    let is_useful = inputs.has_new_entries && inputs.gain > gain_min;
+
+    if inputs.last_snapshot_failed {
+        // The next one will probably fail too. So it is tried only after the pause, and no command waits for it.
+        return EarlySnapshot { request: is_useful && has_paused, is_pending: false };
+    }
+    if inputs.last_request.is_some_and(|last| !last.is_met && last.age < PENDING_MAX) {
+        return EarlySnapshot { request: false, is_pending: true };
+    }
+    EarlySnapshot { request: is_useful, is_pending: is_useful }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,153 @@
+//! A row for each limit of the policy of space.
+
+use super::*;
+
+const SEGMENT: u64 = 8_000;
+
+fn limits(quota: Option<u64>, room: Option<u64>) -> SpaceLimits {
+    SpaceLimits { quota, room }
+}
+
+/// A lone node whose state has exactly 10,000 bytes, and that has no limits.
+fn unlimited() -> SpaceMeasurement {
+    SpaceMeasurement {
+        size: StateSize::new(PlainSize::Estimated(10_000), 0, 0, 0),
+        usage: Usage::default(),
+        segment_bytes: SEGMENT,
+        own: SpaceLimits::default(),
+        others: SpaceLimits::default(),
+        waiting_bytes: 0,
+        demand: None,
+    }
+}
+
+fn demand(bytes: u64, seconds: u64) -> Option<Demand> {
+    Some(Demand { bytes, age: Duration::from_secs(seconds) })
+}
+
+#[test]
+fn the_size_of_a_state_is_a_range_unless_it_is_estimated() {
+    let saved = PlainSize::Saved { bytes: 100, unsaved_log_bytes: 60 };
+    for (plain, rows, replies, events, least, most, on_disk) in [
+        (PlainSize::Estimated(100), 0, 0, 0, 100, 100, 125),
+        (saved, 0, 0, 0, 100, 160, 200),
+        (saved, 1_000, 0, 0, 1_100, 1_160, 1_450),
+        (saved, 0, 30, 10, 100, 160, 250),
+    ] {
+        let size = StateSize::new(plain, rows, replies, events);
+        assert_eq!(size, StateSize { plain: 100, total: SizeRange { least, most }, replies, on_disk });
+    }
+}
+
+#[test]
+fn the_room_leaves_space_for_a_snapshot_and_a_segment() {
+    for (free, room) in [(30_000, 7_500), (22_500, 0), (1, 0)] {
+        assert_eq!(disk_room(free, &unlimited().size, SEGMENT), room);
+    }
+}
+
+#[test]
+fn a_quorum_needs_room_but_not_every_voter() {
+    for (rooms, voters, expected) in [
+        (vec![], 1, None),
+        (vec![10, 90], 3, Some(90)),
+        (vec![20, 90, 10, 70], 5, Some(70)),
+        (vec![20], 5, Some(20)),
+        (vec![], 3, None),
+    ] {
+        assert_eq!(quorum_room(rooms.clone(), voters), expected, "{rooms:?} of {voters}");
+    }
+}
+
+#[test]
+fn the_lowest_limit_gives_the_budget_and_is_named() {
+    let none = SpaceLimits::default();
+    for (own, others, budget, granted, obstacle) in [
+        (limits(Some(50_000), None), none, 40_000, 10_000, Obstacle::CommandTooLarge { budget: 40_000 }),
+        (limits(Some(12_500), None), none, 2_500, 625, Obstacle::CommandTooLarge { budget: 2_500 }),
+        (limits(Some(12_400), None), none, 2_400, 600, Obstacle::Quota(12_400)),
+        (limits(Some(50_000), None), limits(Some(9_000), None), 0, 0, Obstacle::Quota(9_000)),
+        (limits(None, Some(4_000)), none, 2_000, 2_000, Obstacle::Disk),
+        (limits(Some(50_000), Some(90_000)), limits(None, Some(4_000)), 2_000, 2_000, Obstacle::Disk),
+        (limits(Some(11_000), Some(2_000)), none, 1_000, 250, Obstacle::Quota(11_000)),
+    ] {
+        let grant = grant(&SpaceMeasurement { own, others, ..unlimited() });
+        assert_eq!((grant.budget, grant.granted, grant.obstacle), (budget, granted, obstacle), "{own:?}, {others:?}");
+    }
+}
+
+#[test]
+fn a_waiting_command_is_granted_up_to_the_whole_budget() {
+    for (waiting_bytes, granted) in [(9_000, 10_000), (30_000, 30_000), (50_000, 40_000)] {
+        let measurement = SpaceMeasurement { own: limits(Some(50_000), None), waiting_bytes, ..unlimited() };
+        assert_eq!(grant(&measurement).granted, granted);
+    }
+}
+
+#[test]
+fn a_node_is_full_only_if_little_is_left_and_commands_do_not_fit() {
+    for (quota, demand, refuses_demand, is_full) in [
+        (11_000, None, false, false),
+        (11_000, demand(1_000, 0), false, false),
+        (11_000, demand(1_001, 29), true, true),
+        (11_000, demand(1_001, 30), false, false),
+        (10_128, None, false, false),
+        (10_127, None, false, true),
+        (50_000, demand(40_001, 0), true, false),
+    ] {
+        let grant = grant(&SpaceMeasurement { own: limits(Some(quota), None), demand, ..unlimited() });
+        assert_eq!((grant.refuses_demand, grant.is_full), (refuses_demand, is_full), "{quota}, {demand:?}");
+    }
+}
+
+#[test]
+fn a_snapshot_gains_the_old_files_on_a_low_disk_and_the_uncertainty_at_the_quota() {
+    use SnapshotReason::{LowDisk, Quota};
+    // This takes 12,500 bytes on the disk.
+    let size = StateSize::new(PlainSize::Saved { bytes: 7_000, unsaved_log_bytes: 3_000 }, 0, 0, 0);
+    for (room, old_log_bytes, snapshot_bytes, demand, gain, reason) in [
+        (8_001, 8_000, 0, None, 0, Quota),
+        (8_000, 8_000, 0, None, 8_000, LowDisk),
+        (8_000, 0, 20_500, None, 8_000, LowDisk),
+        (90_000, 0, 0, demand(500, 0), 3_000, Quota),
+        (8_000, 8_000, 0, demand(500, 0), 11_000, LowDisk),
+    ] {
+        let usage = Usage { old_log_bytes, snapshot_bytes, ..Usage::default() };
+        let grant =
+            grant(&SpaceMeasurement { size, usage, own: limits(Some(10_200), Some(room)), demand, ..unlimited() });
+        assert_eq!((grant.snapshot_gain, grant.snapshot_reason()), (gain, reason), "{room}, {usage:?}");
+    }
+}
+
+#[test]
+fn stored_replies_expire_sooner_once_they_exceed_the_budget() {
+    for (quota, replies, expected) in
+        [(15_000, 5_000, false), (15_000, 5_001, true), (1, 1_000, false), (1, 1_001, true)]
+    {
+        let size = StateSize::new(PlainSize::Estimated(10_000), 0, replies, 0);
+        let grant = grant(&SpaceMeasurement { size, own: limits(Some(quota), None), ..unlimited() });
+        assert_eq!(grant.is_filled_by_replies, expected, "{quota}, {replies}");
+    }
+}
+
+#[test]
+fn early_snapshots_pause_unless_they_gain_much() {
+    // Its pause is 9 s, and a sixteenth of it is 10 MiB.
+    let plain_bytes = 160 << 20;
+    let last = |seconds, is_met| Some(LastRequest { age: Duration::from_secs(seconds), is_met });
+    for (gain, has_new_entries, last_snapshot_failed, last_request, request, is_pending) in [
+        (0, true, false, None, false, false),
+        (1, true, false, None, true, true),
+        (1, false, false, None, false, false),
+        (10 << 20, true, false, last(8, true), false, false),
+        (11 << 20, true, false, last(8, true), true, true),
+        (1, true, false, last(9, true), true, true),
+        (1, true, false, last(29, false), false, true),
+        (1, true, false, last(30, false), true, true),
+        (11 << 20, true, true, last(8, false), false, false),
+        (1, true, true, last(9, false), true, false),
+    ] {
+        let inputs = EarlySnapshotInputs { gain, plain_bytes, has_new_entries, last_snapshot_failed, last_request };
+        assert_eq!(early_snapshot(&inputs), EarlySnapshot { request, is_pending }, "{inputs:?}");
+    }
+}

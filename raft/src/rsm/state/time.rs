@@ -1,0 +1,88 @@
+//! The contexts that commands and queries get, and the time that they see in them.
+//!
+//! A timer runs a little after it is due, because its entry must be committed first. If commands saw log time, one could
+//! find a deadline passed whose timer has not run. So *command time* waits at the first pending timer.
+
+use std::time::Duration;
+
+use super::AppliedState;
+use crate::bugs::versions::VersionBug;
+use crate::rsm::ApplyContext;
+use crate::rsm::log::entry::Stamp;
+use crate::rsm::machine::version::Versions;
+use crate::services::raft::Index;
+
+/// Invariant: command time never goes back, and is never after log time.
+#[derive(Default)]
+pub(super) struct StateTime {
+    /// The command time that the last command has seen.
+    pub(super) last_seen_ms: u64,
+}
+
+impl AppliedState {
+    /// The context of a query of the current call.
+    pub(in crate::rsm) fn query_context(&self) -> ApplyContext {
+        // A new cluster is about to get the versions of its binary.
+        let versions = if self.position.is_used { self.versions.clone() } else { self.supported.newest() };
+        let index = self.position.index;
+        let log_time_ms = self.handles.clock.applied_ms();
+        let mut cx = self.new_context(versions, index, log_time_ms, index);
+        if let Some(held_ms) = self.held_time_ms(log_time_ms) {
+            cx.hold_at(held_ms);
+        }
+        cx.for_current_call(self.cluster.clone())
+    }
+
+    /// Corrects the calendar as an entry says, and returns the context of its command. `seed` is for `cx.random()`.
+    ///
+    /// The caller advances the clock, since the fast path may find that the entry is another one than it seemed.
+    pub(super) fn enter_entry(&mut self, index: Index, stamp: Stamp<'_>, seed: u64) -> ApplyContext {
+        let before_ms = self.handles.clock.applied_ms();
+        if let Some(date_ms) = stamp.wall {
+            self.handles.calendar.correct(before_ms, stamp.at, date_ms);
+            self.move_date_timers();
+        }
+        // A new leader may stamp an entry before it has applied the later stamps of the old one.
+        let cx = self.command_context(index, before_ms.max(stamp.at), seed);
+        match stamp.by {
+            Some(caller) => cx.with_caller(caller),
+            None => cx,
+        }
+    }
+
+    /// Tells the timers that wait for a date at which log time that now comes.
+    pub(super) fn move_date_timers(&self) {
+        self.handles.effects.set_date_offset(self.handles.calendar.setting().offset_ms);
+    }
+
+    pub(super) fn command_context(&mut self, index: Index, log_time_ms: u64, seed: u64) -> ApplyContext {
+        // A command runs by the versions in the log, because a new binary also applies old entries.
+        let versions =
+            if VersionBug::ProgramVersionApplies.is_seeded() { self.supported.newest() } else { self.versions.clone() };
+        let mut cx = self.new_context(versions, index, log_time_ms, seed);
+        self.set_command_time(&mut cx, log_time_ms);
+        cx
+    }
+
+    /// Gives a command at this log time its command time.
+    pub(super) fn set_command_time(&mut self, cx: &mut ApplyContext, log_time_ms: u64) {
+        self.time.last_seen_ms = self.held_time_ms(log_time_ms).unwrap_or(log_time_ms);
+        cx.hold_at(self.time.last_seen_ms);
+    }
+
+    /// The command time at this log time, if an overdue timer holds it back.
+    pub(super) fn held_time_ms(&self, log_time_ms: u64) -> Option<u64> {
+        // A timer may be set for a time that commands have seen already.
+        let held_ms = self.handles.effects.first_time_ms().max(self.time.last_seen_ms);
+        if held_ms < log_time_ms && self.versions.rsm().holds_command_time() { Some(held_ms) } else { None }
+    }
+
+    fn new_context(&self, versions: Versions, index: Index, log_time_ms: u64, seed: u64) -> ApplyContext {
+        // A state machine that is written by hand has one service, and never says which one it is running.
+        let version = self.supported.services().next().map_or(1, |service| versions.get(service));
+        ApplyContext::new(index, Duration::from_millis(log_time_ms), seed)
+            .with_version(version)
+            .in_log(versions)
+            .with_date_ms(self.handles.calendar.date_ms(log_time_ms))
+    }
+}

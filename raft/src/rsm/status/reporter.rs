@@ -1,0 +1,36 @@
+//! What a node answers when its leader polls it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::ApplyStatus;
+use crate::rsm::machine::supported::SupportedVersions;
+use crate::rsm::space::budget::Budget;
+use crate::services::raft::NodeReport;
+
+pub(in crate::rsm) struct Reporter {
+    pub(in crate::rsm) status: Arc<ApplyStatus>,
+    pub(in crate::rsm) budget: Arc<Budget>,
+    pub(in crate::rsm) supported: SupportedVersions,
+    /// Whether an operator keeps the cluster from raising its versions, so that the previous release can return.
+    pub(in crate::rsm) holds_version: AtomicBool,
+}
+
+impl Reporter {
+    pub(in crate::rsm) fn report(&self) -> NodeReport {
+        // This is read before the summary, so that a command that has panicked is never taken for applied.
+        let applied = self.status.applied.get();
+        let summary = self.status.summary().clone();
+        let offers =
+            if self.holds_version.load(Ordering::Relaxed) { summary.state.versions } else { self.supported.newest() };
+        let limits = self.budget.allowance().own_limits;
+        NodeReport {
+            applied,
+            offers: offers.into(),
+            panicked: summary.checks.panicked,
+            digests: summary.checks.open_check.as_deref().cloned(),
+            quota_bytes: limits.quota,
+            room_bytes: limits.room,
+        }
+    }
+}
