@@ -1,10 +1,12 @@
-//! The rows of tables, as bytes. `crate::table` gives them types.
+//! The rows of tables, as bytes. `crate::table` gives them types, and `docs/internals/tables.md` explains the design.
 //!
 //! A row is looked up in three layers: the table's current changes (`raw`), changes that were frozen for a checkpoint
-//! or a backup (`store`), and the base on disk (`base`). Commands write only to the first.
+//! or a backup (`store`), and the base on disk (`base`). Commands write only to the first. A node finds the tables of
+//! its state through serde (`serde_context`).
 //!
-//! A checkpoint is a snapshot whose file holds the frozen changes in place of all rows. Once that file is durable, the
-//! changes go into the base. A start that finds the base behind takes them from the file.
+//! A checkpoint is a snapshot whose file holds the frozen changes in place of all rows. That file is the only commit
+//! point. Once it is durable, a flush writes the changes into the base. A start that finds the base behind takes them
+//! from the file.
 //!
 //! Invariants:
 //! - The base holds the rows at the index of one snapshot, which is not after the newest one.
@@ -13,11 +15,13 @@
 
 mod backend;
 mod base;
+mod damage;
 #[cfg(feature = "tables")]
 mod engine;
 mod frozen;
 mod gaps;
 mod header;
+mod key_range;
 mod memory;
 mod merge;
 pub(crate) mod meter;
@@ -25,14 +29,16 @@ mod raw;
 pub(crate) mod serde_context;
 mod store;
 mod stream;
+mod totals;
 
 pub(crate) use backend::Backend;
-pub(crate) use base::FileVerifier;
+pub(crate) use damage::FileVerifier;
 pub(crate) use frozen::FrozenRows;
-pub(crate) use header::{TablesHeader, Totals};
+pub(crate) use header::TablesHeader;
 #[cfg(feature = "tables")]
-pub(crate) use merge::{Bytes, Direction, Span};
+pub(crate) use key_range::{Bytes, Direction, KeyRange};
 #[cfg(feature = "tables")]
 pub(crate) use raw::{RawScan, RawTable};
 pub(crate) use store::RowStore;
 pub(crate) use stream::read_rows;
+pub(crate) use totals::Totals;

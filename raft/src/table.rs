@@ -31,7 +31,7 @@
 //! - A value contains a table.
 //! - A stored row does not fit its type any more.
 //!
-//! A read error of the disk is no panic of the command: the node stops, and fetches the state at its next start.
+//! A read error of the disk does not abort the command: the node exits, and fetches the state at its next start.
 
 mod codec;
 mod key;

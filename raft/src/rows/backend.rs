@@ -1,47 +1,44 @@
-//! Where a node keeps its base. Each new base gets a random number, so no snapshot is taken for that of another.
+//! Where a node keeps its base.
+//!
+//! Each new base gets a random number, which is in its name and in its checkpoints. So a checkpoint never opens the
+//! base of another history.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::base::{Base, Damage, damaged, is_damage};
+use super::base::Base;
+use super::damage::{Damage, damaged, is_damage};
+#[cfg(feature = "tables")]
+use super::engine::Engine;
 use super::header::NeededBase;
 use super::memory::MemoryBase;
 use super::stream::require;
 use crate::services::raft::Index;
 use crate::storage::{Disk, StorageError};
 
-const PREFIX: &str = "tables-";
+const NAME_PREFIX: &str = "tables-";
 
 #[derive(Clone)]
 pub(crate) enum Backend {
-    /// A subdirectory of this data directory.
-    Directory {
-        path: PathBuf,
-        cache_bytes: u64,
-    },
+    /// The base is a subdirectory of the data directory at `path`.
+    Directory { path: PathBuf, cache_bytes: u64 },
+    /// The base is in memory, with a copy in one file of a simulated disk.
     Simulated(Arc<dyn Disk>),
-    /// Nowhere but in memory. Each snapshot then holds all rows.
+    /// The base is only in memory. Each snapshot is then a full one.
     Memory,
 }
 
+/// A base with its number, and with the record of its damage.
 pub(super) struct OpenBase {
-    /// `None` if it ends with the process.
+    /// `None` if the base is only in memory, so that no checkpoint can refer to it.
     pub(super) number: Option<u32>,
     pub(super) base: Box<dyn Base>,
     pub(super) damage: Arc<Damage>,
 }
 
-fn name(number: u32) -> String {
-    format!("{PREFIX}{number:08x}")
-}
-
-fn is_base(name: &str) -> bool {
-    let number = name.trim_end_matches(".tmp").strip_prefix(PREFIX);
-    number.is_some_and(|number| number.len() == 8 && number.bytes().all(|digit| digit.is_ascii_hexdigit()))
-}
-
 impl Backend {
+    /// The backend for a node that keeps its log on `disk`.
     pub(crate) fn new(disk: Option<Arc<dyn Disk>>, cache_bytes: u64) -> Self {
         match disk {
             Some(disk) if disk.is_directory() => Self::Directory { path: disk.path(""), cache_bytes },
@@ -50,74 +47,121 @@ impl Backend {
         }
     }
 
-    /// Makes an empty base.
+    /// Creates an empty base with a new number.
     pub(super) fn create(&self) -> io::Result<OpenBase> {
-        self.open_or_create(fastrand::u32(..), true)
-    }
-
-    /// Opens the base of the snapshot at an index.
-    pub(super) fn open(&self, needed: NeededBase, index: Index) -> Result<OpenBase, StorageError> {
-        let open = || {
-            let opened = self.open_or_create(needed.number, false)?;
-            let has = opened.base.view().index();
-            let wrong = format!("they are those at index {has}, and the snapshot needs {} to {index}", needed.after);
-            require((needed.after..=index).contains(&has), &wrong).map(|()| opened)
-        };
-        open().map_err(|error| self.failure(needed.number, error))
-    }
-
-    /// Checks every byte of the base that a snapshot needs, and changes nothing.
-    #[cfg(feature = "cli")]
-    pub(crate) fn check(&self, outline: &super::TablesHeader) -> Result<(), StorageError> {
-        let Some(NeededBase { number, .. }) = outline.base else { return Ok(()) };
-        #[cfg(feature = "tables")]
-        let checked = super::engine::check(&self.path(number));
-        #[cfg(not(feature = "tables"))]
-        let checked = Err(no_engine());
-        checked.map_err(|error| self.failure(number, error))
-    }
-
-    fn path(&self, number: u32) -> PathBuf {
-        if let Self::Directory { path, .. } = self { path.join(name(number)) } else { name(number).into() }
-    }
-
-    fn failure(&self, number: u32, error: io::Error) -> StorageError {
-        let path = self.path(number);
-        if is_damage(&error) { damaged(path, &error) } else { StorageError::Io { path, error } }
-    }
-
-    fn open_or_create(&self, number: u32, is_new: bool) -> io::Result<OpenBase> {
-        let damage = Damage::new(matches!(self, Self::Directory { .. }).then(|| self.path(number)));
+        let number = fastrand::u32(..);
+        let damage = self.new_damage(number);
         let base: Box<dyn Base> = match self {
             #[cfg(feature = "tables")]
             Self::Directory { cache_bytes, .. } => {
-                Box::new(super::engine::Engine::open(&self.path(number), is_new, *cache_bytes, damage.clone())?)
+                Box::new(Engine::create(&self.path(number), *cache_bytes, damage.clone())?)
+            }
+            #[cfg(not(feature = "tables"))]
+            Self::Directory { .. } => return Err(no_engine()),
+            Self::Simulated(disk) => Box::new(MemoryBase::default().with_file(disk.clone(), base_name(number))),
+            Self::Memory => return Ok(OpenBase { number: None, base: Box::new(MemoryBase::default()), damage }),
+        };
+        Ok(OpenBase { number: Some(number), base, damage })
+    }
+
+    /// Opens the base that the checkpoint at `index` needs, and checks that the two together have exactly its rows.
+    pub(super) fn open(&self, needed: NeededBase, index: Index) -> Result<OpenBase, StorageError> {
+        let to_storage_error = |error| self.storage_error(needed.number, error);
+        let opened = self.open_by_number(needed.number).map_err(to_storage_error)?;
+        // An older base lacks changes that the checkpoint lacks too, and a newer one has changes from after it.
+        let base_index = opened.base.view().index();
+        require(
+            (needed.after..=index).contains(&base_index),
+            &format!("they are those at index {base_index}, and the snapshot needs {} to {index}", needed.after),
+        )
+        .map_err(to_storage_error)?;
+        Ok(opened)
+    }
+
+    fn open_by_number(&self, number: u32) -> io::Result<OpenBase> {
+        let damage = self.new_damage(number);
+        let base: Box<dyn Base> = match self {
+            #[cfg(feature = "tables")]
+            Self::Directory { cache_bytes, .. } => {
+                Box::new(Engine::open(&self.path(number), *cache_bytes, damage.clone())?)
             }
             #[cfg(not(feature = "tables"))]
             Self::Directory { .. } => return Err(no_engine()),
             Self::Simulated(disk) => {
-                let base = if is_new { MemoryBase::default() } else { MemoryBase::read(&**disk, &name(number))? };
-                Box::new(base.with_file(disk.clone(), name(number)))
-            }
-            Self::Memory if is_new => {
-                return Ok(OpenBase { number: None, base: Box::new(MemoryBase::default()), damage });
+                let name = base_name(number);
+                Box::new(MemoryBase::read(&**disk, &name)?.with_file(disk.clone(), name))
             }
             Self::Memory => return Err(io::Error::other("the snapshot lacks the rows of its tables: use a backup")),
         };
         Ok(OpenBase { number: Some(number), base, damage })
     }
 
+    /// Checks every byte of the base that a snapshot needs, and changes nothing.
+    #[cfg(feature = "cli")]
+    pub(crate) fn check(&self, header: &super::TablesHeader) -> Result<(), StorageError> {
+        let Some(NeededBase { number, .. }) = header.base else { return Ok(()) };
+        #[cfg(feature = "tables")]
+        let checked = super::engine::check(&self.path(number));
+        #[cfg(not(feature = "tables"))]
+        let checked = Err(no_engine());
+        checked.map_err(|error| self.storage_error(number, error))
+    }
+
     /// Removes all bases. None may be open for writing.
     pub(crate) fn remove_bases(&self) -> io::Result<()> {
         match self {
-            Self::Directory { path, .. } => std::fs::read_dir(path)?.try_for_each(|entry| match entry? {
-                entry if entry.file_name().to_str().is_some_and(is_base) => std::fs::remove_dir_all(entry.path()),
-                _ => Ok(()),
-            }),
-            Self::Simulated(disk) => disk.list()?.iter().filter(|it| is_base(it)).try_for_each(|it| disk.remove(it)),
-            Self::Memory => Ok(()),
+            Self::Directory { path, .. } => {
+                for entry in std::fs::read_dir(path)? {
+                    let entry = entry?;
+                    if entry.file_name().to_str().is_some_and(is_base_name) {
+                        std::fs::remove_dir_all(entry.path())?;
+                    }
+                }
+            }
+            Self::Simulated(disk) => {
+                for name in disk.list()? {
+                    if is_base_name(&name) {
+                        disk.remove(&name)?;
+                    }
+                }
+            }
+            Self::Memory => {}
+        }
+        Ok(())
+    }
+
+    /// The directory of a base. Other backends have only its name, for messages.
+    fn path(&self, number: u32) -> PathBuf {
+        match self {
+            Self::Directory { path, .. } => path.join(base_name(number)),
+            Self::Simulated(_) | Self::Memory => base_name(number).into(),
         }
     }
+
+    /// An empty record of damage for a base.
+    fn new_damage(&self, number: u32) -> Arc<Damage> {
+        match self {
+            Self::Directory { .. } => Damage::new(Some(self.path(number))),
+            Self::Simulated(_) | Self::Memory => Damage::new(None),
+        }
+    }
+
+    /// Classifies an error in opening or checking a base as damage, or as another failure of I/O.
+    fn storage_error(&self, number: u32, error: io::Error) -> StorageError {
+        let path = self.path(number);
+        if is_damage(&error) { damaged(path, &error) } else { StorageError::Io { path, error } }
+    }
+}
+
+/// The name of a base, such as `tables-5f3a09c1`.
+fn base_name(number: u32) -> String {
+    format!("{NAME_PREFIX}{number:08x}")
+}
+
+/// Whether a name is that of a base, or of the temporary file of a simulated one.
+fn is_base_name(name: &str) -> bool {
+    let Some(number) = name.trim_end_matches(".tmp").strip_prefix(NAME_PREFIX) else { return false };
+    number.len() == 8 && number.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
 #[cfg(not(feature = "tables"))]

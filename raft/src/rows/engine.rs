@@ -1,8 +1,9 @@
-//! The base on disk: one tree of the crate `lsm-tree` for all tables, and the thread that compacts it.
+//! The base on disk: one tree of the crate `lsm-tree` for all tables.
 //!
-//! Each write is one sorted run, which includes the index. A view holds its files open, so a compaction may drop every
-//! old version of a row.
+//! Each write adds one sorted run, which includes the index of its snapshot, so rows and index change atomically. The
+//! tree has checksums and no journal, which the Raft log would duplicate.
 
+mod compactor;
 mod directory;
 mod filter;
 mod view;
@@ -15,162 +16,212 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use lsm_tree::compaction::Leveled;
 use lsm_tree::config::PinningPolicy;
-use lsm_tree::{AbstractTree, AnyTree, Cache, Config, SeqNo, SequenceNumberCounter};
+use lsm_tree::{AbstractTree, AnyTree, Cache, Config, SequenceNumberCounter};
 use traitwire::sync::{Mutex, RwLock};
 
 use self::directory::{FILES_NAME, check_files, check_manifest};
-use self::filter::Wanted;
-use self::view::{Files, INDEX_TABLE, full_key, guarded};
-use super::base::{Base, Damage, FileVerifier, Rows, SUSPECT_NAME, View, is_damage};
+use self::filter::LiveTables;
+use self::view::{EngineView, INDEX_TABLE, call_engine, engine_key};
+use super::base::{Base, BaseView, TableChanges};
+use super::damage::{Damage, FileVerifier, SUSPECT_NAME};
 use super::header::TablesHeader;
 use super::stream::require;
 use crate::services::raft::Index;
 use crate::storage::{Disk, RealDisk};
 
-/// The size of the files that a compaction writes.
-const FILE_BYTES: u64 = 32 << 20;
-
-/// With this many runs, a write waits for the compaction, for at most this time.
+/// Each run slows reads. With this many, a write waits for compactions.
 const RUNS_MAX: usize = 48;
+
+/// How long a write waits for compactions before it fails, and how often it counts the runs meanwhile.
 const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(30);
 const COMPACTION_POLL: Duration = Duration::from_millis(20);
 
-/// All files are rewritten once they take this much more than twice what their rows need.
-const GARBAGE_BYTES_MAX: u64 = 8 << 20;
-
-/// The free space that a compaction of some files needs, unless all of them are smaller.
-const STEP_BYTES: u64 = 16 * FILE_BYTES;
-
-/// How often a compaction is tried again that has failed, or has found no room.
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-
+/// A base in a directory.
 pub(super) struct Engine {
-    tree: Arc<Tree>,
-    /// It begins with the first write.
+    inner: Arc<EngineInner>,
+    /// The thread that compacts. The first write starts it.
     compactor: Mutex<Option<JoinHandle<()>>>,
 }
 
-struct Tree {
+/// What the engine shares with its compactor.
+struct EngineInner {
     lsm: AnyTree,
-    folder: PathBuf,
-    view: Mutex<Arc<Files>>,
-    /// Earlier views that others still read. They are dropped here, since that deletes files. This is locked while the
-    /// view is renewed, so that it never goes back.
-    retired: Mutex<Vec<Arc<Files>>>,
-    /// Shared by all who create files.
-    creating: RwLock<()>,
-    wanted: Arc<Wanted>,
+    directory: PathBuf,
+    /// The newest view. This lock is held only to clone or replace the pointer, so reads never wait for I/O.
+    view: Mutex<Arc<EngineView>>,
+    /// Earlier views, which others may still read. Dropping a view deletes files and may block, so the compactor does
+    /// that. This lock is also held while a new view is made, so that an older view never replaces a newer one.
+    retired_views: Mutex<Vec<Arc<EngineView>>>,
+    /// Flushes and compactions share this lock. The removal of unfinished files takes it exclusively, so that it does
+    /// not remove a file that is being written.
+    file_creation: RwLock<()>,
+    live_tables: Arc<LiveTables>,
     damage: Arc<Damage>,
 }
 
 /// Checks every byte of a base, and changes nothing.
 #[cfg(feature = "cli")]
-pub(super) fn check(folder: &Path) -> io::Result<()> {
-    let mirror = directory::mirror(folder)?;
-    Engine::open(mirror.path(), false, 0, Arc::default())?.check_all()
+pub(super) fn check(directory: &Path) -> io::Result<()> {
+    let mirror = directory::mirror(directory)?;
+    let engine = Engine::open(mirror.path(), 0, Arc::default())?;
+    engine.verify_all_files()
 }
 
 impl Engine {
-    pub(super) fn open(folder: &Path, is_new: bool, cache_bytes: u64, damage: Arc<Damage>) -> io::Result<Self> {
-        if is_new {
-            RealDisk::new(folder)?;
-        } else {
-            check_manifest(folder)?;
-            check_files(folder)?;
+    /// Creates an empty base in a new directory.
+    pub(super) fn create(directory: &Path, cache_bytes: u64, damage: Arc<Damage>) -> io::Result<Self> {
+        // This creates the directory.
+        RealDisk::new(directory)?;
+        Self::open_unchecked(directory, cache_bytes, damage)
+    }
+
+    /// Opens an existing base.
+    pub(super) fn open(directory: &Path, cache_bytes: u64, damage: Arc<Damage>) -> io::Result<Self> {
+        check_manifest(directory)?;
+        check_files(directory)?;
+        Self::open_unchecked(directory, cache_bytes, damage)
+    }
+
+    /// Opens the tree, or creates one if the directory is empty. If the base is suspect, this verifies every byte.
+    fn open_unchecked(directory: &Path, cache_bytes: u64, damage: Arc<Damage>) -> io::Result<Self> {
+        // An earlier process may have left names unsynced. They must be durable first, because opening the tree removes
+        // the files of older manifests.
+        RealDisk::view(directory).sync_names()?;
+        if let Some(parent) = directory.parent() {
+            RealDisk::view(parent).sync_names()?;
         }
-        // An earlier process may have left names unsynced too. Opening removes the files of older manifests.
-        folder.ancestors().take(2).try_for_each(|folder| RealDisk::view(folder).sync_names())?;
-        let (wanted, seqno) = (Arc::new(Wanted::default()), SequenceNumberCounter::default());
-        // Indexes and filters are read in small parts through the cache, so that memory does not grow with the rows.
-        let config = Config::new(folder, seqno.clone(), SequenceNumberCounter::default())
-            .use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes)))
-            .use_descriptor_table(None)
-            .index_block_partitioning_policy(PinningPolicy::all(true))
-            .filter_block_partitioning_policy(PinningPolicy::all(true))
-            .index_block_pinning_policy(PinningPolicy::all(false))
-            .filter_block_pinning_policy(PinningPolicy::all(false))
-            .with_compaction_filter_factory(Some(wanted.clone()));
-        let lsm = guarded(|| config.open())?;
-        seqno.set(lsm.get_highest_persisted_seqno().unwrap_or(0) + 1);
-        let (view, (retired, creating)) = (Mutex::new(Arc::new(Files::new(&lsm)?)), Default::default());
-        let tree = Tree { lsm, folder: folder.to_owned(), view, retired, creating, wanted, damage };
-        let engine = Self { tree: Arc::new(tree), compactor: Mutex::default() };
-        if folder.join(SUSPECT_NAME).exists() {
-            tracing::warn!("checks all of {}, where a read has failed", folder.display());
-            engine.check_all()?;
-            fs::remove_file(folder.join(SUSPECT_NAME))?;
+        let live_tables = Arc::new(LiveTables::default());
+        let lsm = open_tree(directory, cache_bytes, live_tables.clone())?;
+        let view = EngineView::new(&lsm)?;
+        let inner = EngineInner {
+            lsm,
+            directory: directory.to_owned(),
+            view: Mutex::new(Arc::new(view)),
+            retired_views: Mutex::default(),
+            file_creation: RwLock::default(),
+            live_tables,
+            damage,
+        };
+        let engine = Self { inner: Arc::new(inner), compactor: Mutex::default() };
+
+        let suspect = directory.join(SUSPECT_NAME);
+        if suspect.exists() {
+            tracing::warn!("checks all of {}, where a read has failed", directory.display());
+            engine.verify_all_files()?;
+            fs::remove_file(suspect)?;
         }
         Ok(engine)
     }
 
-    fn check_all(&self) -> io::Result<()> {
-        for mut file in self.file_verifiers()? {
-            while file.read().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))? {}
+    /// Compares each file with its checksum. Any error in reading one counts as damage.
+    fn verify_all_files(&self) -> io::Result<()> {
+        for mut verifier in self.file_verifiers()? {
+            let mut has_more = true;
+            while has_more {
+                has_more =
+                    verifier.verify_piece().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+            }
         }
         Ok(())
     }
 
+    /// Blocks until there are fewer than [`RUNS_MAX`] runs. Fails if that takes too long, or the engine is closed.
+    fn wait_for_compactions(&self) -> io::Result<()> {
+        let began = Instant::now();
+        while self.inner.view().runs.len() >= RUNS_MAX {
+            self.wake_compactor()?;
+            if began.elapsed() >= COMPACTION_WAIT_MAX || self.inner.is_closed() {
+                return Err(io::Error::other("the tables wait for their compaction, which needs time or free space"));
+            }
+            thread::sleep(COMPACTION_POLL);
+        }
+        Ok(())
+    }
+
+    /// Makes the compactor look for work, and starts its thread if there is none.
     fn wake_compactor(&self) -> io::Result<()> {
-        let (mut compactor, tree) = (self.compactor.lock(), self.tree.clone());
-        match &*compactor {
-            Some(running) => running.thread().unpark(),
-            None => *compactor = Some(thread::Builder::new().name("table-compactor".into()).spawn(move || tree.run())?),
+        let mut compactor = self.compactor.lock();
+        if let Some(running) = &*compactor {
+            running.thread().unpark();
+        } else {
+            let inner = self.inner.clone();
+            let builder = thread::Builder::new().name("table-compactor".into());
+            *compactor = Some(builder.spawn(move || inner.run_compactor())?);
         }
         Ok(())
     }
 }
 
+/// Opens or creates the tree with our settings.
+fn open_tree(directory: &Path, cache_bytes: u64, live_tables: Arc<LiveTables>) -> io::Result<AnyTree> {
+    let next_seqno = SequenceNumberCounter::default();
+    // Indexes and filters are read in small parts through the cache, so that memory does not grow with the rows.
+    let config = Config::new(directory, next_seqno.clone(), SequenceNumberCounter::default())
+        .use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes)))
+        .use_descriptor_table(None)
+        .index_block_partitioning_policy(PinningPolicy::all(true))
+        .filter_block_partitioning_policy(PinningPolicy::all(true))
+        .index_block_pinning_policy(PinningPolicy::all(false))
+        .filter_block_pinning_policy(PinningPolicy::all(false))
+        .with_compaction_filter_factory(Some(live_tables));
+    let lsm = call_engine(|| config.open())?;
+    // A compaction keeps the version of a row with the highest sequence number, so new runs must continue the count.
+    next_seqno.set(lsm.get_highest_persisted_seqno().unwrap_or(0) + 1);
+    Ok(lsm)
+}
+
 impl Base for Engine {
-    fn view(&self) -> Arc<dyn View> {
-        self.tree.view()
+    fn view(&self) -> Arc<dyn BaseView> {
+        self.inner.view()
     }
 
-    fn write(&self, index: Index, outline: &TablesHeader, changes: Rows<'_>) -> io::Result<()> {
-        let (tree, began) = (&self.tree, Instant::now());
-        while tree.view().runs.len() >= RUNS_MAX {
-            self.wake_compactor()?;
-            if began.elapsed() >= COMPACTION_WAIT_MAX || tree.is_closed() {
-                return Err(io::Error::other("the tables wait for their compaction, which needs time or free space"));
-            }
-            thread::sleep(COMPACTION_POLL);
-        }
-        tree.change(|| {
-            let mut run = tree.lsm.ingestion()?;
+    fn write(&self, index: Index, header: &TablesHeader, changes: TableChanges<'_>) -> io::Result<()> {
+        self.wait_for_compactions()?;
+        self.inner.change_files(|| {
+            // The changes are sorted, so they bypass the memtable and go straight into files.
+            let mut run = self.inner.lsm.ingestion()?;
             for change in changes {
-                match change? {
-                    (table, (key, Some(value))) => run.write(full_key(table, &key), value)?,
-                    (table, (key, None)) => run.write_tombstone(full_key(table, &key))?,
+                let (table, (key, value)) = change?;
+                match value {
+                    Some(value) => run.write(engine_key(table, &key), value)?,
+                    None => run.write_tombstone(engine_key(table, &key))?,
                 }
             }
-            run.write(full_key(INDEX_TABLE, &[]), index.to_le_bytes())?;
+            run.write(engine_key(INDEX_TABLE, &[]), index.to_le_bytes())?;
             run.finish()
         })?;
-        *tree.wanted.outline.lock() = Arc::new(outline.clone());
+        // Only now may compactions drop the tables that this header lacks.
+        *self.inner.live_tables.header.lock() = Arc::new(header.clone());
         self.wake_compactor()
     }
 
     fn file_verifiers(&self) -> io::Result<Vec<FileVerifier>> {
-        let tree = &self.tree;
-        let versions = guarded(|| Ok(tree.lsm.get_version_history_lock()))?;
-        check_manifest(&tree.folder)?;
-        drop(versions);
-        // No file of the newest view is removed while this runs.
-        let (_unchanged, view) = (tree.retired.lock(), tree.view());
-        let scan = |file: &lsm_tree::Table| {
+        let inner = &self.inner;
+        // The engine holds this lock while it replaces the manifest.
+        let manifest_lock = call_engine(|| Ok(inner.lsm.get_version_history_lock()))?;
+        check_manifest(&inner.directory)?;
+        drop(manifest_lock);
+
+        // While this lock is held, the view stays the newest one, so none of its files is removed.
+        let _retired_views = inner.retired_views.lock();
+        let view = inner.view();
+        let mut verifiers = Vec::new();
+        for file in view.files() {
             require(file.path.try_exists()?, &format!("file {} is gone", file.id()))?;
-            Ok(FileVerifier::new(&file.path, file.checksum().into_u128(), tree.damage.clone()))
-        };
-        view.all().map(scan).collect()
+            verifiers.push(FileVerifier::new(&file.path, file.checksum().into_u128(), inner.damage.clone()));
+        }
+        Ok(verifiers)
     }
 
     fn close(&self) {
-        self.tree.wanted.is_closed.store(true, Ordering::Relaxed);
-        // The lock is held meanwhile, so that a second caller waits too.
-        if let Some(compactor) = self.compactor.lock().take() {
-            compactor.thread().unpark();
-            let _has_reported_its_panic = compactor.join();
+        self.inner.live_tables.is_closed.store(true, Ordering::Relaxed);
+        // The lock is held until the thread has ended, so that a second caller waits too.
+        let mut compactor = self.compactor.lock();
+        if let Some(running) = compactor.take() {
+            running.thread().unpark();
+            // If the thread has panicked, it has reported that itself.
+            let _ = running.join();
         }
     }
 }
@@ -181,72 +232,51 @@ impl Drop for Engine {
     }
 }
 
-impl Tree {
-    fn view(&self) -> Arc<Files> {
+impl EngineInner {
+    fn view(&self) -> Arc<EngineView> {
         self.view.lock().clone()
     }
 
     fn is_closed(&self) -> bool {
-        self.wanted.is_closed.load(Ordering::Relaxed)
+        self.live_tables.is_closed.load(Ordering::Relaxed)
     }
 
-    /// Changes the files, and renews the view.
-    fn change(&self, work: impl FnOnce() -> lsm_tree::Result<()>) -> io::Result<()> {
-        let creating = self.creating.read();
-        let changed = guarded(work);
-        let mut retired = self.retired.lock();
-        let view = guarded(|| Ok(Files::new(&self.lsm)?)).inspect_err(|error| self.damage.note(error))?;
-        retired.push(std::mem::replace(&mut *self.view.lock(), Arc::new(view)));
-        drop((retired, creating));
-        if changed.is_err() && !self.is_closed() {
-            let _left_to_the_next_start = self.remove_unfinished();
+    /// Runs a flush or a compaction, and makes the resulting files the newest view. Cleans up if the work fails.
+    fn change_files(&self, work: impl FnOnce() -> lsm_tree::Result<()>) -> io::Result<()> {
+        let file_creation = self.file_creation.read();
+        let result = call_engine(work);
+        self.renew_view()?;
+        drop(file_creation);
+        if result.is_err() && !self.is_closed() {
+            // If this fails too, the next start removes the files.
+            let _ = self.remove_unfinished_files();
         }
-        changed
+        result
     }
 
-    /// The engine leaves the files of failed work, which may be what fills the disk.
-    fn remove_unfinished(&self) -> io::Result<()> {
-        let (_alone, version) = (self.creating.write(), self.lsm.current_version());
-        require(check_manifest(&self.folder)? == version.id(), "the manifest on disk may need them")?;
-        let needed: BTreeSet<_> = version.iter_tables().map(|file| file.id().to_string()).collect();
-        let files = RealDisk::view(&self.folder.join(FILES_NAME));
-        files.list()?.iter().filter(|name| !needed.contains(*name)).try_for_each(|name| files.remove(name))
+    /// Replaces the view by one of the tree's current files. A failure is recorded as damage.
+    fn renew_view(&self) -> io::Result<()> {
+        let mut retired_views = self.retired_views.lock();
+        let view = call_engine(|| Ok(EngineView::new(&self.lsm)?)).inspect_err(|error| self.damage.note(error))?;
+        let old_view = std::mem::replace(&mut *self.view.lock(), Arc::new(view));
+        retired_views.push(old_view);
+        Ok(())
     }
 
-    /// The thread.
-    fn run(&self) {
-        // What a byte of rows takes in files without garbage. Long keys take more, because indexes repeat them.
-        let mut ratio = 1.0;
-        while !self.is_closed() {
-            self.retired.lock().retain(|view| Arc::strong_count(view) > 1);
-            match self.compact(&mut ratio) {
-                Ok(true) => continue,
-                Err(error) if is_damage(&error) => return self.damage.note(&error),
-                Err(error) if !self.is_closed() => tracing::warn!(%error, "the tables could not be compacted"),
-                Ok(false) | Err(_) => {}
+    /// Removes the files that the manifest does not list. The engine leaves those of failed work behind, and they may
+    /// be what fills the disk.
+    fn remove_unfinished_files(&self) -> io::Result<()> {
+        let _no_file_creation = self.file_creation.write();
+        let version = self.lsm.current_version();
+        // The work may have failed after its manifest reached the disk. The next start would then need its files.
+        require(check_manifest(&self.directory)? == version.id(), "the manifest on disk may need them")?;
+        let listed: BTreeSet<String> = version.iter_tables().map(|file| file.id().to_string()).collect();
+        let files = RealDisk::view(&self.directory.join(FILES_NAME));
+        for name in files.list()? {
+            if !listed.contains(&name) {
+                files.remove(&name)?;
             }
-            thread::park_timeout(RETRY_INTERVAL);
         }
-    }
-
-    /// Does one compaction, if one is due and has room. Returns whether the files have changed.
-    fn compact(&self, ratio: &mut f64) -> io::Result<bool> {
-        let (file_bytes, version) = (self.view().file_bytes(), self.lsm.current_version().id());
-        let outline = self.wanted.outline.lock().clone();
-        let row_bytes = outline.totals().bytes;
-        let needed = (row_bytes.max(1) as f64 * *ratio) as u64;
-        let free = RealDisk::view(&self.folder).free_bytes().unwrap_or(u64::MAX);
-        if outline.last_id > 0
-            && file_bytes.saturating_sub(GARBAGE_BYTES_MAX) / 2 > needed
-            && free > needed + needed / 8
-        {
-            self.change(|| self.lsm.major_compact(FILE_BYTES, SeqNo::MAX))?;
-            let oldest: u64 = self.view().runs.last().map_or(0, |run| run.iter().map(|it| it.metadata.file_size).sum());
-            *ratio = if oldest > GARBAGE_BYTES_MAX { (oldest as f64 / row_bytes.max(1) as f64).max(1.0) } else { 1.0 };
-        } else if free > file_bytes.min(STEP_BYTES) {
-            let strategy = Arc::new(Leveled::default().with_table_target_size(FILE_BYTES));
-            self.change(|| self.lsm.compact(strategy, SeqNo::MAX))?;
-        }
-        Ok(self.lsm.current_version().id() != version)
+        Ok(())
     }
 }

@@ -3,103 +3,150 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::base::View;
-use super::header::{NeededBase, TablesHeader, Totals};
-use super::merge::{Direction, Span, merge};
-use super::store::{Below, Layers, RowStore};
-use super::stream::{Row, write_rows};
+use super::base::BaseView;
+use super::header::{NeededBase, TablesHeader};
+use super::key_range::{Direction, KeyRange};
+use super::merge::merge;
+use super::store::{FrozenLayers, LowerLayers, RowStore};
+use super::stream::{TableChange, write_rows};
+use super::totals::Totals;
 use crate::bugs::tables::TableBug;
 use crate::services::raft::Index;
 
-/// Keeps its changes in memory, and its files on the disk, until it is dropped.
+/// The rows of all tables at one freeze. It keeps its frozen layers in memory, and its files on the disk, until it is
+/// dropped.
 pub(crate) struct FrozenRows {
     store: Arc<RowStore>,
-    /// That of a whole snapshot.
-    outline: TablesHeader,
-    below: Below,
-    view: Option<Arc<dyn View>>,
+    /// The header of a full snapshot of these rows, so it names no base.
+    header: TablesHeader,
+    /// The lower layers as they were at the freeze.
+    lower: LowerLayers,
+    /// The base as it was at the freeze, if there was one.
+    view: Option<Arc<dyn BaseView>>,
 }
 
 impl FrozenRows {
-    /// The tables of the outline must have no current changes.
-    pub(super) fn new(store: Arc<RowStore>, outline: TablesHeader) -> Self {
-        let below = store.below.lock().clone();
-        Self { view: below.view(), outline: TablesHeader { last_id: below.last_id, ..outline }, store, below }
+    /// Captures the rows in the store. The tables of the header must just have been frozen, so that they have no
+    /// current changes.
+    pub(super) fn new(store: Arc<RowStore>, mut header: TablesHeader) -> Self {
+        let lower = store.lower.lock().clone();
+        let view = lower.view();
+        header.last_id = lower.last_id;
+        Self { store, header, lower, view }
     }
 
-    /// The rows of this node's checkpoint at an index. `None` if the base has moved on.
+    /// The rows of this node's checkpoint at `index`, whose changes are in `stream`.
+    ///
+    /// `None` if the base has been replaced since, or a later checkpoint has been flushed into it.
     pub(crate) fn from_checkpoint(
         store: &Arc<RowStore>,
-        (index, outline): (Index, &TablesHeader),
+        (index, header): (Index, &TablesHeader),
         stream: &mut dyn Read,
     ) -> io::Result<Option<Self>> {
-        let base = store.base().filter(|base| base.number == outline.base.map(|needed| needed.number));
-        let mut below = Below { base, ..Below::default() };
-        let Some(view) = below.view().filter(|view| view.index() <= index) else { return Ok(None) };
-        if view.index() < index {
-            below.frozen = Layers::read(outline, stream)?;
+        let Some(opened) = store.base() else { return Ok(None) };
+        let needed_number = header.base.map(|needed| needed.number);
+        if opened.number != needed_number {
+            return Ok(None);
         }
+        let view = opened.base.view();
+        if view.index() > index {
+            return Ok(None);
+        }
+        let is_flushed = view.index() == index;
+        let frozen = if is_flushed { FrozenLayers::default() } else { FrozenLayers::read(header, stream)? };
         Ok(Some(Self {
             store: store.clone(),
-            outline: TablesHeader { base: None, ..outline.clone() },
-            below,
+            header: TablesHeader { base: None, ..header.clone() },
+            lower: LowerLayers { frozen, base: Some(opened), ..LowerLayers::default() },
             view: Some(view),
         }))
     }
 
-    /// `None` if the state has no stored tables.
+    /// The totals of all stored tables. `None` if the state has none.
     pub(crate) fn totals(&self) -> Option<Totals> {
-        (!self.outline.tables.is_empty()).then(|| self.outline.totals())
+        if self.has_tables() { Some(self.header.totals()) } else { None }
     }
 
-    /// Whether [`FrozenRows::flush`] has anything to write or remove.
+    /// Whether a table has ever been stored. Otherwise [`FrozenRows::flush`] has nothing to write or remove.
     pub(crate) fn needs_flush(&self) -> bool {
-        self.outline.last_id > 0
+        self.header.last_id > 0
     }
 
-    /// All rows, with their outline.
+    /// The tables header and the rows for a full snapshot. The rows are merged while the stream is read.
     pub(crate) fn full_snapshot(&self) -> (TablesHeader, Box<dyn Read + Send>) {
-        (self.outline.clone(), Box::new(write_rows(self.rows(true))))
+        (self.header.clone(), Box::new(write_rows(self.all_rows())))
     }
 
-    /// The same for this node's own disk: only what the base lacks.
+    /// The tables header and the changes for a checkpoint. Without a base that outlasts the process, this is a full
+    /// snapshot.
     pub(crate) fn checkpoint(&self) -> (TablesHeader, Box<dyn Read + Send>) {
-        let number = self.below.base.as_ref().and_then(|base| base.number);
-        let Some((number, view)) = number.zip(self.view.as_ref()) else { return self.full_snapshot() };
-        let outline = TablesHeader { base: Some(NeededBase { number, after: view.index() }), ..self.outline.clone() };
-        // A checkpoint holds the changed rows. A crash may come before the base has them.
-        let has_changes = !TableBug::LogCutBeforeCheckpoint.is_seeded();
-        (outline, Box::new(write_rows(self.rows(false).filter(move |_| has_changes))))
+        let Some(needed) = self.durable_base() else { return self.full_snapshot() };
+        let header = TablesHeader { base: Some(needed), ..self.header.clone() };
+        // A checkpoint must hold every change that the base lacks, because a crash may come before the flush.
+        if TableBug::LogCutBeforeCheckpoint.is_seeded() {
+            return (header, Box::new(write_rows(std::iter::empty())));
+        }
+        (header, Box::new(write_rows(self.changes())))
     }
 
-    /// Moves the changes into the base. Their checkpoint, at this index, must be on the disk.
+    /// Moves the frozen changes into the base. Their checkpoint, at `index`, must be durable.
     pub(crate) fn flush(&self, index: Index) -> io::Result<()> {
         let _writing = self.store.begin_writing()?;
-        match self.below.base.as_ref().filter(|_| !self.outline.tables.is_empty()) {
-            Some(opened) => {
-                // Removals reach the base. The changes that hide its rows are dropped then.
-                let mut changes =
-                    self.rows(false).filter(|row| !TableBug::RemovedRowReturns.is_seeded() || !is_removal(row));
-                opened.base.write(index, &self.outline, &mut changes)?;
-            }
-            None => self.store.load(index, &self.outline, &mut self.rows(true))?,
+        if let Some(opened) = &self.lower.base
+            && self.has_tables()
+        {
+            // Tombstones must reach the base too. Otherwise its rows would return once the frozen layers are gone.
+            let is_lost = |change: &_| TableBug::RemovedRowReturns.is_seeded() && is_tombstone(change);
+            opened.base.write(index, &self.header, &mut self.changes().filter(|change| !is_lost(change)))?;
+        } else {
+            // This creates the first base, or deletes the base after the last table is gone.
+            self.store.replace_base(index, &self.header, &mut self.all_rows())?;
         }
-        // This value still holds them, so they are freed without the lock.
-        self.store.below.lock().frozen.0.retain(|(_, freeze), _| *freeze > self.below.freeze);
+        // `self` still holds these layers, so their rows are not freed under the lock.
+        self.store.lower.lock().frozen.remove_up_to(self.lower.last_freeze);
         Ok(())
     }
 
-    fn rows(&self, is_whole: bool) -> impl Iterator<Item = io::Result<Row>> + Send + use<> {
-        let (frozen, view) = (self.below.frozen.clone(), self.view.clone().filter(|_| is_whole));
-        let damage = self.below.base.as_ref().map(|base| base.damage.clone()).unwrap_or_default();
-        let rows = self.outline.tables.clone().into_keys().flat_map(move |table| {
-            let sources = frozen.sources(view.as_deref(), table, &Span::all(), Direction::Up);
-            merge(sources, Direction::Up).map(move |change| Ok((table, change?)))
+    fn has_tables(&self) -> bool {
+        !self.header.tables.is_empty()
+    }
+
+    /// The base as a checkpoint names it. `None` if there is none, or if it is only in memory.
+    fn durable_base(&self) -> Option<NeededBase> {
+        let number = self.lower.base.as_ref()?.number?;
+        let after = self.view.as_ref()?.index();
+        Some(NeededBase { number, after })
+    }
+
+    /// All rows, without tombstones.
+    fn all_rows(&self) -> impl Iterator<Item = io::Result<TableChange>> + Send + use<> {
+        self.merge_over(self.view.clone()).filter(|change| !is_tombstone(change))
+    }
+
+    /// The changes that the base lacks, with tombstones.
+    fn changes(&self) -> impl Iterator<Item = io::Result<TableChange>> + Send + use<> {
+        self.merge_over(None)
+    }
+
+    /// Merges the frozen layers of each table, and `base` below them if it is given. Records a read error as damage.
+    fn merge_over(
+        &self,
+        base: Option<Arc<dyn BaseView>>,
+    ) -> impl Iterator<Item = io::Result<TableChange>> + Send + use<> {
+        let frozen = self.lower.frozen.clone();
+        let damage = self.lower.base.as_ref().map(|opened| opened.damage.clone()).unwrap_or_default();
+        let changes = self.header.tables.clone().into_keys().flat_map(move |table| {
+            let layers = frozen.layer_iters(base.as_deref(), table, &KeyRange::all(), Direction::Forward);
+            merge(layers, Direction::Forward).map(move |change| Ok((table, change?)))
         });
-        rows.filter(move |row| !is_whole || !is_removal(row)).map(move |row| row.inspect_err(|it| damage.note(it)))
+        changes.inspect(move |change| {
+            if let Err(error) = change {
+                damage.note(error);
+            }
+        })
     }
 }
 
-fn is_removal(row: &io::Result<Row>) -> bool {
-    matches!(row, Ok((_, (_, None))))
+fn is_tombstone(change: &io::Result<TableChange>) -> bool {
+    matches!(change, Ok((_table, (_key, None))))
 }

@@ -1,59 +1,72 @@
 //! A base in memory, for nodes without a directory. On a simulated disk, each write also replaces one file.
+//!
+//! That file is a CRC-32 of the rest, a line of JSON with the index and the tables header, and the rows.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 use std::sync::Arc;
 
 use traitwire::sync::Mutex;
 
-use super::base::{Base, Rows, View};
+use super::base::{Base, BaseView, TableChanges};
 use super::header::{TableId, TablesHeader};
-use super::merge::{Bytes, Changes, Direction, Source, Span, source};
+use super::key_range::{Bytes, Direction, KeyRange};
+use super::merge::{Changes, LayerIter, iter_layer};
 use super::stream::{read_rows, require, write_rows};
 use crate::services::raft::Index;
 use crate::storage::Disk;
 
 #[derive(Default)]
 pub(super) struct MemoryBase {
-    view: Mutex<Arc<Maps>>,
-    /// The file is a CRC-32, a line of JSON with the index and the outline, and the rows.
+    view: Mutex<Arc<MemoryView>>,
+    /// The simulated disk, and the name of the file there.
     file: Option<(Arc<dyn Disk>, String)>,
 }
 
 #[derive(Clone, Default)]
-struct Maps {
+struct MemoryView {
     index: Index,
+    /// The rows of each table, without tombstones.
     tables: BTreeMap<TableId, Arc<Changes>>,
 }
 
 impl MemoryBase {
+    /// Makes each later write save the base as a file.
     pub(super) fn with_file(self, disk: Arc<dyn Disk>, name: String) -> Self {
         Self { file: Some((disk, name)), ..self }
     }
 
+    /// Loads a base from the file that [`MemoryBase::save`] has written.
     pub(super) fn read(disk: &dyn Disk, name: &str) -> io::Result<Self> {
         let file = disk.open(name)?;
         let mut bytes = vec![0; usize::try_from(file.bytes()?).map_err(io::Error::other)?];
         file.read_at(&mut bytes, 0)?;
         // An earlier process may have renamed the file without syncing its name.
         disk.sync_names()?;
-        let (checksum, mut rest) = bytes.split_first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
-        require(*checksum == crc32fast::hash(rest).to_le_bytes(), "its checksum does not match")?;
-        let (base, mut line) = (Self::default(), String::new());
-        io::BufRead::read_line(&mut rest, &mut line)?;
-        let (index, outline) = serde_json::from_str(&line)?;
-        base.write(index, &outline, &mut read_rows(&outline, &mut rest))?;
+
+        let (checksum, mut content) = bytes.split_first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
+        require(*checksum == crc32fast::hash(content).to_le_bytes(), "its checksum does not match")?;
+        let mut line = String::new();
+        content.read_line(&mut line)?;
+        let (index, header) = serde_json::from_str(&line)?;
+
+        let base = Self::default();
+        base.write(index, &header, &mut read_rows(&header, &mut content))?;
         Ok(base)
     }
 
-    fn save(&self, maps: &Maps, outline: &TablesHeader) -> io::Result<()> {
+    /// Atomically replaces the file, if the base has one, by one with all rows of a view.
+    fn save(&self, view: &MemoryView, header: &TablesHeader) -> io::Result<()> {
         let Some((disk, name)) = &self.file else { return Ok(()) };
-        let mut bytes = (serde_json::to_string(&(maps.index, outline))? + "\n").into_bytes();
-        let rows = maps.tables.iter().flat_map(|(id, rows)| Changes::clone(rows).into_iter().map(|row| Ok((*id, row))));
-        write_rows(rows).read_to_end(&mut bytes)?;
+        let line = serde_json::to_string(&(view.index, header))? + "\n";
+        let mut content = line.into_bytes();
+        let rows = view.tables.iter().flat_map(|(id, rows)| Changes::clone(rows).into_iter().map(|row| Ok((*id, row))));
+        write_rows(rows).read_to_end(&mut content)?;
+        let checksum = crc32fast::hash(&content).to_le_bytes();
+
         let temporary = format!("{name}.tmp");
         let file = disk.create(&temporary)?;
-        file.write_at(&[&crc32fast::hash(&bytes).to_le_bytes()[..], &bytes].concat(), 0)?;
+        file.write_at(&[&checksum[..], &content].concat(), 0)?;
         file.sync()?;
         disk.rename(&temporary, name)?;
         disk.sync_names()
@@ -61,34 +74,45 @@ impl MemoryBase {
 }
 
 impl Base for MemoryBase {
-    fn view(&self) -> Arc<dyn View> {
+    fn view(&self) -> Arc<dyn BaseView> {
         self.view.lock().clone()
     }
 
-    fn write(&self, index: Index, outline: &TablesHeader, changes: Rows<'_>) -> io::Result<()> {
-        let mut maps = Maps { index, tables: self.view.lock().tables.clone() };
-        maps.tables.retain(|id, _| outline.tables.contains_key(id));
+    fn write(&self, index: Index, header: &TablesHeader, changes: TableChanges<'_>) -> io::Result<()> {
+        let mut view = MemoryView { index, tables: self.view.lock().tables.clone() };
+        view.tables.retain(|id, _| header.tables.contains_key(id));
         for change in changes {
             let (id, (key, value)) = change?;
-            let rows = Arc::make_mut(maps.tables.entry(id).or_default());
-            let _old = if value.is_some() { rows.insert(key, value) } else { rows.remove(&key) };
+            // The first change of a table copies its rows, so earlier views stay as they are.
+            let rows = Arc::make_mut(view.tables.entry(id).or_default());
+            if value.is_some() {
+                rows.insert(key, value);
+            } else {
+                rows.remove(&key);
+            }
         }
-        self.save(&maps, outline)?;
-        let _dropped_without_the_lock = std::mem::replace(&mut *self.view.lock(), Arc::new(maps));
+        self.save(&view, header)?;
+        let old_view = std::mem::replace(&mut *self.view.lock(), Arc::new(view));
+        // Freeing many rows takes time, so it happens without the lock.
+        drop(old_view);
         Ok(())
     }
 }
 
-impl View for Maps {
+impl BaseView for MemoryView {
     fn index(&self) -> Index {
         self.index
     }
 
     fn get(&self, table: TableId, key: &Bytes) -> io::Result<Option<Bytes>> {
-        Ok(self.tables.get(&table).and_then(|rows| rows.get(key)?.clone()))
+        let Some(rows) = self.tables.get(&table) else { return Ok(None) };
+        Ok(rows.get(key).cloned().flatten())
     }
 
-    fn sources(&self, table: TableId, span: &Span, direction: Direction) -> Vec<Source> {
-        self.tables.get(&table).map(|rows| source(rows.clone(), span.clone(), direction)).into_iter().collect()
+    fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<LayerIter> {
+        match self.tables.get(&table) {
+            Some(rows) => vec![iter_layer(rows.clone(), range.clone(), direction)],
+            None => Vec::new(),
+        }
     }
 }

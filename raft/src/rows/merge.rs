@@ -1,122 +1,102 @@
 //! Reads several sorted layers as one.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// A key or a value. Clones share the bytes, and short ones need no allocation.
-pub(crate) type Bytes = byteview::ByteView;
+use super::key_range::{Bytes, Direction, KeyRange};
 
-/// A key with its value, or with `None` if its row was removed.
+/// A key with its new value. `None` is a tombstone: the row was removed.
 pub(super) type Change = (Bytes, Option<Bytes>);
+
+/// One layer of one table, in memory.
 pub(super) type Changes = BTreeMap<Bytes, Option<Bytes>>;
 
 /// The changes of one layer, in the order of a [`Direction`].
-pub(super) type Source = Box<dyn Iterator<Item = io::Result<Change>> + Send>;
+pub(super) type LayerIter = Box<dyn Iterator<Item = io::Result<Change>> + Send>;
 
-/// The most changes that a source takes from a map at once.
+/// Most scans are short, so [`iter_layer`] copies 1 change first, and then 4, 16, 64 and 256 at a time.
+const BATCH_GROWTH: usize = 4;
 const BATCH_MAX: usize = 256;
 
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Direction {
-    Up,
-    Down,
-}
-
-/// The keys from `start` up to, but without, `end`.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Span {
-    pub(crate) start: Bytes,
-    pub(crate) end: Bytes,
-}
-
-impl Span {
-    /// No key begins with the highest byte.
-    pub(crate) fn all() -> Self {
-        Self { start: Bytes::default(), end: [u8::MAX].into() }
-    }
-
-    /// The keys that begin with these bytes.
-    pub(crate) fn with_prefix(prefix: &[u8]) -> Self {
-        let raised = prefix.iter().rposition(|byte| *byte < u8::MAX);
-        let end = raised.map_or_else(|| Self::all().end, |at| Bytes::fused(&prefix[..at], &[prefix[at] + 1]));
-        Self { start: prefix.into(), end }
-    }
-
-    /// The least bytes above a key.
-    pub(crate) fn after(key: &[u8]) -> Bytes {
-        Bytes::fused(key, &[0])
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.start >= self.end
-    }
-
-    pub(super) fn contains(&self, key: &Bytes) -> bool {
-        self.start <= *key && *key < self.end
-    }
-
-    /// Leaves a key behind, and all before it.
-    pub(super) fn pass(&mut self, key: &Bytes, direction: Direction) {
-        match direction {
-            Direction::Up => self.start = Self::after(key),
-            Direction::Down => self.end = key.clone(),
-        }
-    }
-}
-
-impl Direction {
-    pub(super) fn apply<I: DoubleEndedIterator>(self, mut items: I) -> impl Iterator<Item = I::Item> {
-        std::iter::from_fn(move || if self == Self::Up { items.next() } else { items.next_back() })
-    }
-}
-
-/// Reads a shared map in growing batches, since most scans are short.
-pub(super) fn source(changes: Arc<Changes>, mut span: Span, direction: Direction) -> Source {
-    let mut count = 1;
+/// Reads a range of a layer in memory.
+///
+/// The iterator owns the map, so it cannot also keep a cursor that borrows from it. Instead, it copies a batch of
+/// changes, and searches the map again for the next batch.
+pub(super) fn iter_layer(changes: Arc<Changes>, mut range: KeyRange, direction: Direction) -> LayerIter {
+    let mut batch_size = 1;
     let batches = std::iter::from_fn(move || {
-        let range = (!span.is_empty()).then(|| changes.range::<Bytes, _>(&span.start..&span.end))?;
-        let batch: Vec<_> =
-            direction.apply(range).take(count).map(|(key, value)| (key.clone(), value.clone())).collect();
-        span.pass(&batch.last()?.0, direction);
-        count = BATCH_MAX.min(4 * count);
+        // `BTreeMap::range` panics if a range ends before it starts.
+        if range.is_empty() {
+            return None;
+        }
+        let remaining = direction.iterate(changes.range::<Bytes, _>(&range.start..&range.end));
+        let batch: Vec<Change> = remaining.take(batch_size).map(|(key, value)| (key.clone(), value.clone())).collect();
+        let (last_key, _) = batch.last()?;
+        range.advance_past(last_key, direction);
+        batch_size = BATCH_MAX.min(BATCH_GROWTH * batch_size);
         Some(batch)
     });
     Box::new(batches.flatten().map(Ok))
 }
 
-/// Gives each key once, with the change of the first source that has it.
-pub(super) fn merge(mut sources: Vec<Source>, direction: Direction) -> Source {
-    if sources.len() == 1 {
-        return sources.remove(0);
+/// Yields each key once, with its newest change, which may be a tombstone. The layers must come newest first.
+pub(super) fn merge(mut layers: Vec<LayerIter>, direction: Direction) -> LayerIter {
+    if layers.len() == 1 {
+        return layers.remove(0);
     }
-    let mut merge = Merge { sources: sources.into_iter().map(|source| (None, source)).collect(), direction };
-    Box::new(std::iter::from_fn(move || merge.step().transpose()))
+    let layers = layers.into_iter().map(|rest| Layer { peeked: None, rest }).collect();
+    let mut merge = Merge { layers, direction };
+    Box::new(std::iter::from_fn(move || merge.next_change().transpose()))
 }
 
 struct Merge {
-    /// Each with its next change, if that has been read.
-    sources: Vec<(Option<Change>, Source)>,
+    /// The layers that may have more changes, newest first.
+    layers: Vec<Layer>,
     direction: Direction,
 }
 
+struct Layer {
+    /// The next change, if that has been read.
+    peeked: Option<Change>,
+    rest: LayerIter,
+}
+
 impl Merge {
-    fn step(&mut self) -> io::Result<Option<Change>> {
-        for (next, source) in self.sources.iter_mut().filter(|(next, _)| next.is_none()) {
-            *next = source.next().transpose()?;
-        }
-        self.sources.retain(|(next, _)| next.is_some());
-        let keys = self.sources.iter().filter_map(|(next, _)| next.as_ref()).map(|(key, _)| key).enumerate();
-        let first = match self.direction {
-            Direction::Up => keys.min_by_key(|(_, key)| *key),
-            Direction::Down => keys.min_by_key(|(_, key)| std::cmp::Reverse(*key)),
-        };
-        let Some((key, value)) = first.map(|(at, _)| at).and_then(|at| self.sources[at].0.take()) else {
-            return Ok(None);
-        };
-        for (next, _) in &mut self.sources {
-            next.take_if(|(older, _)| *older == key);
+    /// The newest change of the next key. `None` once all layers have ended.
+    fn next_change(&mut self) -> io::Result<Option<Change>> {
+        self.peek_all()?;
+        let Some((key, value)) = self.take_first() else { return Ok(None) };
+        // This change hides those of the same key in older layers.
+        for layer in &mut self.layers {
+            layer.peeked.take_if(|(older_key, _)| *older_key == key);
         }
         Ok(Some((key, value)))
+    }
+
+    /// Reads the next change of each layer that has none at hand, and drops the layers that have ended.
+    fn peek_all(&mut self) -> io::Result<()> {
+        for layer in &mut self.layers {
+            if layer.peeked.is_none() {
+                layer.peeked = layer.rest.next().transpose()?;
+            }
+        }
+        self.layers.retain(|layer| layer.peeked.is_some());
+        Ok(())
+    }
+
+    /// Takes the peeked change whose key comes first in the direction of the merge.
+    fn take_first(&mut self) -> Option<Change> {
+        let keys = self.layers.iter().enumerate().filter_map(|(position, layer)| {
+            let (key, _) = layer.peeked.as_ref()?;
+            Some((position, key))
+        });
+        // Among equal keys, `min_by_key` returns the first, which is the newest. `max_by_key` would return the oldest.
+        let (position, _) = match self.direction {
+            Direction::Forward => keys.min_by_key(|(_, key)| *key)?,
+            Direction::Reverse => keys.min_by_key(|(_, key)| Reverse(*key))?,
+        };
+        self.layers[position].peeked.take()
     }
 }

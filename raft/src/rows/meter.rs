@@ -1,4 +1,7 @@
 //! Counts what a call does to tables, and ends one that does too much.
+//!
+//! The methods of a table look like those of a map: they take no context, and return no `Result`. So the counts are in
+//! a thread-local, and errors leave the call by unwinding up to [`run`].
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -11,37 +14,49 @@ use traitwire::{RpcError, RpcResult};
 #[cfg_attr(not(feature = "tables"), expect(unreachable_pub, reason = "the feature exports it"))]
 pub const CHANGE_BYTES_MAX: u64 = 32 << 20;
 
-/// What a change takes in memory beside its key and its value.
+/// About what a change takes in memory beside its key and its value.
 pub(super) const CHANGE_OVERHEAD_BYTES: u64 = 96;
 
-/// A query may read this many rows, however long that takes, and then go on for this time.
+/// A query may read this many rows however long that takes, so a slow disk does not fail small queries.
 const QUERY_ROWS_MIN: u64 = 1_024;
+
+/// How long a query may go on after those rows. It blocks the node's thread meanwhile.
 const QUERY_TIME_MAX: Duration = Duration::from_millis(50);
 
-/// How many rows a query reads between two looks at the clock.
-const ROWS_PER_LOOK: u64 = 64;
+/// How many rows a query reads between two readings of the clock.
+const ROWS_PER_CLOCK_READ: u64 = 64;
 
+/// Which limit applies to a call.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Limit {
     None,
+    /// The call may write [`CHANGE_BYTES_MAX`].
     Command,
+    /// The call is limited in time. Nodes would not agree on that, so it must change nothing.
     Query,
 }
 
+/// What one call has done to tables.
 pub(crate) struct Meter {
     limit: Limit,
+    /// The size of all writes, including those that a later write has replaced.
     written_bytes: u64,
     read_rows: u64,
-    ends_at: Option<Instant>,
+    /// When a query times out. It is set once the query has read [`QUERY_ROWS_MIN`] rows.
+    deadline: Option<Instant>,
     /// By how much the current changes have grown.
     pub(crate) dirty_bytes: u64,
-    /// The size of the rows that are gone.
+    /// By how much rows have shrunk, including those that were removed.
     pub(crate) freed_bytes: u64,
-    /// Whether a read from the disk has failed. The call's result is void then, even if it has caught the unwinding.
+    /// Whether a read from the disk has failed. The call's result is invalid then, even if it has caught the unwinding.
     pub(crate) has_read_error: bool,
 }
 
+/// The payload with which a query unwinds when its time is up.
+struct QueryTimeout;
+
 thread_local! {
+    /// The meter of the call that runs on this thread. Outside of [`run`], it has no limit, and nobody reads it.
     static METER: RefCell<Meter> = const { RefCell::new(Meter::new(Limit::None)) };
 }
 
@@ -51,69 +66,88 @@ impl Meter {
             limit,
             written_bytes: 0,
             read_rows: 0,
-            ends_at: None,
+            deadline: None,
             dirty_bytes: 0,
             freed_bytes: 0,
             has_read_error: false,
         }
     }
-}
 
-/// Runs a call, and catches its panic.
-pub(crate) fn run<T>(limit: Limit, call: impl FnOnce() -> T) -> (std::thread::Result<T>, Meter) {
-    let outer = METER.replace(Meter::new(limit));
-    (catch_unwind(AssertUnwindSafe(call)), METER.replace(outer))
-}
-
-/// Runs a query. It changes nothing, so nothing is left half done if it ends early.
-pub(crate) fn query<T>(method: &str, call: impl FnOnce() -> T) -> RpcResult<T> {
-    match run(Limit::Query, call) {
-        (_, Meter { has_read_error: true, .. }) => {
-            Err(RpcError::unavailable("this node cannot read its tables: ask another"))
+    /// Whether the call is a query whose time is up. This is asked after each read, and starts the query's clock.
+    fn has_timed_out(&mut self) -> bool {
+        let is_long_query = self.limit == Limit::Query && self.read_rows >= QUERY_ROWS_MIN;
+        if !is_long_query || !self.read_rows.is_multiple_of(ROWS_PER_CLOCK_READ) {
+            return false;
         }
-        (Err(panic), _) if panic.is::<TooLong>() => Err(RpcError::new(
+        let now = Instant::now();
+        let deadline = *self.deadline.get_or_insert(now + QUERY_TIME_MAX);
+        now > deadline
+    }
+}
+
+/// Runs a call with a new meter. Returns its result or its panic, and what it has done to tables.
+pub(crate) fn run<T>(limit: Limit, call: impl FnOnce() -> T) -> (std::thread::Result<T>, Meter) {
+    let outer_meter = METER.replace(Meter::new(limit));
+    let result = catch_unwind(AssertUnwindSafe(call));
+    let meter = METER.replace(outer_meter);
+    (result, meter)
+}
+
+/// Runs a query, and turns a read error, a timeout or a panic into the error for its caller. A query changes nothing,
+/// so nothing is left half done if it ends early.
+pub(crate) fn query<T>(method: &str, call: impl FnOnce() -> T) -> RpcResult<T> {
+    let (result, meter) = run(Limit::Query, call);
+    if meter.has_read_error {
+        return Err(RpcError::unavailable("this node cannot read its tables: ask another"));
+    }
+    match result {
+        Ok(answer) => Ok(answer),
+        Err(panic) if panic.is::<QueryTimeout>() => Err(RpcError::new(
             traitwire::Code::OutOfRange,
             format!("`{method}` has read rows for over {QUERY_TIME_MAX:?}: return a page at a time, or keep an index"),
         )),
-        (answer, _) => answer.map_err(|_| RpcError::internal(format!("`{method}` has panicked"))),
+        Err(_) => Err(RpcError::internal(format!("`{method}` has panicked"))),
     }
 }
 
-struct TooLong;
-
+/// Counts the read of one row, and unwinds if the call is a query whose time is up.
 pub(super) fn note_read() {
-    let is_late = METER.with_borrow_mut(|meter| {
+    let has_timed_out = METER.with_borrow_mut(|meter| {
         meter.read_rows += 1;
-        let looks =
-            meter.limit == Limit::Query && meter.read_rows >= QUERY_ROWS_MIN && meter.read_rows % ROWS_PER_LOOK == 0;
-        looks && Instant::now() > *meter.ends_at.get_or_insert_with(|| Instant::now() + QUERY_TIME_MAX)
+        meter.has_timed_out()
     });
-    if is_late {
-        resume_unwind(Box::new(TooLong));
+    if has_timed_out {
+        resume_unwind(Box::new(QueryTimeout));
     }
 }
 
-/// This does not depend on checkpoints, so nodes with the same program agree on the panic.
+/// Counts a write, and panics if a command has exceeded its limit.
+///
+/// The limit counts writes, and not the memory that they add. That memory depends on when a node has last frozen its
+/// tables, and all nodes must agree on the panic.
 pub(super) fn note_write(bytes: u64) {
-    let fits = METER.with_borrow_mut(|meter| {
+    let is_within_limit = METER.with_borrow_mut(|meter| {
         meter.written_bytes += bytes;
         meter.limit != Limit::Command || meter.written_bytes <= CHANGE_BYTES_MAX
     });
     assert!(
-        fits,
+        is_within_limit,
         "a command may change {CHANGE_BYTES_MAX} bytes of tables: do the work in steps, with a timer for the next"
     );
 }
 
-pub(super) fn note_sizes(dirty_bytes: u64, freed_bytes: u64) {
-    METER.with_borrow_mut(|meter| {
-        meter.dirty_bytes += dirty_bytes;
-        meter.freed_bytes += freed_bytes;
-    });
+/// Adds to [`Meter::dirty_bytes`], which makes a checkpoint due.
+pub(super) fn note_dirty(bytes: u64) {
+    METER.with_borrow_mut(|meter| meter.dirty_bytes += bytes);
 }
 
-/// Ends the call, without the report of a panic.
-pub(super) fn fail(error: &std::io::Error) -> ! {
+/// Adds to [`Meter::freed_bytes`]. They make a checkpoint due too, because no compaction frees their space before one.
+pub(super) fn note_freed(bytes: u64) {
+    METER.with_borrow_mut(|meter| meter.freed_bytes += bytes);
+}
+
+/// Ends the call because the base cannot be read. Unlike a panic, this prints no message: the call is not at fault.
+pub(super) fn unwind_with_read_error(error: &std::io::Error) -> ! {
     METER.with_borrow_mut(|meter| meter.has_read_error = true);
     resume_unwind(Box::new(format!("a table cannot be read: {error}")))
 }

@@ -1,4 +1,6 @@
-//! One table: its current changes over those of its node. Until a node stores it, they are all its rows.
+//! One table, with bytes as its keys and values: its current changes over the lower layers of its node.
+//!
+//! Until a node stores the table, the current changes are all its rows.
 
 use std::io;
 use std::sync::Arc;
@@ -6,59 +8,55 @@ use std::sync::Arc;
 use traitwire::sync::Mutex;
 
 use super::gaps::Gaps;
-use super::header::{TableId, Totals};
-use super::merge::{Bytes, Changes, Direction, Source, Span, merge, source};
+use super::header::TableId;
+use super::key_range::{Bytes, Direction, KeyRange};
+use super::merge::{Change, Changes, LayerIter, iter_layer, merge};
 use super::meter::{self, CHANGE_OVERHEAD_BYTES};
 use super::store::RowStore;
+use super::totals::Totals;
 
-/// A scan that steps over this many tombstones in a row notes a gap.
-const GAP_ROWS_MIN: usize = 4;
+/// A scan that passes this many consecutive tombstones records a gap.
+const GAP_TOMBSTONES_MIN: usize = 4;
 
-/// It is locked because serializing it, which takes `&self`, freezes it.
+/// A sorted map of bytes. If the base cannot be read, its methods unwind; see [`meter`].
+///
+/// It has a lock because a freeze changes it from within `Serialize::serialize`, which takes `&self`.
 #[derive(Default)]
 pub(crate) struct RawTable(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
+    /// The changes since the last freeze. Scans share them.
     current: Arc<Changes>,
+    /// `None` while all rows are in `current`.
     stored: Option<Stored>,
-    /// Whether it was stored before it became empty.
+    /// Whether the table was stored before it was cleared. The next freeze stores it again, even during an upgrade.
     was_stored: bool,
+    /// The totals of the rows in all layers.
     totals: Totals,
     gaps: Gaps,
 }
 
+/// Connects a table with its lower layers.
 struct Stored {
     store: Arc<RowStore>,
     id: TableId,
-    /// The last key below the current changes, once it is known. Rows that are appended need no lookup there.
-    last: Option<Bytes>,
-}
-
-impl Stored {
-    fn checked<T>(&self, read: io::Result<T>) -> T {
-        read.unwrap_or_else(|error| {
-            self.store.base().iter().for_each(|base| base.damage.note(&error));
-            meter::fail(&error)
-        })
-    }
-
-    fn may_have(&mut self, key: &Bytes) -> bool {
-        if self.last.is_none() {
-            let last = merge(self.store.sources(self.id, &Span::all(), Direction::Down), Direction::Down).next();
-            self.last = Some(self.checked(last.transpose()).unwrap_or_default().0);
-        }
-        Some(key) <= self.last.as_ref()
-    }
+    /// No key in the lower layers is higher than this. It has no bytes if they have no keys, and is `None` until it
+    /// has been looked up.
+    max_key: Option<Bytes>,
 }
 
 impl RawTable {
-    pub(super) fn stored(store: Arc<RowStore>, id: TableId, totals: Totals) -> Self {
-        let stored = Some(Stored { store, id, last: None });
-        let table = Self(Mutex::new(Inner { stored, totals, ..Inner::default() }));
-        // A queue may begin with millions of tombstones. Finding its ends now spares the node's thread that.
-        let find_ends = || [Direction::Up, Direction::Down].map(|direction| table.scan(Span::all()).next(direction));
-        let _has_noted_any_damage = meter::run(meter::Limit::None, find_ends);
+    /// The table of a restored state, whose rows are all in the lower layers of `store`.
+    pub(super) fn restored(store: Arc<RowStore>, id: TableId, totals: Totals) -> Self {
+        let stored = Stored { store, id, max_key: None };
+        let table = Self(Mutex::new(Inner { stored: Some(stored), totals, ..Inner::default() }));
+        // A queue may begin with millions of tombstones. Scanning to both ends records them as gaps now, so that no
+        // command has to pass them. The result is not needed: a read error has been recorded as damage.
+        let _ = meter::run(meter::Limit::None, || {
+            table.scan(KeyRange::all()).next(Direction::Forward);
+            table.scan(KeyRange::all()).next(Direction::Reverse);
+        });
         table
     }
 
@@ -66,120 +64,257 @@ impl RawTable {
         self.0.lock().totals
     }
 
+    /// The value of a row, from the highest layer that has its key.
     pub(crate) fn get(&self, key: &Bytes) -> Option<Bytes> {
         meter::note_read();
-        let Inner { current, stored, .. } = &mut *self.0.lock();
-        if let Some(change) = current.get(key) {
-            return change.clone();
+        let mut inner = self.0.lock();
+        if let Some(value) = inner.current.get(key) {
+            return value.clone();
         }
-        let stored = stored.as_mut()?;
-        stored.may_have(key).then(|| stored.checked(stored.store.get(stored.id, key)))?
+        inner.stored.as_mut()?.get(key)
     }
 
-    /// Writes or removes a row. `old` must be its value so far.
+    /// Writes a row, or removes it if `new` is `None`. `old` must be its value so far, which the totals need.
     pub(crate) fn set(&mut self, key: Bytes, old: Option<&[u8]>, new: Option<Bytes>) {
-        let key_bytes = key.len() as u64 + CHANGE_OVERHEAD_BYTES;
-        let size = |value: &Option<Bytes>| key_bytes + value.as_ref().map_or(0, |value| value.len() as u64);
-        let bytes = size(&new);
-        meter::note_write(bytes);
+        let key_bytes = key.len();
+        let written_bytes = change_bytes(key_bytes, new.as_ref());
+        // Both of these steps may unwind, so they come before anything changes.
+        meter::note_write(written_bytes);
         let mut inner = self.0.lock();
-        let Inner { current, stored, totals, gaps, .. } = &mut *inner;
-        let is_kept = new.is_some() || stored.as_mut().is_some_and(|stored| stored.may_have(&key));
-        let [before, after] =
-            [old, new.as_deref()].map(|it| it.map(|it| Totals::for_row(&key, it)).unwrap_or_default());
-        *totals = totals.minus(before).plus(after);
+        let needs_tombstone = new.is_none() && inner.lower_layers_may_contain(&key);
+
+        let old_totals = row_totals(&key, old);
+        let new_totals = row_totals(&key, new.as_deref());
+        inner.totals = inner.totals.minus(old_totals).plus(new_totals);
         if old.is_none() {
-            gaps.fill(&key);
+            inner.gaps.split_at_row(&key);
         }
-        let current = Arc::make_mut(current);
-        let replaced = if is_kept { current.insert(key, new) } else { current.remove(&key) };
-        meter::note_sizes(
-            bytes.saturating_sub(replaced.as_ref().map_or(0, size)),
-            before.bytes.saturating_sub(after.bytes),
-        );
-        // serde may skip an empty table, and the base then drops it without its tombstones.
-        if totals.rows == 0 && stored.is_some() {
+        let current = Arc::make_mut(&mut inner.current);
+        let replaced = if new.is_some() || needs_tombstone { current.insert(key, new) } else { current.remove(&key) };
+
+        let replaced_bytes = replaced.map_or(0, |value| change_bytes(key_bytes, value.as_ref()));
+        meter::note_dirty(written_bytes.saturating_sub(replaced_bytes));
+        meter::note_freed(old_totals.bytes.saturating_sub(new_totals.bytes));
+
+        // serde may skip an empty table, whose tombstones would then never reach the base. So it gives up its id.
+        if inner.totals.rows == 0 && inner.stored.is_some() {
             drop(inner);
             self.clear();
         }
     }
 
+    /// Removes all rows without writing tombstones. The table gives up its id, so compactions drop its rows after the
+    /// next flush.
     pub(crate) fn clear(&mut self) {
-        let old = std::mem::take(self);
-        let old = old.0.lock();
+        // Dropping the old table tells the meter that its rows are freed.
+        let old_table = std::mem::take(self);
+        let old = old_table.0.lock();
         self.0.lock().was_stored = old.was_stored || old.stored.is_some();
     }
 
-    pub(crate) fn scan(&self, span: Span) -> RawScan<'_> {
-        RawScan { table: self, span, ends: [None, None] }
+    /// Begins a scan. It reads nothing until it is asked for a row.
+    pub(crate) fn scan(&self, range: KeyRange) -> RawScan<'_> {
+        RawScan { table: self, remaining: range, forward: None, reverse: None }
     }
 
-    /// Hands the current changes to a store, and returns the id there. `None` if the table stays in memory.
-    pub(super) fn freeze(&self, store: &Arc<RowStore>, stores_new: bool) -> Option<TableId> {
-        let (Inner { current, stored, was_stored, .. }, mut below) = (&mut *self.0.lock(), store.below.lock());
-        if stored.is_none() && (stores_new || *was_stored) {
-            below.last_id += 1;
-            *stored = Some(Stored { store: store.clone(), id: below.last_id, last: Some(Bytes::default()) });
+    /// Moves the current changes into `store` as a frozen layer, and returns the table's id there.
+    ///
+    /// `None` if the table must be saved as a map: it is new while new tables are not stored, or its lower layers are
+    /// in another store.
+    pub(super) fn freeze(&self, store: &Arc<RowStore>, stores_new_tables: bool) -> Option<TableId> {
+        let mut guard = self.0.lock();
+        let inner = &mut *guard;
+        let mut lower = store.lower.lock();
+        if inner.stored.is_none() && (stores_new_tables || inner.was_stored) {
+            lower.last_id += 1;
+            inner.stored = Some(Stored { store: store.clone(), id: lower.last_id, max_key: Some(Bytes::default()) });
         }
-        let Stored { id, last, .. } = stored.as_mut().filter(|stored| Arc::ptr_eq(&stored.store, store))?;
-        if let Some((newest, _)) = current.last_key_value() {
-            *last = last.take().map(|last| last.max(newest.clone()));
-            let freeze = below.freeze;
-            below.frozen.0.insert((*id, freeze), std::mem::take(current));
+        let stored = inner.stored.as_mut()?;
+        if !Arc::ptr_eq(&stored.store, store) {
+            return None;
         }
-        Some(*id)
+        // A table without current changes needs no layer.
+        if let Some((highest_key, _)) = inner.current.last_key_value() {
+            stored.raise_max_key(highest_key);
+            let freeze = lower.last_freeze;
+            lower.frozen.insert(stored.id, freeze, std::mem::take(&mut inner.current));
+        }
+        Some(stored.id)
     }
 }
 
+/// A command that drops a table frees all its rows.
 impl Drop for RawTable {
     fn drop(&mut self) {
-        meter::note_sizes(0, self.totals().bytes);
+        meter::note_freed(self.totals().bytes);
     }
 }
 
-/// Reads the rows of a span from both ends.
+/// About what a change takes in memory. Without a value, it is a tombstone.
+fn change_bytes(key_bytes: usize, value: Option<&Bytes>) -> u64 {
+    let value_bytes = value.map_or(0, |value| value.len());
+    key_bytes as u64 + value_bytes as u64 + CHANGE_OVERHEAD_BYTES
+}
+
+/// What a row adds to the totals, which is nothing if it does not exist.
+fn row_totals(key: &[u8], value: Option<&[u8]>) -> Totals {
+    match value {
+        Some(value) => Totals::for_row(key, value),
+        None => Totals::default(),
+    }
+}
+
+impl Inner {
+    fn lower_layers_may_contain(&mut self, key: &Bytes) -> bool {
+        match &mut self.stored {
+            Some(stored) => stored.may_contain(key),
+            None => false,
+        }
+    }
+
+    /// The newest change of each key in a range, from all layers.
+    fn merge_layers(&self, range: &KeyRange, direction: Direction) -> LayerIter {
+        let mut layers = match &self.stored {
+            Some(stored) => stored.store.layer_iters(stored.id, range, direction),
+            None => Vec::new(),
+        };
+        layers.insert(0, iter_layer(self.current.clone(), range.clone(), direction));
+        merge(layers, direction)
+    }
+
+    /// The next change of a merge of this table's layers. Unwinds if the base cannot be read.
+    fn next_change(&self, merged: &mut LayerIter) -> Option<Change> {
+        let change = merged.next()?;
+        match &self.stored {
+            Some(stored) => Some(stored.or_unwind(change)),
+            // All rows are in memory, where no read fails.
+            None => change.ok(),
+        }
+    }
+}
+
+impl Stored {
+    /// The value of a row in the lower layers.
+    fn get(&mut self, key: &Bytes) -> Option<Bytes> {
+        if !self.may_contain(key) {
+            return None;
+        }
+        self.or_unwind(self.store.get(self.id, key))
+    }
+
+    /// Whether the lower layers may have a key. They cannot if it is above their highest, so appending a row needs no
+    /// lookup there.
+    fn may_contain(&mut self, key: &Bytes) -> bool {
+        let max_key = match &self.max_key {
+            Some(max_key) => max_key,
+            None => self.max_key.insert(self.read_max_key()),
+        };
+        key <= max_key
+    }
+
+    /// The highest key in the lower layers, including tombstones, or no bytes if they have none.
+    fn read_max_key(&self) -> Bytes {
+        let layers = self.store.layer_iters(self.id, &KeyRange::all(), Direction::Reverse);
+        let Some(last_change) = merge(layers, Direction::Reverse).next() else { return Bytes::default() };
+        let (key, _) = self.or_unwind(last_change);
+        key
+    }
+
+    /// Notes that a key enters the lower layers. If their highest key is still unknown, its lookup will see this one.
+    fn raise_max_key(&mut self, key: &Bytes) {
+        if let Some(max_key) = &mut self.max_key
+            && *key > *max_key
+        {
+            max_key.clone_from(key);
+        }
+    }
+
+    /// Unwraps the result of a read. An error is recorded as damage, and ends the call.
+    fn or_unwind<T>(&self, read: io::Result<T>) -> T {
+        match read {
+            Ok(value) => value,
+            Err(error) => {
+                if let Some(opened) = self.store.base() {
+                    opened.damage.note(&error);
+                }
+                meter::unwind_with_read_error(&error)
+            }
+        }
+    }
+}
+
+/// Reads the rows of a key range from both ends.
 pub(crate) struct RawScan<'a> {
     table: &'a RawTable,
-    /// What neither end has passed.
-    span: Span,
-    ends: [Option<Source>; 2],
+    /// The keys that neither end has passed. The ends share this range, so they never cross.
+    remaining: KeyRange,
+    /// Each end has its own merge of the layers, which it begins when it needs a change.
+    forward: Option<LayerIter>,
+    reverse: Option<LayerIter>,
+}
+
+/// The result of one search for the next row.
+struct Search {
+    /// The key and the value, or `None` if the range has no more rows.
+    row: Option<(Bytes, Bytes)>,
+    /// Whether the keys that the search has passed are worth recording as a gap.
+    has_passed_gap: bool,
 }
 
 impl RawScan<'_> {
+    /// The key and the value of the next row at one end. After the first `None`, both ends return `None`.
     pub(crate) fn next(&mut self, direction: Direction) -> Option<(Bytes, Bytes)> {
         meter::note_read();
-        let Inner { current, stored, gaps, .. } = &mut *self.table.0.lock();
-        let (span, changes) = (&mut self.span, &mut self.ends[direction as usize]);
-        let (mut gap, mut skipped) = (span.clone(), 0);
-        let row = loop {
-            if (changes.is_none() || skipped > 0) && gaps.skip(span, direction) {
-                (*changes, skipped) = (None, GAP_ROWS_MIN);
-            }
-            if span.is_empty() {
-                break None;
-            }
-            let changes = changes.get_or_insert_with(|| {
-                let below = stored.iter().flat_map(|it| it.store.sources(it.id, span, direction));
-                merge([source(current.clone(), span.clone(), direction)].into_iter().chain(below).collect(), direction)
-            });
-            let change = changes.next().transpose();
-            let change = if let Some(stored) = stored { stored.checked(change) } else { change.ok().flatten() };
-            let Some((key, value)) = change.filter(|(key, _)| span.contains(key)) else { break None };
-            span.pass(&key, direction);
-            match value {
-                Some(value) => break Some((key, value)),
-                None => skipped += 1,
-            }
-        };
-        match (&row, direction) {
-            (None, _) => span.end = Bytes::default(),
-            (Some(_), _) if skipped < GAP_ROWS_MIN => {}
-            (Some((key, _)), Direction::Up) => gap.pass(key, Direction::Down),
-            (Some((key, _)), Direction::Down) => gap.pass(key, Direction::Up),
+        let mut inner = self.table.0.lock();
+        let mut searched = self.remaining.clone();
+        let Search { row, has_passed_gap } = self.search(&inner, direction);
+        if row.is_none() {
+            self.remaining.clear();
         }
-        if skipped >= GAP_ROWS_MIN && !gap.is_empty() {
-            gaps.add(gap);
+        if has_passed_gap {
+            // The gap reaches from where the search began up to the row. Without a row, it is the whole range.
+            if let Some((key, _)) = &row {
+                searched.advance_past(key, direction.opposite());
+            }
+            if !searched.is_empty() {
+                inner.gaps.add(searched);
+            }
         }
         row
+    }
+
+    /// Advances one end past gaps and tombstones, and past the next row.
+    fn search(&mut self, inner: &Inner, direction: Direction) -> Search {
+        let merged = match direction {
+            Direction::Forward => &mut self.forward,
+            Direction::Reverse => &mut self.reverse,
+        };
+        let mut tombstones = 0;
+        let mut has_jumped = false;
+        let row = loop {
+            // Gaps are looked up only at the start and after a tombstone, so a scan over plain rows pays nothing.
+            let may_be_in_gap = merged.is_none() || tombstones > 0;
+            if may_be_in_gap && inner.gaps.skip(&mut self.remaining, direction) {
+                // A merge cannot seek, so a new one begins behind the gap.
+                *merged = None;
+                has_jumped = true;
+            }
+            if self.remaining.is_empty() {
+                break None;
+            }
+            let changes = merged.get_or_insert_with(|| inner.merge_layers(&self.remaining, direction));
+            let Some((key, value)) = inner.next_change(changes) else { break None };
+            // The other end may have passed this key since the merge began.
+            if !self.remaining.contains(&key) {
+                break None;
+            }
+            self.remaining.advance_past(&key, direction);
+            match value {
+                Some(value) => break Some((key, value)),
+                None => tombstones += 1,
+            }
+        };
+        // After a jump, the known gap grows by any tombstones next to it, however few.
+        Search { row, has_passed_gap: has_jumped || tombstones >= GAP_TOMBSTONES_MIN }
     }
 }

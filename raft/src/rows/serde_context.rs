@@ -1,114 +1,160 @@
 //! Lets a node reach the tables in a state, which it sees only through serde.
 //!
-//! The node says what it wants for the time of one call on one thread. Outside of that, a table is a map.
+//! serde passes no argument of ours to a field. So the node sets a thread-local context around its call of serde, and
+//! each table consults that. Without a context, a table is a map.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::frozen::FrozenRows;
-use super::header::{Listed, TableId, TablesHeader, Totals};
-use super::merge::{Direction, Span, merge};
+use super::header::{TableId, TableInfo, TablesHeader};
+use super::key_range::{Direction, KeyRange};
+use super::merge::{LayerIter, merge};
 use super::raw::RawTable;
 use super::store::RowStore;
+use super::totals::Totals;
 
 /// The only field that a table has in a digest.
 pub(crate) const PLACEHOLDER_FIELD: &str = "<table>";
 
-/// A stored table is saved as this text and its id. A program that expects a map there quotes it.
-const REFERENCE: &str = "keep this a `Table`: its rows are on disk, as table ";
+/// A stored table is saved as this text and its id. It is a sentence, because a binary that expects a map there quotes
+/// it in its error.
+const REFERENCE_PREFIX: &str = "keep this a `Table`: its rows are on disk, as table ";
 
-/// Checks that a key and a value can be decoded.
+/// Checks that a key and a value can be decoded with the types of their table.
 pub(crate) type CheckRow = fn(&[u8], &[u8]) -> Result<(), String>;
 
-enum Scope {
-    Freeze { store: Arc<RowStore>, stores_new: bool, outline: TablesHeader },
-    Restore { store: Arc<RowStore>, outline: TablesHeader, found: RestoredTables },
-    Sum { tables: u64, totals: Totals },
+/// Why the node calls serde, with what the tables need for that, and what they have reported so far.
+enum SerdeContext {
+    /// The state is saved. Each table freezes its changes, and adds itself to `header`.
+    Freeze { store: Arc<RowStore>, stores_new_tables: bool, header: TablesHeader },
+    /// A saved state is loaded or checked. Each reference is looked up in `header`, and added to `restored`.
+    Restore { store: Arc<RowStore>, header: TablesHeader, restored: RestoredTables },
+    /// The state is hashed. Each table counts itself, and adds its totals.
+    Digest { table_count: u64, totals: Totals },
+    /// The value of a row is encoded. It must contain no table, because a freeze would never find that.
     Row,
 }
 
 thread_local! {
-    static SCOPE: RefCell<Option<Scope>> = const { RefCell::new(None) };
+    static CONTEXT: RefCell<Option<SerdeContext>> = const { RefCell::new(None) };
 }
 
-/// The scope of a call that goes on in another thread.
-pub(crate) struct DetachedContext(Option<Scope>);
+/// The context of a call, on its way to another thread that continues the call.
+pub(crate) struct DetachedContext(Option<SerdeContext>);
 
 impl DetachedContext {
+    /// Takes the context away from this thread.
     pub(crate) fn detach() -> Self {
-        Self(SCOPE.take())
+        Self(CONTEXT.take())
     }
 
+    /// Makes it the context of this thread.
     pub(crate) fn attach(self) {
-        SCOPE.set(self.0);
+        CONTEXT.set(self.0);
     }
 }
 
-fn within<T>(scope: Scope, work: impl FnOnce() -> T) -> (T, Option<Scope>) {
-    struct Outer(Option<Scope>);
-    impl Drop for Outer {
+/// Runs `work` in a context. Returns its result, and the context as the tables have left it.
+fn with_context<T>(context: SerdeContext, work: impl FnOnce() -> T) -> (T, Option<SerdeContext>) {
+    /// Puts the outer context back when it is dropped, so also after a panic.
+    struct OuterContext(Option<SerdeContext>);
+
+    impl Drop for OuterContext {
         fn drop(&mut self) {
-            SCOPE.set(self.0.take());
+            CONTEXT.set(self.0.take());
         }
     }
-    let _outer = Outer(SCOPE.replace(Some(scope)));
-    (work(), SCOPE.take())
+
+    let _outer = OuterContext(CONTEXT.replace(Some(context)));
+    let result = work();
+    (result, CONTEXT.take())
 }
 
-/// Freezes the tables that `save` serializes. Without `stores_new`, those that are still in memory stay maps.
-pub(crate) fn freeze<T>(store: &Arc<RowStore>, stores_new: bool, save: impl FnOnce() -> T) -> (T, FrozenRows) {
-    store.below.lock().freeze += 1;
-    let scope = Scope::Freeze { store: store.clone(), stores_new, outline: TablesHeader::default() };
-    let (saved, Some(Scope::Freeze { outline, .. })) = within(scope, save) else { unreachable!("scopes nest") };
-    (saved, FrozenRows::new(store.clone(), outline))
+/// Freezes the tables that `save` serializes, and returns its result with their rows.
+///
+/// Without `stores_new_tables`, a table that has never been stored is saved as a map, which older releases can read.
+pub(crate) fn freeze<T>(store: &Arc<RowStore>, stores_new_tables: bool, save: impl FnOnce() -> T) -> (T, FrozenRows) {
+    store.lower.lock().last_freeze += 1;
+    let context = SerdeContext::Freeze { store: store.clone(), stores_new_tables, header: TablesHeader::default() };
+    let (saved, context) = with_context(context, save);
+    let Some(SerdeContext::Freeze { header, .. }) = context else { unreachable!("contexts nest") };
+    (saved, FrozenRows::new(store.clone(), header))
 }
 
-/// Whether the freeze that runs has stored a table.
+/// Whether a freeze runs on this thread, and has written a reference to a table.
 pub(crate) fn has_frozen_tables() -> bool {
-    SCOPE.with_borrow(|scope| matches!(scope, Some(Scope::Freeze { outline, .. }) if !outline.tables.is_empty()))
+    CONTEXT.with_borrow(|context| match context {
+        Some(SerdeContext::Freeze { header, .. }) => !header.tables.is_empty(),
+        _ => false,
+    })
 }
 
-/// Connects the tables that `load` deserializes with a store.
+/// Connects the tables that `load` deserializes with `store`, and returns its result with those tables.
 pub(crate) fn restore<T>(
     store: &Arc<RowStore>,
-    outline: &TablesHeader,
+    header: &TablesHeader,
     load: impl FnOnce() -> T,
 ) -> (T, RestoredTables) {
-    let scope = Scope::Restore { store: store.clone(), outline: outline.clone(), found: RestoredTables::default() };
-    let (loaded, Some(Scope::Restore { found, .. })) = within(scope, load) else { unreachable!("scopes nest") };
-    (loaded, found)
+    let restored = RestoredTables::default();
+    let context = SerdeContext::Restore { store: store.clone(), header: header.clone(), restored };
+    let (loaded, context) = with_context(context, load);
+    let Some(SerdeContext::Restore { restored, .. }) = context else { unreachable!("contexts nest") };
+    (loaded, restored)
 }
 
-/// Counts and sums the tables that `walk` serializes, without reading a row.
-pub(crate) fn digest(walk: impl FnOnce()) -> (u64, Totals) {
-    let scope = Scope::Sum { tables: 0, totals: Totals::default() };
-    let ((), Some(Scope::Sum { tables, totals })) = within(scope, walk) else { unreachable!("scopes nest") };
-    (tables, totals)
+/// Returns the number of tables that `hash` serializes, and the sum of their totals. No row is read.
+pub(crate) fn digest(hash: impl FnOnce()) -> (u64, Totals) {
+    let context = SerdeContext::Digest { table_count: 0, totals: Totals::default() };
+    let ((), context) = with_context(context, hash);
+    let Some(SerdeContext::Digest { table_count, totals }) = context else { unreachable!("contexts nest") };
+    (table_count, totals)
 }
 
-/// Refuses the tables that `encode` serializes.
+/// Runs `encode` for the value of a row. Any table that it serializes fails.
 pub(crate) fn in_row<T>(encode: impl FnOnce() -> T) -> T {
-    within(Scope::Row, encode).0
+    let (encoded, _) = with_context(SerdeContext::Row, encode);
+    encoded
 }
 
-/// The stored tables that a program has found in a snapshot.
+/// The stored tables that this binary has found in a snapshot, each with the check for its types.
 #[derive(Default)]
 pub(crate) struct RestoredTables(BTreeMap<TableId, CheckRow>);
 
 impl RestoredTables {
+    /// Checks that this binary can decode a row. Any row of a table that its state lacks passes: nothing will read it.
     pub(crate) fn check_row(&self, table: TableId, key: &[u8], value: &[u8]) -> Result<(), String> {
-        self.0.get(&table).map_or(Ok(()), |check| check(key, value))
+        match self.0.get(&table) {
+            Some(check) => check(key, value),
+            None => Ok(()),
+        }
     }
 
-    /// Checks about this many bytes of rows, at both ends of the tables. Read errors are left to the scrub.
+    /// Checks about `bytes_max` of rows, in equal shares at both ends of each table.
     pub(crate) fn check_ends(&self, store: &RowStore, bytes_max: u64) -> Result<(), String> {
-        let bytes_max = bytes_max / (2 * self.0.len().max(1)) as u64;
-        for (table, direction) in self.0.keys().flat_map(|table| [(*table, Direction::Up), (*table, Direction::Down)]) {
-            let (mut changes, mut bytes) = (merge(store.sources(table, &Span::all(), direction), direction), 0);
-            while let Some(Ok((key, value))) = changes.next().filter(|_| bytes < bytes_max) {
-                let Some(value) = value else { continue };
-                bytes += Totals::row_bytes(&key, &value);
+        let end_count = 2 * self.0.len().max(1);
+        let bytes_per_end = bytes_max / end_count as u64;
+        for &table in self.0.keys() {
+            for direction in [Direction::Forward, Direction::Reverse] {
+                let changes = merge(store.layer_iters(table, &KeyRange::all(), direction), direction);
+                self.check_first_rows(table, changes, bytes_per_end)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the rows among `changes` until they add up to `bytes_max`.
+    fn check_first_rows(&self, table: TableId, changes: LayerIter, bytes_max: u64) -> Result<(), String> {
+        let mut checked_bytes = 0;
+        for change in changes {
+            // A read error says nothing about this binary, and is left to the scrub.
+            let Ok((key, value)) = change else { break };
+            if checked_bytes >= bytes_max {
+                break;
+            }
+            if let Some(value) = value {
+                checked_bytes += Totals::row_bytes(&key, &value);
                 self.check_row(table, &key, &value)?;
             }
         }
@@ -116,50 +162,57 @@ impl RestoredTables {
     }
 }
 
-/// How a table is serialized now.
-pub(crate) enum Form {
-    Rows,
+/// How a table is serialized in the current context.
+pub(crate) enum Representation {
+    /// As a map or a set, with all its rows.
+    Inline,
+    /// As this text, which names a stored table.
     Reference(String),
-    /// A struct with [`PLACEHOLDER_FIELD`].
-    Marker,
+    /// As a struct whose only field is [`PLACEHOLDER_FIELD`].
+    Placeholder,
+    /// Not at all: the table is within a row, which is an error.
     Nested,
 }
 
-pub(crate) fn form(table: &RawTable, key: fn() -> String) -> Form {
-    SCOPE.with_borrow_mut(|scope| match scope {
-        Some(Scope::Freeze { store, stores_new, outline }) => {
-            table.freeze(store, *stores_new).map_or(Form::Rows, |id| {
-                outline.tables.insert(id, Listed { key: key(), totals: table.totals() });
-                Form::Reference(format!("{REFERENCE}{id}"))
-            })
+/// Reports a table to the context, and returns how to serialize it. During a freeze, this freezes the table.
+pub(crate) fn representation(table: &RawTable, key_kind: fn() -> String) -> Representation {
+    CONTEXT.with_borrow_mut(|context| match context {
+        Some(SerdeContext::Freeze { store, stores_new_tables, header }) => {
+            let Some(id) = table.freeze(store, *stores_new_tables) else { return Representation::Inline };
+            header.tables.insert(id, TableInfo { key: key_kind(), totals: table.totals() });
+            Representation::Reference(format!("{REFERENCE_PREFIX}{id}"))
         }
-        Some(Scope::Sum { tables, totals }) => {
-            (*tables, *totals) = (*tables + 1, totals.plus(table.totals()));
-            Form::Marker
+        Some(SerdeContext::Digest { table_count, totals }) => {
+            *table_count += 1;
+            *totals = totals.plus(table.totals());
+            Representation::Placeholder
         }
-        Some(Scope::Row) => Form::Nested,
-        Some(Scope::Restore { .. }) | None => Form::Rows,
+        Some(SerdeContext::Row) => Representation::Nested,
+        Some(SerdeContext::Restore { .. }) | None => Representation::Inline,
     })
 }
 
+/// Whether a restore runs on this thread, so that a table may meet a reference in place of its rows.
 pub(crate) fn is_restoring() -> bool {
-    SCOPE.with_borrow(|scope| matches!(scope, Some(Scope::Restore { .. })))
+    CONTEXT.with_borrow(|context| matches!(context, Some(SerdeContext::Restore { .. })))
 }
 
-/// The table that a [`Form::Reference`] names. `None` if the text is something else.
-pub(crate) fn resolve(reference: &str, key: &str, check: CheckRow) -> Option<Result<RawTable, String>> {
-    SCOPE.with_borrow_mut(|scope| {
-        let Some(Scope::Restore { store, outline, found }) = scope else { return None };
-        let id = reference.strip_prefix(REFERENCE)?.parse().ok()?;
-        let listed = outline.tables.get(&id)?;
-        if listed.key != key {
-            let stored = traitwire::log::Excerpt(&listed.key);
+/// The table that a [`Representation::Reference`] names, or an error if its keys are not of the expected kind.
+///
+/// `None` if no restore runs, or the text is not a reference to a table of its snapshot.
+pub(crate) fn resolve(reference: &str, key_kind: &str, check: CheckRow) -> Option<Result<RawTable, String>> {
+    CONTEXT.with_borrow_mut(|context| {
+        let Some(SerdeContext::Restore { store, header, restored }) = context else { return None };
+        let id = reference.strip_prefix(REFERENCE_PREFIX)?.parse().ok()?;
+        let info = header.tables.get(&id)?;
+        if info.key != key_kind {
+            let stored_kind = traitwire::log::Excerpt(&info.key);
             return Some(Err(format!(
-                "a table has keys of the kind `{stored}`, and this binary expects `{key}`: keep its key type, and \
-                 move the rows to a new table"
+                "a table has keys of the kind `{stored_kind}`, and this binary expects `{key_kind}`: keep its key \
+                 type, and move the rows to a new table"
             )));
         }
-        found.0.insert(id, check);
-        Some(Ok(RawTable::stored(store.clone(), id, listed.totals)))
+        restored.0.insert(id, check);
+        Some(Ok(RawTable::restored(store.clone(), id, info.totals)))
     })
 }

@@ -1,4 +1,4 @@
-//! What the tables of one node share: their frozen changes, and their base.
+//! What the tables of one node share: their frozen layers, and their base.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -8,165 +8,248 @@ use std::sync::{Arc, MutexGuard};
 use traitwire::sync::Mutex;
 
 use super::backend::{Backend, OpenBase};
-use super::base::{FileVerifier, Rows, View, is_damage};
+use super::base::{BaseView, TableChanges};
+use super::damage::{FileVerifier, is_damage};
 use super::header::{TableId, TablesHeader};
-use super::merge::{Bytes, Changes, Direction, Source, Span, source};
+use super::key_range::{Bytes, Direction, KeyRange};
+use super::merge::{Change, Changes, LayerIter, iter_layer};
 use super::stream::read_rows;
 use crate::services::raft::Index;
 use crate::storage::StorageError;
 
-/// Fewer rows are restored to memory, so that a start with them writes nothing.
+/// A full snapshot with fewer bytes of rows is restored to memory, so that a start with it writes nothing.
 const LOADED_BYTES_MIN: u64 = 4 << 20;
 
+/// Holds the lower layers of all tables of a node.
 pub(crate) struct RowStore {
-    place: Backend,
-    pub(super) below: Mutex<Below>,
+    backend: Backend,
+    /// Reads take this lock, so it is never held during I/O.
+    pub(super) lower: Mutex<LowerLayers>,
     /// Held while the base is written or replaced.
     writing: Mutex<()>,
     is_closed: AtomicBool,
 }
 
-/// All that is below the current changes.
+/// All that is below the current changes. A clone shares the rows.
 #[derive(Clone, Default)]
-pub(super) struct Below {
-    pub(super) frozen: Layers,
+pub(super) struct LowerLayers {
+    pub(super) frozen: FrozenLayers,
+    /// `None` until rows are first written to a base.
     pub(super) base: Option<Arc<OpenBase>>,
+    /// The highest id that a table has been given.
     pub(super) last_id: TableId,
-    /// The number of the last freeze.
-    pub(super) freeze: u64,
+    /// The number of the last freeze. Freezes count from 1.
+    pub(super) last_freeze: u64,
 }
 
-/// Changes by their table and the number of their freeze.
-#[derive(Clone, Default)]
-pub(super) struct Layers(pub(super) BTreeMap<(TableId, u64), Arc<Changes>>);
+impl LowerLayers {
+    /// The base as it is now, if there is one.
+    pub(super) fn view(&self) -> Option<Arc<dyn BaseView>> {
+        self.base.as_ref().map(|opened| opened.base.view())
+    }
+}
 
-impl Layers {
-    pub(super) fn read(outline: &TablesHeader, stream: &mut dyn Read) -> io::Result<Self> {
-        let mut tables = BTreeMap::<_, Vec<_>>::new();
-        read_rows(outline, stream).try_for_each(|row| row.map(|(id, row)| tables.entry(id).or_default().push(row)))?;
-        Ok(Self(tables.into_iter().map(|(id, rows)| ((id, 0), Arc::new(Changes::from_iter(rows)))).collect()))
+/// The frozen layers of all tables, by their table and the number of their freeze.
+#[derive(Clone, Default)]
+pub(super) struct FrozenLayers(BTreeMap<(TableId, u64), Arc<Changes>>);
+
+impl FrozenLayers {
+    /// Reads the rows of a snapshot into one layer for each table.
+    pub(super) fn read(header: &TablesHeader, stream: &mut dyn Read) -> io::Result<Self> {
+        /// The rows of a snapshot are older than any that this node freezes later.
+        const BEFORE_ALL_FREEZES: u64 = 0;
+
+        let mut changes_by_table = BTreeMap::<TableId, Vec<Change>>::new();
+        for row in read_rows(header, stream) {
+            let (table, change) = row?;
+            changes_by_table.entry(table).or_default().push(change);
+        }
+        let mut layers = Self::default();
+        for (table, changes) in changes_by_table {
+            layers.insert(table, BEFORE_ALL_FREEZES, Arc::new(Changes::from_iter(changes)));
+        }
+        Ok(layers)
+    }
+
+    /// Adds the changes that a freeze has taken from a table.
+    pub(super) fn insert(&mut self, table: TableId, freeze: u64, changes: Arc<Changes>) {
+        self.0.insert((table, freeze), changes);
+    }
+
+    /// Removes the layers of a freeze and of all earlier ones.
+    pub(super) fn remove_up_to(&mut self, last_freeze: u64) {
+        self.0.retain(|(_, freeze), _| *freeze > last_freeze);
+    }
+
+    /// An iterator over a key range for each frozen layer of a table, and then for each run of `base`: newest first.
+    pub(super) fn layer_iters(
+        &self,
+        base: Option<&dyn BaseView>,
+        table: TableId,
+        range: &KeyRange,
+        direction: Direction,
+    ) -> Vec<LayerIter> {
+        let mut layers = Vec::new();
+        for changes in self.newest_first(table) {
+            layers.push(iter_layer(changes.clone(), range.clone(), direction));
+        }
+        if let Some(base) = base {
+            layers.extend(base.layer_iters(table, range, direction));
+        }
+        layers
     }
 
     fn newest_first(&self, table: TableId) -> impl Iterator<Item = &Arc<Changes>> {
         self.0.range((table, 0)..=(table, u64::MAX)).rev().map(|(_, changes)| changes)
     }
-
-    pub(super) fn sources(&self, base: Option<&dyn View>, table: TableId, span: &Span, way: Direction) -> Vec<Source> {
-        let frozen = self.newest_first(table).map(|changes| source(changes.clone(), span.clone(), way));
-        frozen.chain(base.into_iter().flat_map(|base| base.sources(table, span, way))).collect()
-    }
-}
-
-impl Below {
-    pub(super) fn view(&self) -> Option<Arc<dyn View>> {
-        self.base.as_ref().map(|opened| opened.base.view())
-    }
 }
 
 impl RowStore {
-    pub(crate) fn new(place: Backend) -> Arc<Self> {
-        Arc::new(Self { place, below: Mutex::default(), writing: Mutex::default(), is_closed: false.into() })
+    /// A store without rows. It touches the backend only when it first opens or creates a base.
+    pub(crate) fn new(backend: Backend) -> Arc<Self> {
+        Arc::new(Self { backend, lower: Mutex::default(), writing: Mutex::default(), is_closed: false.into() })
     }
 
+    /// The value of a row in the lower layers. `None` if the row does not exist or was removed.
     pub(super) fn get(&self, table: TableId, key: &Bytes) -> io::Result<Option<Bytes>> {
-        let below = self.below.lock();
-        if let Some(change) = below.frozen.newest_first(table).find_map(|changes| changes.get(key)) {
-            return Ok(change.clone());
+        let lower = self.lower.lock();
+        if let Some(value) = lower.frozen.newest_first(table).find_map(|changes| changes.get(key)) {
+            return Ok(value.clone());
         }
-        let view = below.view();
-        drop(below);
-        view.map_or(Ok(None), |view| view.get(table, key))
+        let Some(view) = lower.view() else { return Ok(None) };
+        drop(lower);
+        view.get(table, key)
     }
 
-    pub(super) fn sources(&self, table: TableId, span: &Span, direction: Direction) -> Vec<Source> {
-        let below = self.below.lock();
-        below.frozen.sources(below.view().as_deref(), table, span, direction)
+    /// An iterator over a key range for each lower layer of a table, newest first.
+    pub(super) fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<LayerIter> {
+        let lower = self.lower.lock();
+        lower.frozen.layer_iters(lower.view().as_deref(), table, range, direction)
     }
 
     pub(super) fn base(&self) -> Option<Arc<OpenBase>> {
-        self.below.lock().base.clone()
+        self.lower.lock().base.clone()
     }
 
-    /// Whether snapshots of this node may hold only changes.
+    /// Whether there is a base that outlasts the process. Only then may snapshots of this node hold just changes.
     pub(crate) fn has_files(&self) -> bool {
-        self.base().is_some_and(|base| base.number.is_some())
+        self.base().is_some_and(|opened| opened.number.is_some())
     }
 
+    /// The size of the files of the base.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.base().map_or(0, |opened| opened.base.view().file_bytes())
     }
 
+    /// The first error in reading the base, if there has been one.
     pub(crate) fn damage(&self) -> Option<StorageError> {
         self.base()?.damage.get()
     }
 
-    /// The files of the base. Notes damage if some are missing.
+    /// A verifier for each file of the base. If the manifest is damaged or a file is missing, this records the damage
+    /// and returns none.
     pub(crate) fn file_verifiers(&self) -> Vec<FileVerifier> {
         let Some(opened) = self.base() else { return Vec::new() };
-        let files = opened.base.file_verifiers();
-        files.as_ref().err().into_iter().filter(|error| is_damage(error)).for_each(|error| opened.damage.note(error));
-        files.unwrap_or_default()
+        match opened.base.file_verifiers() {
+            Ok(verifiers) => verifiers,
+            Err(error) => {
+                if is_damage(&error) {
+                    opened.damage.note(&error);
+                }
+                Vec::new()
+            }
+        }
     }
 
-    /// Opens the base that the snapshot at an index needs, unless it is open.
-    pub(crate) fn open(&self, index: Index, outline: &TablesHeader) -> Result<(), StorageError> {
-        let is_open = |number| self.base().is_some_and(|base| base.number == Some(number));
-        if let Some(needed) = outline.base.filter(|needed| !is_open(needed.number)) {
-            self.set_base(Some(self.place.open(needed, index)?));
+    /// Opens the base that the snapshot at `index` needs, unless it is open or the snapshot is a full one.
+    pub(crate) fn open(&self, index: Index, header: &TablesHeader) -> Result<(), StorageError> {
+        let Some(needed) = header.base else { return Ok(()) };
+        let is_open = self.base().is_some_and(|opened| opened.number == Some(needed.number));
+        if !is_open {
+            self.set_base(Some(self.backend.open(needed, index)?));
         }
         Ok(())
     }
 
-    /// Replaces all rows by those of the snapshot at an index. Returns whether the base had them already.
-    pub(crate) fn restore(&self, index: Index, outline: &TablesHeader, stream: &mut dyn Read) -> io::Result<bool> {
+    /// Replaces all rows by those of the snapshot at `index`.
+    ///
+    /// Returns `true` without reading `stream` if the base has those rows already, or if there are no tables.
+    pub(crate) fn restore(&self, index: Index, header: &TablesHeader, stream: &mut dyn Read) -> io::Result<bool> {
         let _writing = self.begin_writing()?;
-        self.set_frozen(Layers::default());
-        self.below.lock().last_id = outline.last_id;
-        self.open(index, outline).map_err(io::Error::other)?;
-        if outline.is_full() {
+        self.set_frozen(FrozenLayers::default());
+        self.lower.lock().last_id = header.last_id;
+        if header.is_full() {
             self.set_base(None);
+        } else {
+            self.open(index, header).map_err(io::Error::other)?;
         }
-        let is_folder = matches!(self.place, Backend::Directory { .. });
-        if outline.tables.is_empty() && index > 0 && is_folder {
-            let _only_takes_space = self.place.remove_bases();
-        }
-        if outline.tables.is_empty() || self.base().is_some_and(|opened| opened.base.view().index() == index) {
+
+        let is_directory = matches!(self.backend, Backend::Directory { .. });
+        if header.tables.is_empty() {
+            // Index 0 is the initial state. Only a real snapshot shows that no base is needed any more.
+            if index > 0 && is_directory {
+                // If this fails, the old base only takes space.
+                let _ = self.backend.remove_bases();
+            }
             return Ok(true);
         }
-        let bytes = outline.totals().bytes;
-        if outline.is_full() && (bytes >= LOADED_BYTES_MIN || !is_folder) {
+        let is_flushed = self.base().is_some_and(|opened| opened.base.view().index() == index);
+        if is_flushed {
+            return Ok(true);
+        }
+
+        let bytes = header.totals().bytes;
+        let needs_new_base = header.is_full() && (bytes >= LOADED_BYTES_MIN || !is_directory);
+        if needs_new_base {
             tracing::info!(index, bytes, "loads the rows of a snapshot");
-            self.load(index, outline, &mut read_rows(outline, stream))?;
+            self.replace_base(index, header, &mut read_rows(header, stream))?;
         } else {
-            self.set_frozen(Layers::read(outline, stream)?);
+            // This is a small full snapshot, or a checkpoint whose flush did not finish. The next flush takes the rows.
+            self.set_frozen(FrozenLayers::read(header, stream)?);
         }
         Ok(false)
     }
 
-    /// Replaces the base. The newest snapshot must be whole, because the old base goes first.
-    pub(super) fn load(&self, index: Index, outline: &TablesHeader, rows: Rows<'_>) -> io::Result<()> {
+    /// Deletes the base, and writes all rows at `index` to a new one, unless there are no tables.
+    ///
+    /// The caller must hold the guard of [`RowStore::begin_writing`]. The newest snapshot must be a full one or have no
+    /// tables, because a crash in between leaves no base.
+    pub(super) fn replace_base(&self, index: Index, header: &TablesHeader, rows: TableChanges<'_>) -> io::Result<()> {
         self.set_base(None);
-        self.place.remove_bases()?;
-        if !outline.tables.is_empty() {
-            let opened = self.place.create()?;
-            opened.base.write(index, outline, &mut rows.map(|row| self.check_open().and(row)))?;
-            self.set_base(Some(opened));
+        self.backend.remove_bases()?;
+        if header.tables.is_empty() {
+            return Ok(());
         }
+        let opened = self.backend.create()?;
+        // Writing all rows may take long, and `close` waits for it. So each row checks whether the node stops.
+        let mut rows_until_closed = rows.map(|row| {
+            self.check_open()?;
+            row
+        });
+        opened.base.write(index, header, &mut rows_until_closed)?;
+        self.set_base(Some(opened));
         Ok(())
     }
 
-    fn set_frozen(&self, layers: Layers) {
-        let _dropped_without_the_lock = std::mem::replace(&mut self.below.lock().frozen, layers);
+    fn set_frozen(&self, layers: FrozenLayers) {
+        let old_layers = std::mem::replace(&mut self.lower.lock().frozen, layers);
+        // Freeing many rows takes time, so it happens without the lock.
+        drop(old_layers);
     }
 
+    /// Switches to another base, and closes the old one. Its files stay.
     fn set_base(&self, base: Option<OpenBase>) {
-        let old = std::mem::replace(&mut self.below.lock().base, base.map(Arc::new));
-        old.iter().for_each(|old| old.base.close());
+        let old_base = std::mem::replace(&mut self.lower.lock().base, base.map(Arc::new));
+        if let Some(opened) = old_base {
+            opened.base.close();
+        }
     }
 
+    /// Waits for the exclusive right to write or replace the base. Fails once the store is closed.
     pub(super) fn begin_writing(&self) -> io::Result<MutexGuard<'_, ()>> {
         let writing = self.writing.lock();
-        self.check_open().map(|()| writing)
+        self.check_open()?;
+        Ok(writing)
     }
 
     fn check_open(&self) -> io::Result<()> {
@@ -177,13 +260,19 @@ impl RowStore {
         self.is_closed.load(Ordering::Relaxed)
     }
 
-    /// Waits until nothing writes to the directory, so that another node can open it.
+    /// Refuses further writes, and waits until nothing writes to the directory, so that another node can open it.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
-        let close = || self.base().iter().for_each(|opened| opened.base.close());
-        // A write may wait for the base, and another one may be about to replace it.
-        close();
+        // A flush may hold `writing` while it waits for compactions. Closing the base ends that wait.
+        self.close_base();
         let _writing = self.writing.lock();
-        close();
+        // The last writer may have installed a new base meanwhile.
+        self.close_base();
+    }
+
+    fn close_base(&self) {
+        if let Some(opened) = self.base() {
+            opened.base.close();
+        }
     }
 }

@@ -1,31 +1,82 @@
-//! Rows in a snapshot, in the order of their tables and keys. Numbers are little-endian.
+//! The rows in a snapshot, sorted by table and key. Numbers are little-endian.
 //!
-//! A row is the length of its key (2 bytes), the length of its value (4 bytes), the key and the value. An empty value
-//! removes a row. A record with an empty key has the id of the next table as its value (8 bytes), and id 0 is the end.
+//! A record is the length of its key (2 bytes), the length of its value (4 bytes), the key and the value. No encoded
+//! key and no CBOR is empty, which leaves room for two special records:
+//!
+//! - With an empty value, a record is a tombstone.
+//! - With an empty key, its value is the id of the next table (8 bytes). The id 0 ends the stream.
 
 use std::io::{self, Read};
 
-use super::header::{TableId, TablesHeader, Totals};
-use super::merge::{Bytes, Change};
+use super::header::{TableId, TablesHeader};
+use super::key_range::Bytes;
+use super::merge::Change;
+use super::totals::Totals;
 
-pub(super) type Row = (TableId, Change);
+/// A change with the id of its table.
+pub(super) type TableChange = (TableId, Change);
 
-/// About how much is encoded at once.
+/// About how much is encoded or read at once.
 const PIECE_BYTES: usize = 32 << 10;
 
+/// The id that ends the stream. No table has it.
 const END: TableId = 0;
 
-pub(super) fn write_rows(rows: impl Iterator<Item = io::Result<Row>>) -> impl Read {
-    Writer { rows: Some(rows), table: END, piece: io::Cursor::default() }
+/// Encodes sorted rows while the result is read.
+pub(super) fn write_rows(rows: impl Iterator<Item = io::Result<TableChange>>) -> impl Read {
+    RowWriter { rows: Some(rows), table: None, piece: io::Cursor::default() }
 }
 
-struct Writer<I> {
-    /// Gone after the end or an error. The end is not written after an error.
+struct RowWriter<I> {
+    /// `None` after the last row or an error.
     rows: Option<I>,
-    table: TableId,
+    /// The table of the last row.
+    table: Option<TableId>,
+    /// Encoded records that wait to be read.
     piece: io::Cursor<Vec<u8>>,
 }
 
+impl<I: Iterator<Item = io::Result<TableChange>>> RowWriter<I> {
+    /// Replaces the piece, which has been read, by the next one. Does nothing if no rows are left.
+    fn encode_next_piece(&mut self) -> io::Result<()> {
+        // An error drops the rows. The stream then never gets its end, so no reader takes it for complete.
+        let Some(mut rows) = self.rows.take() else { return Ok(()) };
+        self.piece.set_position(0);
+        let piece = self.piece.get_mut();
+        piece.clear();
+        while piece.len() < PIECE_BYTES {
+            let Some(row) = rows.next() else {
+                write_table_id(piece, END);
+                return Ok(());
+            };
+            let (table, (key, value)) = row?;
+            if self.table != Some(table) {
+                self.table = Some(table);
+                write_table_id(piece, table);
+            }
+            write_record(piece, &key, value.as_deref().unwrap_or_default());
+        }
+        self.rows = Some(rows);
+        Ok(())
+    }
+}
+
+impl<I: Iterator<Item = io::Result<TableChange>>> Read for RowWriter<I> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.piece.read(buffer)?;
+        if count > 0 || buffer.is_empty() {
+            return Ok(count);
+        }
+        self.encode_next_piece()?;
+        self.piece.read(buffer)
+    }
+}
+
+fn write_table_id(piece: &mut Vec<u8>, table: TableId) {
+    write_record(piece, &[], &table.to_le_bytes());
+}
+
+/// Appends a record. Its lengths fit their fields, because a key has at most 32 KiB, and a value 32 MiB.
 fn write_record(piece: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     piece.extend((key.len() as u16).to_le_bytes());
     piece.extend((value.len() as u32).to_le_bytes());
@@ -33,86 +84,103 @@ fn write_record(piece: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     piece.extend_from_slice(value);
 }
 
-impl<I: Iterator<Item = io::Result<Row>>> Read for Writer<I> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.piece.read(buffer)?;
-        let Some(mut rows) = self.rows.take_if(|_| count == 0 && !buffer.is_empty()) else { return Ok(count) };
-        self.piece.set_position(0);
-        let piece = self.piece.get_mut();
-        piece.clear();
-        while piece.len() < PIECE_BYTES {
-            let Some((table, (key, value))) = rows.next().transpose()? else {
-                write_record(piece, &[], &END.to_le_bytes());
-                return self.piece.read(buffer);
-            };
-            if std::mem::replace(&mut self.table, table) != table {
-                write_record(piece, &[], &table.to_le_bytes());
-            }
-            write_record(piece, &key, value.as_deref().unwrap_or_default());
-        }
-        self.rows = Some(rows);
-        self.piece.read(buffer)
-    }
+/// Decodes rows, and checks that they are sorted and agree with the header. The caller must stop at the first error.
+pub(crate) fn read_rows(header: &TablesHeader, stream: &mut dyn Read) -> impl Iterator<Item = io::Result<TableChange>> {
+    let mut reader = RowReader {
+        header,
+        stream: io::BufReader::with_capacity(PIECE_BYTES, stream),
+        record: Vec::new(),
+        table: END,
+        last_key: Bytes::default(),
+        rows_read: 0,
+        bytes_read: 0,
+    };
+    std::iter::from_fn(move || reader.next_row().transpose()).fuse()
 }
 
-/// Reads rows, and checks that they are in order and are those of the outline. Stop at the first error.
-pub(crate) fn read_rows(outline: &TablesHeader, stream: &mut dyn Read) -> impl Iterator<Item = io::Result<Row>> {
-    let stream = io::BufReader::with_capacity(PIECE_BYTES, stream);
-    let mut reader = Reader { outline, stream, table: END, key: Bytes::default(), counted: (0, 0), record: Vec::new() };
-    std::iter::from_fn(move || reader.step().transpose()).fuse()
-}
-
-struct Reader<'a, R> {
-    outline: &'a TablesHeader,
+struct RowReader<'a, R> {
+    header: &'a TablesHeader,
     stream: R,
-    table: TableId,
-    key: Bytes,
-    /// The rows so far, and their bytes.
-    counted: (u64, u64),
+    /// The key and the value of the last record.
     record: Vec<u8>,
+    /// The table whose rows come next, or [`END`] before the first.
+    table: TableId,
+    /// The last key of that table, or no bytes before its first.
+    last_key: Bytes,
+    rows_read: u64,
+    /// The size of the rows so far, as totals count it.
+    bytes_read: u64,
 }
 
-impl<R: Read> Reader<'_, R> {
-    /// Returns the length of the key.
+impl<R: Read> RowReader<'_, R> {
+    /// The next row or tombstone. `None` at the end of the stream.
+    fn next_row(&mut self) -> io::Result<Option<TableChange>> {
+        loop {
+            let key_bytes = self.read_record()?;
+            if key_bytes > 0 {
+                return self.decode_row(key_bytes).map(Some);
+            }
+            // An id of the wrong length becomes one that no table has.
+            let table = self.record.as_slice().try_into().map_or(TableId::MAX, TableId::from_le_bytes);
+            if table == END {
+                self.check_complete()?;
+                return Ok(None);
+            }
+            self.begin_table(table)?;
+        }
+    }
+
+    /// Reads the next key and value into `self.record`, and returns the length of the key.
     fn read_record(&mut self) -> io::Result<usize> {
         let mut lengths = [0; 6];
         self.stream.read_exact(&mut lengths)?;
-        let [low, high, value @ ..] = lengths;
-        let key_bytes = usize::from(u16::from_le_bytes([low, high]));
-        let bytes = key_bytes.saturating_add(u32::from_le_bytes(value) as usize);
+        let [key_low, key_high, value_length @ ..] = lengths;
+        let key_bytes = usize::from(u16::from_le_bytes([key_low, key_high]));
+        let record_bytes = key_bytes.saturating_add(u32::from_le_bytes(value_length) as usize);
         self.record.clear();
-        // In steps, so that a wrong length allocates no more than the stream has.
-        while self.record.len() < bytes {
-            let read = self.record.len();
-            self.record.resize(bytes.min(read + PIECE_BYTES), 0);
-            self.stream.read_exact(&mut self.record[read..])?;
+        // The buffer grows in steps, so that a wrong length allocates little more than the stream has.
+        while self.record.len() < record_bytes {
+            let filled = self.record.len();
+            self.record.resize(record_bytes.min(filled + PIECE_BYTES), 0);
+            self.stream.read_exact(&mut self.record[filled..])?;
         }
         Ok(key_bytes)
     }
 
-    fn step(&mut self) -> io::Result<Option<Row>> {
-        loop {
-            let key_bytes = self.read_record()?;
-            let (key, value) = self.record.split_at(key_bytes);
-            if !key.is_empty() {
-                require(self.table != END && *self.key < *key, "its rows are out of order")?;
-                require(!value.is_empty() || !self.outline.is_full(), "a row has no value")?;
-                self.counted = (self.counted.0 + 1, self.counted.1 + Totals::row_bytes(key, value));
-                self.key = key.into();
-                return Ok(Some((self.table, (self.key.clone(), (!value.is_empty()).then(|| value.into())))));
-            }
-            let table = value.try_into().map_or(TableId::MAX, TableId::from_le_bytes);
-            if table == END {
-                let Totals { rows, bytes, .. } = self.outline.totals();
-                return require(!self.outline.is_full() || self.counted == (rows, bytes), "it lacks rows")
-                    .map(|()| None);
-            }
-            require(table > self.table && self.outline.tables.contains_key(&table), "it has rows of an unknown table")?;
-            (self.table, self.key) = (table, Bytes::default());
+    /// Checks and counts the row in `self.record`, whose key has this length.
+    fn decode_row(&mut self, key_bytes: usize) -> io::Result<TableChange> {
+        let (key, value) = self.record.split_at(key_bytes);
+        require(self.table != END && *self.last_key < *key, "its rows are out of order")?;
+        let is_tombstone = value.is_empty();
+        if self.header.is_full() {
+            require(!is_tombstone, "a row has no value")?;
         }
+        self.rows_read += 1;
+        self.bytes_read += Totals::row_bytes(key, value);
+        self.last_key = key.into();
+        let value = if is_tombstone { None } else { Some(value.into()) };
+        Ok((self.table, (self.last_key.clone(), value)))
+    }
+
+    /// Moves on to the next table, which must have a higher id and be in the header.
+    fn begin_table(&mut self, table: TableId) -> io::Result<()> {
+        require(table > self.table && self.header.tables.contains_key(&table), "it has rows of an unknown table")?;
+        self.table = table;
+        self.last_key = Bytes::default();
+        Ok(())
+    }
+
+    /// Checks the rows of a full snapshot against its totals. Those of a checkpoint also count rows in the base.
+    fn check_complete(&self) -> io::Result<()> {
+        if !self.header.is_full() {
+            return Ok(());
+        }
+        let totals = self.header.totals();
+        require(self.rows_read == totals.rows && self.bytes_read == totals.bytes, "it lacks rows")
     }
 }
 
-pub(super) fn require(holds: bool, otherwise: &str) -> io::Result<()> {
-    if holds { Ok(()) } else { Err(io::Error::new(io::ErrorKind::InvalidData, otherwise)) }
+/// Fails with `InvalidData`, which counts as damage, unless a condition holds.
+pub(super) fn require(condition: bool, message: &str) -> io::Result<()> {
+    if condition { Ok(()) } else { Err(io::Error::new(io::ErrorKind::InvalidData, message)) }
 }

@@ -1,4 +1,4 @@
-//! Rows as bytes, and back.
+//! Encodes and decodes the keys and values of rows. Each error is a message that names its remedy.
 
 use std::any::type_name;
 use std::ops::{Bound, RangeBounds};
@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use traitwire::log::Excerpt;
 
 use super::key::{Key, describe};
-use crate::rows::{Bytes, Span, serde_context};
+use crate::rows::{Bytes, KeyRange, serde_context};
 use crate::rsm::machine::cbor;
 
 /// The longest key: 32 KiB. A string counts as three bytes more than it has, and each zero in it twice.
@@ -22,59 +22,71 @@ pub trait Value: Serialize + DeserializeOwned {}
 
 impl<T: Serialize + DeserializeOwned> Value for T {}
 
-pub(super) fn key<K: Key + ?Sized>(key: &K) -> Bytes {
-    let mut bytes = Vec::with_capacity(32);
+/// A key as bytes that sort as the keys do.
+pub(super) fn encode_key<K: Key + ?Sized>(key: &K) -> Bytes {
+    const USUAL_KEY_BYTES: usize = 32;
+    let mut bytes = Vec::with_capacity(USUAL_KEY_BYTES);
     key.write_key(&mut bytes);
     bytes.into()
 }
 
-pub(super) fn span<K: Key + ?Sized>(range: &impl RangeBounds<K>) -> Span {
-    let start = match range.start_bound().map(key) {
+/// Converts any bounds into a range of encoded keys that includes its start and excludes its end.
+pub(super) fn encode_range<K: Key + ?Sized>(range: &impl RangeBounds<K>) -> KeyRange {
+    let start = match range.start_bound().map(encode_key) {
         Bound::Included(start) => start,
-        Bound::Excluded(before) => Span::after(&before),
-        Bound::Unbounded => Span::all().start,
+        Bound::Excluded(before) => KeyRange::successor(&before),
+        Bound::Unbounded => KeyRange::all().start,
     };
-    let end = match range.end_bound().map(key) {
-        Bound::Included(last) => Span::after(&last),
+    let end = match range.end_bound().map(encode_key) {
+        Bound::Included(last) => KeyRange::successor(&last),
         Bound::Excluded(end) => end,
-        Bound::Unbounded => Span::all().end,
+        Bound::Unbounded => KeyRange::all().end,
     };
-    Span { start, end }
+    KeyRange { start, end }
 }
 
-/// The value of a row with this key.
-pub(super) fn encode<V: Serialize>(key: &[u8], value: &V) -> Result<Bytes, String> {
-    let value = serde_context::in_row(|| cbor::save_row(value));
-    let value = value.map_err(|error| format!("a `{}` cannot be a row: {error}", type_name::<V>()))?;
-    match (key.len(), value.len()) {
-        (..=KEY_BYTES_MAX, ..=VALUE_BYTES_MAX) => Ok(value.into()),
-        (key, value) => Err(format!(
-            "a row has a key of {key} bytes and a value of {value}, and the limits are {KEY_BYTES_MAX} and \
+/// Encodes the value of a row, and checks the sizes of both the value and the encoded `key`.
+pub(super) fn encode_value<V: Serialize>(key: &[u8], value: &V) -> Result<Bytes, String> {
+    let encoded = serde_context::in_row(|| cbor::save_row(value))
+        .map_err(|error| format!("a `{}` cannot be a row: {error}", type_name::<V>()))?;
+    let key_bytes = key.len();
+    let value_bytes = encoded.len();
+    if key_bytes > KEY_BYTES_MAX || value_bytes > VALUE_BYTES_MAX {
+        return Err(format!(
+            "a row has a key of {key_bytes} bytes and a value of {value_bytes}, and the limits are {KEY_BYTES_MAX} and \
              {VALUE_BYTES_MAX}: refuse such arguments with `#[rpc(check)]`, or split the row"
+        ));
+    }
+    Ok(encoded.into())
+}
+
+/// Decodes a key, which must use up all stored bytes.
+pub(super) fn decode_key<K: Key>(stored: &[u8]) -> Result<K, String> {
+    let mut rest = stored;
+    match K::read_key(&mut rest) {
+        Some(key) if rest.is_empty() => Ok(key),
+        _ => Err(format!(
+            "the stored key {} is not a `{}`: keep the type of the key",
+            describe(stored),
+            type_name::<K>()
         )),
     }
 }
 
-pub(super) fn decode_key<K: Key>(stored: &[u8]) -> Result<K, String> {
-    let mut bytes = stored;
-    let key = K::read_key(&mut bytes).filter(|_| bytes.is_empty());
-    key.ok_or_else(|| {
-        format!("the stored key {} is not a `{}`: keep the type of the key", describe(stored), type_name::<K>())
-    })
-}
-
-pub(super) fn decode<V: DeserializeOwned>(key: &[u8], bytes: &[u8]) -> Result<V, String> {
-    cbor::load_row(bytes).map_err(|error| {
-        let (key, name, error) = (describe(key), type_name::<V>(), error.to_string());
+/// Decodes the value of a row. The key only names the row in an error.
+pub(super) fn decode_value<V: DeserializeOwned>(key: &[u8], stored: &[u8]) -> Result<V, String> {
+    cbor::load_row(stored).map_err(|error| {
         format!(
-            "the stored row {key} is not a `{name}`: {}. Rows stay as they were written: give new fields \
+            "the stored row {} is not a `{}`: {}. Rows stay as they were written: give new fields \
              `#[serde(default)]`, and keep old variants",
-            Excerpt(&error)
+            describe(key),
+            type_name::<V>(),
+            Excerpt(&error.to_string())
         )
     })
 }
 
-/// A mistake of the program is a panic, which voids its command.
+/// Turns a mistake of the application into a panic, which aborts its command.
 #[track_caller]
 pub(super) fn or_panic<T>(result: Result<T, String>) -> T {
     match result {

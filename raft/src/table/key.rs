@@ -3,13 +3,21 @@
 //! - An integer is a byte for its sign and length, and then its significant bytes. So its type can be widened.
 //! - A text is 0x02, its bytes with 0xff after each zero, and two zeros. Bytes are written like a text.
 //! - A tuple is its parts in turn, and `Reverse` inverts all bits.
+//!
+//! These bytes are stored, so the encoding must never change.
 
 use std::borrow::Borrow;
 use std::cmp::Reverse;
 
 /// The first byte of zero. That of other numbers is above or below it by their length.
 const ZERO: u8 = 0x80;
+
+/// The first byte of a text.
 const TEXT: u8 = 0x02;
+
+/// Within a text, a zero is followed by one of these. The end sorts lower, so a text comes before any longer one.
+const TEXT_END: u8 = 0x00;
+const ESCAPED_ZERO: u8 = 0xff;
 
 /// What can be the key of a table: integers, `bool`, strings, bytes, and tuples and [`Reverse`] of keys.
 ///
@@ -19,15 +27,17 @@ const TEXT: u8 = 0x02;
     note = "use an integer, `bool`, `String`, bytes or a tuple of those, or implement `table::CustomKey` for it"
 )]
 pub trait Key {
+    /// Appends the encoded key.
     #[doc(hidden)]
     fn write_key(&self, bytes: &mut Vec<u8>);
 
+    /// Decodes a key from the start of `bytes`, and advances them past it. `None` if they have no key of this type.
     #[doc(hidden)]
     fn read_key(bytes: &mut &[u8]) -> Option<Self>
     where
         Self: Sized;
 
-    /// Snapshots record this, so that no program reads keys as something else.
+    /// Names the encoding, such as `(text, integer)`. Snapshots record it, so that no binary misreads their keys.
     #[doc(hidden)]
     fn key_kind() -> String
     where
@@ -70,6 +80,7 @@ pub trait CustomKey {
 
 /// A key that can begin with a `P`: a string with another string, and a tuple with its first part.
 pub trait HasPrefix<P: ?Sized> {
+    /// Appends the bytes with which all encoded keys with this prefix begin.
     #[doc(hidden)]
     fn write_prefix(prefix: &P, bytes: &mut Vec<u8>);
 }
@@ -89,30 +100,56 @@ impl<T: CustomKey> Key for T {
     }
 }
 
-/// A negative number is the inverse of the bytes of its complement.
-fn write_integer(number: Result<u128, i128>, bytes: &mut Vec<u8>) {
-    let (number, inverse) = number.map_or_else(|negative| (!negative.cast_unsigned(), u8::MAX), |number| (number, 0));
-    let digits = &number.to_be_bytes()[number.leading_zeros() as usize / 8..];
-    bytes.extend([ZERO + digits.len() as u8].iter().chain(digits).map(|byte| byte ^ inverse));
+/// A value of any integer type. Neither `u128` nor `i128` holds them all.
+#[derive(Clone, Copy)]
+enum Integer {
+    NonNegative(u128),
+    Negative(i128),
 }
 
-fn read_integer(bytes: &mut &[u8]) -> Option<Result<u128, i128>> {
+/// Appends [`ZERO`] plus the number of significant bytes, and then those: 300 is `82 01 2c`.
+///
+/// A negative number is written as its complement with all bits inverted, so a lower number sorts first. The complement
+/// of -300 is 299, or `82 01 2b`, which gives `7d fe d4`.
+fn write_integer(integer: Integer, bytes: &mut Vec<u8>) {
+    let (magnitude, inversion_mask) = match integer {
+        Integer::NonNegative(number) => (number, 0x00),
+        Integer::Negative(number) => (!number.cast_unsigned(), 0xff),
+    };
+    let leading_zero_bytes = magnitude.leading_zeros() as usize / 8;
+    let digits = &magnitude.to_be_bytes()[leading_zero_bytes..];
+    let first = ZERO + digits.len() as u8;
+    bytes.push(first ^ inversion_mask);
+    bytes.extend(digits.iter().map(|digit| digit ^ inversion_mask));
+}
+
+/// The inverse of [`write_integer`]. `None` if the bytes end too early.
+fn read_integer(bytes: &mut &[u8]) -> Option<Integer> {
     let first = *bytes.split_off_first()?;
-    let inverse = if first < ZERO { u8::MAX } else { 0 };
-    let digits = bytes.split_off(..usize::from((first ^ inverse) - ZERO))?;
-    let number = digits.iter().fold(0, |number, digit| number << 8 | u128::from(digit ^ inverse));
-    Some(if inverse == 0 { Ok(number) } else { Err(!number.cast_signed()) })
+    let is_negative = first < ZERO;
+    let inversion_mask = if is_negative { 0xff } else { 0x00 };
+    let digit_count = usize::from((first ^ inversion_mask) - ZERO);
+    let digits = bytes.split_off(..digit_count)?;
+    let magnitude = digits.iter().fold(0, |number, digit| number << 8 | u128::from(digit ^ inversion_mask));
+    Some(if is_negative { Integer::Negative(!magnitude.cast_signed()) } else { Integer::NonNegative(magnitude) })
 }
 
 macro_rules! integers {
     ($($type:ty),*) => {
         $(impl Key for $type {
             fn write_key(&self, bytes: &mut Vec<u8>) {
-                write_integer(u128::try_from(*self).map_err(|_| *self as i128), bytes);
+                let integer = match u128::try_from(*self) {
+                    Ok(number) => Integer::NonNegative(number),
+                    Err(_) => Integer::Negative(*self as i128),
+                };
+                write_integer(integer, bytes);
             }
 
             fn read_key(bytes: &mut &[u8]) -> Option<Self> {
-                read_integer(bytes)?.map_or_else(|negative| negative.try_into().ok(), |number| number.try_into().ok())
+                match read_integer(bytes)? {
+                    Integer::NonNegative(number) => number.try_into().ok(),
+                    Integer::Negative(number) => number.try_into().ok(),
+                }
             }
 
             fn key_kind() -> String {
@@ -136,40 +173,58 @@ impl CustomKey for bool {
     }
 }
 
-/// Writes a text without its end.
+/// Appends a text without its end. All encoded texts that have it as a prefix begin with these bytes.
 fn begin_text(text: &[u8], bytes: &mut Vec<u8>) {
     bytes.push(TEXT);
     for part in text.split_inclusive(|byte| *byte == 0) {
         bytes.extend_from_slice(part);
-        bytes.extend(part.ends_with(&[0]).then_some(u8::MAX));
-    }
-}
-
-fn read_text(bytes: &mut &[u8]) -> Option<Vec<u8>> {
-    let mut text = Vec::new();
-    *bytes = bytes.strip_prefix(&[TEXT])?;
-    loop {
-        text.extend_from_slice(bytes.split_off(..memchr::memchr(0, bytes)?)?);
-        match bytes.split_off(..2)? {
-            [_, 0] => return Some(text),
-            _ => text.push(0),
+        if part.ends_with(&[0]) {
+            bytes.push(ESCAPED_ZERO);
         }
     }
 }
 
-/// A key for a message, without its type. A reversed number shows as its complement.
+/// Decodes a text, and advances `bytes` past its end. `None` if they do not begin with a complete text.
+fn read_text(bytes: &mut &[u8]) -> Option<Vec<u8>> {
+    let mut text = Vec::new();
+    *bytes = bytes.strip_prefix(&[TEXT])?;
+    loop {
+        let next_zero = memchr::memchr(0, bytes)?;
+        text.extend_from_slice(bytes.split_off(..next_zero)?);
+        let zero_and_next = bytes.split_off(..2)?;
+        if zero_and_next == [0, TEXT_END] {
+            return Some(text);
+        }
+        text.push(0);
+    }
+}
+
+/// Shows an encoded key in a message, such as `("ada", 300)`, without knowing its type. A reversed number shows as its
+/// complement.
 pub(super) fn describe(mut bytes: &[u8]) -> String {
-    let parts = std::iter::from_fn(|| match *bytes.first()? {
-        TEXT => read_text(&mut bytes).map(|text| format!("{:?}", String::from_utf8_lossy(&text))),
-        _ => Some(read_integer(&mut bytes)?.map_or_else(|negative| negative.to_string(), |number| number.to_string())),
-    });
-    format!("({})", traitwire::log::Excerpt(&parts.collect::<Vec<_>>().join(", ")))
+    let mut parts = Vec::new();
+    while let Some(part) = describe_next_part(&mut bytes) {
+        parts.push(part);
+    }
+    format!("({})", traitwire::log::Excerpt(&parts.join(", ")))
+}
+
+/// Decodes and shows one text or integer. `None` at the end, or if the bytes are neither.
+fn describe_next_part(bytes: &mut &[u8]) -> Option<String> {
+    if *bytes.first()? == TEXT {
+        let text = read_text(bytes)?;
+        return Some(format!("{:?}", String::from_utf8_lossy(&text)));
+    }
+    match read_integer(bytes)? {
+        Integer::NonNegative(number) => Some(number.to_string()),
+        Integer::Negative(number) => Some(number.to_string()),
+    }
 }
 
 impl Key for [u8] {
     fn write_key(&self, bytes: &mut Vec<u8>) {
         begin_text(self, bytes);
-        bytes.extend([0, 0]);
+        bytes.extend([0, TEXT_END]);
     }
 }
 
@@ -179,6 +234,7 @@ impl Key for str {
     }
 }
 
+/// Implements [`Key`] and [`HasPrefix`] for types that are encoded as texts. `where N` declares an array's length.
 macro_rules! texts {
     ($($kind:literal: $type:ty $(where $length:ident)?),*) => {
         $(impl<$(const $length: usize)?> Key for $type {
@@ -209,14 +265,18 @@ impl<K: Key> Key for Reverse<K> {
     fn write_key(&self, bytes: &mut Vec<u8>) {
         let start = bytes.len();
         self.0.write_key(bytes);
-        bytes[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        for byte in &mut bytes[start..] {
+            *byte = !*byte;
+        }
     }
 
     fn read_key(bytes: &mut &[u8]) -> Option<Self> {
+        // Only the inner key knows where it ends, so all remaining bytes are inverted for it.
         let inverted: Vec<_> = bytes.iter().map(|byte| !byte).collect();
         let mut rest = &inverted[..];
         let key = K::read_key(&mut rest)?;
-        *bytes = &bytes[bytes.len() - rest.len()..];
+        let consumed = inverted.len() - rest.len();
+        *bytes = &bytes[consumed..];
         Some(Self(key))
     }
 
@@ -225,12 +285,14 @@ impl<K: Key> Key for Reverse<K> {
     }
 }
 
+/// Implements [`Key`] and [`HasPrefix`] for tuples. The first part is `A`, and each further one is given as its type
+/// parameter and its position.
 macro_rules! tuples {
-    ($(($($part:ident $place:tt),*)),*) => {
+    ($(($($part:ident $position:tt),*)),*) => {
         $(impl<A: Key, $($part: Key),*> Key for (A, $($part),*) {
             fn write_key(&self, bytes: &mut Vec<u8>) {
                 self.0.write_key(bytes);
-                $(self.$place.write_key(bytes);)*
+                $(self.$position.write_key(bytes);)*
             }
 
             fn read_key(bytes: &mut &[u8]) -> Option<Self> {

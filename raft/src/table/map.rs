@@ -1,14 +1,14 @@
-//! [`Table`].
+//! [`Table`], which encodes keys and values for a `RawTable`.
 
 use std::borrow::Borrow;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
-use super::codec::{self, Value, decode, decode_key, encode, or_panic};
+use super::codec::{Value, decode_key, decode_value, encode_key, encode_range, encode_value, or_panic};
 use super::key::{HasPrefix, Key};
 use super::row::{Entry, Iter, RowMut};
-use crate::rows::{Direction, RawTable, Span};
+use crate::rows::{Direction, KeyRange, RawTable};
 
 /// A sorted map whose rows a node keeps on disk. Outside of a node, they are in memory.
 ///
@@ -17,6 +17,7 @@ use crate::rows::{Direction, RawTable, Span};
 /// mistakes on which its methods panic.
 pub struct Table<K, V> {
     pub(super) raw: RawTable,
+    /// The table holds only bytes. With `fn`, it is `Send` and `Sync` whatever its types are.
     rows: PhantomData<fn() -> (K, V)>,
 }
 
@@ -52,8 +53,8 @@ impl<K: Key, V: Value> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        let key = codec::key(key);
-        self.raw.get(&key).map(|value| or_panic(decode(&key, &value)))
+        let key = encode_key(key);
+        self.raw.get(&key).map(|value| or_panic(decode_value(&key, &value)))
     }
 
     /// The value of a key, to change it.
@@ -61,12 +62,12 @@ impl<K: Key, V: Value> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        Entry::new(&mut self.raw, codec::key(key)).open(|| None)
+        Entry::new(&mut self.raw, encode_key(key)).existing()
     }
 
-    /// The place of a key, to change or create its row.
+    /// The entry of a key, to change or create its row.
     pub fn entry(&mut self, key: K) -> Entry<'_, V> {
-        Entry::new(&mut self.raw, codec::key(&key))
+        Entry::new(&mut self.raw, encode_key(&key))
     }
 
     /// Whether a key has a row.
@@ -74,7 +75,7 @@ impl<K: Key, V: Value> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.raw.get(&codec::key(key)).is_some()
+        self.raw.get(&encode_key(key)).is_some()
     }
 
     /// Sets the value of a key, and returns the one that it had.
@@ -83,10 +84,12 @@ impl<K: Key, V: Value> Table<K, V> {
         or_panic(self.try_insert(&key, &value))
     }
 
+    /// Like [`Table::insert`], but returns a row that cannot be encoded or decoded as an error, and changes nothing.
     pub(super) fn try_insert(&mut self, key: &K, value: &V) -> Result<Option<V>, String> {
-        let key = codec::key(key);
-        let (new, old) = (encode(&key, value)?, self.raw.get(&key));
-        let replaced = old.as_deref().map(|old| decode(&key, old)).transpose()?;
+        let key = encode_key(key);
+        let new = encode_value(&key, value)?;
+        let old = self.raw.get(&key);
+        let replaced = old.as_deref().map(|old| decode_value(&key, old)).transpose()?;
         self.raw.set(key, old.as_deref(), Some(new));
         Ok(replaced)
     }
@@ -96,9 +99,9 @@ impl<K: Key, V: Value> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        let key = codec::key(key);
+        let key = encode_key(key);
         let old = self.raw.get(&key)?;
-        let removed = or_panic(decode(&key, &old));
+        let removed = or_panic(decode_value(&key, &old));
         self.raw.set(key, Some(&old), None);
         Some(removed)
     }
@@ -117,17 +120,18 @@ impl<K: Key, V: Value> Table<K, V> {
 
     /// Removes the row with the lowest key.
     pub fn pop_first(&mut self) -> Option<(K, V)> {
-        self.pop(Direction::Up)
+        self.pop(Direction::Forward)
     }
 
     /// Removes the row with the highest key.
     pub fn pop_last(&mut self) -> Option<(K, V)> {
-        self.pop(Direction::Down)
+        self.pop(Direction::Reverse)
     }
 
+    /// Removes the first row in a direction. It is decoded first, so that a panic leaves it in the table.
     fn pop(&mut self, direction: Direction) -> Option<(K, V)> {
-        let (key, old) = self.raw.scan(Span::all()).next(direction)?;
-        let row = (or_panic(decode_key(&key)), or_panic(decode(&key, &old)));
+        let (key, old) = self.raw.scan(KeyRange::all()).next(direction)?;
+        let row = (or_panic(decode_key(&key)), or_panic(decode_value(&key, &old)));
         self.raw.set(key, Some(&old), None);
         Some(row)
     }
@@ -137,7 +141,7 @@ impl<K: Key, V: Value> Table<K, V> {
     where
         K: Borrow<Q>,
     {
-        Iter::rows(self.raw.scan(codec::span(&range)))
+        Iter::rows(self.raw.scan(encode_range(&range)))
     }
 
     /// The rows whose keys begin with a prefix: strings with a string, and tuples with their whole first part.
@@ -147,12 +151,12 @@ impl<K: Key, V: Value> Table<K, V> {
     {
         let mut bytes = Vec::new();
         K::write_prefix(prefix, &mut bytes);
-        Iter::rows(self.raw.scan(Span::with_prefix(&bytes)))
+        Iter::rows(self.raw.scan(KeyRange::with_prefix(&bytes)))
     }
 
     /// All rows.
     pub fn iter(&self) -> Iter<'_, (K, V)> {
-        Iter::rows(self.raw.scan(Span::all()))
+        Iter::rows(self.raw.scan(KeyRange::all()))
     }
 
     /// All keys.
@@ -187,7 +191,7 @@ impl<K: Key + PartialEq, V: Value + PartialEq> PartialEq for Table<K, V> {
 
 impl<K: Key + Eq, V: Value + Eq> Eq for Table<K, V> {}
 
-/// How many rows `Debug` shows.
+/// How many rows `Debug` shows. All of them might not fit in memory.
 pub(super) const SHOWN_MAX: usize = 100;
 
 impl<K: Key + fmt::Debug, V: Value + fmt::Debug> fmt::Debug for Table<K, V> {
@@ -200,7 +204,9 @@ impl<K: Key + fmt::Debug, V: Value + fmt::Debug> fmt::Debug for Table<K, V> {
 
 impl<K: Key, V: Value> Extend<(K, V)> for Table<K, V> {
     fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, rows: I) {
-        rows.into_iter().for_each(|(key, value)| drop(self.insert(key, value)));
+        for (key, value) in rows {
+            self.insert(key, value);
+        }
     }
 }
 

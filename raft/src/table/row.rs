@@ -1,10 +1,10 @@
-//! Access to rows: one to change, and many to read.
+//! Access to rows: [`Entry`] and [`RowMut`] change one, and [`Iter`] reads many.
 
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 
-use super::codec::{Value, decode, decode_key, encode, or_panic};
+use super::codec::{Value, decode_key, decode_value, encode_value, or_panic};
 use super::key::Key;
 use crate::rows::{Bytes, Direction, RawScan, RawTable};
 
@@ -12,8 +12,10 @@ use crate::rows::{Bytes, Direction, RawScan, RawTable};
 pub struct RowMut<'a, V: Value> {
     table: &'a mut RawTable,
     key: Bytes,
+    /// The encoded value that the table has, or `None` for a new row.
     old: Option<Bytes>,
     value: V,
+    /// Whether the row is new, or its value has been borrowed mutably.
     is_changed: bool,
 }
 
@@ -34,8 +36,9 @@ impl<V: Value> DerefMut for RowMut<'_, V> {
 
 impl<V: Value> Drop for RowMut<'_, V> {
     fn drop(&mut self) {
+        // A write may panic, and a panic during another one would abort the process.
         if self.is_changed && !std::thread::panicking() {
-            let new = or_panic(encode(&self.key, &self.value));
+            let new = or_panic(encode_value(&self.key, &self.value));
             self.table.set(self.key.clone(), self.old.as_deref(), Some(new));
         }
     }
@@ -60,10 +63,16 @@ impl<'a, V: Value> Entry<'a, V> {
         Self { table, key, value: PhantomData }
     }
 
-    pub(super) fn open(self, absent: impl FnOnce() -> Option<V>) -> Option<RowMut<'a, V>> {
-        let (old, Self { table, key, .. }) = (self.table.get(&self.key), self);
-        let value = old.as_ref().map(|old| or_panic(decode(&key, old))).or_else(absent)?;
-        Some(RowMut { table, key, is_changed: old.is_none(), old, value })
+    /// The row, if it exists.
+    pub(super) fn existing(self) -> Option<RowMut<'a, V>> {
+        let old = self.table.get(&self.key)?;
+        Some(self.into_existing_row(old))
+    }
+
+    /// The row whose encoded value in the table is `old`.
+    fn into_existing_row(self, old: Bytes) -> RowMut<'a, V> {
+        let value = or_panic(decode_value(&self.key, &old));
+        RowMut { table: self.table, key: self.key, old: Some(old), value, is_changed: false }
     }
 
     /// The row, which begins with this value if it is new.
@@ -71,12 +80,15 @@ impl<'a, V: Value> Entry<'a, V> {
         self.or_insert_with(|| value)
     }
 
-    /// The same with a function that makes the value.
+    /// The row, which begins with the result of `make` if it is new.
     pub fn or_insert_with(self, make: impl FnOnce() -> V) -> RowMut<'a, V> {
-        self.open(|| Some(make())).expect("there is an old value or a new one")
+        match self.table.get(&self.key) {
+            Some(old) => self.into_existing_row(old),
+            None => RowMut { table: self.table, key: self.key, old: None, value: make(), is_changed: true },
+        }
     }
 
-    /// The same with the default value.
+    /// The row, which begins with the default value if it is new.
     pub fn or_default(self) -> RowMut<'a, V>
     where
         V: Default,
@@ -95,12 +107,13 @@ impl<V> fmt::Debug for Entry<'_, V> {
 #[must_use]
 pub struct Iter<'a, T> {
     scan: RawScan<'a>,
+    /// Makes an item from an encoded key and value. It decodes only what the item needs.
     decode: fn(&[u8], &[u8]) -> Result<T, String>,
 }
 
 impl<'a, K: Key, V: Value> Iter<'a, (K, V)> {
     pub(super) fn rows(scan: RawScan<'a>) -> Self {
-        Self { scan, decode: |key, value| Ok((decode_key(key)?, decode(key, value)?)) }
+        Self { scan, decode: |key, value| Ok((decode_key(key)?, decode_value(key, value)?)) }
     }
 
     pub(super) fn keys(self) -> Iter<'a, K> {
@@ -108,13 +121,15 @@ impl<'a, K: Key, V: Value> Iter<'a, (K, V)> {
     }
 
     pub(super) fn values(self) -> Iter<'a, V> {
-        Iter { scan: self.scan, decode }
+        Iter { scan: self.scan, decode: decode_value }
     }
 }
 
 impl<T> Iter<'_, T> {
+    /// Reads and decodes the next row at one end.
     fn step(&mut self, direction: Direction) -> Option<T> {
-        self.scan.next(direction).map(|(key, value)| or_panic((self.decode)(&key, &value)))
+        let (key, value) = self.scan.next(direction)?;
+        Some(or_panic((self.decode)(&key, &value)))
     }
 }
 
@@ -122,9 +137,10 @@ impl<T> Iterator for Iter<'_, T> {
     type Item = T;
 
     fn next(&mut self) -> Option<T> {
-        self.step(Direction::Up)
+        self.step(Direction::Forward)
     }
 
+    /// Reads only the last row, where the default would read all.
     fn last(mut self) -> Option<T> {
         self.next_back()
     }
@@ -132,7 +148,7 @@ impl<T> Iterator for Iter<'_, T> {
 
 impl<T> DoubleEndedIterator for Iter<'_, T> {
     fn next_back(&mut self) -> Option<T> {
-        self.step(Direction::Down)
+        self.step(Direction::Reverse)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tables for serde and JSON Schema. Only a node sees something else than a map or a set; see `rows::serde_context`.
+//! Tables for serde and JSON Schema. A table is a map or a set, except in the contexts of `rows::serde_context`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,30 +8,34 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::ser::{self, Serialize, SerializeMap, SerializeSeq, SerializeStruct, Serializer};
 
-use super::codec::{Value, decode, decode_key};
+use super::codec::{Value, decode_key, decode_value};
 use super::key::Key;
 use super::map::Table;
 use super::set::TableSet;
-use crate::rows::serde_context::{self, Form, PLACEHOLDER_FIELD};
+use crate::rows::serde_context::{self, PLACEHOLDER_FIELD, Representation};
 
 const NESTED: &str =
     "it contains a table. Use one table whose key is a tuple of both keys, and `prefix` to read a part";
 
+/// Serializes a table as the serde context demands. `write_rows` is called only if that is with all rows.
 fn serialize<K: Key, V, S: Serializer>(
     table: &Table<K, V>,
     serializer: S,
     write_rows: impl FnOnce(S) -> Result<S::Ok, S::Error>,
 ) -> Result<S::Ok, S::Error> {
     // A format that does not describe itself could not tell a reference from rows.
-    match if serializer.is_human_readable() { serde_context::form(&table.raw, K::key_kind) } else { Form::Rows } {
-        Form::Rows => write_rows(serializer),
-        Form::Reference(text) => serializer.serialize_str(&text),
-        Form::Marker => {
-            let mut marker = serializer.serialize_struct("Table", 1)?;
-            marker.serialize_field(PLACEHOLDER_FIELD, &())?;
-            marker.end()
+    if !serializer.is_human_readable() {
+        return write_rows(serializer);
+    }
+    match serde_context::representation(&table.raw, K::key_kind) {
+        Representation::Inline => write_rows(serializer),
+        Representation::Reference(text) => serializer.serialize_str(&text),
+        Representation::Placeholder => {
+            let mut placeholder = serializer.serialize_struct("Table", 1)?;
+            placeholder.serialize_field(PLACEHOLDER_FIELD, &())?;
+            placeholder.end()
         }
-        Form::Nested => Err(ser::Error::custom(NESTED)),
+        Representation::Nested => Err(ser::Error::custom(NESTED)),
     }
 }
 
@@ -39,7 +43,9 @@ impl<K: Key + Serialize, V: Value> Serialize for Table<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serialize(self, serializer, |serializer| {
             let mut map = serializer.serialize_map(Some(self.len()))?;
-            self.iter().try_for_each(|(key, value)| map.serialize_entry(&key, &value))?;
+            for (key, value) in self {
+                map.serialize_entry(&key, &value)?;
+            }
             map.end()
         })
     }
@@ -49,7 +55,9 @@ impl<K: Key + Serialize> Serialize for TableSet<K> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serialize(&self.0, serializer, |serializer| {
             let mut keys = serializer.serialize_seq(Some(self.len()))?;
-            self.iter().try_for_each(|key| keys.serialize_element(&key))?;
+            for key in self {
+                keys.serialize_element(&key)?;
+            }
             keys.end()
         })
     }
@@ -57,46 +65,58 @@ impl<K: Key + Serialize> Serialize for TableSet<K> {
 
 impl<'de, K: Key + DeserializeOwned, V: Value> Deserialize<'de> for Table<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Reader { table: Self::new(), value_of_keys: None }.read(deserializer)
+        TableVisitor { table: Self::new(), set_value: None }.read(deserializer)
     }
 }
 
 impl<'de, K: Key + DeserializeOwned> Deserialize<'de> for TableSet<K> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Reader { table: Table::new(), value_of_keys: Some(()) }.read(deserializer).map(Self)
+        TableVisitor { table: Table::new(), set_value: Some(()) }.read(deserializer).map(Self)
     }
 }
 
-struct Reader<K, V> {
+/// Reads a table from a reference or from its rows, which are a map for a `Table` and a sequence for a `TableSet`.
+struct TableVisitor<K, V> {
+    /// Collects the rows.
     table: Table<K, V>,
-    /// Only a set has one.
-    value_of_keys: Option<V>,
+    /// For a `TableSet`, the value that each key gets, which is `()`. `None` for a `Table`.
+    set_value: Option<V>,
 }
 
-impl<K: Key + DeserializeOwned, V: Value> Reader<K, V> {
+impl<K: Key + DeserializeOwned, V: Value> TableVisitor<K, V> {
+    /// Tells the deserializer which form to expect, and reads the table.
     fn read<'de, D: Deserializer<'de>>(self, deserializer: D) -> Result<Table<K, V>, D::Error> {
-        match self.value_of_keys {
-            _ if deserializer.is_human_readable() && serde_context::is_restoring() => {
-                deserializer.deserialize_any(self)
-            }
-            Some(_) => deserializer.deserialize_seq(self),
-            None => deserializer.deserialize_map(self),
+        let may_be_reference = deserializer.is_human_readable() && serde_context::is_restoring();
+        if may_be_reference {
+            deserializer.deserialize_any(self)
+        } else if self.set_value.is_some() {
+            deserializer.deserialize_seq(self)
+        } else {
+            deserializer.deserialize_map(self)
         }
     }
 }
 
-impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for Reader<K, V> {
+/// Checks that an encoded row has the types of a `Table<K, V>`.
+fn check_row<K: Key, V: Value>(key: &[u8], value: &[u8]) -> Result<(), String> {
+    decode_key::<K>(key)?;
+    decode_value::<V>(key, value)?;
+    Ok(())
+}
+
+impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for TableVisitor<K, V> {
     type Value = Table<K, V>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.value_of_keys.is_some() { "a sequence" } else { "a map (a set becomes a `TableSet`)" })
+        f.write_str(if self.set_value.is_some() { "a sequence" } else { "a map (a set becomes a `TableSet`)" })
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
-        let table = serde_context::resolve(text, &K::key_kind(), |key, value| {
-            decode_key::<K>(key).and(decode::<V>(key, value)).map(drop)
-        });
-        table.ok_or_else(|| E::invalid_type(de::Unexpected::Str(text), &self))?.map(Table::from_raw).map_err(E::custom)
+        match serde_context::resolve(text, &K::key_kind(), check_row::<K, V>) {
+            Some(Ok(raw)) => Ok(Table::from_raw(raw)),
+            Some(Err(message)) => Err(E::custom(message)),
+            None => Err(E::invalid_type(de::Unexpected::Str(text), &self)),
+        }
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut rows: A) -> Result<Self::Value, A::Error> {
@@ -107,7 +127,7 @@ impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for Reader<K, V> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut keys: A) -> Result<Self::Value, A::Error> {
-        let Some(value) = self.value_of_keys.take() else {
+        let Some(value) = self.set_value.take() else {
             return Err(de::Error::invalid_type(de::Unexpected::Seq, &self));
         };
         while let Some(key) = keys.next_element()? {
@@ -117,6 +137,7 @@ impl<'de, K: Key + DeserializeOwned, V: Value> Visitor<'de> for Reader<K, V> {
     }
 }
 
+/// The methods of `JsonSchema` for a type that has the same schema as `$other`.
 macro_rules! schema_of {
     ($other:ty) => {
         fn inline_schema() -> bool {

@@ -1,4 +1,4 @@
-//! [`TableSet`].
+//! [`TableSet`], a table whose values are `()`.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -14,7 +14,7 @@ use crate::rows::meter::{self, Limit};
 use crate::rows::{Backend, FrozenRows, RowStore, TablesHeader, serde_context};
 use crate::rsm::{Digest, Snapshot};
 
-/// A snapshot: its index, the outline, the rest and the rows.
+/// A snapshot: its index, the tables header, the plain state and the rows.
 #[derive(Clone)]
 struct Saved(u64, TablesHeader, Vec<u8>, Vec<u8>);
 
@@ -23,7 +23,7 @@ struct Node<S> {
     store: Arc<RowStore>,
 }
 
-fn folder(path: &Path) -> Backend {
+fn in_directory(path: &Path) -> Backend {
     Backend::Directory { path: path.to_owned(), cache_bytes: 64 << 10 }
 }
 
@@ -34,20 +34,20 @@ fn bytes(mut reader: impl Read) -> Vec<u8> {
 }
 
 impl<S: Snapshot + Default> Node<S> {
-    fn new(place: Backend) -> Self {
-        Self { state: S::default(), store: RowStore::new(place) }
+    fn new(backend: Backend) -> Self {
+        Self { state: S::default(), store: RowStore::new(backend) }
     }
 
-    fn open(place: Backend, Saved(index, outline, rest, rows): &Saved) -> std::io::Result<Self> {
-        let mut node = Self::new(place);
-        node.store.restore(*index, outline, &mut &rows[..])?;
-        serde_context::restore(&node.store, outline, || node.state.restore(&mut &rest[..])).0.map(|()| node)
+    fn open(backend: Backend, Saved(index, header, rest, rows): &Saved) -> std::io::Result<Self> {
+        let mut node = Self::new(backend);
+        node.store.restore(*index, header, &mut &rows[..])?;
+        serde_context::restore(&node.store, header, || node.state.restore(&mut &rest[..])).0.map(|()| node)
     }
 
     fn freeze(&self, index: u64) -> (Saved, FrozenRows) {
         let (rest, frozen) = serde_context::freeze(&self.store, true, || self.state.compact_snapshot());
-        let (outline, rows) = frozen.checkpoint();
-        (Saved(index, outline, bytes(rest), bytes(rows)), frozen)
+        let (header, rows) = frozen.checkpoint();
+        (Saved(index, header, bytes(rest), bytes(rows)), frozen)
     }
 
     fn checkpoint(&self, index: u64) -> Saved {
@@ -97,8 +97,8 @@ fn change(table: &mut Table<Name, String>, map: &mut BTreeMap<Name, String>, ran
     assert_eq!(table.len(), map.len());
 }
 
-fn live(place: &Backend, mut random: fastrand::Rng) {
-    let (mut node, mut model) = (Node::<[Table<Name, String>; 2]>::new(place.clone()), Model::default());
+fn live(backend: &Backend, mut random: fastrand::Rng) {
+    let (mut node, mut model) = (Node::<[Table<Name, String>; 2]>::new(backend.clone()), Model::default());
     let mut newest = (node.checkpoint(1), model.clone());
     let (mut unflushed, mut backup) = (None, None);
     for index in 2..60 {
@@ -121,11 +121,11 @@ fn live(place: &Backend, mut random: fastrand::Rng) {
             }
             kind => {
                 if let Some(((saved, frozen), model)) = backup.take().filter(|_| kind == 12) {
-                    let (outline, rows) = frozen.full_snapshot();
-                    newest = (Saved(index, outline, saved.2, bytes(rows)), model);
+                    let (header, rows) = frozen.full_snapshot();
+                    newest = (Saved(index, header, saved.2, bytes(rows)), model);
                 }
                 drop(node);
-                (node, model) = (Node::open(place.clone(), &newest.0).unwrap(), newest.1.clone());
+                (node, model) = (Node::open(backend.clone(), &newest.0).unwrap(), newest.1.clone());
             }
         }
         for (table, map) in node.state.iter().zip(&model).filter(|_| index % 4 == 3) {
@@ -149,7 +149,7 @@ proptest! {
     #[test]
     fn a_table_is_a_btree_map_through_checkpoints_and_restarts(seed: u64) {
         live(&Backend::Memory, fastrand::Rng::with_seed(seed));
-        live(&folder(tempfile::tempdir().unwrap().path()), fastrand::Rng::with_seed(seed));
+        live(&in_directory(tempfile::tempdir().unwrap().path()), fastrand::Rng::with_seed(seed));
     }
 
     #[test]
@@ -224,7 +224,7 @@ fn a_stream_that_is_cut_or_changed_is_refused_without_a_panic() {
 #[test]
 fn removed_rows_and_dropped_tables_give_their_space_back() {
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Node::<[Table<u32, String>; 2]>::new(folder(directory.path()));
+    let mut node = Node::<[Table<u32, String>; 2]>::new(in_directory(directory.path()));
     node.state.iter_mut().for_each(|table| table.extend((0..100).map(|key| (key, "v".repeat(60_000)))));
     node.checkpoint(1);
     assert!(node.store.file_bytes() > 12_000_000);
@@ -242,12 +242,12 @@ fn removed_rows_and_dropped_tables_give_their_space_back() {
 #[test]
 fn no_flipped_bit_in_the_files_gives_a_wrong_row() {
     let directory = tempfile::tempdir().unwrap();
-    let (place, rows) = (folder(directory.path()), [(1, 10), (2, 20)]);
-    let node = Node { state: Table::<u8, u8>::from(rows), store: RowStore::new(place.clone()) };
+    let (backend, rows) = (in_directory(directory.path()), [(1, 10), (2, 20)]);
+    let node = Node { state: Table::<u8, u8>::from(rows), store: RowStore::new(backend.clone()) };
     node.checkpoint(1);
     let saved = node.freeze(2).0;
     drop(node);
-    drop(Node::<Table<u8, u8>>::open(place.clone(), &saved).unwrap());
+    drop(Node::<Table<u8, u8>>::open(backend.clone(), &saved).unwrap());
     let list = |path: &Path| std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
     let base = list(directory.path()).remove(0);
     for path in [list(&base), list(&base.join("tables"))].concat().into_iter().filter(|path| path.is_file()) {
@@ -259,7 +259,7 @@ fn no_flipped_bit_in_the_files_gives_a_wrong_row() {
         };
         for (offset, byte) in sound.iter().enumerate() {
             write(offset, byte ^ 0x40);
-            match Node::<Table<u8, u8>>::open(place.clone(), &saved) {
+            match Node::<Table<u8, u8>>::open(backend.clone(), &saved) {
                 Ok(node) => {
                     let (read, meter) = meter::run(Limit::Command, || (node.state.get(&2), node.state.iter().eq(rows)));
                     assert!(meter.has_read_error || read.unwrap() == (Some(20), true), "{path:?} at {offset}");
@@ -286,7 +286,7 @@ fn a_table_that_serde_skips_while_it_is_empty_stays_empty() {
         skipped: TableSet<u8>,
     }
     let directory = tempfile::tempdir().unwrap();
-    let mut node = Node::<Sets>::new(folder(directory.path()));
+    let mut node = Node::<Sets>::new(in_directory(directory.path()));
     node.state.skipped.extend([1, 2]);
     node.checkpoint(1);
     node.state.skipped.remove(&1);

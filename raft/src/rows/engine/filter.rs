@@ -1,4 +1,5 @@
-//! Drops the rows of tables that are gone while the engine compacts, and interrupts it when the node stops.
+//! The filter through which a compaction passes each row. It drops the rows of tables that are gone, and interrupts the
+//! compaction when the node stops.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,35 +9,39 @@ use traitwire::sync::Mutex;
 
 use crate::rows::header::{TableId, TablesHeader};
 
+/// Knows which tables still exist, and makes the filter for each compaction.
 #[derive(Default)]
-pub(super) struct Wanted {
-    /// That of the last write. A table with a later id is being written.
-    pub(super) outline: Mutex<Arc<TablesHeader>>,
+pub(super) struct LiveTables {
+    /// The header of the last flush. Before the first, its `last_id` is 0, so no table counts as dropped.
+    pub(super) header: Mutex<Arc<TablesHeader>>,
+    /// Whether the engine is closed.
     pub(super) is_closed: Arc<AtomicBool>,
 }
 
-struct Filter {
-    outline: Arc<TablesHeader>,
-    is_closed: Arc<AtomicBool>,
-}
-
-impl Factory for Wanted {
+impl Factory for LiveTables {
     fn name(&self) -> &'static str {
         "dropped tables"
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        Box::new(Filter { outline: self.outline.lock().clone(), is_closed: self.is_closed.clone() })
+        Box::new(DroppedTablesFilter { header: self.header.lock().clone(), is_closed: self.is_closed.clone() })
     }
 }
 
-impl CompactionFilter for Filter {
+struct DroppedTablesFilter {
+    /// The header of the last flush before this compaction.
+    header: Arc<TablesHeader>,
+    is_closed: Arc<AtomicBool>,
+}
+
+impl CompactionFilter for DroppedTablesFilter {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
         if self.is_closed.load(Ordering::Relaxed) {
             return Err(std::io::Error::other("the node is stopping").into());
         }
         let table = item.key().first_chunk().map_or(TableId::MAX, |id| TableId::from_be_bytes(*id));
-        let is_gone = table <= self.outline.last_id && !self.outline.tables.contains_key(&table);
-        Ok(if is_gone { Verdict::Destroy } else { Verdict::Keep })
+        // An id above `last_id` belongs to a new table that a flush is just writing, or to the row with the index.
+        let is_dropped = table <= self.header.last_id && !self.header.tables.contains_key(&table);
+        Ok(if is_dropped { Verdict::Destroy } else { Verdict::Keep })
     }
 }

@@ -1,97 +1,136 @@
 //! Reads one set of the engine's files.
 //!
-//! The engine's own reads take a lock that it holds while it syncs its manifest, and they hide tombstones. So this
-//! reads the files directly. A key there is the id of its table (8 bytes, big-endian) and the key of its row.
+//! The engine's own reads take a lock that it holds while it syncs its manifest, which would stall the node's thread.
+//! They also hide tombstones, which gaps must see. So this module reads the files directly.
 
 use std::io;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Slice, Table as File};
 
-use crate::rows::base::View;
+use crate::rows::base::BaseView;
 use crate::rows::header::TableId;
-use crate::rows::merge::{Bytes, Direction, Source, Span};
+use crate::rows::key_range::{Bytes, Direction, KeyRange};
+use crate::rows::merge::{Change, LayerIter};
 use crate::services::raft::Index;
 
-/// The table whose only row, with an empty key, is the index. It is last, where most changes are.
+/// The table whose only row, with an empty key, is the index of the base. It sorts last, where most changes are.
 pub(super) const INDEX_TABLE: TableId = TableId::MAX;
 
-pub(super) struct Files {
+/// Files that are sorted by their keys, and do not overlap.
+type Run = Arc<[File]>;
+
+/// The files of the tree at one moment. They stay on the disk as long as this exists.
+pub(super) struct EngineView {
     index: Index,
-    /// The newest first. The files of one run are sorted, and do not overlap.
-    pub(super) runs: Vec<Arc<[File]>>,
+    /// The newest first.
+    pub(super) runs: Vec<Run>,
 }
 
-pub(super) fn full_key(table: TableId, key: &[u8]) -> Slice {
-    Bytes::fused(&table.to_be_bytes(), key).into()
-}
-
-/// Calls the engine. What it does not understand in its files is damage, and so is a panic.
-pub(super) fn guarded<T>(call: impl FnOnce() -> lsm_tree::Result<T>) -> io::Result<T> {
-    let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
-    catch_unwind(AssertUnwindSafe(call)).map_err(|_| invalid("the engine has panicked"))?.map_err(|error| match error {
-        lsm_tree::Error::Io(error) => error,
-        lsm_tree::Error::ChecksumMismatch { .. } => invalid("the checksum of a block does not match"),
-        lsm_tree::Error::Unrecoverable => invalid("a file is missing or malformed"),
-        other => invalid(&format!("a file is malformed ({other:?})")),
-    })
-}
-
-fn value(found: InternalValue) -> Option<Bytes> {
-    (!found.is_tombstone()).then(|| found.value.into())
-}
-
-impl Files {
+impl EngineView {
+    /// Captures the current files of a tree, and reads the index from them.
     pub(super) fn new(tree: &AnyTree) -> io::Result<Self> {
         let version = tree.current_version();
-        let runs = version.iter_levels().flat_map(|level| level.iter()).map(|run| run.iter().cloned().collect());
-        let files = Self { index: 0, runs: runs.collect() };
-        let index = files.get(INDEX_TABLE, &Bytes::default())?.and_then(|index| index[..].try_into().ok());
-        Ok(Self { index: index.map_or(0, Index::from_le_bytes), ..files })
+        let runs = version.iter_levels().flat_map(|level| level.iter());
+        let mut view = Self { index: 0, runs: runs.map(|run| run.iter().cloned().collect()).collect() };
+        // A new tree has no index yet.
+        if let Some(value) = view.get(INDEX_TABLE, &Bytes::default())?
+            && let Ok(bytes) = value[..].try_into()
+        {
+            view.index = Index::from_le_bytes(bytes);
+        }
+        Ok(view)
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &File> {
+    /// The files of all runs.
+    pub(super) fn files(&self) -> impl Iterator<Item = &File> {
         self.runs.iter().flat_map(|run| run.iter())
+    }
+
+    /// The size of the files of the oldest run, or 0 without runs.
+    pub(super) fn oldest_run_bytes(&self) -> u64 {
+        let Some(run) = self.runs.last() else { return 0 };
+        run.iter().map(|file| file.metadata.file_size).sum()
     }
 }
 
-impl View for Files {
+impl BaseView for EngineView {
     fn index(&self) -> Index {
         self.index
     }
 
     fn get(&self, table: TableId, key: &Bytes) -> io::Result<Option<Bytes>> {
-        let key = full_key(table, key);
-        let hash = Bloom::get_hash(&key);
+        let key = engine_key(table, key);
+        let bloom_hash = Bloom::get_hash(&key);
         for run in &self.runs {
-            let file = run.get(run.partition_point(|file| *file.metadata.key_range.max() < key));
-            if let Some(file) = file.filter(|file| *file.metadata.key_range.min() <= key)
-                && let Some(found) = guarded(|| file.get(&key, SeqNo::MAX, hash))?
-            {
-                return Ok(value(found));
+            let Some(file) = find_file(run, &key) else { continue };
+            // The newest run that has the key decides, even with a tombstone.
+            if let Some(item) = call_engine(|| file.get(&key, SeqNo::MAX, bloom_hash))? {
+                return Ok(into_value(item));
             }
         }
         Ok(None)
     }
 
-    fn sources(&self, table: TableId, span: &Span, direction: Direction) -> Vec<Source> {
-        let keys = full_key(table, &span.start)..full_key(table, &span.end);
-        let read = |run: &Arc<[File]>| -> Source {
-            let first = run.partition_point(|file| *file.metadata.key_range.max() < keys.start);
-            let end = run.partition_point(|file| *file.metadata.key_range.min() < keys.end);
-            let (run, keys) = (run.clone(), keys.clone());
-            let mut rows = direction.apply((first..end).flat_map(move |at| run[at].range(keys.clone())));
-            let change = |row: InternalValue| (row.key.user_key[size_of::<TableId>()..].into(), value(row));
-            Box::new(std::iter::from_fn(move || {
-                guarded(|| rows.next().map(|row| row.map(change)).transpose()).transpose()
-            }))
-        };
-        self.runs.iter().map(read).collect()
+    fn layer_iters(&self, table: TableId, range: &KeyRange, direction: Direction) -> Vec<LayerIter> {
+        let keys = engine_key(table, &range.start)..engine_key(table, &range.end);
+        self.runs.iter().map(|run| iter_run(run.clone(), keys.clone(), direction)).collect()
     }
 
     fn file_bytes(&self) -> u64 {
-        self.all().map(|file| file.metadata.file_size).sum()
+        self.files().map(|file| file.metadata.file_size).sum()
     }
+}
+
+/// The only file of a run that may have a key. `None` if the key is outside the range of each.
+fn find_file<'a>(run: &'a [File], key: &Slice) -> Option<&'a File> {
+    let files_below = run.partition_point(|file| file.metadata.key_range.max() < key);
+    run.get(files_below).filter(|file| file.metadata.key_range.min() <= key)
+}
+
+/// Reads the changes of a run within a range of engine keys. Each file is read only when it is reached.
+fn iter_run(run: Run, keys: Range<Slice>, direction: Direction) -> LayerIter {
+    // The files at the positions `first..end` overlap the range.
+    let first = run.partition_point(|file| *file.metadata.key_range.max() < keys.start);
+    let end = run.partition_point(|file| *file.metadata.key_range.min() < keys.end);
+    let ascending = (first..end).flat_map(move |position| run[position].range(keys.clone()));
+    let mut items = direction.iterate(ascending);
+    Box::new(std::iter::from_fn(move || {
+        let change = call_engine(|| {
+            let item = items.next().transpose()?;
+            Ok(item.map(into_change))
+        });
+        change.transpose()
+    }))
+}
+
+/// The key of a row in the tree: the id of its table, and its own key. The id is big-endian, so tables sort by it.
+pub(super) fn engine_key(table: TableId, key: &[u8]) -> Slice {
+    Bytes::fused(&table.to_be_bytes(), key).into()
+}
+
+/// An item of the tree as a change, without the id of its table.
+fn into_change(item: InternalValue) -> Change {
+    let key = item.key.user_key[size_of::<TableId>()..].into();
+    (key, into_value(item))
+}
+
+/// The value of an item of the tree. `None` for a tombstone.
+fn into_value(item: InternalValue) -> Option<Bytes> {
+    if item.is_tombstone() { None } else { Some(item.value.into()) }
+}
+
+/// Calls the engine. A file that it does not understand, or a panic, becomes `InvalidData`, which counts as damage.
+pub(super) fn call_engine<T>(call: impl FnOnce() -> lsm_tree::Result<T>) -> io::Result<T> {
+    let invalid = |message: &str| io::Error::new(io::ErrorKind::InvalidData, message);
+    let Ok(result) = catch_unwind(AssertUnwindSafe(call)) else { return Err(invalid("the engine has panicked")) };
+    result.map_err(|error| match error {
+        lsm_tree::Error::Io(error) => error,
+        lsm_tree::Error::ChecksumMismatch { .. } => invalid("the checksum of a block does not match"),
+        lsm_tree::Error::Unrecoverable => invalid("a file is missing or malformed"),
+        other => invalid(&format!("a file is malformed ({other:?})")),
+    })
 }

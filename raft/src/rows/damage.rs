@@ -1,0 +1,116 @@
+//! Finds and records damage to a base. A node has no second copy of its base, so only other nodes can repair it.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use xxhash_rust::xxh3::Xxh3;
+
+use super::stream::require;
+use crate::storage::{EIO, StorageError};
+
+/// A file in the directory of a base. It makes the next start check every byte.
+pub(super) const SUSPECT_NAME: &str = "suspect";
+
+/// How much of a file is verified at once. The scrub pauses between two steps.
+const VERIFY_STEP_BYTES: u64 = 1 << 20;
+
+const ADVICE: &str = "If the cluster has other nodes, start this one while they have a leader, and again if it \
+    exits: it then fetches their data. Otherwise restore a backup";
+
+/// The first error in reading a base, if there has been one.
+#[derive(Default)]
+pub(super) struct Damage {
+    /// The directory of the base, if it has one.
+    directory: Option<PathBuf>,
+    first_error: OnceLock<String>,
+}
+
+impl Damage {
+    pub(super) fn new(directory: Option<PathBuf>) -> Arc<Self> {
+        Arc::new(Self { directory, first_error: OnceLock::new() })
+    }
+
+    /// Records an error if it is the first, and marks the base as suspect for the next start.
+    pub(super) fn note(&self, error: &io::Error) {
+        let is_first = self.first_error.set(error.to_string()).is_ok();
+        if is_first && let Some(directory) = &self.directory {
+            // If this fails, the scrub finds the damage again after the next start.
+            let _ = File::create(directory.join(SUSPECT_NAME));
+        }
+    }
+
+    /// The recorded error, with advice for the operator.
+    pub(super) fn get(&self) -> Option<StorageError> {
+        let error = self.first_error.get()?;
+        Some(damaged(self.directory.clone().unwrap_or_default(), error))
+    }
+}
+
+/// The error that reports the base at `path` as damaged.
+pub(super) fn damaged(path: PathBuf, cause: &dyn std::fmt::Display) -> StorageError {
+    StorageError::Damaged { path, offset: 0, what: format!("its rows cannot be read: {cause}"), advice: ADVICE }
+}
+
+/// Whether an error means that bytes are lost, and not that space, permissions or file descriptors are lacking.
+pub(super) fn is_damage(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, InvalidInput, NotFound, UnexpectedEof};
+    matches!(error.kind(), InvalidData | InvalidInput | NotFound | UnexpectedEof) || error.raw_os_error() == Some(EIO)
+}
+
+/// Checks one file of a base against its checksum, in steps.
+pub(crate) struct FileVerifier {
+    path: PathBuf,
+    checksum: u128,
+    /// `None` before the first step, so that verifiers that wait for their turn hold no file descriptor.
+    open_file: Option<Box<OpenFile>>,
+    damage: Arc<Damage>,
+}
+
+struct OpenFile {
+    file: File,
+    /// Has hashed all bytes that were read so far.
+    hasher: Xxh3,
+}
+
+impl FileVerifier {
+    pub(super) fn new(path: &Path, checksum: u128, damage: Arc<Damage>) -> Self {
+        Self { path: path.to_owned(), checksum, open_file: None, damage }
+    }
+
+    /// Verifies the next piece, and records any damage. Returns the verifier if there is more to verify.
+    pub(crate) fn step(mut self) -> Option<Self> {
+        match self.verify_piece() {
+            Ok(true) => Some(self),
+            Ok(false) => None,
+            Err(error) => {
+                self.damage.note(&error);
+                None
+            }
+        }
+    }
+
+    /// Hashes the next piece, or compares the checksum at the end of the file. Returns whether to call this again.
+    pub(super) fn verify_piece(&mut self) -> io::Result<bool> {
+        let open_file = match &mut self.open_file {
+            Some(open_file) => open_file,
+            None => match File::open(&self.path) {
+                Ok(file) => self.open_file.insert(Box::new(OpenFile { file, hasher: Xxh3::new() })),
+                Err(error) if error.raw_os_error() == Some(EIO) => return Err(error),
+                // A compaction may have replaced the file, and a lack of file descriptors says nothing about it.
+                Err(_) => return Ok(false),
+            },
+        };
+        let mut piece = Vec::with_capacity(VERIFY_STEP_BYTES as usize);
+        (&mut open_file.file).take(VERIFY_STEP_BYTES).read_to_end(&mut piece)?;
+        if !piece.is_empty() {
+            open_file.hasher.update(&piece);
+            return Ok(true);
+        }
+        let name = self.path.file_name().unwrap_or_default().display();
+        let is_intact = open_file.hasher.digest128() == self.checksum;
+        require(is_intact, &format!("the checksum of file {name} does not match"))?;
+        Ok(false)
+    }
+}
