@@ -1,5 +1,7 @@
-//! The snapshot of a state that implements serde's traits. From version 2 of the machinery on, nodes write CBOR.
-//! `Snapshot::snapshot` gives JSON if that holds the state exactly, which takes several copies to find out.
+//! The snapshot of a state that implements serde's traits, and the values of rows.
+//!
+//! From Traitwire's own version 2 on, nodes write CBOR. `Snapshot::snapshot` gives JSON if that holds the state
+//! exactly, which takes several copies of the state to find out.
 //!
 //! JSON has no infinities and no keys but strings, and confuses `Some(None)` with `None`. The CBOR (RFC 8949) begins
 //! with [`MAGIC`] and has the structure that the JSON would have, with three additions:
@@ -7,13 +9,15 @@
 //! - Tag 2 and tag 3 hold integers of more than 64 bits.
 //! - The tag [`SOME`] stands before a `Some` whose content would be taken for `None`.
 //! - `()` is `undefined`, and `None` is `null`.
+//!
+//! Arrays and maps always have an end byte in place of a length. No CBOR library is used, because their serde formats
+//! confuse `Some(None)` with `None` too.
 
 mod checker;
 mod read;
 mod write;
 
 use std::io::{self, Read};
-use std::marker::PhantomData;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -28,34 +32,37 @@ const DEPTH_MAX: usize = 512;
 /// The tag of self-described CBOR, and an array of a name, the version of this format and the state.
 const MAGIC: [u8; 15] = *b"\xd9\xd9\xf7\x83\x69traitwire\x01";
 
-/// A buffer with a whole snapshot has at most this part unused: a quarter.
-const SLACK_PART: usize = 4;
+/// A buffer with a whole snapshot has at most its length divided by this as spare capacity: 25 MiB for 100 MiB.
+const SLACK_DIVISOR: usize = 4;
 
-/// "Some" in ASCII.
+/// The tag before a `Some` that would be ambiguous. It is "Some" in ASCII.
 const SOME: u64 = 0x536f_6d65;
 
-/// The major types of CBOR, in the upper bits of the first byte of an item.
+/// The bits of the first byte of an item that hold its major type. The others hold or announce its argument.
+const MAJOR_BITS: u8 = 0xe0;
+
+/// The major types of CBOR.
 mod major {
-    pub(in crate::rsm) const UNSIGNED: u8 = 0x00;
-    pub(in crate::rsm) const NEGATIVE: u8 = 0x20;
-    pub(in crate::rsm) const BYTES: u8 = 0x40;
-    pub(in crate::rsm) const TEXT: u8 = 0x60;
-    pub(in crate::rsm) const TAG: u8 = 0xc0;
+    pub(super) const UNSIGNED: u8 = 0x00;
+    pub(super) const NEGATIVE: u8 = 0x20;
+    pub(super) const BYTES: u8 = 0x40;
+    pub(super) const TEXT: u8 = 0x60;
+    pub(super) const TAG: u8 = 0xc0;
 }
 
-/// First bytes that say all about the kind of their item.
+/// First bytes that have no argument of variable size, and so are compared as a whole.
 mod byte {
-    pub(in crate::rsm) const ARRAY: u8 = 0x9f;
-    pub(in crate::rsm) const MAP: u8 = 0xbf;
-    pub(in crate::rsm) const BIG_UNSIGNED: u8 = 0xc2;
-    pub(in crate::rsm) const BIG_NEGATIVE: u8 = 0xc3;
-    pub(in crate::rsm) const FALSE: u8 = 0xf4;
-    pub(in crate::rsm) const TRUE: u8 = 0xf5;
-    pub(in crate::rsm) const NULL: u8 = 0xf6;
-    pub(in crate::rsm) const UNDEFINED: u8 = 0xf7;
-    pub(in crate::rsm) const F32: u8 = 0xfa;
-    pub(in crate::rsm) const F64: u8 = 0xfb;
-    pub(in crate::rsm) const END: u8 = 0xff;
+    pub(super) const ARRAY: u8 = 0x9f;
+    pub(super) const MAP: u8 = 0xbf;
+    pub(super) const BIG_UNSIGNED: u8 = 0xc2;
+    pub(super) const BIG_NEGATIVE: u8 = 0xc3;
+    pub(super) const FALSE: u8 = 0xf4;
+    pub(super) const TRUE: u8 = 0xf5;
+    pub(super) const NULL: u8 = 0xf6;
+    pub(super) const UNDEFINED: u8 = 0xf7;
+    pub(super) const F32: u8 = 0xfa;
+    pub(super) const F64: u8 = 0xfb;
+    pub(super) const END: u8 = 0xff;
 }
 
 /// Why a state cannot be written or read.
@@ -87,15 +94,16 @@ impl From<Error> for io::Error {
     }
 }
 
-/// The snapshot of a state. Only writing the CBOR happens now. The rest is left to the first read, so that commands
-/// need not wait for it. A read fails if the state would not come back.
+/// The snapshot of a state, as JSON if that holds it exactly, and otherwise as CBOR.
+///
+/// Only the CBOR is written now. The choice is left to the first read, so that commands need not wait for it. That read
+/// fails if the state could not be restored.
 pub(in crate::rsm) fn save<T: Serialize + DeserializeOwned + 'static>(state: &T) -> impl Read + Send + 'static {
-    let (written, bytes) = match write::write(state) {
-        // Only the node can read its references to tables.
-        Ok(Written { cbor, .. }) if serde_context::has_frozen_tables() => (None, Some(io::Cursor::new(cbor))),
-        written => (Some(written), None),
-    };
-    Saved::<T> { written, bytes, state: PhantomData }
+    match write::write(state) {
+        // The choice reads the state back, and references to tables can be read only during a restore.
+        Ok(written) if serde_context::has_frozen_tables() => JsonOrCbor::Chosen(io::Cursor::new(written.cbor)),
+        written => JsonOrCbor::Undecided { written, choose: choose_format::<T> },
+    }
 }
 
 /// The snapshot of a state as CBOR. It is the only copy, and its memory is freed while it is read.
@@ -110,42 +118,50 @@ pub(crate) fn save_row<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     Ok(write::write_after(Vec::with_capacity(USUAL_BYTES), value)?.cbor)
 }
 
+/// The inverse of [`save_row`].
 #[cfg(feature = "tables")]
 pub(crate) fn load_row<T: DeserializeOwned>(cbor: &[u8]) -> io::Result<T> {
     Ok(read::read(cbor)?)
 }
 
-/// Bytes that are taken from the end of their vector, because only that end can be freed.
+/// Frees its bytes while they are read. A vector can shrink only at its end, so they are kept in reverse order.
 struct Draining {
+    /// The bytes that have not been read, or the error that each read returns.
     bytes: Result<Vec<u8>, Error>,
+    /// The first read reverses the bytes, so that commands need not wait for that.
     is_reversed: bool,
 }
 
 impl Draining {
     fn new(written: Result<Written, Error>) -> Self {
-        Self { bytes: written.map(|it| it.cbor.into_boxed_slice().into_vec()), is_reversed: false }
+        let mut bytes = written.map(|written| written.cbor);
+        if let Ok(bytes) = &mut bytes {
+            bytes.shrink_to_fit();
+        }
+        Self { bytes, is_reversed: false }
     }
 }
 
 impl Read for Draining {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let bytes = self.bytes.as_mut().map_err(|error| error.clone())?;
-        if !std::mem::replace(&mut self.is_reversed, true) {
+        if !self.is_reversed {
             bytes.reverse();
+            self.is_reversed = true;
         }
         let count = buffer.len().min(bytes.len());
-        let rest = bytes.len() - count;
-        buffer[..count].copy_from_slice(&bytes[rest..]);
+        let remaining = bytes.len() - count;
+        buffer[..count].copy_from_slice(&bytes[remaining..]);
         buffer[..count].reverse();
-        bytes.truncate(rest);
-        if bytes.capacity() - rest > rest / SLACK_PART {
+        bytes.truncate(remaining);
+        if bytes.capacity() - remaining > remaining / SLACK_DIVISOR {
             bytes.shrink_to_fit();
         }
         Ok(count)
     }
 }
 
-/// A snapshot for programs that know only JSON. Reading it fails if some part of it is CBOR.
+/// A snapshot for releases that know only JSON. Reading it fails if some part of it is CBOR.
 pub(in crate::rsm) struct WithoutCbor<R>(pub(in crate::rsm) R);
 
 impl<R: Read> Read for WithoutCbor<R> {
@@ -158,7 +174,7 @@ impl<R: Read> Read for WithoutCbor<R> {
     }
 }
 
-/// Reads a snapshot in either form.
+/// Reads a state from a snapshot in JSON or CBOR.
 pub(in crate::rsm) fn load<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io::Result<T> {
     decode(&read_whole(snapshot)?)
 }
@@ -168,28 +184,33 @@ pub(in crate::rsm) fn check<T: DeserializeOwned>(snapshot: &mut dyn Read) -> io:
     checker::run(|bytes| decode::<T>(bytes).map(drop), read_whole(snapshot)?)
 }
 
+/// Reads a snapshot into memory. `read_to_end` would double its buffer, which may waste as much as the snapshot takes.
 fn read_whole(snapshot: &mut dyn Read) -> io::Result<Vec<u8>> {
     const STEP_MIN: usize = 4 << 10;
     let mut bytes = Vec::new();
     loop {
-        let step = STEP_MIN.max(bytes.len() / SLACK_PART);
+        let step = STEP_MIN.max(bytes.len() / SLACK_DIVISOR);
         bytes.try_reserve_exact(step)?;
-        if snapshot.take(step as u64).read_to_end(&mut bytes)? < step {
+        let count = snapshot.take(step as u64).read_to_end(&mut bytes)?;
+        if count < step {
             return Ok(bytes);
         }
     }
 }
 
+/// Decodes a snapshot as CBOR if it begins with [`MAGIC`], and otherwise as JSON.
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    match bytes.split_first_chunk::<{ MAGIC.len() }>() {
-        Some((&MAGIC, cbor)) => Ok(read::read(cbor)?),
-        Some(([tag @ .., format], _)) if *tag == MAGIC[..MAGIC.len() - 1] => {
-            Err(Error(format!("the state has format {format}, and this binary reads format 1").into()).into())
-        }
-        _ => from_json(bytes),
+    if let Some(cbor) = bytes.strip_prefix(&MAGIC) {
+        return Ok(read::read(cbor)?);
     }
+    let magic_without_format = &MAGIC[..MAGIC.len() - 1];
+    if let Some([format, ..]) = bytes.strip_prefix(magic_without_format) {
+        return Err(Error(format!("the state has format {format}, and this binary reads format 1").into()).into());
+    }
+    from_json(bytes)
 }
 
+/// Decodes JSON, with [`DEPTH_MAX`] in place of serde_json's own, lower limit.
 fn from_json<T: DeserializeOwned>(json: &[u8]) -> io::Result<T> {
     if json_depth(json) > DEPTH_MAX {
         return Err(Error::too_deep().into());
@@ -201,54 +222,79 @@ fn from_json<T: DeserializeOwned>(json: &[u8]) -> io::Result<T> {
     Ok(state)
 }
 
+/// The deepest nesting of arrays and objects, found without recursion. Brackets within strings do not count.
 fn json_depth(json: &[u8]) -> usize {
-    let (mut depth, mut deepest, mut is_text) = (0_usize, 0, false);
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut is_in_string = false;
     let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
-        match (is_text, byte) {
-            (true, b'\\') => drop(bytes.next()),
-            (_, b'"') => is_text = !is_text,
-            (false, b'[' | b'{') => {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' if is_in_string => {
+                // The escaped character may be a quote, which does not end the string.
+                bytes.next();
+            }
+            b'[' | b'{' if !is_in_string => {
                 depth += 1;
                 deepest = deepest.max(depth);
             }
-            (false, b']' | b'}') => depth = depth.saturating_sub(1),
+            b']' | b'}' if !is_in_string => depth = depth.saturating_sub(1),
             _ => {}
         }
     }
     deepest
 }
 
-struct Saved<T> {
-    /// Until the first read.
-    written: Option<Result<Written, Error>>,
-    bytes: Option<io::Cursor<Vec<u8>>>,
-    state: PhantomData<fn() -> T>,
+/// A snapshot whose format is chosen by its first read.
+enum JsonOrCbor {
+    Undecided {
+        written: Result<Written, Error>,
+        /// [`choose_format`] for the type of the state.
+        choose: fn(Written) -> io::Result<Vec<u8>>,
+    },
+    Chosen(io::Cursor<Vec<u8>>),
+    /// The first read has returned an error.
+    Failed,
 }
 
-impl<T: Serialize + DeserializeOwned> Read for Saved<T> {
+impl Read for JsonOrCbor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if let Some(written) = self.written.take() {
-            self.bytes = Some(io::Cursor::new(finish::<T>(written?)?));
-        }
-        self.bytes.as_mut().ok_or(io::ErrorKind::InvalidData)?.read(buffer)
+        // An early return leaves `Failed` behind.
+        let mut bytes = match std::mem::replace(self, Self::Failed) {
+            Self::Undecided { written, choose } => io::Cursor::new(choose(written?)?),
+            Self::Chosen(bytes) => bytes,
+            Self::Failed => return Err(io::ErrorKind::InvalidData.into()),
+        };
+        let count = bytes.read(buffer);
+        *self = Self::Chosen(bytes);
+        count
     }
 }
 
-/// Chooses the form. JSON is tried, since some types misread their own: a flattened map with numbers as keys fails,
-/// and an untagged key turns from a number into a string.
-fn finish<T: Serialize + DeserializeOwned>(Written { cbor, fits_json }: Written) -> io::Result<Vec<u8>> {
-    let copy: T = read::read(&cbor[MAGIC.len()..])
+/// Returns the state as JSON if the same state can be read from that, and otherwise the CBOR. Fails if not even the
+/// CBOR can be read.
+///
+/// Only reading the JSON shows whether it is exact, because some types misread their own: a flattened map with numbers
+/// as keys fails, and an untagged key turns from a number into a string.
+fn choose_format<T: Serialize + DeserializeOwned>(Written { cbor, fits_json }: Written) -> io::Result<Vec<u8>> {
+    let state: T = read::read(&cbor[MAGIC.len()..])
         .map_err(|error| Error(format!("the state does not come back from its snapshot: {error}").into()))?;
-    let json = fits_json.then(|| serde_json::to_vec(&copy).ok()).flatten();
-    let Some(json) = json else { return Ok(cbor) };
-    let digest = |state: T| {
-        let mut digest = Digest::default();
-        digest.add("state", &state);
-        digest
-    };
-    let exact = digest(copy);
-    Ok(if from_json(&json).is_ok_and(|read| digest(read).difference(&exact).is_none()) { json } else { cbor })
+    if !fits_json {
+        return Ok(cbor);
+    }
+    let Ok(json) = serde_json::to_vec(&state) else { return Ok(cbor) };
+    let expected = into_digest(state);
+    let Ok(state_from_json) = from_json::<T>(&json) else { return Ok(cbor) };
+    let is_exact = into_digest(state_from_json).difference(&expected).is_none();
+    Ok(if is_exact { json } else { cbor })
+}
+
+/// The digest of a state. The state is dropped, so that only one decoded copy exists at a time.
+fn into_digest<T: Serialize>(state: T) -> Digest {
+    let mut digest = Digest::default();
+    digest.add("state", &state);
+    digest
 }
 
 #[cfg(test)]

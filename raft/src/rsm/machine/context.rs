@@ -23,28 +23,35 @@ use crate::services::raft::Index;
 ///
 /// use traitwire_raft::rsm::ApplyContext;
 ///
-/// let [one, other] = [7, 7].map(|seed| ApplyContext::new(12, Duration::from_secs(3), seed));
+/// let seed = 7;
+/// let one = ApplyContext::new(12, Duration::from_secs(3), seed);
+/// let other = ApplyContext::new(12, Duration::from_secs(3), seed);
 /// assert_eq!((one.revision(), one.time()), (12, Duration::from_secs(3)));
 /// assert_eq!([one.random(), one.random()], [other.random(), other.random()]);
 /// ```
 #[derive(Clone, Debug)]
 pub struct ApplyContext {
     revision: Index,
+    /// Log time.
     time: Duration,
     /// How far pending timers hold [`ApplyContext::time`] behind `time`.
     lag_ms: u64,
     /// The key of the timer that runs, if there is a lag.
-    timer: Option<Box<str>>,
+    running_timer: Option<Box<str>>,
     has_read_time: Cell<bool>,
+    /// The state of the random number generator.
     random: Cell<u64>,
+    /// The version of the service whose method runs.
     version: Cell<u32>,
-    /// The versions in the log. Without a log, each service has the version of its program.
+    /// The versions in the log. Without a log, each service has the newest version of this binary.
     versions: Option<Versions>,
+    /// Milliseconds since 1970.
     date_ms: u64,
+    /// The name of the caller, if there is one. For a query, it is unset until the query asks.
     caller: OnceCell<Option<String>>,
     /// For a query: the cluster of its caller, who is looked up only if the query asks.
     cluster: Option<Arc<str>>,
-    replies: Replies,
+    recorded: Recorded,
 }
 
 /// What a command has recorded.
@@ -53,67 +60,62 @@ pub struct ApplyContext {
 #[non_exhaustive]
 pub enum Effect {
     /// Sets a timer, in place of any with its key. `call` has the form of a command.
-    Set {
-        key: String,
-        due_ms: u64,
-        call: String,
-    },
-    /// The same for a date, in milliseconds since 1970.
-    SetDate {
-        key: String,
-        date_ms: u64,
-        call: String,
-    },
-    Cancel {
-        key: String,
-    },
+    Set { key: String, due_ms: u64, call: String },
+    /// Sets a timer for a date, in milliseconds since 1970.
+    SetDate { key: String, date_ms: u64, call: String },
+    /// Removes the timer with this key, if there is one.
+    Cancel { key: String },
     /// Adds an event to the stream with this name.
-    Emit {
-        stream: &'static str,
-        json: String,
-    },
+    Emit { stream: &'static str, json: String },
 }
 
-/// The digest of the replies, which a context borrows from its node so that a reply is added with its type, and the
-/// effects. A copy of the context has neither.
+/// What a command has produced so far. A clone of the context begins with none of it.
 #[derive(Default)]
-struct Replies {
+struct Recorded {
+    /// The node's digest of replies. The context borrows it during a command, so that generated code can add the reply
+    /// while that still has its type.
     digest: Cell<Option<Box<Digest>>>,
-    is_added: Cell<bool>,
+    /// Whether the reply or the error of the command has been added to the digest.
+    has_reply: Cell<bool>,
     effects: Cell<Vec<Effect>>,
 }
 
-impl Clone for Replies {
+impl Recorded {
+    /// Exchanges the digest and the effects with those of another context.
+    fn swap_with(&self, other: &Self) {
+        self.digest.swap(&other.digest);
+        self.effects.swap(&other.effects);
+    }
+}
+
+impl Clone for Recorded {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-impl fmt::Debug for Replies {
+impl fmt::Debug for Recorded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Replies").finish_non_exhaustive()
+        f.debug_struct("Recorded").finish_non_exhaustive()
     }
 }
 
 impl ApplyContext {
     /// A context for tests. `seed` determines the random numbers.
     pub fn new(revision: u64, time: Duration, seed: u64) -> Self {
-        let (random, version) = (Cell::new(seed), Cell::new(1));
-        let (date_ms, caller, replies) = (millis(time), OnceCell::new(), Replies::default());
-        let (lag_ms, timer, has_read_time) = Default::default();
         Self {
             revision,
             time,
-            lag_ms,
-            timer,
-            has_read_time,
-            random,
-            version,
+            lag_ms: 0,
+            running_timer: None,
+            has_read_time: Cell::new(false),
+            random: Cell::new(seed),
+            version: Cell::new(1),
             versions: None,
-            date_ms,
-            caller,
+            date_ms: millis(time),
+            caller: OnceCell::new(),
             cluster: None,
-            replies,
+            recorded: Recorded::default(),
         }
     }
 
@@ -137,8 +139,8 @@ impl ApplyContext {
     }
 
     /// The version of the service whose rules apply. It is a part of the replicated state, and rises once all nodes run
-    /// a program with a higher `version`. A method that has changed its rules keeps the old ones for lower versions,
-    /// since a new program also runs the commands that are in the log.
+    /// a release with a higher `version`. A method that has changed its rules keeps the old ones for lower versions,
+    /// since a new release also runs the commands that are in the log.
     pub fn version(&self) -> u32 {
         self.version.get()
     }
@@ -184,7 +186,11 @@ impl ApplyContext {
     /// client can claim another one. A timer has no caller, and neither has a command before all nodes of the cluster
     /// know callers.
     pub fn caller(&self) -> Option<&str> {
-        self.caller.get_or_init(|| caller_name::current(self.cluster.as_deref()?)).as_deref()
+        let caller = self.caller.get_or_init(|| {
+            let cluster = self.cluster.as_deref()?;
+            caller_name::current(cluster)
+        });
+        caller.as_deref()
     }
 
     /// The next random number of this command (SplitMix64 by Steele, Lea and Flood, 2014). Clients may be able to
@@ -200,14 +206,18 @@ impl ApplyContext {
 // What generated code and the simulator call.
 #[doc(hidden)]
 impl ApplyContext {
-    /// Makes `version` that of a service, whose program has the version `newest`.
+    /// Sets [`ApplyContext::version`] for a method of a service, whose newest version in this binary is `newest`.
     #[inline]
     pub fn enter(&self, service: &ServiceDescriptor, newest: u32) {
-        let in_log = self.versions.as_ref().filter(|_| newest > 1).map(|log| log.get(service.version_name()));
-        self.version.set(in_log.unwrap_or(newest));
+        let version = match &self.versions {
+            // A service that has only version 1 needs no lookup.
+            Some(in_log) if newest > 1 => in_log.get(service.version_name()),
+            _ => newest,
+        };
+        self.version.set(version);
     }
 
-    /// Adds a reply to the digest. Of an error, the state machine adds the code.
+    /// Adds a reply to the digest, and passes the result on. For an error, the state machine adds its code.
     pub fn replied<T: Serialize>(&self, method: &str, result: RpcResult<T>) -> RpcResult<T> {
         if let Ok(reply) = &result {
             self.add_reply(method, reply);
@@ -215,7 +225,7 @@ impl ApplyContext {
         result
     }
 
-    /// The same for a method with an error type of its own.
+    /// Adds the reply or the error of a method with its own error type to the digest, and passes the result on.
     pub fn replied_typed<T: Serialize, E: Serialize>(&self, method: &str, result: Result<T, E>) -> Result<T, E> {
         match &result {
             Ok(reply) => self.add_reply(method, reply),
@@ -226,16 +236,13 @@ impl ApplyContext {
 
     /// Runs a method with the typed context of its service, and takes over what that has recorded.
     pub fn lend<Typed: From<Self> + Deref<Target = Self>, T>(&self, run: impl FnOnce(&Typed) -> T) -> T {
-        let lent = Typed::from(self.clone());
-        let exchange = || {
-            self.replies.digest.swap(&lent.replies.digest);
-            self.replies.effects.swap(&lent.replies.effects);
-        };
-        exchange();
-        let done = run(&lent);
-        exchange();
-        self.random.set(lent.random.get());
-        done
+        // A typed context owns its `ApplyContext`, so it gets a clone. The digest and the effects move there and back.
+        let typed = Typed::from(self.clone());
+        self.recorded.swap_with(&typed.recorded);
+        let result = run(&typed);
+        self.recorded.swap_with(&typed.recorded);
+        self.random.set(typed.random.get());
+        result
     }
 
     /// Adds an event to the stream of a method.
@@ -247,11 +254,13 @@ impl ApplyContext {
         self.record(Effect::Emit { stream: stream.name, json }, stream.name, event);
     }
 
-    /// The effects so far, for a simulator that checks them.
+    /// Shows each effect so far to `look`, for a simulator that checks them.
     pub fn peek_effects(&self, mut look: impl FnMut(&Effect)) {
         let effects = self.take_effects();
-        effects.iter().for_each(&mut look);
-        self.replies.effects.set(effects);
+        for effect in &effects {
+            look(effect);
+        }
+        self.recorded.effects.set(effects);
     }
 
     /// The context of a query at another place in the log, with the versions of this one.
@@ -260,7 +269,7 @@ impl ApplyContext {
         Self { revision, time, lag_ms: 0, random: Cell::new(revision), ..self.clone() }
     }
 
-    /// The same context as a timer has it.
+    /// The same context without a caller, as a timer has it.
     #[must_use]
     pub fn without_caller(self) -> Self {
         Self { caller: None.into(), ..self }
@@ -268,6 +277,7 @@ impl ApplyContext {
 }
 
 impl ApplyContext {
+    /// The same context with a date, in milliseconds since 1970.
     pub(crate) fn with_date_ms(self, date_ms: u64) -> Self {
         Self { date_ms, ..self }
     }
@@ -277,8 +287,10 @@ impl ApplyContext {
         self.lag_ms = self.time_ms().saturating_sub(time_ms);
     }
 
+    /// Notes which timer runs, for [`ApplyContext::set_timer`]. That needs it only while time is held back, so call
+    /// [`ApplyContext::hold_at`] first.
     pub(in crate::rsm) fn set_running_timer(&mut self, key: &str) {
-        self.timer = (self.lag_ms > 0).then(|| key.into());
+        self.running_timer = if self.lag_ms > 0 { Some(key.into()) } else { None };
     }
 
     /// Whether a query has asked for the time or the date.
@@ -296,52 +308,54 @@ impl ApplyContext {
         self.caller.get().is_some()
     }
 
+    /// Log time, which pending timers do not hold back.
     pub(crate) fn time_ms(&self) -> u64 {
         millis(self.time)
     }
 
+    /// Records a timer that runs `call`, a call of `method`, at the log time `due_ms`.
     pub(crate) fn set_timer(&self, method: &str, key: String, due_ms: u64, call: String) {
-        // Timers that keep setting themselves within the lag would hold each other's time back forever.
-        let repeats = self.timer.as_deref() == Some(key.as_str());
-        let due_ms = if repeats { due_ms.max(self.time_ms()) } else { due_ms };
+        // An overdue timer that sets itself again is due at log time at the earliest. Otherwise timers that keep
+        // setting themselves within the lag would hold each other's time back forever.
+        let sets_itself = self.running_timer.as_deref() == Some(key.as_str());
+        let due_ms = if sets_itself { due_ms.max(self.time_ms()) } else { due_ms };
         self.record(Effect::Set { key: key.clone(), due_ms, call }, method, &(key, due_ms));
     }
 
-    /// Without a log that holds dates, the timer gets the time at which the date is expected.
+    /// Records a timer for a date. Without a log that holds dates, it gets the log time at which that date is expected.
     pub(crate) fn set_date_timer(&self, method: &str, key: String, date_ms: u64, call: String) {
         if !self.versions.as_ref().is_some_and(|versions| versions.rsm().has_date_timers()) {
-            return self.set_timer(
-                method,
-                key,
-                self.time_ms().saturating_add(date_ms.saturating_sub(self.date_ms)),
-                call,
-            );
+            let wait_ms = date_ms.saturating_sub(self.date_ms);
+            self.set_timer(method, key, self.time_ms().saturating_add(wait_ms), call);
+            return;
         }
         self.record(Effect::SetDate { key: key.clone(), date_ms, call }, method, &(key, date_ms));
     }
 
+    /// Records that the timer with this key is removed.
     pub(crate) fn cancel_timer(&self, key: String) {
         self.record(Effect::Cancel { key: key.clone() }, CANCELLED, &key);
     }
 
-    /// Records an effect, and adds what nodes compare of it to the digest of the replies.
+    /// Records an effect, and adds `compared` to the digest of replies under `name`, so that nodes compare effects too.
     fn record(&self, effect: Effect, name: &str, compared: &impl Serialize) {
         let sets_timer = matches!(effect, Effect::Set { .. } | Effect::SetDate { .. });
         let mut effects = self.take_effects();
         effects.push(effect);
-        self.replies.effects.set(effects);
-        if let Some(mut digest) = self.replies.digest.take() {
+        self.recorded.effects.set(effects);
+        if let Some(mut digest) = self.recorded.digest.take() {
             digest.add_reply(name, self.revision, compared);
             if sets_timer {
                 // Only fields that both sides have are compared, so another method would go unnoticed.
                 digest.add_reply("the method of a timer", self.revision, name);
             }
-            self.replies.digest.set(Some(digest));
+            self.recorded.digest.set(Some(digest));
         }
     }
 
+    /// Removes and returns the effects so far, in the order in which they were recorded.
     pub(in crate::rsm) fn take_effects(&self) -> Vec<Effect> {
-        self.replies.effects.take()
+        self.recorded.effects.take()
     }
 
     /// The same context with the versions of a log.
@@ -356,31 +370,45 @@ impl ApplyContext {
         digest: &mut Option<Box<Digest>>,
         run: impl FnOnce() -> Result<String, E>,
     ) -> Result<String, E> {
-        self.replies.digest.set(Some(digest.take().unwrap_or_default()));
+        self.recorded.digest.set(Some(digest.take().unwrap_or_default()));
         let reply = run();
-        if let (Ok(json), false) = (&reply, self.replies.is_added.get()) {
-            match json.contains('{').then(|| serde_json::from_str::<serde_json::Value>(json)) {
-                Some(Ok(value)) => self.add_reply(UNNAMED, &value),
-                Some(Err(_)) | None => self.add_reply(UNNAMED, json),
-            }
+        if let Ok(json) = &reply
+            && !self.recorded.has_reply.get()
+        {
+            self.add_json_reply(json);
         }
-        *digest = self.replies.digest.take();
+        *digest = self.recorded.digest.take();
         reply
     }
 
+    /// Adds a reply that is known only as text. One with an object is parsed first, because the order of an object's
+    /// keys may differ between nodes.
+    fn add_json_reply(&self, json: &str) {
+        if json.contains('{')
+            && let Ok(value) = serde_json::from_str::<serde_json::Value>(json)
+        {
+            self.add_reply(UNNAMED, &value);
+        } else {
+            self.add_reply(UNNAMED, json);
+        }
+    }
+
+    /// Adds the reply of the running command to the digest, under the name of its method.
     pub(crate) fn add_reply<T: Serialize + ?Sized>(&self, method: &str, reply: &T) {
         self.add_to_digest(|digest| digest.add_reply(method, self.revision, reply));
     }
 
+    /// Lets `add` put the result of the command into the digest. Does nothing if the context has borrowed no digest.
     fn add_to_digest(&self, add: impl FnOnce(&mut Digest)) {
-        if let Some(mut digest) = self.replies.digest.take() {
+        if let Some(mut digest) = self.recorded.digest.take() {
             add(&mut digest);
-            self.replies.digest.set(Some(digest));
-            self.replies.is_added.set(true);
+            self.recorded.digest.set(Some(digest));
+            self.recorded.has_reply.set(true);
         }
     }
 }
 
+/// A duration in whole milliseconds, saturating at `u64::MAX`.
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

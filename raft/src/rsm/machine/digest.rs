@@ -1,7 +1,7 @@
-//! Digests of replies and of states, by which nodes and programs are compared.
+//! Digests of replies and of states, by which nodes and releases are compared.
 //!
 //! A digest has one sum for each field of the value's type. Two digests are compared only in the fields that both have,
-//! so a program can add or drop a field. Sums do not depend on the order of a map or a set.
+//! so a release can add or drop a field. Sums do not depend on the order of a map or a set.
 
 mod walk;
 
@@ -14,16 +14,21 @@ use crate::rows::Totals;
 use crate::rows::serde_context::{self, PLACEHOLDER_FIELD};
 use crate::services::raft::Index;
 
-/// The version of the rules by which digests are computed. Those of another version are not judged. Version 1 was a
-/// checksum of the text of all replies.
+/// The version of the rules by which digests are computed. Digests of different versions are not compared. Version 1 is
+/// a checksum of the text of all replies.
 pub(crate) const DIGEST_FORMAT: u32 = 2;
 
 /// The greatest number of fields. Further ones are not compared.
 const FIELDS_MAX: usize = 512;
 
-/// The places of the root, and of a field outside the tree that takes the values of those without room.
-const ROOT: usize = 0;
-const UNCOMPARED: usize = 1;
+/// The position of a field in [`Digest::fields`].
+type FieldId = usize;
+
+/// The root of the tree, which has no name and no values.
+const ROOT: FieldId = 0;
+
+/// A field outside the tree. It takes the values of all fields beyond [`FIELDS_MAX`].
+const UNCOMPARED: FieldId = 1;
 
 /// The sums of a digest by the paths of their fields, such as `seats.book/left`.
 pub(crate) type Sums = BTreeMap<String, u32>;
@@ -51,15 +56,17 @@ pub(crate) type Calls = BTreeMap<String, (Index, Index)>;
 pub struct Digest {
     /// A tree. Parents come before their children.
     fields: Vec<Field>,
-    /// The field below which values are added.
-    part: usize,
+    /// The field below which [`Digest::add`] adds values.
+    part: FieldId,
+    /// How many scalars have been hashed. Long texts count as several.
     values: u64,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Field {
     name: Box<str>,
-    children: Vec<usize>,
+    children: Vec<FieldId>,
+    /// The wrapping sum of the hashes of this field's own scalars, without those of its children.
     sum: u64,
     /// For a method: the indices of its first and its last call.
     calls: Option<(Index, Index)>,
@@ -67,6 +74,7 @@ struct Field {
 
 impl Default for Digest {
     fn default() -> Self {
+        // The two fields are `ROOT` and `UNCOMPARED`.
         Self { fields: vec![Field::default(); 2], part: ROOT, values: 0 }
     }
 }
@@ -90,48 +98,60 @@ impl Digest {
         difference(&self.sums(), &other.sums()).map(str::to_owned)
     }
 
-    /// The digest that `add` makes, with the sums that tables keep in place of their rows.
+    /// The digest that `add` makes, with the totals of tables in place of their rows. Also returns those totals.
     pub(crate) fn without_rows(add: impl FnOnce(&mut Self)) -> (Self, Totals) {
         let mut digest = Self::default();
-        let (tables, totals) = serde_context::digest(|| add(&mut digest));
-        if tables > 0 {
-            // The names keep apart what releases with other tables or other fields have written.
-            let paths = digest.sums().into_keys().filter(|path| path.ends_with(PLACEHOLDER_FIELD));
-            let places = paths.fold(0, |seed, path| Self::hash(seed, path.as_bytes()));
-            digest.add(&format!("the keys of tables ({:08x})", places as u32), &totals.keys);
-            digest.add(&format!("the values of tables ({:08x})", (places ^ totals.fields) as u32), &totals.values);
+        let (table_count, totals) = serde_context::digest(|| add(&mut digest));
+        if table_count > 0 {
+            digest.add_table_totals(&totals);
         }
         (digest, totals)
     }
 
-    /// Adds values below a name.
+    /// Adds the hashes of the keys and of the values of all tables.
+    ///
+    /// Only fields with equal names are compared, so hashes in the names excuse what may differ between releases. The
+    /// keys are compared only if two nodes have the same tables, and the values only if their rows also have the same
+    /// fields.
+    fn add_table_totals(&mut self, totals: &Totals) {
+        let table_paths = self.sums().into_keys().filter(|path| path.ends_with(PLACEHOLDER_FIELD));
+        let paths_hash = table_paths.fold(0, |seed, path| Self::hash(seed, path.as_bytes()));
+        self.add(&format!("the keys of tables ({:08x})", paths_hash as u32), &totals.keys);
+        self.add(&format!("the values of tables ({:08x})", (paths_hash ^ totals.fields) as u32), &totals.values);
+    }
+
+    /// Puts all values that `add` adds below a name, so that their paths begin with it.
     pub(crate) fn add_part(&mut self, name: &str, add: impl FnOnce(&mut Self)) {
-        let (outer, part) = (self.part, self.child(self.part, name));
-        self.part = part;
+        let outer_part = self.part;
+        self.part = self.child(outer_part, name);
         add(self);
-        self.part = outer;
+        self.part = outer_part;
     }
 
     /// Adds what the call of a method at an index has returned.
     pub(crate) fn add_reply<T: Serialize + ?Sized>(&mut self, method: &str, index: Index, reply: &T) {
-        let field = self.called(method, index);
+        let field = self.note_call(method, index);
         Walk::new(self, field, index).value(reply);
     }
 
     /// Adds the error of a call without the texts in it, so that they can be reworded.
     pub(crate) fn add_error<T: Serialize + ?Sized>(&mut self, method: &str, index: Index, error: &T) {
-        let field = self.called(method, index);
+        let field = self.note_call(method, index);
         Walk::new(self, field, index).without_texts().field("error").value(error);
     }
 
-    fn called(&mut self, method: &str, index: Index) -> usize {
+    /// Records `index` as the last call of a method, and returns the field of that method.
+    fn note_call(&mut self, method: &str, index: Index) -> FieldId {
         let field = self.child(ROOT, method);
-        self.fields[field].calls.get_or_insert((index, index)).1 = index;
+        let (_first, last) = self.fields[field].calls.get_or_insert((index, index));
+        *last = index;
         field
     }
 
-    /// A field that has no room gets none later either, so each sum is complete.
-    fn child(&mut self, parent: usize, name: &str) -> usize {
+    /// Finds or creates the child of a field with this name. If there is no room, it returns [`UNCOMPARED`].
+    ///
+    /// A field that has no room gets none later either, so no sum lacks a part of its values.
+    fn child(&mut self, parent: FieldId, name: &str) -> FieldId {
         let known = self.fields[parent].children.iter().find(|child| *self.fields[**child].name == *name);
         if let Some(child) = known {
             return *child;
@@ -145,11 +165,12 @@ impl Digest {
         child
     }
 
-    /// How many values were added, which tells how long that took.
+    /// How many values were added, as a measure of how long that took.
     pub(crate) fn values(&self) -> u64 {
         self.values
     }
 
+    /// The sum of each field, by its path.
     pub(crate) fn sums(&self) -> Sums {
         let mut sums = Sums::new();
         self.add_sums_to(&mut sums);
@@ -158,33 +179,41 @@ impl Digest {
 
     /// Adds the sums of this digest to those of earlier entries.
     pub(crate) fn add_sums_to(&self, sums: &mut Sums) {
+        // Parents come before their children, so each field finds its path here when its turn comes.
         let mut paths = vec![String::new(); self.fields.len()];
-        for (place, field) in self.fields.iter().enumerate() {
-            let path = std::mem::take(&mut paths[place]);
-            for child in &field.children {
-                let name = &self.fields[*child].name;
-                paths[*child] = if place == ROOT { name.to_string() } else { format!("{path}/{name}") };
+        for (id, field) in self.fields.iter().enumerate() {
+            let path = std::mem::take(&mut paths[id]);
+            for &child in &field.children {
+                let name = &self.fields[child].name;
+                paths[child] = if id == ROOT { name.to_string() } else { format!("{path}/{name}") };
             }
-            // Another node may still have a map there, whose sum is that of its keys.
-            let is_table = field.children.iter().any(|child| *self.fields[*child].name == *PLACEHOLDER_FIELD);
-            if place > UNCOMPARED && !is_table {
-                let sum = sums.entry(path).or_default();
-                *sum = sum.wrapping_add(field.sum as u32);
+            // A table has no sum, because another node may still have a map there, whose sum is that of its keys.
+            if id == ROOT || id == UNCOMPARED || self.is_table(field) {
+                continue;
             }
+            let sum = sums.entry(path).or_default();
+            *sum = sum.wrapping_add(field.sum as u32);
         }
     }
 
-    /// Adds the calls of this digest to earlier ones.
+    /// Whether a field holds the placeholder of a table.
+    fn is_table(&self, field: &Field) -> bool {
+        field.children.iter().any(|&child| *self.fields[child].name == *PLACEHOLDER_FIELD)
+    }
+
+    /// Adds the calls of this digest to earlier ones. A method that has been called before keeps its first index.
     pub(crate) fn add_calls_to(&self, calls: &mut Calls) {
-        for field in self.fields[ROOT].children.iter().map(|child| &self.fields[*child]) {
-            if let Some((first, last)) = field.calls {
-                calls.entry(field.name.to_string()).or_insert((first, last)).1 = last;
+        for &child in &self.fields[ROOT].children {
+            let method = &self.fields[child];
+            if let Some((first, last)) = method.calls {
+                let (_, known_last) = calls.entry(method.name.to_string()).or_insert((first, last));
+                *known_last = last;
             }
         }
     }
 }
 
-/// The output function of SplitMix64.
+/// Scrambles a number, so that close inputs give unrelated results. This is the output function of SplitMix64.
 #[inline]
 pub(in crate::rsm) fn mix(state: u64) -> u64 {
     let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -192,14 +221,17 @@ pub(in crate::rsm) fn mix(state: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// The path of a field that both have, and in which they differ.
+/// The first of the [`differences`].
 pub(crate) fn difference<'a>(own: &'a Sums, other: &Sums) -> Option<&'a str> {
     differences(own, other).next()
 }
 
-/// All such paths.
+/// The paths of all fields that both have, and in which they differ.
 pub(crate) fn differences<'a>(own: &'a Sums, other: &Sums) -> impl Iterator<Item = &'a str> {
-    own.iter().filter(|(path, sum)| other.get(*path).is_some_and(|it| it != *sum)).map(|(path, _)| path.as_str())
+    own.iter().filter_map(|(path, own_sum)| {
+        let other_sum = other.get(path)?;
+        (own_sum != other_sum).then_some(path.as_str())
+    })
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
 //! The parts of a state, one for each service. Snapshots name them, so a release can add services.
+//!
+//! Services are combined in pairs, so the parts form a binary tree. A snapshot joins the two halves of each pair with
+//! [`pieces`]. The *place* of a part is its position among the leaves of this binary's tree, counted from 0.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -25,96 +28,129 @@ pub enum Tree<T> {
 /// The names of the parts of a snapshot.
 pub(crate) type Layout = Tree<String>;
 
-/// What a program knows of a part without its state.
+/// What a binary knows of a part without its state.
 #[derive(Debug)]
 pub struct PartType {
     pub(crate) services: Vec<&'static ServiceDescriptor>,
     pub(crate) check: Check,
 }
 
-/// What a snapshot says about its parts. One without a layout tells by the commands of its cluster.
+/// What a snapshot says about its parts.
 #[derive(Clone, Copy)]
 pub(crate) struct Described<'a> {
+    /// `None` if the snapshot does not name its parts.
     pub(crate) layout: Option<&'a Layout>,
+    /// The names of the commands of its cluster. Without a layout, they show which service a part belongs to.
     pub(crate) commands: Option<&'a BTreeSet<String>>,
 }
 
 /// Checks that each part of a snapshot can be restored.
 pub(crate) fn check(types: &Tree<PartType>, described: Described<'_>, snapshot: &mut dyn Read) -> io::Result<()> {
-    let leaves = types.leaves();
-    read_parts(types, described, snapshot, &mut |place, part| (leaves[place].check)(part)).map(drop)
+    let types_by_place = types.leaves();
+    read_parts(types, described, snapshot, &mut |place, part| (types_by_place[place].check)(part))?;
+    Ok(())
 }
 
-/// Takes a part of a snapshot, with its place among those of this program.
+/// Reads one part of a snapshot, given its place in this binary.
 type ReadPart<'a> = dyn FnMut(usize, &mut dyn Read) -> io::Result<()> + 'a;
 
+/// Passes each part of a snapshot to `read`. Returns the places of those parts, nested as they are in the snapshot.
 pub(in crate::rsm) fn read_parts(
     types: &Tree<PartType>,
     described: Described<'_>,
     snapshot: &mut dyn Read,
     read: &mut ReadPart<'_>,
 ) -> io::Result<Tree<usize>> {
-    let Some(layout) = described.layout else { return read_unnamed((types, 0), described, snapshot, read) };
-    let places = match_names(&layout.leaves(), &types.leaves().iter().map(|it| it.name()).collect::<Vec<_>>())?;
-    let places = layout.filter_map(&mut 0, &mut |position, _| Some(places[position])).expect("a tree has a leaf");
-    places.read(snapshot, read).map(|()| places)
+    let Some(layout) = described.layout else { return read_unnamed(types, 0, described, snapshot, read) };
+    let own_names: Vec<String> = types.leaves().into_iter().map(PartType::name).collect();
+    let places = match_names(&layout.leaves(), &own_names)?;
+    let tree = layout.filter_map(&mut 0, &mut |position, _| Some(places[position])).expect("a tree has a leaf");
+    tree.read(snapshot, read)?;
+    Ok(tree)
 }
 
-/// Reads the parts from a place on. Where this program has a pair, the snapshot may have a single part.
+/// Like [`read_parts`] for a snapshot without a layout, which is taken to be nested like `types`. That is a subtree of
+/// this binary's parts, whose first leaf has the place `first_place`.
+///
+/// Where this binary has a pair, the snapshot may have a single part, because a service has been added since.
 fn read_unnamed(
-    (types, place): (&Tree<PartType>, usize),
+    types: &Tree<PartType>,
+    first_place: usize,
     described: Described<'_>,
     snapshot: &mut dyn Read,
     read: &mut ReadPart<'_>,
 ) -> io::Result<Tree<usize>> {
+    // The first four bytes show whether this is a pair. They are put back afterwards.
     let mut beginning = Vec::new();
     snapshot.take(size_of::<u32>() as u64).read_to_end(&mut beginning)?;
     let mut snapshot = beginning.as_slice().chain(snapshot);
-    let (Tree::Pair(pair), true) = (types, pieces::may_be_joined(&beginning)) else {
-        let place = place + types.leaves().iter().position(|it| it.has_any(described.commands)).unwrap_or(0);
-        return read(place, &mut snapshot).map(|()| Tree::Leaf(place));
-    };
-    let first =
-        pieces::read_first(&mut snapshot, &mut |first| read_unnamed((&pair[0], place), described, first, read))?;
-    let second = read_unnamed((&pair[1], place + pair[0].leaves().len()), described, &mut snapshot, read)?;
-    Ok(Tree::Pair(Box::new([first, second])))
+
+    if let Tree::Pair(pair) = types
+        && pieces::may_be_joined(&beginning)
+    {
+        let [first_types, second_types] = &**pair;
+        let first = pieces::read_first(&mut snapshot, &mut |first_half| {
+            read_unnamed(first_types, first_place, described, first_half, read)
+        })?;
+        let second_place = first_place + first_types.leaves().len();
+        let second = read_unnamed(second_types, second_place, described, &mut snapshot, read)?;
+        return Ok(Tree::Pair(Box::new([first, second])));
+    }
+
+    // A single part belongs to the first service that has one of the cluster's commands, or else to the first of all.
+    let owner = types.leaves().iter().position(|part| part.has_any(described.commands));
+    let place = first_place + owner.unwrap_or(0);
+    read(place, &mut snapshot)?;
+    Ok(Tree::Leaf(place))
 }
 
-/// The place of each saved part among those of this program. A service may have been renamed if none was added.
+/// The place of each saved part, given the names of the saved parts and of this binary's own.
+///
+/// Parts are matched by name, and equal names in their order. A part without a match counts as renamed if the number of
+/// parts is the same, and this binary has a new name at its position. Otherwise its state would be lost, which fails.
 fn match_names(saved: &[&String], own: &[String]) -> io::Result<Vec<usize>> {
     let mut places = Vec::new();
-    for (position, name) in saved.iter().enumerate() {
-        let named = (0..own.len()).find(|place| own[*place] == **name && !places.contains(place));
+    for (position, &name) in saved.iter().enumerate() {
+        let same_name = (0..own.len()).find(|place| own[*place] == *name && !places.contains(place));
         let is_renamed = saved.len() == own.len() && !saved.contains(&&own[position]);
-        places.push(named.or(is_renamed.then_some(position)).ok_or_else(|| {
+        if let Some(place) = same_name {
+            places.push(place);
+        } else if is_renamed {
+            places.push(position);
+        } else {
             let message = format!("it holds the state of the service `{}`, which this binary lacks", Excerpt(name));
-            io::Error::new(io::ErrorKind::InvalidData, message)
-        })?);
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
     }
     Ok(places)
 }
 
+/// Joins the snapshots of all parts into one.
 pub(in crate::rsm) fn join(parts: Tree<Box<dyn Read + Send>>) -> Box<dyn Read + Send> {
     match parts {
         Tree::Leaf(part) => part,
         Tree::Pair(pair) => {
-            let [first, second] = (*pair).map(join);
-            pieces::join(first, second)
+            let [first, second] = *pair;
+            pieces::join(join(first), join(second))
         }
     }
 }
 
 impl PartType {
+    /// The name of the part in a layout, which is that of its first service.
     pub(in crate::rsm) fn name(&self) -> String {
         self.services.first().map_or("", |service| service.version_name()).to_owned()
     }
 
+    /// Whether a service of this part has a method with one of these names.
     pub(in crate::rsm) fn has_any(&self, commands: Option<&BTreeSet<String>>) -> bool {
-        commands.into_iter().flatten().any(|name| self.services.iter().any(|service| service.method(name).is_some()))
+        let Some(commands) = commands else { return false };
+        commands.iter().any(|name| self.services.iter().any(|service| service.method(name).is_some()))
     }
 }
 
 impl<T> Tree<T> {
+    /// All leaves, from the first to the last.
     pub(in crate::rsm) fn leaves(&self) -> Vec<&T> {
         match self {
             Self::Leaf(leaf) => vec![leaf],
@@ -122,7 +158,8 @@ impl<T> Tree<T> {
         }
     }
 
-    /// Maps each leaf with its place, which counts on from `next`.
+    /// Maps each leaf with its position, which counts on from `next`, and drops the leaves that map to `None`. A pair
+    /// that loses one half becomes the other. `None` if no leaf is left.
     pub(in crate::rsm) fn filter_map<U>(
         &self,
         next: &mut usize,
@@ -130,18 +167,25 @@ impl<T> Tree<T> {
     ) -> Option<Tree<U>> {
         match self {
             Self::Leaf(leaf) => {
+                let position = *next;
                 *next += 1;
-                map(*next - 1, leaf).map(Tree::Leaf)
+                map(position, leaf).map(Tree::Leaf)
             }
-            Self::Pair(pair) => match pair.each_ref().map(|half| half.filter_map(next, map)) {
-                [Some(first), Some(second)] => Some(Tree::Pair(Box::new([first, second]))),
-                [first, second] => first.or(second),
-            },
+            Self::Pair(pair) => {
+                let first = pair[0].filter_map(next, map);
+                let second = pair[1].filter_map(next, map);
+                match (first, second) {
+                    (Some(first), Some(second)) => Some(Tree::Pair(Box::new([first, second]))),
+                    (Some(half), None) | (None, Some(half)) => Some(half),
+                    (None, None) => None,
+                }
+            }
         }
     }
 }
 
 impl Tree<usize> {
+    /// Splits a snapshot that is nested like this tree of places, and passes each part to `read`.
     fn read(&self, snapshot: &mut dyn Read, read: &mut ReadPart<'_>) -> io::Result<()> {
         match self {
             Self::Leaf(place) => read(*place, snapshot),
@@ -152,7 +196,7 @@ impl Tree<usize> {
         }
     }
 
-    /// Adds the parts at these places to a digest, as a program with only those would.
+    /// Adds the parts at these places to a digest, as a binary with only those would.
     pub(crate) fn add_parts_to(&self, digest: &mut Digest, parts: &[&dyn Snapshot]) {
         match self {
             Self::Leaf(place) => parts[*place].add_to_digest(digest),

@@ -33,13 +33,13 @@ pub trait Snapshot: Send + 'static {
     /// Replaces the state by a snapshot, which may come from another node.
     ///
     /// # Errors
-    /// If the snapshot cannot be read, or holds a different kind of state. The node then stops.
+    /// If the snapshot cannot be read, or holds a different kind of state. The node then exits.
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()>;
 
     /// Tells a state that was just restored the revision of its snapshot. In a cluster that begins with a backup, that
     /// is [far above](crate::backup::REVISION_JUMP_MIN) the revision of the last command.
     fn note_restored(&mut self, revision: u64) {
-        let _unread = revision;
+        let _ = revision;
     }
 
     /// Checks that [`Snapshot::restore`] will accept a snapshot: a new one before it replaces the log, and one of
@@ -48,19 +48,19 @@ pub trait Snapshot: Send + 'static {
     ///
     /// # Errors
     /// If `restore` would fail. The snapshot is discarded then, and the node continues. The default accepts everything,
-    /// so a snapshot of something else ends the node.
+    /// so a snapshot of something else makes the node exit.
     fn check_snapshot(snapshot: &mut dyn Read) -> io::Result<()>
     where
         Self: Sized,
     {
-        let _unread = snapshot;
+        let _ = snapshot;
         Ok(())
     }
 
     /// Adds the state to the digest by which the nodes compare their states. Commands wait meanwhile. The default adds
     /// nothing, so that only replies are compared.
     fn add_to_digest(&self, digest: &mut Digest) {
-        let _unread = digest;
+        let _ = digest;
     }
 
     /// The snapshot in the form that costs least to write.
@@ -112,27 +112,31 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Snapshot for T {
 /// Takes a snapshot and reads it at once. A panic is an error.
 pub(crate) fn read_now<R: Read>(snapshot: impl FnOnce() -> R) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let read = catch_unwind(AssertUnwindSafe(|| snapshot().read_to_end(&mut bytes)));
-    read.unwrap_or_else(|_| Err(io::Error::other("the snapshot has panicked"))).map(|_| bytes)
+    match catch_unwind(AssertUnwindSafe(|| snapshot().read_to_end(&mut bytes))) {
+        Ok(Ok(_)) => Ok(bytes),
+        Ok(Err(error)) => Err(error),
+        Err(_panic) => Err(io::Error::other("the snapshot has panicked")),
+    }
 }
 
-/// Sets `bytes` to the size of a snapshot once that was read to its end.
-pub(crate) fn measured<R: Read>(snapshot: R, bytes: Arc<AtomicUsize>) -> impl Read {
-    Counted { snapshot, read: 0, bytes }
+/// Passes a snapshot through, and sets `total_bytes` to its size once it has been read to its end.
+pub(crate) fn measured<R: Read>(snapshot: R, total_bytes: Arc<AtomicUsize>) -> impl Read {
+    Measured { snapshot, read_bytes: 0, total_bytes }
 }
 
-struct Counted<R> {
+struct Measured<R> {
     snapshot: R,
-    read: usize,
-    bytes: Arc<AtomicUsize>,
+    read_bytes: usize,
+    total_bytes: Arc<AtomicUsize>,
 }
 
-impl<R: Read> Read for Counted<R> {
+impl<R: Read> Read for Measured<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.snapshot.read(buffer)?;
-        self.read += count;
-        if count == 0 && !buffer.is_empty() {
-            self.bytes.store(self.read, Ordering::Relaxed);
+        self.read_bytes += count;
+        let has_ended = count == 0 && !buffer.is_empty();
+        if has_ended {
+            self.total_bytes.store(self.read_bytes, Ordering::Relaxed);
         }
         Ok(count)
     }

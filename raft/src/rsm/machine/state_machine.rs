@@ -57,8 +57,8 @@ use crate::rsm::{ApplyContext, InvalidInput, Snapshot};
 /// assert_eq!(counters.query("visits".to_owned()), Some(2));
 /// ```
 pub trait StateMachine: Snapshot {
-    /// What changes the state. The log contains commands as JSON, so later versions of a program must still be able to
-    /// read those of earlier versions.
+    /// What changes the state. The log contains commands as JSON, so later releases must still be able to read those of
+    /// earlier ones.
     type Command: Serialize + DeserializeOwned;
     /// What a command returns to its caller.
     type Reply: Serialize + DeserializeOwned;
@@ -76,11 +76,11 @@ pub trait StateMachine: Snapshot {
     /// Runs a command with its context. Nodes call this, and it calls [`StateMachine::apply`] by default. A state that
     /// has several versions chooses its rules by [`ApplyContext::version`].
     fn apply_with(&mut self, cx: &ApplyContext, command: Self::Command) -> Self::Reply {
-        let _unread = cx;
+        let _ = cx;
         self.apply(command)
     }
 
-    /// The versions whose rules this program has, from the oldest to its own. Their name in the log is `state`.
+    /// The versions whose rules this binary has, from the oldest to its own. Their name in the log is `state`.
     fn state_versions() -> RangeInclusive<u32>
     where
         Self: Sized,
@@ -90,13 +90,13 @@ pub trait StateMachine: Snapshot {
 
     /// Runs once on every node, at the entry that raises the version to `to`.
     fn upgrade_state(&mut self, to: u32) {
-        let _unread = to;
+        let _ = to;
     }
 
     /// Whether a command stays allowed once the state has reached its [quota](crate::rsm::NodeConfig::quota_bytes), or
     /// the disk is nearly full. It must not make the state larger. By default no command is.
     fn frees_space(&self, command: &Self::Command) -> bool {
-        let _unread = command;
+        let _ = command;
         false
     }
 }
@@ -115,7 +115,7 @@ pub trait RawStateMachine: Snapshot {
         Vec::new()
     }
 
-    /// The name of each service, and the versions whose rules this program has, from the oldest to its own.
+    /// The name of each service, and the versions whose rules this binary has, from the oldest to its own.
     /// [`ApplyContext::version`] is that of the first service.
     fn service_versions() -> Vec<(&'static str, RangeInclusive<u32>)>
     where
@@ -164,7 +164,7 @@ pub trait RawStateMachine: Snapshot {
 
     /// Runs once on every node, at the entry that raises the version of a service to `to`.
     fn upgrade_service(&mut self, cx: &ApplyContext, service: &str, to: u32) {
-        let _unread = (cx, service, to);
+        let _ = (cx, service, to);
     }
 
     /// Checks a command that comes from outside, before it is written to the log. Returns its name, if commands have
@@ -180,7 +180,7 @@ pub trait RawStateMachine: Snapshot {
     /// may have taken effect.
     ///
     /// # Errors
-    /// If this program does not understand the command. The node then stops: the other nodes may run a version that
+    /// If this binary does not understand the command. The node then exits: the other nodes may run a release that
     /// does, and this one would no longer be in the same state. A state machine that has already refused the command
     /// everywhere replies with an error of its own instead.
     fn apply_raw(&mut self, cx: &ApplyContext, command: &str) -> Result<String, InvalidInput>;
@@ -188,12 +188,12 @@ pub trait RawStateMachine: Snapshot {
     /// Announces the commands or queries that come next, which may be invalid and may never run. A large state can load
     /// what they need into the processor's cache, so that their cache misses overlap. The default does nothing.
     fn prefetch(&self, upcoming: &mut dyn Iterator<Item = &str>) {
-        let _unread = upcoming;
+        let _ = upcoming;
     }
 
     /// Like [`StateMachine::frees_space`], for a command that was checked.
     fn frees_space_raw(&self, command: &str) -> bool {
-        let _unread = command;
+        let _ = command;
         false
     }
 
@@ -215,7 +215,9 @@ pub trait RawStateMachine: Snapshot {
 
 impl<M: StateMachine> RawStateMachine for M {
     fn check_command(command: &str) -> Result<Option<&'static str>, InvalidInput> {
-        parse::<M::Command>("command", command).map(|_| None)
+        parse::<M::Command>("command", command)?;
+        // Such a state has no methods, so its commands have no names.
+        Ok(None)
     }
 
     fn service_versions() -> Vec<(&'static str, RangeInclusive<u32>)> {
@@ -230,7 +232,7 @@ impl<M: StateMachine> RawStateMachine for M {
         let reply = self.apply_with(cx, parse("command", command)?);
         cx.add_reply(UNNAMED, &reply);
         // The command has taken effect on every node. A reply without a JSON form costs its caller the answer, and must
-        // not end the nodes.
+        // not make the nodes exit.
         Ok(serde_json::to_string(&reply).unwrap_or_default())
     }
 
@@ -240,9 +242,11 @@ impl<M: StateMachine> RawStateMachine for M {
 
     fn query_raw(&self, _: &ApplyContext, query: &str) -> Result<RpcResult<Unwritten>, InvalidInput> {
         let answer = self.query(parse("query", query)?);
-        let mut answer = serde_json::to_string(&answer)
+        let mut json = serde_json::to_string(&answer)
             .map_err(|error| InvalidInput(format!("the answer has no JSON form: {error}")))?;
-        Ok(Ok(Box::new(move |_| Ok(std::mem::take(&mut answer)))))
+        // The answer need not be `Send`, so it is serialized here. The closure only hands over the text.
+        let unwritten: Unwritten = Box::new(move |_| Ok(std::mem::take(&mut json)));
+        Ok(Ok(unwritten))
     }
 
     fn serializes_answers() -> bool {
@@ -250,6 +254,7 @@ impl<M: StateMachine> RawStateMachine for M {
     }
 }
 
+/// Parses a command or a query. `what` says which, for the error.
 fn parse<T: DeserializeOwned>(what: &str, json: &str) -> Result<T, InvalidInput> {
     serde_json::from_str(json).map_err(|error| InvalidInput(format!("invalid {what}: {error}")))
 }

@@ -13,32 +13,43 @@ use crate::rows::serde_context::DetachedContext;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Leads to the thread, once there is one.
+/// Sends jobs to the thread. `None` until the first check starts that.
 static JOBS: Mutex<Option<SyncSender<Job>>> = Mutex::new(None);
 
-/// Waits for earlier checks, and runs this one. It sees the tables of the calling thread, which also gets its panic.
+/// Runs a check on the thread, after all earlier ones, and waits for it.
+///
+/// The check behaves as if it ran on the calling thread: it gets the serde context of the caller, which gets its panic.
 pub(super) fn run(check: fn(&[u8]) -> io::Result<()>, bytes: Vec<u8>) -> io::Result<()> {
-    let (jobs, (reply, replied), scope) = (jobs()?, sync_channel(1), DetachedContext::detach());
+    let jobs = job_sender()?;
+    let (reply_sender, reply_receiver) = sync_channel(1);
+    let context = DetachedContext::detach();
     let job = move || {
-        scope.attach();
-        let checked = catch_unwind(AssertUnwindSafe(|| check(&bytes)));
+        context.attach();
+        let outcome = catch_unwind(AssertUnwindSafe(|| check(&bytes)));
+        // The snapshot is freed before the caller goes on.
         drop(bytes);
-        reply.send((checked, DetachedContext::detach())).expect("the caller waits");
+        reply_sender.send((outcome, DetachedContext::detach())).expect("the caller waits");
     };
     jobs.send(Box::new(job)).expect("the thread never ends");
-    let (checked, scope) = replied.recv().expect("each job replies");
-    scope.attach();
-    checked.unwrap_or_else(|panic| resume_unwind(panic))
+    let (outcome, context) = reply_receiver.recv().expect("each job replies");
+    context.attach();
+    outcome.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-fn jobs() -> io::Result<SyncSender<Job>> {
-    let mut known = JOBS.lock();
-    if let Some(jobs) = &*known {
-        return Ok(jobs.clone());
+/// The channel to the thread. The first call starts the thread, which then lives as long as the process.
+fn job_sender() -> io::Result<SyncSender<Job>> {
+    let mut jobs = JOBS.lock();
+    if let Some(sender) = &*jobs {
+        return Ok(sender.clone());
     }
-    let (jobs, queue) = sync_channel::<Job>(0);
-    thread::Builder::new().name("state-check".to_owned()).spawn(move || queue.into_iter().for_each(|job| job()))?;
-    Ok(known.insert(jobs).clone())
+    let (sender, receiver) = sync_channel::<Job>(0);
+    thread::Builder::new().name("state-check".to_owned()).spawn(move || {
+        for job in receiver {
+            job();
+        }
+    })?;
+    *jobs = Some(sender.clone());
+    Ok(sender)
 }
 
 #[cfg(test)]

@@ -2,11 +2,9 @@
 
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Visitor};
 
-use super::{DEPTH_MAX, Error, SOME, byte, major};
+use super::{DEPTH_MAX, Error, MAJOR_BITS, SOME, byte, major};
 
-/// The bits of a first byte that hold its major type.
-const MAJOR: u8 = 0xe0;
-
+/// Decodes one value, which must use up all bytes. They do not include the magic bytes of a snapshot.
 pub(super) fn read<T: DeserializeOwned>(cbor: &[u8]) -> Result<T, Error> {
     let mut reader = Reader { rest: cbor, depth: 0 };
     let state = T::deserialize(&mut reader)?;
@@ -14,7 +12,9 @@ pub(super) fn read<T: DeserializeOwned>(cbor: &[u8]) -> Result<T, Error> {
 }
 
 struct Reader<'de> {
+    /// The bytes that have not been read yet.
     rest: &'de [u8],
+    /// How many arrays, maps and tags are open.
     depth: usize,
 }
 
@@ -27,90 +27,103 @@ fn unexpected(first: u8) -> Error {
 }
 
 impl<'de> Reader<'de> {
+    /// The next byte, without consuming it.
     fn peek(&self) -> Result<u8, Error> {
         self.rest.first().copied().ok_or_else(cut_off)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
+    /// Consumes the next `N` bytes.
+    fn take_bytes<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let (bytes, rest) = self.rest.split_first_chunk().ok_or_else(cut_off)?;
         self.rest = rest;
         Ok(*bytes)
     }
 
+    /// Consumes the next byte, which must be `expected`.
     fn expect(&mut self, expected: u8) -> Result<(), Error> {
-        let [first] = self.array()?;
+        let [first] = self.take_bytes()?;
         if first == expected { Ok(()) } else { Err(unexpected(first)) }
     }
 
-    /// The number of the item whose first byte was read.
-    fn number(&mut self, first: u8) -> Result<u64, Error> {
-        Ok(match first & !MAJOR {
+    /// Consumes the argument of the item whose first byte was just read: a value, length or tag (RFC 8949, section 3).
+    /// The low five bits of that byte are the argument itself, or announce one of 1, 2, 4 or 8 bytes.
+    fn argument(&mut self, first: u8) -> Result<u64, Error> {
+        Ok(match first & !MAJOR_BITS {
             small @ 0..24 => small.into(),
-            24 => u8::from_be_bytes(self.array()?).into(),
-            25 => u16::from_be_bytes(self.array()?).into(),
-            26 => u32::from_be_bytes(self.array()?).into(),
-            27 => u64::from_be_bytes(self.array()?),
+            24 => u8::from_be_bytes(self.take_bytes()?).into(),
+            25 => u16::from_be_bytes(self.take_bytes()?).into(),
+            26 => u32::from_be_bytes(self.take_bytes()?).into(),
+            27 => u64::from_be_bytes(self.take_bytes()?),
             _ => return Err(unexpected(first)),
         })
     }
 
-    fn bytes(&mut self, first: u8) -> Result<&'de [u8], Error> {
-        let length = usize::try_from(self.number(first)?).map_err(|_| cut_off())?;
+    /// Consumes the length and the content of the text or the bytes whose first byte was just read.
+    fn content(&mut self, first: u8) -> Result<&'de [u8], Error> {
+        let length = usize::try_from(self.argument(first)?).map_err(|_| cut_off())?;
         self.rest.split_off(..length).ok_or_else(cut_off)
     }
 
-    fn big(&mut self) -> Result<u128, Error> {
+    /// Consumes what follows the tag of a big integer, which is always a string of 16 bytes.
+    fn big_integer(&mut self) -> Result<u128, Error> {
         self.expect(major::BYTES | 16)?;
-        self.array().map(u128::from_be_bytes)
+        self.take_bytes().map(u128::from_be_bytes)
     }
 
+    /// Enters one more level of nesting. The limit keeps damaged bytes from overflowing the stack.
     fn descend(&mut self) -> Result<(), Error> {
         self.depth += 1;
         if self.depth > DEPTH_MAX { Err(Error::too_deep()) } else { Ok(()) }
     }
 
     /// Reads the content of an array or a map, and its end.
-    fn within<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
+    fn container<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         self.descend()?;
         let value = read(self)?;
         self.depth -= 1;
-        self.expect(byte::END).map(|()| value)
+        self.expect(byte::END)?;
+        Ok(value)
     }
 
-    /// Reads an item that contains no other. It is apart from `deserialize_any`, whose frame is on the stack once for
-    /// each level.
+    /// Reads an item that contains no other. It is not inlined, which keeps the frame of `deserialize_any` small: that
+    /// is on the stack once for each level.
     #[inline(never)]
     fn scalar<V: Visitor<'de>>(&mut self, first: u8, visitor: V) -> Result<V::Value, Error> {
-        match (first & MAJOR, first) {
-            (major::UNSIGNED, _) => visitor.visit_u64(self.number(first)?),
-            (major::NEGATIVE, _) => visitor.visit_i64(!i64::try_from(self.number(first)?).map_err(Error::custom)?),
-            (major::BYTES, _) => visitor.visit_borrowed_bytes(self.bytes(first)?),
-            (major::TEXT, _) => visitor.visit_borrowed_str(str::from_utf8(self.bytes(first)?).map_err(Error::custom)?),
-            (_, byte::BIG_UNSIGNED) => visitor.visit_u128(self.big()?),
-            (_, byte::BIG_NEGATIVE) => visitor.visit_i128(!i128::try_from(self.big()?).map_err(Error::custom)?),
+        match (first & MAJOR_BITS, first) {
+            (major::UNSIGNED, _) => visitor.visit_u64(self.argument(first)?),
+            // A negative number is stored as its complement: -1 as 0, and -300 as 299.
+            (major::NEGATIVE, _) => visitor.visit_i64(!i64::try_from(self.argument(first)?).map_err(Error::custom)?),
+            (major::BYTES, _) => visitor.visit_borrowed_bytes(self.content(first)?),
+            (major::TEXT, _) => {
+                visitor.visit_borrowed_str(str::from_utf8(self.content(first)?).map_err(Error::custom)?)
+            }
+            (_, byte::BIG_UNSIGNED) => visitor.visit_u128(self.big_integer()?),
+            (_, byte::BIG_NEGATIVE) => visitor.visit_i128(!i128::try_from(self.big_integer()?).map_err(Error::custom)?),
             (_, byte::FALSE | byte::TRUE) => visitor.visit_bool(first == byte::TRUE),
             (_, byte::NULL | byte::UNDEFINED) => visitor.visit_unit(),
-            (_, byte::F32) => visitor.visit_f32(f32::from_be_bytes(self.array()?)),
-            (_, byte::F64) => visitor.visit_f64(f64::from_be_bytes(self.array()?)),
+            (_, byte::F32) => visitor.visit_f32(f32::from_be_bytes(self.take_bytes()?)),
+            (_, byte::F64) => visitor.visit_f64(f64::from_be_bytes(self.take_bytes()?)),
             _ => Err(unexpected(first)),
         }
     }
 
-    /// Takes the tag [`SOME`], if it comes next.
-    fn take_some(&mut self) -> bool {
-        let mut ahead = Reader { rest: self.rest, depth: 0 };
-        let is_some = ahead.array().is_ok_and(|[first]| first & MAJOR == major::TAG && ahead.is_some(first));
-        if is_some {
+    /// Consumes the tag [`SOME`] if it comes next, and returns whether it did.
+    fn take_some_tag(&mut self) -> bool {
+        let Some((&first, rest)) = self.rest.split_first() else { return false };
+        if first & MAJOR_BITS != major::TAG {
+            return false;
+        }
+        // A second reader looks ahead, so that any other tag stays unread.
+        let mut ahead = Reader { rest, depth: 0 };
+        let is_some_tag = matches!(ahead.argument(first), Ok(SOME));
+        if is_some_tag {
             self.rest = ahead.rest;
         }
-        is_some
+        is_some_tag
     }
 
-    fn is_some(&mut self, first: u8) -> bool {
-        self.number(first).is_ok_and(|tag| tag == SOME)
-    }
-
-    fn some<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+    /// Reads the content of a `Some` after its tag. Tags can be nested, so each counts as a level.
+    fn tagged_some<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
         self.descend()?;
         let value = visitor.visit_some(&mut *self);
         self.depth -= 1;
@@ -122,22 +135,25 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.take_some() {
-            return self.some(visitor);
+        if self.take_some_tag() {
+            return self.tagged_some(visitor);
         }
-        match self.array()? {
-            [byte::ARRAY] => self.within(|reader| visitor.visit_seq(reader)),
-            [byte::MAP] => self.within(|reader| visitor.visit_map(reader)),
+        match self.take_bytes()? {
+            [byte::ARRAY] => self.container(|reader| visitor.visit_seq(reader)),
+            [byte::MAP] => self.container(|reader| visitor.visit_map(reader)),
             [first] => self.scalar(first, visitor),
         }
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.take_some() {
-            return self.some(visitor);
+        if self.take_some_tag() {
+            return self.tagged_some(visitor);
         }
         match self.peek()? {
-            byte::NULL | byte::UNDEFINED => self.array::<1>().and_then(|_| visitor.visit_none()),
+            byte::NULL | byte::UNDEFINED => {
+                self.take_bytes::<1>()?;
+                visitor.visit_none()
+            }
             _ => visitor.visit_some(self),
         }
     }
@@ -151,16 +167,17 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         }
     }
 
+    /// As in JSON, a variant with content is a map with one entry, and a unit variant is its name.
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        match self.array()? {
-            [byte::MAP] => self.within(|reader| visitor.visit_enum(de::value::MapAccessDeserializer::new(reader))),
-            [first] if first & MAJOR == major::TEXT => {
-                let name = str::from_utf8(self.bytes(first)?).map_err(Error::custom)?;
+        match self.take_bytes()? {
+            [byte::MAP] => self.container(|reader| visitor.visit_enum(de::value::MapAccessDeserializer::new(reader))),
+            [first] if first & MAJOR_BITS == major::TEXT => {
+                let name = str::from_utf8(self.content(first)?).map_err(Error::custom)?;
                 visitor.visit_enum(de::value::BorrowedStrDeserializer::new(name))
             }
             [first] => Err(unexpected(first)),
@@ -185,6 +202,7 @@ impl<'de> de::MapAccess<'de> for Reader<'de> {
     type Error = Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
+        // A map ends with the same byte as an array, so its next key is read like the next element.
         de::SeqAccess::next_element_seed(self, seed)
     }
 

@@ -10,13 +10,16 @@ const JSON_DEPTH_MAX: usize = 127;
 /// A state as CBOR.
 pub(super) struct Written {
     pub(super) cbor: Vec<u8>,
+    /// `false` if the state has something that JSON cannot hold. With `true`, its type may still misread the JSON.
     pub(super) fits_json: bool,
 }
 
+/// Encodes a snapshot: [`MAGIC`], and then the state.
 pub(super) fn write<T: Serialize>(state: &T) -> Result<Written, Error> {
     write_after(MAGIC.to_vec(), state)
 }
 
+/// Appends a value to the bytes in `cbor`.
 pub(super) fn write_after<T: Serialize>(cbor: Vec<u8>, state: &T) -> Result<Written, Error> {
     let mut writer = Writer { cbor, depth: 0, fits_json: true };
     state.serialize(&mut writer)?;
@@ -25,68 +28,90 @@ pub(super) fn write_after<T: Serialize>(cbor: Vec<u8>, state: &T) -> Result<Writ
 
 struct Writer {
     cbor: Vec<u8>,
+    /// How many arrays and maps are open.
     depth: usize,
     fits_json: bool,
 }
 
-/// The first byte of an item and its number, with their length.
-fn head(major: u8, number: u64) -> ([u8; 9], usize) {
-    let (info, bytes) = match number {
-        0..24 => (number as u8, 0),
-        24..0x100 => (24, 1),
-        0x100..0x1_0000 => (25, 2),
-        0x1_0000..0x1_0000_0000 => (26, 4),
-        _ => (27, 8),
-    };
-    let mut head = [major | info; 9];
-    head[1..=bytes].copy_from_slice(&number.to_be_bytes()[8 - bytes..]);
-    (head, 1 + bytes)
+/// The start of an item: its major type and its argument, which is a value, a length or a tag (RFC 8949, section 3).
+struct Head {
+    buffer: [u8; 9],
+    length: usize,
 }
 
+impl Head {
+    /// The shortest head. An argument below 24 is in the low five bits of the first byte. Otherwise those are 24 to
+    /// 27, and the argument follows in 1, 2, 4 or 8 big-endian bytes: the number 300 is `19 01 2c`.
+    fn new(major: u8, argument: u64) -> Self {
+        let (low_bits, argument_bytes) = match argument {
+            0..24 => (argument as u8, 0),
+            24..0x100 => (24, 1),
+            0x100..0x1_0000 => (25, 2),
+            0x1_0000..0x1_0000_0000 => (26, 4),
+            _ => (27, 8),
+        };
+        let mut buffer = [0; 9];
+        buffer[0] = major | low_bits;
+        buffer[1..=argument_bytes].copy_from_slice(&argument.to_be_bytes()[8 - argument_bytes..]);
+        Self { buffer, length: 1 + argument_bytes }
+    }
+
+    fn as_bytes(&self) -> &[u8] {
+        &self.buffer[..self.length]
+    }
+}
+
+// Some of these methods cannot fail. They return a `Result` so that the methods of `Serializer` can end with them.
 impl Writer {
-    fn item(&mut self, major: u8, number: u64, content: &[u8]) -> Result<(), Error> {
-        let (head, length) = head(major, number);
-        self.cbor.extend_from_slice(&head[..length]);
+    /// Appends a head, and the content whose length it gives, if any.
+    fn item(&mut self, major: u8, argument: u64, content: &[u8]) -> Result<(), Error> {
+        self.cbor.extend_from_slice(Head::new(major, argument).as_bytes());
         self.cbor.extend_from_slice(content);
         Ok(())
     }
 
-    fn byte(&mut self, byte: u8, content: &[u8]) -> Result<(), Error> {
-        self.cbor.push(byte);
+    /// Appends one of the first bytes in [`byte`], and the content that it announces, if any.
+    fn fixed_item(&mut self, first: u8, content: &[u8]) -> Result<(), Error> {
+        self.cbor.push(first);
         self.cbor.extend_from_slice(content);
         Ok(())
     }
 
-    fn integer(&mut self, major: u8, big: u8, number: u128) -> Result<(), Error> {
-        // serde reads nothing below `i64::MIN` as 64 bits.
-        let small_max = if major == major::NEGATIVE { i64::MAX.cast_unsigned() } else { u64::MAX };
-        if number <= u128::from(small_max) {
-            return self.item(major, number as u64, &[]);
-        }
-        self.cbor.push(big);
-        self.item(major::BYTES, 16, &number.to_be_bytes())
+    /// Appends an integer that needs more than 64 bits, as its tag and a string of 16 bytes.
+    fn big_integer(&mut self, tag: u8, magnitude: u128) -> Result<(), Error> {
+        self.cbor.push(tag);
+        self.item(major::BYTES, 16, &magnitude.to_be_bytes())
     }
 
+    /// Begins an array or a map. Fails at a depth that could not be read again.
     fn open(&mut self, first: u8) -> Result<(), Error> {
         self.depth += 1;
-        self.fits_json &= self.depth <= JSON_DEPTH_MAX;
-        if self.depth > DEPTH_MAX { Err(Error::too_deep()) } else { self.byte(first, &[]) }
+        if self.depth > JSON_DEPTH_MAX {
+            self.fits_json = false;
+        }
+        if self.depth > DEPTH_MAX {
+            return Err(Error::too_deep());
+        }
+        self.cbor.push(first);
+        Ok(())
     }
 
+    /// Ends this many arrays or maps.
     fn close(&mut self, levels: usize) -> Result<(), Error> {
         self.depth -= levels;
         self.cbor.extend(std::iter::repeat_n(byte::END, levels));
         Ok(())
     }
 
-    /// Begins the map whose only key is the name of a variant.
-    fn variant(&mut self, name: &str) -> Result<&mut Self, Error> {
+    /// Begins the map whose only key is the name of a variant. The content of the variant must follow.
+    fn open_variant(&mut self, name: &str) -> Result<&mut Self, Error> {
         self.open(byte::MAP)?;
         self.serialize_str(name)?;
         Ok(self)
     }
 }
 
+/// Implements methods for narrow integers with that for a wide one. The encoding depends only on the value.
 macro_rules! widened {
     ($wide:ident: $($method:ident: $type:ty),*) => {
         $(fn $method(self, value: $type) -> Result<(), Error> {
@@ -110,28 +135,38 @@ impl Serializer for &mut Writer {
     widened!(serialize_u128: serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
 
     fn serialize_bool(self, value: bool) -> Result<(), Error> {
-        self.byte(if value { byte::TRUE } else { byte::FALSE }, &[])
+        self.fixed_item(if value { byte::TRUE } else { byte::FALSE }, &[])
     }
 
     fn serialize_i128(self, value: i128) -> Result<(), Error> {
-        match u128::try_from(value) {
-            Ok(value) => self.serialize_u128(value),
-            Err(_) => self.integer(major::NEGATIVE, byte::BIG_NEGATIVE, !value.cast_unsigned()),
+        if value >= 0 {
+            return self.serialize_u128(value.cast_unsigned());
+        }
+        // A negative number is stored as its complement: -1 as 0, and -300 as 299.
+        let complement = !value.cast_unsigned();
+        // An argument could hold numbers down to -2^64, but serde reads nothing below `i64::MIN` as 64 bits.
+        if value >= i128::from(i64::MIN) {
+            self.item(major::NEGATIVE, complement as u64, &[])
+        } else {
+            self.big_integer(byte::BIG_NEGATIVE, complement)
         }
     }
 
     fn serialize_u128(self, value: u128) -> Result<(), Error> {
-        self.integer(major::UNSIGNED, byte::BIG_UNSIGNED, value)
+        match u64::try_from(value) {
+            Ok(value) => self.item(major::UNSIGNED, value, &[]),
+            Err(_) => self.big_integer(byte::BIG_UNSIGNED, value),
+        }
     }
 
     fn serialize_f32(self, value: f32) -> Result<(), Error> {
         self.fits_json &= value.is_finite();
-        self.byte(byte::F32, &value.to_be_bytes())
+        self.fixed_item(byte::F32, &value.to_be_bytes())
     }
 
     fn serialize_f64(self, value: f64) -> Result<(), Error> {
         self.fits_json &= value.is_finite();
-        self.byte(byte::F64, &value.to_be_bytes())
+        self.fixed_item(byte::F64, &value.to_be_bytes())
     }
 
     fn serialize_char(self, value: char) -> Result<(), Error> {
@@ -147,23 +182,26 @@ impl Serializer for &mut Writer {
     }
 
     fn serialize_none(self) -> Result<(), Error> {
-        self.byte(byte::NULL, &[])
+        self.fixed_item(byte::NULL, &[])
     }
 
+    /// As in JSON, a `Some` is just its content, unless a reader would take that for `None` or for an outer tag. So
+    /// `Some(None)` is the tag [`SOME`] and `null`, and `Some(Some(None))` has two such tags.
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
-        let begin = self.cbor.len();
+        let start = self.cbor.len();
         value.serialize(&mut *self)?;
-        let (some, length) = head(major::TAG, SOME);
-        let content = &self.cbor[begin..];
-        if matches!(content, [byte::NULL | byte::UNDEFINED]) || content.starts_with(&some[..length]) {
-            self.cbor.splice(begin..begin, some[..length].iter().copied());
+        let tag = Head::new(major::TAG, SOME);
+        let content = &self.cbor[start..];
+        let is_ambiguous = matches!(content, [byte::NULL | byte::UNDEFINED]) || content.starts_with(tag.as_bytes());
+        if is_ambiguous {
+            self.cbor.splice(start..start, tag.as_bytes().iter().copied());
             self.fits_json = false;
         }
         Ok(())
     }
 
     fn serialize_unit(self) -> Result<(), Error> {
-        self.byte(byte::UNDEFINED, &[])
+        self.fixed_item(byte::UNDEFINED, &[])
     }
 
     fn serialize_unit_struct(self, _: &'static str) -> Result<(), Error> {
@@ -185,12 +223,13 @@ impl Serializer for &mut Writer {
         variant: &'static str,
         value: &T,
     ) -> Result<(), Error> {
-        value.serialize(self.variant(variant)?)?;
+        value.serialize(self.open_variant(variant)?)?;
         self.close(1)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Self, Error> {
-        self.open(byte::ARRAY).map(|()| self)
+        self.open(byte::ARRAY)?;
+        Ok(self)
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Self, Error> {
@@ -202,11 +241,12 @@ impl Serializer for &mut Writer {
     }
 
     fn serialize_tuple_variant(self, _: &'static str, _: u32, variant: &'static str, _: usize) -> Result<Self, Error> {
-        self.variant(variant)?.serialize_seq(None)
+        self.open_variant(variant)?.serialize_seq(None)
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Self, Error> {
-        self.open(byte::MAP).map(|()| self)
+        self.open(byte::MAP)?;
+        Ok(self)
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<Self, Error> {
@@ -214,10 +254,11 @@ impl Serializer for &mut Writer {
     }
 
     fn serialize_struct_variant(self, _: &'static str, _: u32, variant: &'static str, _: usize) -> Result<Self, Error> {
-        self.variant(variant)?.serialize_map(None)
+        self.open_variant(variant)?.serialize_map(None)
     }
 }
 
+/// Implements serde's traits for sequences. `$levels` is 2 for a variant, whose end also closes the map around it.
 macro_rules! sequences {
     ($($trait:ident: $method:ident, $levels:literal);*) => {
         $(impl ser::$trait for &mut Writer {
@@ -238,6 +279,7 @@ macro_rules! sequences {
 sequences!(SerializeSeq: serialize_element, 1; SerializeTuple: serialize_element, 1);
 sequences!(SerializeTupleStruct: serialize_field, 1; SerializeTupleVariant: serialize_field, 2);
 
+/// Implements serde's traits for structs, as maps with the names of the fields as keys. `$levels` is as for sequences.
 macro_rules! structs {
     ($($trait:ident, $levels:literal);*) => {
         $(impl ser::$trait for &mut Writer {
@@ -263,10 +305,12 @@ impl ser::SerializeMap for &mut Writer {
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        let begin = self.cbor.len();
+        let start = self.cbor.len();
         key.serialize(&mut **self)?;
-        let first = self.cbor.get(begin).copied();
-        self.fits_json &= !matches!(first, Some(byte::ARRAY | byte::MAP | byte::NULL | byte::UNDEFINED));
+        // JSON has only strings as keys. serde_json quotes numbers and booleans, but has no form for these.
+        if matches!(self.cbor[start..], [byte::ARRAY | byte::MAP | byte::NULL | byte::UNDEFINED, ..]) {
+            self.fits_json = false;
+        }
         Ok(())
     }
 

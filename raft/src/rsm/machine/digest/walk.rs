@@ -1,114 +1,133 @@
-//! Adds a value to the sums of its fields.
+//! A serializer that adds a value to the sums of a digest's fields.
 //!
 //! Each scalar is hashed with its position: the index of its entry, and the keys and list positions above it. Zero,
 //! `false`, `None` and empty values add nothing, so it does not matter whether serde skips them.
 
 use serde::ser::{self, Serialize, Serializer};
 
-use super::{Digest, Field, mix};
+use super::{Digest, Field, FieldId, mix};
 
 /// Deeper values are left out. No snapshot holds them.
 const DEPTH_MAX: u16 = 1_024;
 
-/// Deeper values count for the field at this depth, because a recursive type has no end of fields.
+/// Deeper values count for the field at this depth, because a recursive type has endlessly many paths.
 const PATH_DEPTH_MAX: u16 = 16;
 
-/// A flattened key that is longer counts for the field above it.
+/// A longer name, such as a key in a flattened map, gets no field. Its value counts for the field above it.
 const NAME_BYTES_MAX: usize = 64;
 
-/// serde does not say whether the order of a sequence matters. These types are known to have one.
-const LISTS: [&str; 4] =
+/// serde does not say whether the order of a sequence matters. It does for types whose names begin like these.
+const ORDERED_TYPES: [&str; 4] =
     ["&alloc::vec::Vec<", "&[", "&alloc::collections::vec_deque::", "&alloc::collections::linked_"];
 
 /// The error of a `Serialize` implementation. What was added before it stays.
 type Error = std::fmt::Error;
 
-/// A place in a value.
+/// Adds one part of a value to a digest. Its methods descend into that part, or hash it.
 pub(super) struct Walk<'a> {
     digest: &'a mut Digest,
-    place: Place,
+    location: Location,
 }
 
+/// Where a walk is within the whole value.
 #[derive(Clone, Copy)]
-struct Place {
-    field: usize,
+struct Location {
+    /// The field to whose sum scalars are added.
+    field: FieldId,
+    /// A hash of the keys and list positions above. With it, a sum changes if two keys swap their values.
     position: u64,
+    /// How many fields and keys are above.
     depth: u16,
-    has_texts: bool,
+    /// Whether texts and bytes count.
+    includes_texts: bool,
 }
 
 impl<'a> Walk<'a> {
-    pub(super) fn new(digest: &'a mut Digest, field: usize, position: u64) -> Self {
-        Self { digest, place: Place { field, position: mix(position), depth: 0, has_texts: true } }
+    /// Begins at a field. `position` is the index of the entry for a reply, and 0 for a state.
+    pub(super) fn new(digest: &'a mut Digest, field: FieldId, position: u64) -> Self {
+        Self { digest, location: Location { field, position: mix(position), depth: 0, includes_texts: true } }
     }
 
+    /// Leaves out all texts and bytes from here on.
     pub(super) fn without_texts(mut self) -> Self {
-        self.place.has_texts = false;
+        self.location.includes_texts = false;
         self
     }
 
+    /// Adds a value, with all that it contains, at this location.
     pub(super) fn value<T: Serialize + ?Sized>(self, value: &T) {
-        if self.place.depth <= DEPTH_MAX {
+        if self.location.depth <= DEPTH_MAX {
             // A reply or a state that cannot be serialized is reported where it is written.
-            let _incomplete = value.serialize(self);
+            let _ = value.serialize(self);
         }
     }
 
+    /// Descends into the field with this name. If that would be too deep or too long, the name acts as a key instead.
     pub(super) fn field(mut self, name: &str) -> Self {
-        if self.place.depth >= PATH_DEPTH_MAX || name.len() > NAME_BYTES_MAX {
-            return self.at(hash(name.as_bytes()));
+        if self.location.depth >= PATH_DEPTH_MAX || name.len() > NAME_BYTES_MAX {
+            return self.at_key(hash(name.as_bytes()));
         }
-        self.place.field = self.digest.child(self.place.field, name);
-        self.place.depth += 1;
+        self.location.field = self.digest.child(self.location.field, name);
+        self.location.depth += 1;
         self
     }
 
-    fn at(mut self, key: u64) -> Self {
-        self.place.position = mix(self.place.position ^ mix(key));
-        self.place.depth += 1;
+    /// Descends to an item of a list or a map, given its number or the hash of its key. The field stays the same.
+    fn at_key(mut self, key: u64) -> Self {
+        self.location.position = mix(self.location.position ^ mix(key));
+        self.location.depth += 1;
         self
     }
 
-    fn again(&mut self) -> Walk<'_> {
-        Walk { digest: self.digest, place: self.place }
+    /// A second walk at the same location, which can descend while this one stays.
+    fn reborrow(&mut self) -> Walk<'_> {
+        Walk { digest: self.digest, location: self.location }
     }
 
+    /// Hashes a scalar with its position, and adds that to the sum of the field. Zero adds nothing.
     fn add(&mut self, value: u64) {
         self.digest.values += 1;
         if value != 0 {
-            let sum = &mut self.digest.fields[self.place.field].sum;
-            *sum = sum.wrapping_add(mix(self.place.position ^ mix(value)));
+            let sum = &mut self.digest.fields[self.location.field].sum;
+            *sum = sum.wrapping_add(mix(self.location.position ^ mix(value)));
         }
     }
 
+    /// Ends the walk with a scalar.
     fn scalar(mut self, value: u64) -> Result<(), Error> {
         self.add(value);
         Ok(())
     }
 
+    /// Descends into a variant of an enum. Its name is added to the enum's own field first: two different variants are
+    /// different fields, which would not be compared.
     fn variant(mut self, name: &str) -> Self {
         self.add(hash(name.as_bytes()));
         self.field(name)
     }
 
-    /// The hash of a whole key. Its sum is kept in a field that exists only meanwhile.
-    fn key<T: Serialize + ?Sized>(&mut self, key: &T) -> u64 {
-        let depth = self.place.depth.max(PATH_DEPTH_MAX) + 1;
-        let place = Place { field: self.digest.fields.len(), position: 0, depth, ..self.place };
+    /// The hash of a map's key, which may have any type. The key is summed in a temporary field.
+    fn hash_key<T: Serialize + ?Sized>(&mut self, key: &T) -> u64 {
+        // Beyond `PATH_DEPTH_MAX`, a walk creates no fields. So the whole key is in one sum, whose field stays last.
+        let depth = self.location.depth.max(PATH_DEPTH_MAX) + 1;
+        let location = Location { field: self.digest.fields.len(), position: 0, depth, ..self.location };
         self.digest.fields.push(Field::default());
-        Walk { digest: self.digest, place }.value(key);
+        Walk { digest: self.digest, location }.value(key);
         self.digest.fields.pop().map_or(0, |field| field.sum)
     }
 
+    /// Begins a sequence or a map.
     fn items(self, kind: Kind) -> Items<'a> {
-        Items { walk: self, kind, count: 0, next: None }
+        Items { walk: self, kind, count: 0, next_value: None }
     }
 }
 
+/// The hash of a text. That of an empty one is zero, so it adds nothing.
 fn hash(bytes: &[u8]) -> u64 {
     if bytes.is_empty() { 0 } else { Digest::hash(0, bytes) }
 }
 
+/// Hashes all integers as `i128`, so that a release can widen a type.
 macro_rules! integers {
     ($($method:ident: $type:ty),*) => {
         $(fn $method(self, value: $type) -> Result<(), Error> {
@@ -136,7 +155,10 @@ impl<'a> Serializer for Walk<'a> {
     }
 
     fn serialize_u128(self, value: u128) -> Result<(), Error> {
-        self.scalar(value as u64 ^ ((value >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
+        let low = value as u64;
+        let high = (value >> 64) as u64;
+        // Without the odd multiplier, equal halves would cancel out, and -1 would be the same as 0.
+        self.scalar(low ^ high.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
 
     fn serialize_f32(self, value: f32) -> Result<(), Error> {
@@ -160,7 +182,7 @@ impl<'a> Serializer for Walk<'a> {
         /// Hashing this many bytes takes as long as adding a scalar.
         const BYTES_PER_VALUE: u64 = 64;
         self.digest.values += value.len() as u64 / BYTES_PER_VALUE;
-        if self.place.has_texts { self.scalar(hash(value)) } else { Ok(()) }
+        if self.location.includes_texts { self.scalar(hash(value)) } else { Ok(()) }
     }
 
     fn serialize_none(self) -> Result<(), Error> {
@@ -168,6 +190,7 @@ impl<'a> Serializer for Walk<'a> {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Result<(), Error> {
+        // This tells `Some(0)` from `None`, which both add nothing else.
         self.add(hash(b"some"));
         value.serialize(self)
     }
@@ -199,13 +222,17 @@ impl<'a> Serializer for Walk<'a> {
         Ok(())
     }
 
-    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<(), Error> {
-        let is_list = LISTS.iter().any(|list| std::any::type_name::<I>().starts_with(list));
-        let mut walk = self.items(if is_list { Kind::List } else { Kind::Set });
-        items.into_iter().for_each(|item| walk.item(&item));
+    /// std's collections call this method, which unlike `serialize_seq` shows their type.
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, collection: I) -> Result<(), Error> {
+        let is_ordered = ORDERED_TYPES.iter().any(|name| std::any::type_name::<I>().starts_with(name));
+        let mut items = self.items(if is_ordered { Kind::List } else { Kind::Set });
+        for item in collection {
+            items.add_item(&item);
+        }
         Ok(())
     }
 
+    /// A sequence of an unknown type may be in a different order on each node, so it counts as a set.
     fn serialize_seq(self, _: Option<usize>) -> Result<Items<'a>, Error> {
         Ok(self.items(Kind::Set))
     }
@@ -242,6 +269,7 @@ impl<'a> Serializer for Walk<'a> {
     }
 }
 
+/// How the items of a sequence or a map become fields.
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     /// The items have positions. They are the field `[]`.
@@ -258,25 +286,33 @@ enum Kind {
 pub(super) struct Items<'a> {
     walk: Walk<'a>,
     kind: Kind,
+    /// How many items of a sequence have been added.
     count: u64,
-    /// The place of the value whose key came last.
-    next: Option<Place>,
+    /// The location of the value whose key came last.
+    next_value: Option<Location>,
 }
 
 impl Items<'_> {
-    fn item<T: Serialize + ?Sized>(&mut self, value: &T) {
+    /// Adds the next item of a sequence.
+    fn add_item<T: Serialize + ?Sized>(&mut self, value: &T) {
+        let number = self.count;
         self.count += 1;
-        if self.kind == Kind::Tuple {
-            return self.walk.again().field(&(self.count - 1).to_string()).value(value);
-        }
-        self.walk.add(1);
+        // Each item of a list or a set adds 1 to the collection's own field, so that an item of zero counts too.
         match self.kind {
-            Kind::List => self.walk.again().field("[]").at(self.count).value(value),
-            _ => self.walk.again().field("{}").value(value),
+            Kind::Tuple => self.walk.reborrow().field(&number.to_string()).value(value),
+            Kind::List => {
+                self.walk.add(1);
+                self.walk.reborrow().field("[]").at_key(self.count).value(value);
+            }
+            Kind::Set | Kind::Flattened => {
+                self.walk.add(1);
+                self.walk.reborrow().field("{}").value(value);
+            }
         }
     }
 }
 
+/// Implements serde's traits for sequences, which differ only in the name of their method.
 macro_rules! sequences {
     ($($trait:ident: $method:ident),*) => {
         $(impl ser::$trait for Items<'_> {
@@ -284,7 +320,7 @@ macro_rules! sequences {
             type Error = Error;
 
             fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-                self.item(value);
+                self.add_item(value);
                 Ok(())
             }
 
@@ -303,21 +339,23 @@ impl ser::SerializeMap for Items<'_> {
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
+        // The keys of a flattened struct are the names of its fields.
         if self.kind == Kind::Flattened
             && let Ok(serde_json::Value::String(name)) = serde_json::to_value(key)
         {
-            self.next = Some(self.walk.again().field(&name).place);
+            self.next_value = Some(self.walk.reborrow().field(&name).location);
             return Ok(());
         }
-        let key = self.walk.key(key);
-        self.walk.again().at(key).add(1);
-        self.next = Some(self.walk.again().field("{}").at(key).place);
+        // The key counts for the map's own field, and its value for the field `{}` below that.
+        let key_hash = self.walk.hash_key(key);
+        self.walk.reborrow().at_key(key_hash).add(1);
+        self.next_value = Some(self.walk.reborrow().field("{}").at_key(key_hash).location);
         Ok(())
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        let place = self.next.take().ok_or(std::fmt::Error)?;
-        Walk { digest: self.walk.digest, place }.value(value);
+        let location = self.next_value.take().ok_or(std::fmt::Error)?;
+        Walk { digest: self.walk.digest, location }.value(value);
         Ok(())
     }
 
@@ -326,6 +364,7 @@ impl ser::SerializeMap for Items<'_> {
     }
 }
 
+/// Implements serde's traits for structs and struct variants.
 macro_rules! structs {
     ($($trait:ident),*) => {
         $(impl ser::$trait for Walk<'_> {
@@ -333,12 +372,13 @@ macro_rules! structs {
             type Error = Error;
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
-                self.again().field(name).value(value);
+                self.reborrow().field(name).value(value);
                 Ok(())
             }
 
             fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
-                self.again().field(name);
+                // The field is created all the same, so that it is compared with a node that has a value there.
+                self.reborrow().field(name);
                 Ok(())
             }
 
