@@ -1,6 +1,12 @@
-//! The task that makes a node a member and keeps it one. It founds a cluster, asks to be taken back after the folder
-//! was wiped, and announces a new URL. It also ends a node whose folder was copied. `bootstrap.rs` decides what an empty
-//! node does.
+//! The task that makes a node a member and keeps it one. It bootstraps a cluster, asks to be taken back after the data
+//! directory was wiped, and announces a new URL. `bootstrap.rs` decides what an empty node does.
+//!
+//! - The data directory determines a node's identity. A node with an empty directory never bootstraps a cluster, votes
+//!   or acknowledges entries on behalf of the node that had its id before.
+//! - Two processes with copies of one directory look like one node. So each node calls its own URL to see who answers,
+//!   and the process that the cluster does not reach exits. This is a safeguard, not a proof: while neither process
+//!   reaches the other, both may vote.
+//! - A cluster from the first release has no id until all its nodes are upgraded. Then its leader assigns one.
 
 pub(super) mod asker;
 mod begin;
@@ -15,13 +21,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use traitwire::log::Excerpt;
 
-use self::asker::{Asker, CopyWatch};
-use self::bootstrap::Answer;
+use self::asker::{Asker, CopyCheckSchedule};
+use self::bootstrap::{IdentifyAnswer, cluster_label};
 use super::config::NodeConfig;
 use crate::core::{MembershipChange, RaftRole};
 use crate::program_name::program_name;
 use crate::services::member::{MemberErr, Members as _};
-use crate::services::raft::{ClusterId, Goal, Member, NodeId};
+use crate::services::raft::{ClusterId, Goal, Incarnation, Member, NodeId};
 use crate::storage::{IdentityFile, NodeIdentity};
 use crate::{FatalError, KnownMembership, ProblemKind, RaftHandle};
 
@@ -35,7 +41,7 @@ const REJOIN_TIME: Duration = Duration::from_secs(10);
 /// A node that its own membership does not name waits this long for a leader before it asks to be taken back.
 const NO_LEADER_AFTER: Duration = Duration::from_secs(2);
 
-/// The task.
+/// The task that keeps this node a member of its cluster.
 pub(super) struct Keeper {
     raft: Arc<RaftHandle>,
     identity: Arc<IdentityFile>,
@@ -45,15 +51,19 @@ pub(super) struct Keeper {
     /// The URL of this node, if it is known.
     url: Option<String>,
     /// For how many election timeouts the node has listened for a cluster that knows it.
-    listened: u32,
-    /// When this node has founded a cluster of its own that nobody has asked for.
-    founded_alone: Option<Instant>,
+    listened_timeouts: u32,
+    /// When this node bootstrapped a cluster of one without `--bootstrap`.
+    bootstrapped_alone_at: Option<Instant>,
     asker: Asker,
+    /// The wait before the next attempt, from [`PAUSE_MIN`] to [`PAUSE_MAX`].
     pause: Duration,
+    /// Whether the node has been a member since it started. If it is not one now, it was removed.
     was_member: bool,
-    copy_watch: CopyWatch,
-    /// The nodes that did not answer last, and since when they have been the same.
-    missing: (BTreeSet<NodeId>, Instant),
+    copy_checks: CopyCheckSchedule,
+    /// The nodes that did not answer the last attempt.
+    unreachable: BTreeSet<NodeId>,
+    /// When `unreachable` last changed.
+    unreachable_since: Instant,
 }
 
 impl Keeper {
@@ -65,173 +75,183 @@ impl Keeper {
             id: config.id,
             config: config.clone(),
             url: config.peers.get(&config.id).or(config.url.as_ref()).cloned(),
-            listened: 0,
-            founded_alone: None,
+            listened_timeouts: 0,
+            bootstrapped_alone_at: None,
             asker: Asker::new(config.id, config.http.clone()),
             pause: PAUSE_MIN,
             was_member: false,
-            copy_watch: CopyWatch::default(),
-            missing: (BTreeSet::new(), Instant::now()),
+            copy_checks: CopyCheckSchedule::default(),
+            unreachable: BTreeSet::new(),
+            unreachable_since: Instant::now(),
         }
     }
 
-    /// Runs until the node ends.
+    /// Runs until the node stops.
     pub(super) async fn run(mut self) {
         let raft = self.raft.clone();
         tokio::select! {
             biased;
-            _ended = raft.join() => {}
-            () = self.keep() => {}
+            _ = raft.join() => {}
+            () = self.maintain_membership() => {}
         }
     }
 
-    async fn keep(&mut self) {
+    /// Does what the membership calls for: whenever it changes, and otherwise after pauses that double.
+    async fn maintain_membership(&mut self) {
         loop {
             let known = self.membership.borrow_and_update().clone();
-            let settled = if known.membership.nodes().is_empty() {
-                self.begin().await;
+            let is_idle = if known.membership.nodes().is_empty() {
+                self.seek_membership().await;
                 false
+            } else if known.is_member {
+                self.act_as_member(&known).await
             } else {
-                self.tend(&known).await
+                self.act_as_non_member(&known).await
             };
-            // A node with nothing to do here waits for the next change of the membership.
-            let pause = if settled { PAUSE_MAX } else { self.pause };
+            let pause = if is_idle { PAUSE_MAX } else { self.pause };
             self.pause = (self.pause * 2).min(PAUSE_MAX);
             match timeout(pause, self.membership.changed()).await {
                 Ok(Ok(())) => self.pause = PAUSE_MIN,
-                Ok(Err(_stopped)) => return,
-                Err(_late) => {}
+                // The node has stopped.
+                Ok(Err(_)) => return,
+                // The pause is over, and nothing has changed.
+                Err(_) => {}
             }
         }
     }
 
-    /// Asks the cluster to take this node back as the member that it was.
+    /// Asks the nodes at `urls` in turn to take this node back as the member that it was, until one accepts or refuses
+    /// for good. Reports the result as a problem of the node, so that an operator sees what it waits for.
     async fn rejoin(&mut self, cluster_id: Option<ClusterId>, urls: Vec<String>) {
         let member = self.as_member(self.url.clone().unwrap_or_default(), Goal::Vote);
-        let cluster = cluster_id.map_or_else(|| "without an id".to_owned(), |it| it.to_string());
+        let cluster = cluster_label(cluster_id);
         let mut reasons = Vec::new();
         for url in urls {
-            let stub = self.asker.members(&url);
-            let refused = match timeout(REJOIN_TIME, stub.rejoin(member.clone())).await {
+            let stub = self.asker.members_stub(&url);
+            let refusal = match timeout(REJOIN_TIME, stub.rejoin(member.clone())).await {
                 Ok(Ok(_)) => {
-                    self.wait(format!("this node rejoins the cluster {cluster}: it catches up before it votes"));
+                    let text = format!("this node rejoins the cluster {cluster}: it catches up before it votes");
+                    self.report_waiting(text);
                     return;
                 }
                 Ok(Err(error)) => error,
                 Err(_) => MemberErr::NoAnswer { message: "no answer in time".to_owned(), submitted: true, cause: None },
             };
-            if let MemberErr::NoMember { .. } = refused {
-                let add = self.url.as_deref().unwrap_or("URL");
-                let status = self.raft.status();
-                let has_data = status.term > 0 || status.last_index > 0;
-                let first = if has_data { ", after starting it with an empty directory and --join" } else { "" };
-                self.raft.problems().report(
-                    self.id,
-                    ProblemKind::Expelled,
-                    format!(
-                        "the cluster {cluster} has no node {}: add this one with `{} member add {}`{first}",
-                        self.id,
-                        program_name(),
-                        Excerpt(add)
-                    ),
-                );
+            if let Some(text) = self.explain_final_refusal(&refusal, &cluster) {
+                self.raft.problems().report(self.id, ProblemKind::Expelled, text);
                 return;
             }
-            if let MemberErr::Exists { .. } = refused
-                && self.raft.status().last_index > 0
-            {
-                self.raft.problems().report(
-                    self.id,
-                    ProblemKind::Expelled,
-                    format!("the cluster {cluster} does not take this node back: {}", Excerpt(&refused.to_string())),
-                );
-                return;
-            }
-            reasons.push(format!("{}: {}", Excerpt(&url), Excerpt(&refused.to_string())));
+            reasons.push(format!("{}: {}", Excerpt(&url), Excerpt(&refusal.to_string())));
         }
         if self.is_adopted() {
             return;
         }
         self.raft.problems().resolve(ProblemKind::Expelled);
-        let what = match self.raft.status().last_index {
-            0 => "is empty and its peers belong to",
-            _ => "is not known to",
-        };
-        self.wait(format!(
-            "this node {what} the cluster {cluster}: it waits to be taken back ({})",
+        let has_entries = self.raft.status().last_index > 0;
+        let situation = if has_entries { "is not known to" } else { "is empty and its peers belong to" };
+        self.report_waiting(format!(
+            "this node {situation} the cluster {cluster}: it waits to be taken back ({})",
             reasons.join("; ")
         ));
     }
 
-    /// Checks a node that has a membership. Returns whether there is nothing to do until that changes.
-    async fn tend(&mut self, known: &KnownMembership) -> bool {
-        if !known.is_member {
-            return self.tend_non_member(known).await;
+    /// The message for a refusal that only an operator can resolve. `None` if asking again may succeed.
+    fn explain_final_refusal(&self, refusal: &MemberErr, cluster: &str) -> Option<String> {
+        match refusal {
+            MemberErr::NoMember { .. } => {
+                let status = self.raft.status();
+                let has_data = status.term > 0 || status.last_index > 0;
+                let precondition = if has_data { ", after starting it with an empty directory and --join" } else { "" };
+                Some(format!(
+                    "the cluster {cluster} has no node {}: add this one with `{} member add {}`{precondition}",
+                    self.id,
+                    program_name(),
+                    Excerpt(self.url.as_deref().unwrap_or("URL"))
+                ))
+            }
+            MemberErr::Exists { .. } if self.raft.status().last_index > 0 => {
+                Some(format!("the cluster {cluster} does not take this node back: {}", Excerpt(&refusal.to_string())))
+            }
+            _ => None,
         }
+    }
+
+    /// The duties of a member: it looks for a copy of itself, saves the id of its cluster, and announces a new URL.
+    /// Returns whether nothing is left to do until the membership changes.
+    async fn act_as_member(&mut self, known: &KnownMembership) -> bool {
         self.was_member = true;
-        self.report_rival(known);
-        let stored = known.membership.member(self.id).map(|own| own.url.clone()).unwrap_or_default();
-        let moved = self.url.clone().filter(|url| *url != stored && self.announces(known));
-        if self.meets_copy(known, &stored, moved.is_some()).await {
+        self.report_rival_cluster(known);
+        let stored_url = known.membership.member(self.id).map(|own| own.url.clone()).unwrap_or_default();
+        let new_url = self.url_to_announce(known, &stored_url);
+        if let Some(url) = self.find_copy(known, &stored_url, new_url.as_deref()).await {
+            // The cluster would take both processes for one node, which would vote twice, and acknowledge what only the
+            // other one has.
+            self.raft.end(FatalError::Copied { url: Excerpt(&url).to_string() }).await;
             return false;
         }
         self.raft.problems().resolve(ProblemKind::Waiting);
         // The cluster has added the node after it had refused it, or has undone its removal.
         self.raft.problems().resolve(ProblemKind::Expelled);
-        self.remember(known).await;
+        self.save_cluster_id(known).await;
         if known.membership.cluster_id.is_none() {
-            return self.give_id(known).await;
-        }
-        match moved {
-            Some(url) => {
-                self.announce(known, url).await;
-                false
-            }
-            None => true,
-        }
-    }
-
-    /// Ends this node if another process answers as this one, with a copy of its folder, where the cluster reaches it.
-    /// The cluster would take both for one node, which would vote twice, and acknowledge what only the other one has.
-    async fn meets_copy(&mut self, known: &KnownMembership, stored: &str, has_moved: bool) -> bool {
-        let Some(run) = self.raft.profile().run else { return false };
-        let status = self.raft.status();
-        let looks_again = self.copy_watch.has_looked();
-        if !self.copy_watch.begin(&status, has_moved, Instant::now()) {
+            self.assign_cluster_id(known).await;
             return false;
         }
-        let mut urls = Vec::new();
-        if status.leader.is_none() && looks_again {
-            // The node may have moved, and the cluster may know the new URL.
-            urls = self.asker.elsewhere(self.id, stored, self.urls_of_others(known)).await;
+        if let Some(url) = new_url {
+            self.announce_url(known, url).await;
+            return false;
         }
-        if !stored.is_empty() && self.config.url.as_deref() != Some(stored) {
-            urls.push(stored.to_owned());
+        true
+    }
+
+    /// Looks for another process with a copy of this node's data directory, at the URLs that the cluster has for this
+    /// node, and returns the URL at which one answers. `None` also if no check is due.
+    async fn find_copy(&mut self, known: &KnownMembership, stored_url: &str, new_url: Option<&str>) -> Option<String> {
+        let own_run = self.raft.profile().run?;
+        let status = self.raft.status();
+        let has_checked_before = self.copy_checks.has_checked();
+        let has_moved = new_url.is_some();
+        if !self.copy_checks.begin_if_due(&status, has_moved, Instant::now()) {
+            return None;
+        }
+        let mut urls = Vec::new();
+        if status.leader.is_none() && has_checked_before {
+            // No leader reaches this process. A copy may have announced a URL of its own, which the others know.
+            urls = self.asker.other_urls_of(self.id, stored_url, self.urls_of_others(known)).await;
+        }
+        if !stored_url.is_empty() && self.config.url.as_deref() != Some(stored_url) {
+            urls.push(stored_url.to_owned());
         }
         for url in urls {
-            if self.asker.is_copy(&url, (self.identity.ids().0, run)).await {
-                self.raft.end(FatalError::Copied { url: Excerpt(&url).to_string() }).await;
-                return true;
+            if self.asker.is_copy(&url, self.incarnation(), own_run).await {
+                return Some(url);
             }
         }
-        false
+        None
     }
 
+    /// The URLs of the other members. One from `--peers` takes precedence over the one in the membership.
     fn urls_of_others(&self, known: &KnownMembership) -> Vec<String> {
         let others = known.membership.members.iter().filter(|member| member.id != self.id);
-        others.map(|it| self.config.peers.get(&it.id).unwrap_or(&it.url).clone()).collect()
+        others.map(|member| self.config.peers.get(&member.id).unwrap_or(&member.url).clone()).collect()
     }
 
-    /// Whether to use the URL that this node knows for itself: it is from the command line, this node needs no other,
-    /// or the cluster has none.
-    fn announces(&self, known: &KnownMembership) -> bool {
-        let is_nowhere = known.membership.member(self.id).is_some_and(|own| own.url.is_empty());
-        self.config.peers.contains_key(&self.id) || known.membership.nodes().len() == 1 || is_nowhere
+    /// This node's own URL, if it should replace `stored_url`, the one in the membership. It does if it is from
+    /// `--peers`, if this node is the only member, or if no URL is stored.
+    fn url_to_announce(&self, known: &KnownMembership, stored_url: &str) -> Option<String> {
+        let url = self.url.as_ref()?;
+        if url == stored_url {
+            return None;
+        }
+        let is_from_peers = self.config.peers.contains_key(&self.id);
+        let is_alone = known.membership.nodes().len() == 1;
+        let has_no_stored_url = known.membership.member(self.id).is_some_and(|own| own.url.is_empty());
+        if is_from_peers || is_alone || has_no_stored_url { Some(url.clone()) } else { None }
     }
 
-    /// Acts for a node whose membership does not name it, names another incarnation, or may be undone.
-    async fn tend_non_member(&mut self, known: &KnownMembership) -> bool {
-        let cluster_id = known.cluster_id.or(known.membership.cluster_id);
+    /// Acts for a node whose membership does not name it, names another incarnation, or may be undone. Returns whether
+    /// nothing is left to do until the membership changes.
+    async fn act_as_non_member(&mut self, known: &KnownMembership) -> bool {
         if self.was_member {
             let text = format!(
                 "this node is not a member of its cluster any more: it was removed. Stop it; to add it again, start it \
@@ -242,43 +262,53 @@ impl Keeper {
             self.raft.problems().report(self.id, ProblemKind::Expelled, text);
             return true;
         }
-        if self.hears_leader().await.is_some() {
+        if self.wait_for_leader().await.is_some() {
             // The node is still applying entries from before it was a member.
-            self.wait("this node is not a member yet: it catches up with its cluster".to_owned());
+            self.report_waiting("this node is not a member yet: it catches up with its cluster".to_owned());
             return false;
         }
+        let cluster_id = known.cluster_id.or(known.membership.cluster_id);
         self.rejoin(cluster_id, self.urls_of_others(known)).await;
         false
     }
 
-    /// The leader, if there is one in time.
-    async fn hears_leader(&self) -> Option<NodeId> {
+    /// The leader, if this node learns of one within [`NO_LEADER_AFTER`].
+    async fn wait_for_leader(&self) -> Option<NodeId> {
         let mut status = self.raft.watch();
-        let hears = timeout(NO_LEADER_AFTER, status.wait_for(|status| status.leader.is_some())).await;
-        hears.ok()?.ok()?.leader
+        match timeout(NO_LEADER_AFTER, status.wait_for(|status| status.leader.is_some())).await {
+            Ok(Ok(status)) => status.leader,
+            Ok(Err(_)) | Err(_) => None,
+        }
+    }
+
+    /// The random number that tells this node's data directory from earlier ones with the same node id.
+    fn incarnation(&self) -> Incarnation {
+        let (incarnation, _) = self.identity.ids();
+        incarnation
     }
 
     /// This node as a member of its cluster.
     fn as_member(&self, url: String, goal: Goal) -> Member {
-        Member { id: self.id, incarnation: Some(self.identity.ids().0), url, goal }
+        Member { id: self.id, incarnation: Some(self.incarnation()), url, goal }
     }
 
-    /// Writes the cluster of the node to the identity file, once it is certain.
-    async fn remember(&self, known: &KnownMembership) {
-        let identity = self.identity.get();
-        if let Some(cluster_id) = known.cluster_id
-            && (identity.cluster_id != Some(cluster_id) || !identity.static_members.is_empty())
-        {
-            self.note(move |identity| {
-                identity.cluster_id = Some(cluster_id);
-                identity.static_members.clear();
-            })
-            .await;
+    /// Writes the id of the cluster to the identity file, once it is certain. The file then drops the list of members
+    /// that stood in for the membership in a cluster from the first release.
+    async fn save_cluster_id(&self, known: &KnownMembership) {
+        let Some(cluster_id) = known.cluster_id else { return };
+        let saved = self.identity.get();
+        if saved.cluster_id == Some(cluster_id) && saved.static_members.is_empty() {
+            return;
         }
+        self.update_identity(move |identity| {
+            identity.cluster_id = Some(cluster_id);
+            identity.static_members.clear();
+        })
+        .await;
     }
 
-    /// Announces the URL of this node to the cluster.
-    async fn announce(&mut self, known: &KnownMembership, url: String) {
+    /// Makes one attempt to get a new URL of this node into the membership.
+    async fn announce_url(&mut self, known: &KnownMembership, url: String) {
         let goal = known.membership.member(self.id).map_or(Goal::Vote, |own| own.goal);
         let member = self.as_member(url, goal);
         if self.raft.status().role == RaftRole::Leader {
@@ -288,14 +318,17 @@ impl Keeper {
             }
             return;
         }
-        // The leader may not reach this node before it knows the new URL.
-        let url_of = |leader| self.config.peers.get(&leader).or(known.membership.member(leader).map(|it| &it.url));
-        let at = match self.hears_leader().await {
-            Some(leader) => url_of(leader).cloned().into_iter().collect(),
+        let recipients = match self.wait_for_leader().await {
+            Some(leader) => {
+                let stored_url = known.membership.member(leader).map(|leader| &leader.url);
+                let leader_url = self.config.peers.get(&leader).or(stored_url);
+                Vec::from_iter(leader_url.cloned())
+            }
+            // The leader may not reach this node before it knows the new URL.
             None => self.urls_of_others(known),
         };
-        for at in at {
-            let stub = self.asker.members(&at);
+        for at in recipients {
+            let stub = self.asker.members_stub(&at);
             match timeout(REJOIN_TIME, stub.rejoin(member.clone())).await {
                 Ok(Ok(_)) => return,
                 Ok(Err(error)) => {
@@ -306,40 +339,50 @@ impl Keeper {
         }
     }
 
-    /// Gives a cluster from an earlier version its id, as its leader, once all nodes have answered.
-    async fn give_id(&mut self, known: &KnownMembership) -> bool {
+    /// Gives a cluster from the first release an id, and records the incarnation and the URL of each member. Does
+    /// nothing unless this node leads, and all the others identify themselves as the members that it expects.
+    async fn assign_cluster_id(&mut self, known: &KnownMembership) {
         if self.raft.status().role != RaftRole::Leader {
-            return false;
+            return;
         }
-        let nodes = known.membership.nodes();
         let static_members = self.identity.get().static_members;
-        let url = |id: &NodeId| self.config.peers.get(id).or(static_members.get(id)).cloned().unwrap_or_default();
-        let urls: BTreeMap<_, _> = nodes.iter().map(|id| (*id, url(id))).collect();
-        let answers = self.asker.ask(&urls, 4 * self.pause).await;
+        let mut urls = BTreeMap::new();
+        for id in known.membership.nodes() {
+            let url = self.config.peers.get(&id).or(static_members.get(&id));
+            urls.insert(id, url.cloned().unwrap_or_default());
+        }
+        let answers = self.identify_peers(&urls).await;
         let mut members = Vec::new();
         for (id, url) in urls {
-            let (incarnation, url) = match answers.get(&id) {
-                None => (Some(self.identity.ids().0), url),
-                Some(Answer::Identified(reply))
-                    if reply.id == id && reply.cluster == self.config.cluster && reply.cluster_id.is_none() =>
-                {
-                    // An empty node does not vote until it has rejoined.
-                    (reply.incarnation.filter(|_| reply.has_data), reply.url.clone().unwrap_or(url))
-                }
-                Some(_) => return false,
+            let Some(answer) = answers.get(&id) else {
+                // Only this node itself was not asked.
+                members.push(self.as_member(url, Goal::Vote));
+                continue;
             };
-            members.push(Member { id, incarnation, url, goal: Goal::Vote });
+            let IdentifyAnswer::Identified(reply) = answer else { return };
+            let is_expected = reply.id == id && reply.cluster == self.config.cluster && reply.cluster_id.is_none();
+            if !is_expected {
+                return;
+            }
+            // An empty node does not vote until it has rejoined.
+            let incarnation = if reply.has_data { reply.incarnation } else { None };
+            members.push(Member { id, incarnation, url: reply.url.clone().unwrap_or(url), goal: Goal::Vote });
         }
         let cluster_id = ClusterId::random();
         let describe = MembershipChange::Describe { cluster_id: Some(cluster_id), members };
         if self.raft.change(describe).await.is_ok() {
             tracing::info!(id = self.id, %cluster_id, "assigned an id to this cluster from an earlier version");
         }
-        false
     }
 
-    /// Changes the identity file. Returns whether that is on the disk.
-    async fn note(&self, change: impl FnOnce(&mut NodeIdentity) + Send + 'static) -> bool {
+    /// Asks the other nodes in `urls` who they are. The time limit grows with the pause: a lost answer costs little at
+    /// first, and a slow link gets enough time later.
+    async fn identify_peers(&mut self, urls: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, IdentifyAnswer> {
+        self.asker.identify_all(urls, 4 * self.pause).await
+    }
+
+    /// Changes the identity file. Returns whether the change is on the disk.
+    async fn update_identity(&self, change: impl FnOnce(&mut NodeIdentity) + Send + 'static) -> bool {
         let file = self.identity.clone();
         match self.raft.with_disk(move || file.update(change)).await {
             Ok(Ok(())) => true,
@@ -352,13 +395,15 @@ impl Keeper {
         }
     }
 
-    fn wait(&self, text: String) {
+    /// Shows an operator what this node waits for.
+    fn report_waiting(&self, text: String) {
         self.raft.problems().report(self.id, ProblemKind::Waiting, text);
     }
 }
 
+/// The message of a node that was started with `--join`.
 fn waits_to_be_added(cluster_id: Option<ClusterId>, url: Option<&str>) -> String {
-    let cluster = cluster_id.map_or_else(String::new, |it| format!(" {it}"));
+    let cluster = cluster_id.map_or_else(String::new, |id| format!(" {id}"));
     let url = url.unwrap_or("URL");
     format!(
         "this node waits to be added to the cluster{cluster}: run `{program} member add {url}`, or `{program} member \

@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 use traitwire::http::HeaderValue;
 use traitwire::{Code, HttpClientSource, PEER};
 
-use super::bootstrap::Answer;
+use super::bootstrap::IdentifyAnswer;
 use crate::Status;
 use crate::core::RaftRole;
 use crate::outbound::node_client;
@@ -22,122 +22,158 @@ const IDENTIFY_TIME_MIN: Duration = Duration::from_millis(200);
 const IDENTIFY_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// For how long an answer counts if a later question is lost. A node that has joined another cluster meanwhile refuses
-/// to be founded.
-const ANSWER_TIME: Duration = Duration::from_secs(10);
+/// to become a member of a new one.
+const ANSWER_LIFETIME: Duration = Duration::from_secs(10);
 
-/// How often a leader looks for a copy of its folder while nothing changes.
-const LEADER_LOOKS_EVERY: Duration = Duration::from_secs(10);
+/// How often a leader looks for a copy of its directory while nothing changes.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Clients for other nodes by URL, and the answers of those nodes.
 pub(super) struct Asker {
     id: NodeId,
     http: Option<HttpClientSource>,
-    stubs: BTreeMap<String, (RaftStub, MembersStub)>,
-    /// What the other nodes have answered last, and when.
-    heard: BTreeMap<NodeId, (Instant, IdentifyReply)>,
+    stubs: BTreeMap<String, Stubs>,
+    /// The latest reply of each other node.
+    last_replies: BTreeMap<NodeId, LastReply>,
+}
+
+/// The clients for one URL.
+struct Stubs {
+    raft: RaftStub,
+    members: MembersStub,
+}
+
+struct LastReply {
+    received_at: Instant,
+    reply: IdentifyReply,
 }
 
 impl Asker {
     pub(in crate::rsm) fn new(id: NodeId, http: Option<HttpClientSource>) -> Self {
-        Self { id, http, stubs: BTreeMap::new(), heard: BTreeMap::new() }
+        Self { id, http, stubs: BTreeMap::new(), last_replies: BTreeMap::new() }
     }
 
-    /// Asks the other nodes in a list to identify themselves, concurrently.
-    pub(super) async fn ask(&mut self, urls: &BTreeMap<NodeId, String>, time: Duration) -> BTreeMap<NodeId, Answer> {
-        let mut asked = JoinSet::new();
-        let own_id = self.id;
-        let time = time.clamp(IDENTIFY_TIME_MIN, IDENTIFY_TIME_MAX);
-        for (id, url) in urls.iter().filter(|(id, _)| **id != own_id) {
-            let (id, stub) = (*id, self.raft(url));
-            asked.spawn(async move {
-                let answer = match timeout(time, stub.identify()).await {
-                    Ok(Ok(reply)) => Answer::Identified(reply),
-                    Ok(Err(error)) if error.code() == Code::Unimplemented => Answer::Earlier,
-                    Ok(Err(error)) => Answer::Unreachable(reason(error.message()).to_owned()),
-                    Err(_) => Answer::Unreachable("no answer in time".to_owned()),
-                };
-                (id, answer)
-            });
+    /// Asks the other nodes in `urls` to identify themselves, concurrently. If a node does not answer now, a reply
+    /// within [`ANSWER_LIFETIME`] stands in for its answer.
+    pub(super) async fn identify_all(
+        &mut self,
+        urls: &BTreeMap<NodeId, String>,
+        time_limit: Duration,
+    ) -> BTreeMap<NodeId, IdentifyAnswer> {
+        let time_limit = time_limit.clamp(IDENTIFY_TIME_MIN, IDENTIFY_TIME_MAX);
+        let mut calls = JoinSet::new();
+        for (&id, url) in urls {
+            if id != self.id {
+                let stub = self.raft_stub(url);
+                calls.spawn(async move { (id, identify(&stub, time_limit).await) });
+            }
         }
-        let mut answers: BTreeMap<_, _> = asked.join_all().await.into_iter().collect();
+        let mut answers: BTreeMap<_, _> = calls.join_all().await.into_iter().collect();
         let now = Instant::now();
         for (id, answer) in &mut answers {
             match answer {
-                Answer::Identified(reply) => {
-                    self.heard.insert(*id, (now, reply.clone()));
+                IdentifyAnswer::Identified(reply) => {
+                    self.last_replies.insert(*id, LastReply { received_at: now, reply: reply.clone() });
                 }
-                Answer::Unreachable(_) => {
-                    let recent = self.heard.get(id).filter(|(at, _)| now.duration_since(*at) < ANSWER_TIME);
-                    if let Some((_, reply)) = recent {
-                        *answer = Answer::Identified(reply.clone());
+                IdentifyAnswer::Unreachable(_) => {
+                    if let Some(last) = self.last_replies.get(id)
+                        && now.duration_since(last.received_at) < ANSWER_LIFETIME
+                    {
+                        *answer = IdentifyAnswer::Identified(last.reply.clone());
                     }
                 }
-                Answer::Earlier => {}
+                IdentifyAnswer::EarlierVersion => {}
             }
         }
         answers
     }
 
-    /// Whether another process answers at a URL that uses a copy of this node's data folder.
-    pub(super) async fn is_copy(&mut self, url: &str, own: (Incarnation, RunId)) -> bool {
-        match timeout(IDENTIFY_TIME_MAX, self.raft(url).identify()).await {
-            Ok(Ok(reply)) => reply.is_copy_of(own.0, Some(own.1)),
+    /// Whether the process at `url` uses a copy of this node's data directory: it has the same incarnation, but not the
+    /// run id of this process.
+    pub(super) async fn is_copy(&mut self, url: &str, own_incarnation: Incarnation, own_run: RunId) -> bool {
+        match timeout(IDENTIFY_TIME_MAX, self.raft_stub(url).identify()).await {
+            Ok(Ok(reply)) => reply.is_copy_of(own_incarnation, Some(own_run)),
             Ok(Err(_)) | Err(_) => false,
         }
     }
 
-    /// Where the members at these URLs say that a node is, other than at `known`.
-    pub(super) async fn elsewhere(&mut self, node: NodeId, known: &str, urls: Vec<String>) -> Vec<String> {
+    /// Asks the members at `member_urls` where `node` is, and returns each answer other than `known_url` once.
+    pub(super) async fn other_urls_of(
+        &mut self,
+        node: NodeId,
+        known_url: &str,
+        member_urls: Vec<String>,
+    ) -> Vec<String> {
         let mut found = Vec::new();
-        for url in urls {
-            let Ok(Ok(list)) = timeout(IDENTIFY_TIME_MAX, self.members(&url).list()).await else { continue };
-            let urls = list.members.into_iter().filter(|it| it.id == node).filter_map(|it| it.url);
-            found.extend(urls.filter(|url| url != known));
+        for member_url in member_urls {
+            let Ok(Ok(list)) = timeout(IDENTIFY_TIME_MAX, self.members_stub(&member_url).list()).await else {
+                continue;
+            };
+            for member in list.members {
+                if member.id == node
+                    && let Some(url) = member.url
+                    && url != known_url
+                {
+                    found.push(url);
+                }
+            }
         }
         found.sort();
         found.dedup();
         found
     }
 
-    fn stubs(&mut self, url: &str) -> &(RaftStub, MembersStub) {
-        let client = || node_client(self.http.as_ref(), self.id, url);
+    /// The clients for a URL, which are built at their first use.
+    fn stubs(&mut self, url: &str) -> &Stubs {
+        let client_builder = || node_client(self.http.as_ref(), self.id, url);
         self.stubs.entry(url.to_owned()).or_insert_with(|| {
-            let peer = client().header(PEER.clone(), HeaderValue::from_static("1")).build();
-            (RaftStub::new(peer), MembersStub::new(client().build()))
+            let peer_client = client_builder().header(PEER.clone(), HeaderValue::from_static("1")).build();
+            Stubs { raft: RaftStub::new(peer_client), members: MembersStub::new(client_builder().build()) }
         })
     }
 
-    fn raft(&mut self, url: &str) -> RaftStub {
-        self.stubs(url).0.clone()
+    fn raft_stub(&mut self, url: &str) -> RaftStub {
+        self.stubs(url).raft.clone()
     }
 
     /// The `member` methods of the node at a URL.
-    pub(super) fn members(&mut self, url: &str) -> MembersStub {
-        self.stubs(url).1.clone()
+    pub(super) fn members_stub(&mut self, url: &str) -> MembersStub {
+        self.stubs(url).members.clone()
     }
 }
 
-/// When a node looks for another process with a copy of its data folder.
+/// Asks one node who it is.
+async fn identify(stub: &RaftStub, time_limit: Duration) -> IdentifyAnswer {
+    match timeout(time_limit, stub.identify()).await {
+        Ok(Ok(reply)) => IdentifyAnswer::Identified(reply),
+        Ok(Err(error)) if error.code() == Code::Unimplemented => IdentifyAnswer::EarlierVersion,
+        Ok(Err(error)) => IdentifyAnswer::Unreachable(reason(error.message()).to_owned()),
+        Err(_) => IdentifyAnswer::Unreachable("no answer in time".to_owned()),
+    }
+}
+
+/// When a node looks for another process with a copy of its data directory.
 #[derive(Default)]
-pub(super) struct CopyWatch {
-    /// The last look, and the term at that time.
+pub(super) struct CopyCheckSchedule {
+    /// The term of the last check, and its time.
     last: Option<(Term, Instant)>,
 }
 
-impl CopyWatch {
-    pub(super) fn has_looked(&self) -> bool {
+impl CopyCheckSchedule {
+    pub(super) fn has_checked(&self) -> bool {
         self.last.is_some()
     }
 
-    /// Whether the node looks now: when it starts, moves or hears of no leader, and as the leader once a term and from
-    /// time to time. A follower need not look, because the messages of the leader are for the process that the cluster
-    /// reaches.
-    pub(in crate::rsm) fn begin(&mut self, status: &Status, has_moved: bool, now: Instant) -> bool {
+    /// Returns whether a check is due, and if so notes that it begins now.
+    ///
+    /// A node checks when it starts, moves or hears of no leader, and as the leader once a term and from time to time.
+    /// A follower need not check, because the messages of the leader go to the process that the cluster reaches.
+    pub(in crate::rsm) fn begin_if_due(&mut self, status: &Status, has_moved: bool, now: Instant) -> bool {
         let is_due = match self.last {
             None => true,
             Some(_) if has_moved || status.leader.is_none() => true,
-            Some((term, at)) => {
-                let is_old = term != status.term || now.duration_since(at) >= LEADER_LOOKS_EVERY;
+            Some((checked_term, checked_at)) => {
+                let is_old = checked_term != status.term || now.duration_since(checked_at) >= LEADER_CHECK_INTERVAL;
                 status.role == RaftRole::Leader && is_old
             }
         };
@@ -157,7 +193,7 @@ mod tests {
     fn a_node_looks_for_copies_when_something_changes_and_a_leader_from_time_to_time() {
         let start = Instant::now();
         let looks = |leader, role, has_moved| {
-            let mut watch = CopyWatch::default();
+            let mut watch = CopyCheckSchedule::default();
             // It could look once a second, for a minute in each of two terms.
             let count = (0..120).filter(|second| {
                 let status = Status {
@@ -173,7 +209,7 @@ mod tests {
                     membership_index: 0,
                     disk: DiskSpace::Free,
                 };
-                watch.begin(&status, has_moved, start + Duration::from_secs(*second))
+                watch.begin_if_due(&status, has_moved, start + Duration::from_secs(*second))
             });
             count.count()
         };

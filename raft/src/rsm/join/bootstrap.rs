@@ -1,5 +1,5 @@
-//! Decides what a node with an empty folder does: found a cluster, return to the one that it belonged to, or wait. An
-//! empty folder proves nothing, so the other nodes are asked first.
+//! Decides what a node with an empty directory does: bootstrap a cluster, return to the one that it belonged to, or
+//! wait. An empty directory proves nothing, so the other nodes are asked first.
 //!
 //! The decision is a pure function of the answers. The task that asks is in `join.rs`.
 
@@ -12,9 +12,9 @@ use traitwire::log::Excerpt;
 use crate::inbound::sender_check::Claim;
 use crate::services::raft::{ClusterId, Goal, IdentifyReply, Incarnation, Member, Membership, NodeId};
 
-/// An empty node.
+/// What a node without a log knows of itself.
 #[derive(Clone, Debug)]
-pub(super) struct Own {
+pub(super) struct EmptyNode {
     pub(in crate::rsm) cluster: String,
     pub(super) protocol: u32,
     pub(in crate::rsm) id: NodeId,
@@ -23,30 +23,31 @@ pub(super) struct Own {
     pub(super) cluster_id: Option<ClusterId>,
     /// The URLs of all nodes, including this one.
     pub(in crate::rsm) peers: BTreeMap<NodeId, String>,
+    /// Whether the node was started with `--bootstrap`.
     pub(in crate::rsm) bootstrap: bool,
-    /// Whether the same nodes have been missing for a while.
+    /// Whether the same nodes have been unreachable for long enough to bootstrap a cluster without them.
     pub(super) is_settled: bool,
-    /// The data folder.
-    pub(in crate::rsm) folder: PathBuf,
+    /// The data directory.
+    pub(in crate::rsm) directory: PathBuf,
     /// Another cluster that has just taken this node for one of its members.
     pub(in crate::rsm) claim: Option<Claim>,
 }
 
 /// The result of asking another node.
 #[derive(Clone, Debug)]
-pub(in crate::rsm) enum Answer {
+pub(in crate::rsm) enum IdentifyAnswer {
     Identified(IdentifyReply),
     /// The node runs an earlier version, which cannot identify itself.
-    Earlier,
+    EarlierVersion,
     /// The node cannot be reached, for this reason.
     Unreachable(String),
 }
 
 /// What the node does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Decision {
-    /// Founds a cluster with this membership, which has no cluster id yet.
-    Found(Membership),
+pub(super) enum NextStep {
+    /// Bootstraps a cluster with this membership, which has no cluster id yet.
+    Bootstrap(Membership),
     /// Asks these nodes to take this one back into their cluster.
     Rejoin { cluster_id: Option<ClusterId>, at: Vec<NodeId> },
     /// Asks again later.
@@ -58,20 +59,20 @@ pub(super) enum Decision {
 pub(super) enum Wait {
     /// Nodes cannot be reached.
     Unreachable(Vec<String>),
-    /// A member of another cluster calls this node, whose folder should not be empty then.
-    Claimed { folder: PathBuf, claim: Claim },
-    /// The named node will found the cluster.
-    Founder(String),
-    /// This node will found it, unless one of these can be reached by then.
+    /// A member of another cluster calls this node, whose directory should not be empty then.
+    Claimed { directory: PathBuf, claim: Claim },
+    /// The named node will bootstrap the cluster.
+    Bootstrapper(String),
+    /// This node will bootstrap it, unless one of these can be reached by then.
     Settling(Vec<String>),
     /// Several things keep the node waiting.
     Several(Vec<Wait>),
     /// Nodes run an earlier version.
-    Earlier(Vec<String>),
+    EarlierVersion(Vec<String>),
     /// Another node answers at the URL of a node.
     WrongNode { url: String, asked: NodeId, answers: NodeId },
-    /// Another node has a copy of this node's folder, or its URL is that of this node.
-    SameFolder(String),
+    /// Another node has a copy of this node's directory, or its URL is that of this node.
+    SameDirectory(String),
     /// A node has another cluster name.
     OtherName { node: String, theirs: String, own: String },
     /// A node speaks another version of the protocol.
@@ -82,7 +83,7 @@ pub(super) enum Wait {
     OtherCluster { own: ClusterId, others: Vec<String> },
     /// The lists of nodes differ.
     DifferentLists { own: Vec<NodeId>, others: Vec<String> },
-    /// Nodes wait to be added to a cluster instead of founding one.
+    /// Nodes wait to be added to a cluster instead of bootstrapping one.
     Joining(Vec<String>),
     /// This node belongs to a cluster whose log nobody has.
     LogLost { cluster_id: ClusterId },
@@ -97,8 +98,8 @@ impl fmt::Display for Wait {
                  all nodes of --peers can be reached and are empty; `--bootstrap` bootstraps it as soon as a quorum is",
                 nodes.join(", ")
             ),
-            Self::Claimed { folder, claim } => formatter.write_str(&claimed(folder, claim)),
-            Self::Founder(node) => {
+            Self::Claimed { directory, claim } => formatter.write_str(&claimed(directory, claim)),
+            Self::Bootstrapper(node) => {
                 write!(formatter, "this node is new and waits for {node} to bootstrap the cluster")
             }
             Self::Settling(missing) => formatter.write_str(&settling(missing)),
@@ -106,7 +107,7 @@ impl fmt::Display for Wait {
                 let texts: Vec<_> = waits.iter().map(ToString::to_string).collect();
                 formatter.write_str(&texts.join("; "))
             }
-            Self::Earlier(nodes) => write!(
+            Self::EarlierVersion(nodes) => write!(
                 formatter,
                 "{} does not have the method `raft.identify`: it runs an earlier version, or is not a cluster node",
                 nodes.join(", ")
@@ -116,7 +117,7 @@ impl fmt::Display for Wait {
                 "node {answers} answers at {}, the URL of node {asked}: check the ids and URLs in --peers",
                 Excerpt(url)
             ),
-            Self::SameFolder(node) => write!(
+            Self::SameDirectory(node) => write!(
                 formatter,
                 "{node} has the data directory of this node, or a copy of it: check the URLs in --peers, and give each \
                  node an empty directory of its own"
@@ -163,43 +164,56 @@ impl fmt::Display for Wait {
     }
 }
 
+/// The text of [`Wait::Settling`].
 fn settling(missing: &[String]) -> String {
     let missing = missing.join(", ");
     format!("this node bootstraps the cluster in a few seconds, without nodes that cannot be reached: {missing}")
 }
 
-fn claimed(folder: &Path, Claim { from, meant, cluster_id, .. }: &Claim) -> String {
-    let cluster = cluster_id.map_or_else(|| "without an id".to_owned(), |id| id.to_string());
+/// The text of [`Wait::Claimed`].
+fn claimed(directory: &Path, claim: &Claim) -> String {
+    let Claim { from, meant, cluster_id, .. } = claim;
+    let cluster = cluster_label(*cluster_id);
     format!(
         "the data directory {} is new, but node {from} of the cluster {cluster} takes this node for its node {meant}: \
          check --data; if the data of node {meant} is lost, start it with `--id {meant}` and the URLs of all members \
          in --peers; if a new cluster is to begin at this URL, add `--bootstrap`",
-        folder.display()
+        directory.display()
     )
 }
 
+/// What follows "the cluster" in a message.
+pub(super) fn cluster_label(cluster_id: Option<ClusterId>) -> String {
+    match cluster_id {
+        Some(id) => id.to_string(),
+        None => "without an id".to_owned(),
+    }
+}
+
+/// Lists node ids for a message: `1, 2, 3`.
 pub(in crate::rsm) fn ids<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> String {
     ids.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// Decides what an empty node does, given the answers of the other nodes in its list.
-pub(super) fn decide(own: &Own, answers: &BTreeMap<NodeId, Answer>) -> Decision {
-    let view = View { own, answers };
-    if let Some(wait) = view.misconfigurations() {
-        return Decision::Wait(wait);
+pub(super) fn decide(own: &EmptyNode, answers: &BTreeMap<NodeId, IdentifyAnswer>) -> NextStep {
+    let survey = Survey { own, answers };
+    if let Some(wait) = survey.misconfigurations() {
+        return NextStep::Wait(wait);
     }
-    let with_data: Vec<_> = view.identified().filter(|(_, reply)| has_data(reply)).collect();
-    if !with_data.is_empty() || view.earlier().next().is_some() {
-        return view.rejoin(&with_data);
+    let with_data: Vec<_> = survey.identified().filter(|(_, reply)| has_data(reply)).collect();
+    // A node of an earlier version cannot say whether it has data, so it may have some.
+    let has_earlier_version = survey.of_earlier_version().next().is_some();
+    if !with_data.is_empty() || has_earlier_version {
+        return survey.decide_rejoin(&with_data);
     }
     if let Some(cluster_id) = own.cluster_id {
-        let unreachable = view.unreachable();
-        return Decision::Wait(match unreachable.is_empty() {
-            true => Wait::LogLost { cluster_id },
-            false => Wait::Unreachable(unreachable),
-        });
+        // This node belongs to a cluster, so it never bootstraps another. An unreachable node may still have the log.
+        let unreachable = survey.unreachable();
+        let wait = if unreachable.is_empty() { Wait::LogLost { cluster_id } } else { Wait::Unreachable(unreachable) };
+        return NextStep::Wait(wait);
     }
-    view.found()
+    survey.decide_bootstrap()
 }
 
 /// Whether a node may have promised something. A node that a cluster has admitted belongs to it even before it has a
@@ -208,147 +222,179 @@ fn has_data(reply: &IdentifyReply) -> bool {
     reply.has_data || reply.cluster_id.is_some()
 }
 
-struct View<'a> {
-    own: &'a Own,
-    answers: &'a BTreeMap<NodeId, Answer>,
+/// An empty node, and what the other nodes in its list have answered.
+struct Survey<'a> {
+    own: &'a EmptyNode,
+    answers: &'a BTreeMap<NodeId, IdentifyAnswer>,
 }
 
-impl View<'_> {
+impl Survey<'_> {
+    /// The nodes that have answered, each with the id under which it was asked.
     fn identified(&self) -> impl Iterator<Item = (NodeId, &IdentifyReply)> {
         self.answers.iter().filter_map(|(id, answer)| match answer {
-            Answer::Identified(reply) => Some((*id, reply)),
-            Answer::Earlier | Answer::Unreachable(_) => None,
+            IdentifyAnswer::Identified(reply) => Some((*id, reply)),
+            IdentifyAnswer::EarlierVersion | IdentifyAnswer::Unreachable(_) => None,
         })
     }
 
-    fn earlier(&self) -> impl Iterator<Item = NodeId> {
-        self.answers.iter().filter_map(|(id, answer)| matches!(answer, Answer::Earlier).then_some(*id))
+    /// The nodes that run an earlier version.
+    fn of_earlier_version(&self) -> impl Iterator<Item = NodeId> {
+        self.answers.iter().filter(|(_, answer)| matches!(answer, IdentifyAnswer::EarlierVersion)).map(|(id, _)| *id)
     }
 
     fn url(&self, id: NodeId) -> &str {
         self.own.peers.get(&id).map_or("", String::as_str)
     }
 
+    /// A node as messages name it: with its id and its URL.
     fn name(&self, id: NodeId) -> String {
         format!("node {id} ({})", Excerpt(self.url(id)))
     }
 
     /// The nodes that cannot be reached, each with the reason.
     fn unreachable(&self) -> Vec<String> {
-        let unreachable = self.answers.iter().filter_map(|(id, answer)| match answer {
-            Answer::Unreachable(reason) => Some(format!("node {id} ({}: {})", Excerpt(self.url(*id)), Excerpt(reason))),
-            Answer::Identified(_) | Answer::Earlier => None,
-        });
-        unreachable.collect()
+        let mut nodes = Vec::new();
+        for (id, answer) in self.answers {
+            if let IdentifyAnswer::Unreachable(reason) = answer {
+                nodes.push(format!("node {id} ({}: {})", Excerpt(self.url(*id)), Excerpt(reason)));
+            }
+        }
+        nodes
     }
 
-    /// The mistake that an operator must correct first, if there is one.
+    /// The mistakes that an operator must correct first, if there are any. The nodes that could not be checked are
+    /// listed with them.
     fn misconfigurations(&self) -> Option<Wait> {
-        let mut misconfigurations: Vec<_> =
+        let mut waits: Vec<_> =
             self.identified().filter_map(|(asked, reply)| self.misconfiguration(asked, reply)).collect();
-        if misconfigurations.is_empty() {
+        if waits.is_empty() {
             return None;
         }
-        let earlier: Vec<_> = self.earlier().map(|id| self.name(id)).collect();
-        misconfigurations.extend((!earlier.is_empty()).then_some(Wait::Earlier(earlier)));
+        let earlier: Vec<_> = self.of_earlier_version().map(|id| self.name(id)).collect();
+        if !earlier.is_empty() {
+            waits.push(Wait::EarlierVersion(earlier));
+        }
         let unreachable = self.unreachable();
-        misconfigurations.extend((!unreachable.is_empty()).then_some(Wait::Unreachable(unreachable)));
-        Some(Wait::Several(misconfigurations))
+        if !unreachable.is_empty() {
+            waits.push(Wait::Unreachable(unreachable));
+        }
+        Some(Wait::Several(waits))
     }
 
+    /// The first mistake that shows in the reply from the URL of node `asked`.
     fn misconfiguration(&self, asked: NodeId, reply: &IdentifyReply) -> Option<Wait> {
         let own = self.own;
         if reply.incarnation == Some(own.incarnation) {
-            return Some(Wait::SameFolder(self.name(asked)));
+            return Some(Wait::SameDirectory(self.name(asked)));
         }
         if reply.cluster != own.cluster {
-            let (theirs, own) = (reply.cluster.clone(), own.cluster.clone());
-            return Some(Wait::OtherName { node: self.name(asked), theirs, own });
+            let node = self.name(asked);
+            return Some(Wait::OtherName { node, theirs: reply.cluster.clone(), own: own.cluster.clone() });
         }
         if reply.protocol != own.protocol {
-            let (theirs, own) = (reply.protocol, own.protocol);
-            return Some(Wait::OtherProtocol { node: self.name(asked), theirs, own });
+            return Some(Wait::OtherProtocol { node: self.name(asked), theirs: reply.protocol, own: own.protocol });
         }
-        let url = self.url(asked).to_owned();
-        (reply.id != asked).then_some(Wait::WrongNode { url, asked, answers: reply.id })
+        if reply.id != asked {
+            return Some(Wait::WrongNode { url: self.url(asked).to_owned(), asked, answers: reply.id });
+        }
+        None
     }
 
-    /// Decides if some nodes have data, or may have. This node was wiped, or is new to their cluster.
-    fn rejoin(&self, with_data: &[(NodeId, &IdentifyReply)]) -> Decision {
-        let clusters: BTreeSet<_> = with_data.iter().map(|(_, reply)| reply.cluster_id).collect();
-        let belongs = |(id, reply): &(NodeId, &IdentifyReply)| match reply.cluster_id {
+    /// The next step when some nodes have data, or may have. This node was wiped, or is new to their cluster. It asks
+    /// them to take it back, unless it is unclear which cluster it belongs to.
+    fn decide_rejoin(&self, with_data: &[(NodeId, &IdentifyReply)]) -> NextStep {
+        let describe = |(id, reply): &(NodeId, &IdentifyReply)| match reply.cluster_id {
             Some(cluster) => format!("{} belongs to the cluster {cluster}", self.name(*id)),
             None => format!("{} belongs to a cluster without an id", self.name(*id)),
         };
-        let named: BTreeSet<_> = clusters.iter().flatten().copied().collect();
-        if named.len() > 1 {
-            return Decision::Wait(Wait::DifferentClusters(with_data.iter().map(belongs).collect()));
+        let cluster_ids: BTreeSet<_> = with_data.iter().filter_map(|(_, reply)| reply.cluster_id).collect();
+        if cluster_ids.len() > 1 {
+            return NextStep::Wait(Wait::DifferentClusters(with_data.iter().map(describe).collect()));
         }
-        let named = named.first().copied();
-        if let (Some(own), Some(theirs)) = (self.own.cluster_id, named)
+        let cluster_id = cluster_ids.first().copied();
+        if let Some(own) = self.own.cluster_id
+            && let Some(theirs) = cluster_id
             && own != theirs
         {
-            let others = with_data.iter().map(belongs).collect();
-            return Decision::Wait(Wait::OtherCluster { own, others });
+            let others = with_data.iter().map(describe).collect();
+            return NextStep::Wait(Wait::OtherCluster { own, others });
         }
-        let at = with_data.iter().map(|(id, _)| *id).chain(self.earlier()).collect();
-        Decision::Rejoin { cluster_id: named, at }
+        let at = with_data.iter().map(|(id, _)| *id).chain(self.of_earlier_version()).collect();
+        NextStep::Rejoin { cluster_id, at }
     }
 
-    /// Decides if no reachable node has data.
-    fn found(&self) -> Decision {
+    /// The next step when no reachable node has data. The nodes must agree on their list, so that all of them choose
+    /// the same node to bootstrap the cluster.
+    fn decide_bootstrap(&self) -> NextStep {
         let own = self.own;
-        let listed: Vec<_> = own.peers.keys().copied().collect();
         let joining: Vec<_> = self.identified().filter(|(_, reply)| reply.joins).map(|(id, _)| self.name(id)).collect();
         if !joining.is_empty() {
-            return Decision::Wait(Wait::Joining(joining));
+            return NextStep::Wait(Wait::Joining(joining));
         }
-        let differs = |(id, reply): (NodeId, &IdentifyReply)| {
-            (reply.peers != listed).then(|| format!("{} with {}", self.name(id), ids(&reply.peers)))
-        };
-        let others: Vec<_> = self.identified().filter_map(differs).collect();
+        let own_list: Vec<_> = own.peers.keys().copied().collect();
+        let differing = self.identified().filter(|(_, reply)| reply.peers != own_list);
+        let others: Vec<_> =
+            differing.map(|(id, reply)| format!("{} with {}", self.name(id), ids(&reply.peers))).collect();
         if !others.is_empty() {
-            return Decision::Wait(Wait::DifferentLists { own: listed, others });
+            return NextStep::Wait(Wait::DifferentLists { own: own_list, others });
         }
+
         let unreachable = self.unreachable();
         let reachable: BTreeSet<_> = self.identified().map(|(id, _)| id).chain([own.id]).collect();
-        let founder = if unreachable.is_empty() {
-            reachable.first().copied()
-        } else if 2 * reachable.len() > listed.len() {
-            let flagged = self.identified().filter(|(_, reply)| reply.bootstrap).map(|(id, _)| id);
-            flagged.chain(own.bootstrap.then_some(own.id)).min()
-        } else {
-            None
-        };
-        match founder {
-            None => Decision::Wait(Wait::Unreachable(unreachable)),
-            Some(founder) if founder == own.id => match own.claim.clone().filter(|_| !own.bootstrap) {
-                Some(claim) => Decision::Wait(Wait::Claimed { folder: own.folder.clone(), claim }),
-                None if !unreachable.is_empty() && !own.is_settled => Decision::Wait(Wait::Settling(unreachable)),
-                None => Decision::Found(self.membership(&reachable)),
-            },
-            Some(founder) => Decision::Wait(Wait::Founder(self.name(founder))),
+        let bootstrapper = if unreachable.is_empty() { reachable.first().copied() } else { self.declarer(&reachable) };
+        let Some(bootstrapper) = bootstrapper else { return NextStep::Wait(Wait::Unreachable(unreachable)) };
+        if bootstrapper != own.id {
+            return NextStep::Wait(Wait::Bootstrapper(self.name(bootstrapper)));
         }
+        if let Some(claim) = &own.claim
+            && !own.bootstrap
+        {
+            return NextStep::Wait(Wait::Claimed { directory: own.directory.clone(), claim: claim.clone() });
+        }
+        if !unreachable.is_empty() && !own.is_settled {
+            return NextStep::Wait(Wait::Settling(unreachable));
+        }
+        NextStep::Bootstrap(self.first_membership(&reachable))
     }
 
-    /// The founding membership. Reachable nodes vote at once, the others once they have been reached.
-    fn membership(&self, reachable: &BTreeSet<NodeId>) -> Membership {
-        let own = self.own;
-        let member = |(id, url): (&NodeId, &String)| {
-            let (incarnation, announced) = match self.answers.get(id) {
-                Some(Answer::Identified(reply)) => (reply.incarnation, reply.url.clone()),
-                Some(Answer::Earlier | Answer::Unreachable(_)) => (None, None),
-                None => (Some(own.incarnation), None),
-            };
-            Member { id: *id, incarnation, url: announced.unwrap_or_else(|| url.clone()), goal: Goal::Vote }
-        };
-        let learners = own.peers.keys().copied().filter(|id| !reachable.contains(id)).collect();
-        let mut members: Vec<_> = own.peers.iter().map(member).collect();
-        let urls: BTreeSet<_> = members.iter().map(|member| &member.url).collect();
-        if urls.len() < members.len() {
-            // Several nodes announce the same URL. The URLs in the list of this node differ.
-            members.iter_mut().zip(own.peers.values()).for_each(|(member, url)| member.url.clone_from(url));
+    /// The node that bootstraps the cluster although some nodes are unreachable: the lowest that declares a new cluster
+    /// with `--bootstrap`. `None` if no node does, or if the reachable ones are not a quorum.
+    fn declarer(&self, reachable: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let has_quorum = 2 * reachable.len() > self.own.peers.len();
+        if !has_quorum {
+            return None;
         }
+        let mut declaring: Vec<_> = self.identified().filter(|(_, reply)| reply.bootstrap).map(|(id, _)| id).collect();
+        if self.own.bootstrap {
+            declaring.push(self.own.id);
+        }
+        declaring.into_iter().min()
+    }
+
+    /// The membership of the new cluster. Reachable nodes vote at once, the others once they have been reached.
+    fn first_membership(&self, reachable: &BTreeSet<NodeId>) -> Membership {
+        let own = self.own;
+        let mut members = Vec::new();
+        for (&id, listed_url) in &own.peers {
+            let mut member = Member { id, incarnation: None, url: listed_url.clone(), goal: Goal::Vote };
+            if id == own.id {
+                member.incarnation = Some(own.incarnation);
+            } else if let Some(IdentifyAnswer::Identified(reply)) = self.answers.get(&id) {
+                member.incarnation = reply.incarnation;
+                if let Some(announced_url) = &reply.url {
+                    member.url.clone_from(announced_url);
+                }
+            }
+            members.push(member);
+        }
+        let distinct_urls: BTreeSet<_> = members.iter().map(|member| &member.url).collect();
+        if distinct_urls.len() < members.len() {
+            // Several nodes announce the same URL. Those in this node's list are known to differ, so they are used.
+            for (member, listed_url) in members.iter_mut().zip(own.peers.values()) {
+                member.url.clone_from(listed_url);
+            }
+        }
+        let learners = own.peers.keys().copied().filter(|id| !reachable.contains(id)).collect();
         Membership { learners, members, ..Membership::from_voters(reachable.iter().copied()) }
     }
 }

@@ -1,14 +1,19 @@
-//! Decides which node a data folder belongs to when it is opened, from its content and from how the node is started.
+//! Decides which node a data directory belongs to when it is opened, from its content and from how the node is started.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::bootstrap::ids;
 use crate::core::Restored;
 use crate::rsm::config::NodeConfig;
 use crate::rsm::error::OpenError;
 use crate::services::raft::{Incarnation, Membership, NodeId};
 use crate::storage::{Disk, IdentityFile, NodeIdentity, Standing};
 
-/// Reads the owner of a folder, before anything in it is changed.
+/// Reads the identity file of a directory, before anything in it is changed. `None` if there is no such file.
+///
+/// # Errors
+/// If the directory belongs to another node or cluster than `config` names.
 pub(in crate::rsm) fn read(disk: &dyn Disk, config: &NodeConfig) -> Result<Option<NodeIdentity>, OpenError> {
     let found = IdentityFile::read(disk)?;
     if let Some(found) = &found
@@ -23,7 +28,7 @@ pub(in crate::rsm) fn read(disk: &dyn Disk, config: &NodeConfig) -> Result<Optio
     Ok(found)
 }
 
-/// Decides the identity of the node, now that its log is known and the folder is locked, and saves it.
+/// Decides the identity of the node, now that its log is known and the directory is locked, and saves it.
 pub(in crate::rsm) fn settle(
     disk: Arc<dyn Disk>,
     config: &NodeConfig,
@@ -33,20 +38,17 @@ pub(in crate::rsm) fn settle(
     let id = config.id;
     let had_file = found.is_some();
     let mut identity = found.unwrap_or_else(|| NodeIdentity::new(id, config.cluster.clone()));
-    match (is_empty(restored), had_file) {
-        (true, _) => begin(&mut identity, config),
-        (false, true) => identity.standing = Standing::Member,
-        (false, false) => {
-            identity.static_members = members_of_earlier_version(config, restored)?;
-            identity.standing = Standing::Member;
-            let (incarnation, members) = (identity.incarnation, names(identity.static_members.keys()));
-            tracing::info!(
-                id,
-                %incarnation,
-                members,
-                "added an identity to this data directory from an earlier version"
-            );
-        }
+    if is_empty(restored) {
+        settle_without_log(&mut identity, config);
+    } else if had_file {
+        identity.standing = Standing::Member;
+    } else {
+        // Only an earlier version leaves a log without an identity file.
+        identity.static_members = members_of_earlier_version(config, restored)?;
+        identity.standing = Standing::Member;
+        let incarnation = identity.incarnation;
+        let members = ids(identity.static_members.keys());
+        tracing::info!(id, %incarnation, members, "added an identity to this data directory from an earlier version");
     }
     if config.bootstrap && !is_empty(restored) {
         tracing::warn!(id, "ignored --bootstrap: the node has data, so its cluster was bootstrapped before");
@@ -56,14 +58,16 @@ pub(in crate::rsm) fn settle(
 }
 
 /// Decides what an empty log means for a node.
-fn begin(identity: &mut NodeIdentity, config: &NodeConfig) {
+fn settle_without_log(identity: &mut NodeIdentity, config: &NodeConfig) {
     let id = config.id;
     match identity.standing {
-        // The node was admitted to a cluster, but has promised nothing yet.
+        // A cluster may have admitted the node, but it has promised nothing yet, and so is free again.
         Standing::New => identity.cluster_id = None,
         Standing::Joining | Standing::LogLost => {}
         Standing::Member => {
-            let (before, cluster_id) = (identity.incarnation, identity.cluster_id.map(|it| it.to_string()));
+            let before = identity.incarnation;
+            let cluster_id = identity.cluster_id.map(|cluster_id| cluster_id.to_string());
+            // The node has lost its votes and entries with its log, so it must not pass for the one that had them.
             identity.incarnation = Incarnation::random();
             identity.standing = Standing::LogLost;
             identity.static_members.clear();
@@ -84,7 +88,9 @@ fn begin(identity: &mut NodeIdentity, config: &NodeConfig) {
 
 /// Whether a node has no term, entries or snapshot: it has promised nothing, or has lost its promises.
 pub(in crate::rsm) fn is_empty(restored: &Restored) -> bool {
-    restored.term == 0 && restored.voted_for.is_none() && restored.snapshot.is_none() && restored.last_index() == 0
+    let has_term_or_vote = restored.term > 0 || restored.voted_for.is_some();
+    let has_log = restored.snapshot.is_some() || restored.last_index() > 0;
+    !has_term_or_vote && !has_log
 }
 
 /// The newest membership in a log or its snapshot.
@@ -94,16 +100,15 @@ pub(in crate::rsm) fn membership(restored: &Restored) -> Option<&Membership> {
 }
 
 /// The members of a cluster of an earlier version, whose log does not name them.
-fn members_of_earlier_version(
-    config: &NodeConfig,
-    restored: &Restored,
-) -> Result<std::collections::BTreeMap<NodeId, String>, OpenError> {
+fn members_of_earlier_version(config: &NodeConfig, restored: &Restored) -> Result<BTreeMap<NodeId, String>, OpenError> {
     if !config.peers.is_empty() {
         return Ok(config.peers.clone());
     }
-    let other = restored.voted_for.filter(|node| *node != config.id);
-    let named = membership(restored).into_iter().flat_map(Membership::nodes).find(|node| *node != config.id);
-    match other.or(named) {
+    // Without `--peers` it is a cluster of one, unless the directory shows that there was another node.
+    let is_other = |node: &NodeId| *node != config.id;
+    let voted_for_other = restored.voted_for.filter(is_other);
+    let other_member = membership(restored).and_then(|membership| membership.nodes().into_iter().find(is_other));
+    match voted_for_other.or(other_member) {
         // Alone it would become the leader with the log of another cluster.
         Some(other) => Err(OpenError::NeedsPeers { path: config.data.clone(), id: config.id, other }),
         None => Ok([(config.id, config.url.clone().unwrap_or_default())].into()),
@@ -112,9 +117,11 @@ fn members_of_earlier_version(
 
 /// Warns if the nodes of the command line differ from the membership, which is decisive.
 pub(in crate::rsm) fn warn_of_peers(config: &NodeConfig, membership: &Membership) {
-    let (listed, members): (Vec<_>, _) = (config.peers.keys().copied().collect(), membership.nodes());
+    let listed: Vec<_> = config.peers.keys().copied().collect();
+    let members = membership.nodes();
     if !listed.is_empty() && !members.is_empty() && listed != members {
-        let (peers, members) = (names(&listed), names(&members));
+        let peers = ids(&listed);
+        let members = ids(&members);
         tracing::warn!(
             id = config.id,
             peers,
@@ -123,8 +130,4 @@ pub(in crate::rsm) fn warn_of_peers(config: &NodeConfig, membership: &Membership
              there are reached at the one that they had"
         );
     }
-}
-
-fn names<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> String {
-    super::bootstrap::ids(ids)
 }

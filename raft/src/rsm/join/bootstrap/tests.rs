@@ -6,8 +6,8 @@ use super::*;
 
 const CLUSTER: ClusterId = ClusterId(0xc);
 
-fn own(id: NodeId, peers: impl IntoIterator<Item = NodeId>) -> Own {
-    Own {
+fn own(id: NodeId, peers: impl IntoIterator<Item = NodeId>) -> EmptyNode {
+    EmptyNode {
         cluster: "name".to_owned(),
         protocol: 1,
         id,
@@ -16,7 +16,7 @@ fn own(id: NodeId, peers: impl IntoIterator<Item = NodeId>) -> Own {
         peers: peers.into_iter().map(|id| (id, url(id))).collect(),
         bootstrap: false,
         is_settled: true,
-        folder: "/data".into(),
+        directory: "/data".into(),
         claim: None,
     }
 }
@@ -42,21 +42,21 @@ fn with_data(id: NodeId) -> IdentifyReply {
     IdentifyReply { has_data: true, cluster_id: Some(CLUSTER), ..empty(id) }
 }
 
-fn unreachable() -> Answer {
-    Answer::Unreachable("connection refused".to_owned())
+fn unreachable() -> IdentifyAnswer {
+    IdentifyAnswer::Unreachable("connection refused".to_owned())
 }
 
 /// What `own` decides, given these answers from the other nodes.
-fn decide_with<const N: usize>(own: &Own, answers: [(NodeId, Answer); N]) -> Decision {
+fn decide_with<const N: usize>(own: &EmptyNode, answers: [(NodeId, IdentifyAnswer); N]) -> NextStep {
     decide(own, &answers.into())
 }
 
-fn said(reply: IdentifyReply) -> Answer {
-    Answer::Identified(reply)
+fn said(reply: IdentifyReply) -> IdentifyAnswer {
+    IdentifyAnswer::Identified(reply)
 }
 
-fn waits(decision: Decision, parts: &[&str]) {
-    let Decision::Wait(wait) = decision else { panic!("it does not wait: {decision:?}") };
+fn waits(decision: NextStep, parts: &[&str]) {
+    let NextStep::Wait(wait) = decision else { panic!("it does not wait: {decision:?}") };
     let text = wait.to_string();
     for part in parts {
         assert!(text.contains(part), "`{part}` is not in: {text}");
@@ -64,9 +64,10 @@ fn waits(decision: Decision, parts: &[&str]) {
 }
 
 #[test]
-fn where_all_nodes_are_empty_the_one_with_the_lowest_id_founds_the_cluster() {
-    let Decision::Found(membership) = decide_with(&own(1, 1..=3), [(2, said(empty(2))), (3, said(empty(3)))]) else {
-        panic!("node 1 does not found the cluster")
+fn where_all_nodes_are_empty_the_one_with_the_lowest_id_bootstraps_the_cluster() {
+    let NextStep::Bootstrap(membership) = decide_with(&own(1, 1..=3), [(2, said(empty(2))), (3, said(empty(3)))])
+    else {
+        panic!("node 1 does not bootstrap the cluster")
     };
     assert_eq!((&*membership.voters, &*membership.learners), (&[1, 2, 3][..], &[][..]));
     for member in &membership.members {
@@ -80,13 +81,13 @@ fn where_all_nodes_are_empty_the_one_with_the_lowest_id_founds_the_cluster() {
 }
 
 #[test]
-fn a_node_that_another_cluster_takes_for_its_own_founds_none_unless_that_is_declared() {
+fn a_node_that_another_cluster_takes_for_its_own_bootstraps_none_unless_that_is_declared() {
     let claim = Claim { at: Instant::now(), from: 5, meant: 7, cluster_id: Some(CLUSTER) };
-    let claimed = Own { claim: Some(claim), ..own(1, [1]) };
+    let claimed = EmptyNode { claim: Some(claim), ..own(1, [1]) };
     waits(decide_with(&claimed, []), &["/data", "node 5", &CLUSTER.to_string(), "its node 7", "--data", "--bootstrap"]);
-    let declared = Own { bootstrap: true, ..claimed };
+    let declared = EmptyNode { bootstrap: true, ..claimed };
     for free in [own(1, [1]), declared] {
-        assert!(matches!(decide_with(&free, []), Decision::Found(_)), "{free:?}");
+        assert!(matches!(decide_with(&free, []), NextStep::Bootstrap(_)), "{free:?}");
     }
 }
 
@@ -95,7 +96,7 @@ fn members_have_urls_of_their_own() {
     let announces = |reply, url: &str| said(IdentifyReply { url: Some(url.to_owned()), ..reply });
     let check = |second: &str, third: &str, expected: [&str; 3]| {
         let answers = [(2, announces(empty(2), second)), (3, announces(empty(3), third))];
-        let Decision::Found(membership) = decide_with(&own(1, 1..=3), answers) else { panic!("it does not") };
+        let NextStep::Bootstrap(membership) = decide_with(&own(1, 1..=3), answers) else { panic!("it does not") };
         assert_eq!(membership.members.iter().map(|member| &*member.url).collect::<Vec<_>>(), expected);
     };
     check("http://b:2", "http://c:3", ["http://n1:1", "http://b:2", "http://c:3"]);
@@ -104,8 +105,8 @@ fn members_have_urls_of_their_own() {
 }
 
 #[test]
-fn a_node_alone_founds_a_cluster_of_one() {
-    let Decision::Found(membership) = decide_with(&own(7, [7]), []) else { panic!("it does not") };
+fn a_node_alone_bootstraps_a_cluster_of_one() {
+    let NextStep::Bootstrap(membership) = decide_with(&own(7, [7]), []) else { panic!("it does not") };
     assert_eq!(membership.voters, [7]);
 }
 
@@ -115,23 +116,23 @@ fn a_node_waits_for_those_that_it_cannot_reach() {
     waits(decision, &["node 3 (http://n3:1: connection refused)", "--bootstrap"]);
 }
 
-/// Nothing is founded beside a cluster that exists, with `--bootstrap` or without.
+/// Nothing is bootstrapped beside a cluster that exists, with `--bootstrap` or without.
 #[test]
 fn where_any_node_has_data_an_empty_one_rejoins() {
     for bootstrap in [false, true] {
-        let own = Own { bootstrap, ..own(1, 1..=3) };
+        let own = EmptyNode { bootstrap, ..own(1, 1..=3) };
         let admitted = IdentifyReply { has_data: false, ..with_data(3) };
         let old = IdentifyReply { cluster_id: None, ..with_data(3) };
         let lost = [
             (said(with_data(3)), Some(CLUSTER)),
             (said(admitted), Some(CLUSTER)),
             (said(old), None),
-            (Answer::Earlier, None),
+            (IdentifyAnswer::EarlierVersion, None),
         ];
         for (answer, cluster_id) in lost {
             for second in [said(empty(2)), unreachable()] {
                 let decision = decide_with(&own, [(2, second), (3, answer.clone())]);
-                assert_eq!(decision, Decision::Rejoin { cluster_id, at: vec![3] });
+                assert_eq!(decision, NextStep::Rejoin { cluster_id, at: vec![3] });
             }
         }
     }
@@ -139,30 +140,30 @@ fn where_any_node_has_data_an_empty_one_rejoins() {
 
 #[test]
 fn a_declared_cluster_needs_a_majority_and_the_others_become_learners() {
-    let flagged = Own { bootstrap: true, ..own(2, 1..=3) };
-    let Decision::Found(membership) = decide_with(&flagged, [(1, unreachable()), (3, said(empty(3)))]) else {
-        panic!("it does not found the cluster")
+    let flagged = EmptyNode { bootstrap: true, ..own(2, 1..=3) };
+    let NextStep::Bootstrap(membership) = decide_with(&flagged, [(1, unreachable()), (3, said(empty(3)))]) else {
+        panic!("it does not bootstrap the cluster")
     };
     assert_eq!((&*membership.voters, &*membership.learners), (&[2, 3][..], &[1][..]));
     let member = membership.member(1).unwrap();
     assert_eq!((member.incarnation, &*member.url, member.goal), (None, "http://n1:1", Goal::Vote));
     waits(decide_with(&flagged, [(1, unreachable()), (3, unreachable())]), &["node 1", "node 3"]);
-    // Node 1 may just be starting, and would found a cluster of its own with node 3.
-    let early = Own { is_settled: false, ..flagged };
+    // Node 1 may just be starting, and would bootstrap a cluster of its own with node 3.
+    let early = EmptyNode { is_settled: false, ..flagged };
     waits(decide_with(&early, [(1, unreachable()), (3, said(empty(3)))]), &["in a few seconds", "node 1"]);
-    assert!(matches!(decide_with(&early, [(1, said(with_data(1))), (3, unreachable())]), Decision::Rejoin { .. }));
+    assert!(matches!(decide_with(&early, [(1, said(with_data(1))), (3, unreachable())]), NextStep::Rejoin { .. }));
 }
 
 #[test]
-fn of_several_nodes_that_declare_a_cluster_the_lowest_one_that_is_reachable_founds_it() {
+fn of_several_nodes_that_declare_a_cluster_the_lowest_one_that_is_reachable_bootstraps_it() {
     let flagged = |reply| said(IdentifyReply { bootstrap: true, ..reply });
-    let third = Own { bootstrap: true, ..own(3, 1..=3) };
+    let third = EmptyNode { bootstrap: true, ..own(3, 1..=3) };
     let decision = decide_with(&third, [(1, unreachable()), (2, flagged(empty(2)))]);
     waits(decision, &["node 2 (http://n2:1) to bootstrap"]);
     // Where all can be reached no declaration is needed, and the rule is the same for all.
     let decision = decide_with(&third, [(1, said(empty(1))), (2, flagged(empty(2)))]);
     waits(decision, &["node 1 (http://n1:1) to bootstrap"]);
-    // Without the option, a node does not found where some cannot be reached.
+    // Without the option, a node does not bootstrap where some cannot be reached.
     let first = own(1, 1..=3);
     let decision = decide_with(&first, [(2, unreachable()), (3, flagged(empty(3)))]);
     waits(decision, &["node 3 (http://n3:1) to bootstrap"]);
@@ -176,9 +177,12 @@ fn nodes_with_different_lists_wait_and_the_order_does_not_matter() {
     let alone = IdentifyReply { peers: vec![], ..empty(2) };
     let decision = decide_with(&own(1, 1..=3), [(2, said(alone)), (3, said(empty(3)))]);
     waits(decision, &["node 2 (http://n2:1) with "]);
-    let declared = Own { bootstrap: true, ..own(1, [1, 2]) };
+    let declared = EmptyNode { bootstrap: true, ..own(1, [1, 2]) };
     waits(decide_with(&declared, [(2, said(empty(2)))]), &["the nodes 1, 2, but node 2"]);
-    assert!(matches!(decide_with(&own(1, [3, 1, 2]), [(2, said(empty(2))), (3, said(empty(3)))]), Decision::Found(_)));
+    assert!(matches!(
+        decide_with(&own(1, [3, 1, 2]), [(2, said(empty(2))), (3, said(empty(3)))]),
+        NextStep::Bootstrap(_)
+    ));
 }
 
 #[test]
@@ -186,22 +190,22 @@ fn nodes_of_different_clusters_are_distinguished() {
     let other = IdentifyReply { cluster_id: Some(ClusterId(0xd)), ..with_data(3) };
     let decision = decide_with(&own(1, 1..=3), [(2, said(with_data(2))), (3, said(other.clone()))]);
     waits(decision, &["node 2", &CLUSTER.to_string(), "node 3", &ClusterId(0xd).to_string()]);
-    let lost = Own { cluster_id: Some(CLUSTER), ..own(1, 1..=3) };
+    let lost = EmptyNode { cluster_id: Some(CLUSTER), ..own(1, 1..=3) };
     let decision = decide_with(&lost, [(2, said(empty(2))), (3, said(other))]);
     waits(decision, &["belongs to the cluster 0", "node 3", "empty directory"]);
 }
 
-/// A folder whose log was deleted had one: nothing is founded in its place.
+/// A directory whose log was deleted had one: nothing is bootstrapped in its place.
 #[test]
-fn a_node_that_has_lost_its_log_founds_nothing() {
-    let lost = |bootstrap| Own { bootstrap, cluster_id: Some(CLUSTER), ..own(1, 1..=3) };
+fn a_node_that_has_lost_its_log_bootstraps_nothing() {
+    let lost = |bootstrap| EmptyNode { bootstrap, cluster_id: Some(CLUSTER), ..own(1, 1..=3) };
     for lost in [lost(false), lost(true)] {
         let decision = decide_with(&lost, [(2, said(empty(2))), (3, said(empty(3)))]);
         waits(decision, &["none of its log", "no other node has data"]);
         let decision = decide_with(&lost, [(2, said(empty(2))), (3, unreachable())]);
         waits(decision, &["node 3"]);
         let decision = decide_with(&lost, [(2, said(empty(2))), (3, said(with_data(3)))]);
-        assert_eq!(decision, Decision::Rejoin { cluster_id: Some(CLUSTER), at: vec![3] });
+        assert_eq!(decision, NextStep::Rejoin { cluster_id: Some(CLUSTER), at: vec![3] });
     }
 }
 
@@ -218,7 +222,7 @@ fn mistakes_of_operators_are_named() {
     let joins = IdentifyReply { joins: true, ..empty(2) };
     waits(decide_with(&own(1, 1..=3), [(2, said(joins)), (3, said(empty(3)))]), &["node 2", "--join"]);
     // All of them are, with whatever else is missing.
-    let answers = [(2, said(empty(3))), (3, Answer::Earlier), (4, unreachable())];
+    let answers = [(2, said(empty(3))), (3, IdentifyAnswer::EarlierVersion), (4, unreachable())];
     waits(
         decide_with(&own(1, 1..=4), answers),
         &[
@@ -228,6 +232,6 @@ fn mistakes_of_operators_are_named() {
         ],
     );
     let long = IdentifyReply { cluster: "\n".repeat(100_000), ..empty(2) };
-    let Decision::Wait(wait) = decide_with(&own(1, 1..=3), [(2, said(long)), (3, unreachable())]) else { panic!() };
+    let NextStep::Wait(wait) = decide_with(&own(1, 1..=3), [(2, said(long)), (3, unreachable())]) else { panic!() };
     assert!(wait.to_string().len() < 1_000);
 }
