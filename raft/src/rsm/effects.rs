@@ -1,5 +1,8 @@
 //! What commands set in motion: timers and events. A command records them in its context, and they count once it has
 //! returned. So a command that panics has none.
+//!
+//! The leader writes an entry for each timer that is due, and the timer leaves the state in the entry that runs it.
+//! Snapshots hold the timers, and the events too, so that a subscriber can resume on a node that has just restored one.
 
 mod events;
 mod log;
@@ -20,7 +23,7 @@ pub use self::log::{EventLog, events_gone};
 pub(super) use self::saved::{Outline, Records};
 pub use self::timers::TIMERS_MAX;
 pub(crate) use self::timers::{Queue, Timer};
-use self::timers::{Timers, Unrunnable};
+use self::timers::{Timers, UnrunnableTimers};
 use super::InvalidInput;
 use super::machine::context::{ApplyContext, Effect};
 use crate::services::raft::Index;
@@ -34,12 +37,15 @@ pub(crate) struct Effects(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     timers: Mutex<Timers>,
+    // The next four fields are copies of what `timers` says, for readers that avoid its lock. `Effects::change_timers`
+    // keeps them up to date.
     is_full: AtomicBool,
     has_dates: AtomicBool,
-    /// The complement of [`Effects::first_time_ms`], so that the default means none.
-    not_first_time_ms: AtomicU64,
+    /// [`Effects::first_time_ms`] with its bits inverted, so that the default of 0 stands for `u64::MAX`: no timer.
+    inverted_first_time_ms: AtomicU64,
     next_due_ms: watch::Sender<Option<u64>>,
     events: Mutex<Events>,
+    /// Wakes the subscribers when `events` changes.
     emitted: watch::Sender<()>,
     /// Grows whenever the state may have changed.
     changes: watch::Sender<u64>,
@@ -52,6 +58,7 @@ impl Effects {
         if effects.is_empty() {
             return;
         }
+        // The events are grouped by stream, because those of one command reach a subscriber as one item.
         let mut emitted: Vec<(&str, Vec<String>)> = Vec::new();
         self.change_timers(|timers| {
             for effect in effects {
@@ -72,45 +79,51 @@ impl Effects {
         }
     }
 
+    /// Changes the timers, and updates what is known of them outside their lock.
     fn change_timers<T>(&self, change: impl FnOnce(&mut Timers) -> T) -> T {
         let mut timers = self.0.timers.lock();
-        let done = change(&mut timers);
+        let result = change(&mut timers);
         self.0.is_full.store(timers.len() >= TIMERS_MAX, Ordering::Relaxed);
         self.0.has_dates.store(timers.queue(Queue::Date).len() > 0, Ordering::Relaxed);
-        self.0.not_first_time_ms.store(timers.queue(Queue::Time).next().map_or(0, |it| !it.due_ms), Ordering::Relaxed);
-        let next = timers.next_due_ms();
-        self.0.next_due_ms.send_if_modified(|known| std::mem::replace(known, next) != next);
-        done
+        let first_time_ms = timers.queue(Queue::Time).next().map_or(u64::MAX, |timer| timer.due_ms);
+        self.0.inverted_first_time_ms.store(!first_time_ms, Ordering::Relaxed);
+        send_if_changed(&self.0.next_due_ms, timers.next_due_ms());
+        result
     }
 
-    /// Removes the first timer, if it is due at this time of the log.
+    /// Removes the first timer, if it is due at this log time.
     pub(crate) fn take_due(&self, now_ms: u64) -> Option<Arc<Timer>> {
+        // This spares the lock of the timers while none is due.
         let is_due = self.0.next_due_ms.borrow().is_some_and(|due_ms| due_ms <= now_ms);
-        is_due.then(|| self.change_timers(|timers| timers.take_due(now_ms))).flatten()
+        if !is_due {
+            return None;
+        }
+        self.change_timers(|timers| timers.take_due(now_ms))
     }
 
-    /// Sets a timer again that was taken.
+    /// Sets a timer again that [`Effects::take_due`] has removed.
     pub(crate) fn put_back(&self, timer: &Timer, queue: Queue, due_ms: u64) {
         self.change_timers(|timers| timers.set(timer.key(), queue, due_ms, timer.call()));
     }
 
-    /// Makes the failed timers due at this time of the log.
+    /// Makes the failed timers due at this log time.
     pub(super) fn retry_failed(&self, now_ms: u64) {
         self.change_timers(|timers| {
-            for timer in timers.queue(Queue::Failed).cloned().collect::<Vec<_>>() {
+            let failed: Vec<_> = timers.queue(Queue::Failed).cloned().collect();
+            for timer in failed {
                 timers.set(timer.key(), Queue::Time, now_ms, timer.call());
             }
         });
     }
 
-    /// Notes the date at which the time of the log was 0.
+    /// Notes the date at which log time was 0.
     pub(super) fn set_date_offset(&self, offset_ms: u64) {
         self.change_timers(|timers| timers.date_offset_ms = offset_ms);
     }
 
-    /// The earliest time of the log for which a timer is set; `u64::MAX` if there is none.
+    /// The earliest log time for which a timer is set; `u64::MAX` if there is none.
     pub(super) fn first_time_ms(&self) -> u64 {
-        !self.0.not_first_time_ms.load(Ordering::Relaxed)
+        !self.0.inverted_first_time_ms.load(Ordering::Relaxed)
     }
 
     /// Whether a timer is set for a date.
@@ -118,27 +131,31 @@ impl Effects {
         self.0.has_dates.load(Ordering::Relaxed)
     }
 
-    /// Checks that a program can run all timers.
+    /// Checks that this binary can run all timers. `check` tests the call of one, and the error is for an operator.
     pub(super) fn check_timers(&self, check: fn(&str) -> Result<(), InvalidInput>) -> Result<(), String> {
-        let mut unrunnable = Unrunnable::new(check);
-        self.0.timers.lock().iter().for_each(|timer| unrunnable.check(timer.call()));
+        let mut unrunnable = UnrunnableTimers::new(check);
+        for timer in self.0.timers.lock().iter() {
+            unrunnable.check(timer.call());
+        }
         unrunnable.finish()
     }
 
+    /// The numbers of pending and of failed timers, for each method that has any.
     pub(crate) fn timer_counts(&self) -> Vec<TimerCount> {
         self.0.timers.lock().counts()
     }
 
+    /// The number of timers that have panicked.
     pub(crate) fn failed_count(&self) -> usize {
         self.0.timers.lock().queue(Queue::Failed).len()
     }
 
-    /// How many timers are due at this time of the log, up to `most`.
-    pub(super) fn count_due(&self, now_ms: u64, most: usize) -> usize {
-        self.0.timers.lock().count_due(now_ms, most)
+    /// How many timers are due at this log time, up to `limit`.
+    pub(super) fn count_due(&self, now_ms: u64, limit: usize) -> usize {
+        self.0.timers.lock().count_due(now_ms, limit)
     }
 
-    /// When the first timer is due.
+    /// Watches the log time at which the first timer is due. The value is `None` while no timer is pending.
     pub(crate) fn next_due_ms(&self) -> watch::Receiver<Option<u64>> {
         self.0.next_due_ms.subscribe()
     }
@@ -154,7 +171,7 @@ impl Effects {
         self.0.timers.lock().bytes()
     }
 
-    /// The same for the events.
+    /// About how much memory the events take.
     pub(super) fn event_bytes(&self) -> u64 {
         self.0.events.lock().streams.values().map(|stream| stream.bytes() as u64).sum()
     }
@@ -177,18 +194,27 @@ impl Effects {
         self.0.emitted.subscribe()
     }
 
-    /// Notes that nothing is known of the events up to a revision.
+    /// Drops all events, and notes that nothing is known of those up to a revision.
     pub(crate) fn begin_at(&self, revision: Index) {
         *self.0.events.lock() = Events::beginning_at(revision);
     }
 
-    /// Notes how often the state has changed in this process.
+    /// Notes how often the state has changed in this process. A new count wakes the live queries.
     pub(crate) fn note_changes(&self, count: u64) {
-        self.0.changes.send_if_modified(|known| std::mem::replace(known, count) != count);
+        send_if_changed(&self.0.changes, count);
     }
 
-    /// That count.
+    /// Watches how often the state has changed in this process.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
     }
+}
+
+/// Publishes a value, and wakes the receivers only if it is new.
+fn send_if_changed<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|published| {
+        let has_changed = *published != value;
+        *published = value;
+        has_changed
+    });
 }

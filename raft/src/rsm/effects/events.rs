@@ -15,11 +15,12 @@ pub const EVENT_BYTES_MAX: usize = 4 << 20;
 const PAGE_ITEMS: usize = 64;
 const PAGE_BYTES: usize = 64 << 10;
 
+/// The latest events of all streams.
 #[derive(Clone, Default)]
 pub(super) struct Events {
     /// Nothing is known of the events up to this revision.
     pub(super) beginning: Index,
-    /// Each has an item for each command that has emitted events.
+    /// The streams by name. Each has one item for each command that has emitted events.
     pub(super) streams: BTreeMap<String, EventLog<()>>,
 }
 
@@ -28,13 +29,17 @@ impl Events {
         Self { beginning, streams: BTreeMap::new() }
     }
 
-    /// Adds the events of a command, which are JSON.
+    /// Adds the events of a command, which are JSON, as one item. The oldest items of the stream make room for it.
     pub(super) fn add(&mut self, stream: &str, revision: Index, events: &[String]) {
         let log = self.streams.entry(stream.to_owned()).or_insert_with(|| EventLog::beginning_at(self.beginning));
         log.push(revision, (), format!(r#"{{"revision":{revision},"events":[{}]}}"#, events.join(",")));
         log.trim(EVENT_BYTES_MAX);
     }
 
+    /// The next page of a stream's items after `revision`, each with its own revision.
+    ///
+    /// # Errors
+    /// If some events after `revision` are gone.
     pub(super) fn after(&self, stream: &str, revision: Index) -> RpcResult<Vec<(Index, Bytes)>> {
         let log = self.streams.get(stream);
         let oldest = log.map_or(self.beginning, EventLog::complete_after);
@@ -45,13 +50,17 @@ impl Events {
                 "subscribe without `after`, and then read the state",
             ));
         }
-        let items = log.into_iter().flat_map(|log| log.since(revision.saturating_add(1))).take(PAGE_ITEMS);
-        let page = items.scan(0, |bytes, (revision, (), item)| {
-            let has_room = *bytes < PAGE_BYTES;
-            *bytes += item.len();
-            has_room.then(|| (revision, Bytes::copy_from_slice(item.as_bytes())))
-        });
-        Ok(page.collect())
+        let Some(log) = log else { return Ok(Vec::new()) };
+        let mut page = Vec::new();
+        let mut page_bytes = 0;
+        for (item_revision, (), item) in log.since(revision.saturating_add(1)).take(PAGE_ITEMS) {
+            if page_bytes >= PAGE_BYTES {
+                break;
+            }
+            page_bytes += item.len();
+            page.push((item_revision, Bytes::copy_from_slice(item.as_bytes())));
+        }
+        Ok(page)
     }
 }
 

@@ -18,15 +18,18 @@ const COPIED_BYTES_MAX: usize = CHUNK_BYTES / 8;
 /// Invariants: each chunk holds at least one event. Revisions and chunk numbers never decrease.
 #[derive(Clone)]
 pub struct EventLog<Head> {
-    events: VecDeque<Kept<Head>>,
+    events: VecDeque<StoredEvent<Head>>,
+    /// The texts of the events, one after the other.
     chunks: VecDeque<String>,
+    /// How many chunks have left the front of `chunks`. This is also the number of its first one.
     dropped_chunks: u64,
     bytes: usize,
     complete_after: u64,
 }
 
+/// An event, whose text is the bytes from `start` to `end` of a chunk.
 #[derive(Clone)]
-struct Kept<Head> {
+struct StoredEvent<Head> {
     revision: u64,
     head: Head,
     /// The number of the chunk with the text, counted from the first that the log ever had.
@@ -37,7 +40,7 @@ struct Kept<Head> {
 
 impl<Head: Copy> EventLog<Head> {
     /// The memory that an event uses besides its text.
-    pub const OVERHEAD_BYTES: usize = size_of::<Kept<Head>>();
+    pub const OVERHEAD_BYTES: usize = size_of::<StoredEvent<Head>>();
 
     /// A log that knows nothing of the events up to a revision.
     pub fn beginning_at(revision: u64) -> Self {
@@ -47,38 +50,45 @@ impl<Head: Copy> EventLog<Head> {
     /// Adds an event.
     pub fn push(&mut self, revision: u64, head: Head, text: String) {
         let bytes = text.len();
-        let start = match self.chunks.back_mut() {
-            // Even an empty text stays out of a large chunk, which it would keep in memory.
-            Some(last) if last.capacity() <= CHUNK_BYTES && last.capacity() - last.len() >= bytes => {
-                last.push_str(&text);
-                last.len() - bytes
-            }
-            last => {
-                // Short and long texts in turn would otherwise leave many chunks nearly empty.
-                if let Some(last) = last.filter(|last| last.capacity() - last.len() > COPIED_BYTES_MAX) {
-                    last.shrink_to_fit();
-                }
-                let chunk = if bytes > COPIED_BYTES_MAX { text } else { String::with_capacity(CHUNK_BYTES) + &text };
-                self.chunks.push_back(chunk);
-                0
-            }
-        };
+        let start = self.store_text(text);
         let chunk = self.dropped_chunks + self.chunks.len() as u64 - 1;
-        self.events.push_back(Kept { revision, head, chunk, start: start as u32, end: (start + bytes) as u32 });
+        self.events.push_back(StoredEvent { revision, head, chunk, start: start as u32, end: (start + bytes) as u32 });
         self.bytes += Self::OVERHEAD_BYTES + bytes;
+    }
+
+    /// Appends a text to the last chunk, or begins a new chunk with it. Returns its offset in that chunk.
+    fn store_text(&mut self, text: String) -> usize {
+        if let Some(last) = self.chunks.back_mut() {
+            let free_bytes = last.capacity() - last.len();
+            // Even an empty text stays out of an oversized chunk, which it would keep in memory.
+            let is_oversized = last.capacity() > CHUNK_BYTES;
+            if !is_oversized && text.len() <= free_bytes {
+                let start = last.len();
+                last.push_str(&text);
+                return start;
+            }
+            // Short and long texts in turn would otherwise leave many chunks nearly empty.
+            if free_bytes > COPIED_BYTES_MAX {
+                last.shrink_to_fit();
+            }
+        }
+        let chunk = if text.len() > COPIED_BYTES_MAX { text } else { String::with_capacity(CHUNK_BYTES) + &text };
+        self.chunks.push_back(chunk);
+        0
     }
 
     /// Drops the oldest events until the others have at most `bytes_max`. Those of the newest revision always stay.
     pub fn trim(&mut self, bytes_max: usize) {
         let newest = self.last();
         while self.bytes > bytes_max
-            && let Some(&Kept { revision, chunk, start, end, .. }) = self.events.front()
+            && let Some(&StoredEvent { revision, chunk, start, end, .. }) = self.events.front()
             && revision < newest
         {
             self.events.pop_front();
             self.bytes -= Self::OVERHEAD_BYTES + (end - start) as usize;
             self.complete_after = revision;
-            if self.events.front().is_none_or(|next| next.chunk > chunk) {
+            let was_last_in_chunk = self.events.front().is_none_or(|next| next.chunk > chunk);
+            if was_last_in_chunk {
                 self.chunks.pop_front();
                 self.dropped_chunks += 1;
             }
@@ -98,9 +108,12 @@ impl<Head: Copy> EventLog<Head> {
     /// The events from a revision on.
     pub fn since(&self, revision: u64) -> impl ExactSizeIterator<Item = (u64, Head, &str)> {
         let first = self.events.partition_point(|event| event.revision < revision);
-        self.events.range(first..).map(|&Kept { revision, head, chunk, start, end }| {
-            (revision, head, &self.chunks[(chunk - self.dropped_chunks) as usize][start as usize..end as usize])
-        })
+        self.events.range(first..).map(|event| (event.revision, event.head, self.text_of(event)))
+    }
+
+    fn text_of(&self, event: &StoredEvent<Head>) -> &str {
+        let chunk = &self.chunks[(event.chunk - self.dropped_chunks) as usize];
+        &chunk[event.start as usize..event.end as usize]
     }
 
     /// The memory that the events use.

@@ -1,6 +1,6 @@
 //! Timers and events in a snapshot.
 //!
-//! The head of the snapshot has an [`Outline`], and records follow it: the timers by time, those by date and the
+//! The header of the snapshot has an [`Outline`], and records follow it: the timers by time, those by date and the
 //! failed ones, each in the order in which they run, and then the events.
 //!
 //! A record is a number and two texts, each text after its length. These three numbers have 8 bytes
@@ -15,71 +15,81 @@ use serde::{Deserialize, Serialize};
 use super::Effects;
 use super::events::Events;
 use super::log::EventLog;
-use super::timers::{Queue, Timers, Unrunnable};
+use super::timers::{Queue, Timers, UnrunnableTimers};
 use crate::bugs::effects::EffectBug;
 use crate::rsm::InvalidInput;
 use crate::services::raft::Index;
 
-/// What the records are.
+/// How many records of each kind follow the header of a snapshot.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::rsm) struct Outline {
+    /// The timers in [`Queue::Time`]. The next two fields count the other queues.
     timers: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     dated: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     failed: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    events: Option<EventsOutline>,
+    events: Option<EventsHeader>,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-struct EventsOutline {
+struct EventsHeader {
+    /// The number of records, over all streams.
     items: u64,
+    /// Nothing is known of the events up to this revision.
     beginning: Index,
     /// The index of the snapshot. A restored backup gets another one, and its events belong to another cluster.
     end: Index,
+    /// For each stream, the revision up to which its events are gone.
     dropped: BTreeMap<String, Index>,
 }
 
-/// What a snapshot holds.
-pub(in crate::rsm) struct Saved {
+/// The timers and events that were read from a snapshot.
+pub(in crate::rsm) struct SavedEffects {
     timers: Timers,
-    /// With the index of the snapshot.
+    /// The index at which the snapshot was taken, and the events up to it.
     events: Option<(Index, Events)>,
 }
 
 impl Effects {
-    /// The timers as they are now, and the events if `index` is that of the snapshot.
+    /// Captures the timers for a snapshot, and the events too if the snapshot's `index` is given. Returns their outline
+    /// and a reader of their records, which later commands do not change.
     pub(in crate::rsm) fn save(&self, index: Option<Index>) -> (Outline, impl Read + Send + use<>) {
-        let (own, none) = (self.0.timers.lock(), Timers::default());
-        // A snapshot includes the timers. The entries that have set them are gone with it.
-        let own = if !EffectBug::SnapshotForgetsTimers.is_seeded() { &*own } else { &none };
-        let [timed, dated, failed] = [Queue::Time, Queue::Date, Queue::Failed].map(|it| own.queue(it).len() as u64);
-        let timers: Vec<_> = own.iter().cloned().collect();
-        let events = index.map(|end| (end, self.0.events.lock().clone()));
-        let outline = events.as_ref().map(|(end, Events { beginning, streams })| EventsOutline {
-            items: streams.values().map(|stream| stream.since(0).len() as u64).sum(),
-            beginning: *beginning,
-            end: *end,
-            dropped: streams.iter().map(|(name, stream)| (name.clone(), stream.complete_after())).collect(),
+        let locked_timers = self.0.timers.lock();
+        let no_timers = Timers::default();
+        // A snapshot includes the timers, because it replaces the entries that have set them.
+        let timers = if EffectBug::SnapshotForgetsTimers.is_seeded() { &no_timers } else { &*locked_timers };
+        let mut outline = Outline {
+            timers: timers.queue(Queue::Time).len() as u64,
+            dated: timers.queue(Queue::Date).len() as u64,
+            failed: timers.queue(Queue::Failed).len() as u64,
+            events: None,
+        };
+        let timers: Vec<_> = timers.iter().cloned().collect();
+        let mut streams = BTreeMap::new();
+        if let Some(index) = index {
+            let events = self.0.events.lock().clone();
+            outline.events = Some(EventsHeader::new(&events, index));
+            streams = events.streams;
+        }
+        let timer_records = timers.into_iter().map(|timer| encode_record(timer.due_ms, timer.key(), timer.call()));
+        let event_records = streams.into_iter().flat_map(|(name, stream)| {
+            stream.since(0).map(|(revision, (), item)| encode_record(revision, &name, item)).collect::<Vec<_>>()
         });
-        let outline = Outline { timers: timed, dated, failed, events: outline };
-        let timers = timers.into_iter().map(|timer| record(timer.due_ms, timer.key(), timer.call().as_bytes()));
-        let streams = events.into_iter().flat_map(|(_, events)| events.streams);
-        let items = streams.flat_map(|(name, stream)| {
-            stream.since(0).map(|(revision, (), item)| record(revision, &name, item.as_bytes())).collect::<Vec<_>>()
-        });
-        (outline, Records::new(timers.chain(items)))
+        (outline, Records::new(timer_records.chain(event_records)))
     }
 
     /// Replaces everything by what the snapshot at `index` holds.
-    pub(in crate::rsm) fn restore(&self, Saved { timers, events }: Saved, index: Index) {
-        let _dropped_without_the_lock = self.change_timers(|own| std::mem::replace(own, timers));
-        let mut events = match events {
-            Some((end, events)) if end == index => events,
+    pub(in crate::rsm) fn restore(&self, saved: SavedEffects, index: Index) {
+        // Freeing many timers takes time, so the old ones stay until this function returns, outside the lock.
+        let _old_timers = self.change_timers(|timers| std::mem::replace(timers, saved.timers));
+        let mut events = match saved.events {
+            Some((saved_at, events)) if saved_at == index => events,
+            // The snapshot has no events, or is a restored backup, whose revisions belong to another cluster.
             Some(_) | None => Events::beginning_at(index),
         };
-        // A node takes the events from a snapshot. Subscribers of other nodes may continue here.
+        // A node takes the events from a snapshot, because subscribers of other nodes may continue here.
         if EffectBug::EventsAreLost.is_seeded() {
             events = Events::default();
         }
@@ -88,49 +98,69 @@ impl Effects {
     }
 }
 
+impl EventsHeader {
+    /// Describes the events of the snapshot at index `end`.
+    fn new(events: &Events, end: Index) -> Self {
+        Self {
+            items: events.streams.values().map(|stream| stream.since(0).len() as u64).sum(),
+            beginning: events.beginning,
+            end,
+            dropped: events.streams.iter().map(|(name, stream)| (name.clone(), stream.complete_after())).collect(),
+        }
+    }
+}
+
 impl Outline {
     pub(in crate::rsm) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Reads the records.
-    pub(in crate::rsm) fn read(&self, snapshot: &mut dyn Read) -> io::Result<Saved> {
+    /// Reads the records that this outline announces.
+    pub(in crate::rsm) fn read(&self, snapshot: &mut dyn Read) -> io::Result<SavedEffects> {
         let mut timers = Timers::default();
         for queue in self.queues() {
-            let (due_ms, key, call) = read_record(snapshot)?;
+            let Record { number: due_ms, name: key, text: call } = read_record(snapshot)?;
             timers.set(&key, queue, due_ms, &call);
         }
-        let Some(outline) = &self.events else { return Ok(Saved { timers, events: None }) };
+        let Some(outline) = &self.events else { return Ok(SavedEffects { timers, events: None }) };
         let mut events = Events::beginning_at(outline.beginning);
         for (name, dropped) in &outline.dropped {
             events.streams.insert(name.clone(), EventLog::beginning_at(*dropped));
         }
         for _ in 0..outline.items {
-            let (revision, name, item) = read_record(snapshot)?;
+            let Record { number: revision, name, text: item } = read_record(snapshot)?;
             events.streams.entry(name).or_default().push(revision, (), item);
         }
-        Ok(Saved { timers, events: Some((outline.end, events)) })
+        Ok(SavedEffects { timers, events: Some((outline.end, events)) })
     }
 
-    /// Checks the records, and keeps nothing.
+    /// Checks that the records can be read, and keeps nothing.
     pub(in crate::rsm) fn skip(&self, snapshot: &mut dyn Read) -> io::Result<()> {
-        self.check(snapshot, |_| Ok(())).map(drop)
+        let accept_any_timer = |_: &str| Ok(());
+        self.check(snapshot, accept_any_timer).map(drop)
     }
 
-    /// The same. The inner result says whether a program can run all timers.
+    /// Like [`Outline::skip`], and passes the call of each timer to `check_timer`. The outer result says whether the
+    /// records can be read, and the inner one whether this binary can run all timers.
     pub(in crate::rsm) fn check(
         &self,
         snapshot: &mut dyn Read,
         check_timer: fn(&str) -> Result<(), InvalidInput>,
     ) -> io::Result<Result<(), String>> {
-        let mut unrunnable = Unrunnable::new(check_timer);
-        self.queues().try_for_each(|_| read_record(snapshot).map(|(_, _, call)| unrunnable.check(&call)))?;
-        let items = self.events.as_ref().map_or(0, |events| events.items);
-        (0..items).try_for_each(|_| read_record(snapshot).map(drop))?;
+        let mut unrunnable = UnrunnableTimers::new(check_timer);
+        for _ in self.queues() {
+            let Record { text: call, .. } = read_record(snapshot)?;
+            unrunnable.check(&call);
+        }
+        if let Some(events) = &self.events {
+            for _ in 0..events.items {
+                read_record(snapshot)?;
+            }
+        }
         Ok(unrunnable.finish())
     }
 
-    /// The queue of each timer among the records.
+    /// The queue of each timer, in the order of the records: `Time, Time, Failed` for two timers and a failed one.
     fn queues(&self) -> impl Iterator<Item = Queue> {
         let counts = [(Queue::Time, self.timers), (Queue::Date, self.dated), (Queue::Failed, self.failed)];
         counts.into_iter().flat_map(|(queue, count)| (0..count).map(move |_| queue))
@@ -141,13 +171,28 @@ fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
-fn record(number: u64, name: &str, text: &[u8]) -> Vec<u8> {
-    let [number, name_bytes, text_bytes] = [number, name.len() as u64, text.len() as u64].map(u64::to_le_bytes);
-    [&number, &name_bytes, name.as_bytes(), &text_bytes, text].concat()
+/// A timer or an item of a stream, as a snapshot holds it.
+struct Record {
+    /// The time of a timer, or the revision of an item.
+    number: u64,
+    /// The key of a timer, or the stream of an item.
+    name: String,
+    /// The call of a timer, or the JSON of an item.
+    text: String,
 }
 
-fn read_record(snapshot: &mut dyn Read) -> io::Result<(u64, String, String)> {
-    Ok((read_number(snapshot)?, read_text(snapshot)?, read_text(snapshot)?))
+/// The bytes of a [`Record`] with these fields.
+fn encode_record(number: u64, name: &str, text: &str) -> Vec<u8> {
+    let name_length = (name.len() as u64).to_le_bytes();
+    let text_length = (text.len() as u64).to_le_bytes();
+    [&number.to_le_bytes(), &name_length, name.as_bytes(), &text_length, text.as_bytes()].concat()
+}
+
+fn read_record(snapshot: &mut dyn Read) -> io::Result<Record> {
+    let number = read_number(snapshot)?;
+    let name = read_text(snapshot)?;
+    let text = read_text(snapshot)?;
+    Ok(Record { number, name, text })
 }
 
 fn read_number(snapshot: &mut dyn Read) -> io::Result<u64> {
@@ -156,15 +201,23 @@ fn read_number(snapshot: &mut dyn Read) -> io::Result<u64> {
     Ok(u64::from_le_bytes(bytes))
 }
 
+/// Reads a length and a text of that length.
 fn read_text(snapshot: &mut dyn Read) -> io::Result<String> {
-    let (length, mut text) = (read_number(snapshot)?, String::new());
+    let length = read_number(snapshot)?;
+    // The text grows as its bytes arrive, so that a damaged length cannot allocate more than the snapshot holds.
+    let mut text = String::new();
     snapshot.take(length).read_to_string(&mut text)?;
-    if text.len() as u64 == length { Ok(text) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    if text.len() as u64 != length {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(text)
 }
 
-/// Writes each record only when it is read, which happens while commands continue.
+/// Reads the byte strings of an iterator one after the other. So a record is encoded only when it is read, which
+/// happens while commands continue.
 pub(in crate::rsm) struct Records<I> {
     rest: I,
+    /// The unread part of the current record.
     current: bytes::Bytes,
 }
 

@@ -20,7 +20,7 @@ const OVERHEAD_BYTES: u64 = 112;
 /// What a timer waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Queue {
-    /// A time of the log.
+    /// A log time.
     Time,
     /// A date, in milliseconds since 1970.
     Date,
@@ -32,11 +32,12 @@ pub(crate) enum Queue {
 #[derive(Debug)]
 pub(crate) struct Timer {
     queue: Queue,
+    /// A log time, or a date if the timer is in [`Queue::Date`].
     pub(crate) due_ms: u64,
     /// Orders the timers of one millisecond as they were set. Only the order is the same on every node.
     number: u64,
     key_bytes: u32,
-    /// The key, and then the call.
+    /// The key, which has `key_bytes`, and then the call. They share one allocation.
     text: Box<str>,
 }
 
@@ -49,64 +50,85 @@ impl Timer {
         &self.text[self.key_bytes as usize..]
     }
 
+    /// About how much memory the timer takes.
     fn bytes(&self) -> u64 {
         OVERHEAD_BYTES + self.text.len() as u64
     }
 }
 
+/// The method of a call: `jobs.expire` for `{"jobs.expire":{"id":7}}`. Empty if the call has another form.
 fn method_of(call: &str) -> &str {
     first_member(call).map_or("", |(method, _)| method)
 }
 
-/// Collects the timers that a program cannot run: for each method, their number and the first reason.
-pub(super) struct Unrunnable {
+/// Collects the timers that this binary cannot run.
+pub(super) struct UnrunnableTimers {
     check: fn(&str) -> Result<(), InvalidInput>,
-    found: BTreeMap<String, (u64, InvalidInput)>,
+    by_method: BTreeMap<String, UnrunnableMethod>,
 }
 
-impl Unrunnable {
+struct UnrunnableMethod {
+    timer_count: u64,
+    first_reason: String,
+}
+
+impl UnrunnableTimers {
+    /// `check` tests whether the call of a timer can run.
     pub(super) fn new(check: fn(&str) -> Result<(), InvalidInput>) -> Self {
-        Self { check, found: BTreeMap::new() }
+        Self { check, by_method: BTreeMap::new() }
     }
 
+    /// Counts the call of a timer if it cannot run.
     pub(super) fn check(&mut self, call: &str) {
-        if let Err(reason) = (self.check)(call) {
-            self.found.entry(method_of(call).to_owned()).or_insert((0, reason)).0 += 1;
+        if let Err(InvalidInput(first_reason)) = (self.check)(call) {
+            let method = self.by_method.entry(method_of(call).to_owned());
+            method.or_insert(UnrunnableMethod { timer_count: 0, first_reason }).timer_count += 1;
         }
     }
 
+    /// Fails with a message for an operator if any timer was counted.
     pub(super) fn finish(self) -> Result<(), String> {
-        let describe = |(method, (count, InvalidInput(reason))): (String, _)| {
-            let timers = if count == 1 { "timer" } else { "timers" };
-            format!("{count} pending {timers} of `{}` ({})", Excerpt(&method), Excerpt(&reason))
-        };
-        match self.found.into_iter().map(describe).collect::<Vec<_>>().join(", ") {
-            list if list.is_empty() => Ok(()),
-            list => Err(format!(
-                "this binary cannot run {list}. Keep the method and its arguments until `status` shows no such timers"
-            )),
+        if self.by_method.is_empty() {
+            return Ok(());
         }
+        let mut descriptions = Vec::new();
+        for (method, UnrunnableMethod { timer_count, first_reason }) in &self.by_method {
+            let timers = if *timer_count == 1 { "timer" } else { "timers" };
+            let reason = Excerpt(first_reason);
+            descriptions.push(format!("{timer_count} pending {timers} of `{}` ({reason})", Excerpt(method)));
+        }
+        let list = descriptions.join(", ");
+        Err(format!(
+            "this binary cannot run {list}. Keep the method and its arguments until `status` shows no such timers"
+        ))
     }
 }
 
+/// The timers of a state, pending and failed.
+///
 /// Invariant: each timer is in `by_key`, in its queue, and in `counts`.
 #[derive(Default)]
 pub(super) struct Timers {
     by_key: BTreeSet<ByKey>,
+    /// Indexed by [`Queue`].
     queues: [BTreeSet<ByTime>; 3],
-    /// How many timers each method has in each queue.
+    /// How many timers each method has in each queue, also indexed by [`Queue`].
     counts: BTreeMap<Box<str>, [u64; 3]>,
-    /// The date at which the time of the log was 0, by the clock of the leader.
+    /// The date at which log time was 0, by the clock of the leader.
     pub(super) date_offset_ms: u64,
+    /// How many timers were ever set, which gives each its [`Timer::number`].
     set_count: u64,
+    /// The sum of [`Timer::bytes`].
     bytes: u64,
 }
 
 impl Timers {
+    /// Sets a timer. It replaces any with the same key, in whichever queue.
     pub(super) fn set(&mut self, key: &str, queue: Queue, due_ms: u64, call: &str) {
         self.cancel(key);
         self.set_count += 1;
-        let (text, key_bytes) = ([key, call].concat().into(), key.len() as u32);
+        let text = [key, call].concat().into();
+        let key_bytes = key.len() as u32;
         let timer = Arc::new(Timer { queue, due_ms, number: self.set_count, key_bytes, text });
         self.bytes += timer.bytes();
         self.counts.entry(method_of(call).into()).or_default()[queue as usize] += 1;
@@ -114,6 +136,7 @@ impl Timers {
         self.queues[queue as usize].insert(ByTime(timer));
     }
 
+    /// Removes the timer with this key, if there is one.
     pub(super) fn cancel(&mut self, key: &str) {
         if let Some(ByKey(timer)) = self.by_key.take(key) {
             let queue = timer.queue as usize;
@@ -123,28 +146,40 @@ impl Timers {
         }
     }
 
+    /// Removes the first timer, if it is due at this log time.
     pub(super) fn take_due(&mut self, now_ms: u64) -> Option<Arc<Timer>> {
-        let timer = self.first().filter(|timer| self.log_time_of(timer) <= now_ms)?.clone();
+        let first = self.first()?;
+        if self.log_time_of(first) > now_ms {
+            return None;
+        }
+        let timer = first.clone();
         self.cancel(timer.key());
         Some(timer)
     }
 
+    /// The log time at which the first timer is due.
     pub(super) fn next_due_ms(&self) -> Option<u64> {
         self.first().map(|timer| self.log_time_of(timer))
     }
 
-    pub(super) fn count_due(&self, now_ms: u64, most: usize) -> usize {
-        let due = |queue| self.queue(queue).take_while(move |timer| self.log_time_of(timer) <= now_ms);
-        due(Queue::Time).chain(due(Queue::Date)).take(most).count()
+    /// How many timers are due at this log time, up to `limit`.
+    pub(super) fn count_due(&self, now_ms: u64, limit: usize) -> usize {
+        let due_in = |queue| self.queue(queue).take_while(move |timer| self.log_time_of(timer) <= now_ms);
+        due_in(Queue::Time).chain(due_in(Queue::Date)).take(limit).count()
     }
 
+    /// The timer that runs next. In a tie, one with a log time comes before one with a date.
     fn first(&self) -> Option<&Arc<Timer>> {
-        let firsts = [Queue::Time, Queue::Date].into_iter().filter_map(|queue| self.queue(queue).next());
-        firsts.min_by_key(|timer| self.log_time_of(timer))
+        let first_of_each = [Queue::Time, Queue::Date].into_iter().filter_map(|queue| self.queue(queue).next());
+        first_of_each.min_by_key(|timer| self.log_time_of(timer))
     }
 
+    /// The log time at which a timer is due.
     fn log_time_of(&self, timer: &Timer) -> u64 {
-        timer.due_ms.saturating_sub(if timer.queue == Queue::Date { self.date_offset_ms } else { 0 })
+        match timer.queue {
+            Queue::Date => timer.due_ms.saturating_sub(self.date_offset_ms),
+            Queue::Time | Queue::Failed => timer.due_ms,
+        }
     }
 
     /// The timers of a queue, in the order in which they run.
@@ -152,19 +187,21 @@ impl Timers {
         self.queues[queue as usize].iter().map(|ByTime(timer)| timer)
     }
 
-    /// All of them, queue after queue.
+    /// All timers, queue after queue.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Timer>> {
         self.queues.iter().flatten().map(|ByTime(timer)| timer)
     }
 
+    /// The numbers of pending and of failed timers, for each method that has any.
     pub(super) fn counts(&self) -> Vec<TimerCount> {
-        let used = self.counts.iter().filter(|(_, counts)| **counts != [0; 3]);
-        used.map(|(method, &[time, date, failed])| TimerCount {
-            method: method.to_string(),
-            pending: time + date,
-            failed,
-        })
-        .collect()
+        let mut counts = Vec::new();
+        for (method, &[by_time, by_date, failed]) in &self.counts {
+            let pending = by_time + by_date;
+            if pending > 0 || failed > 0 {
+                counts.push(TimerCount { method: method.to_string(), pending, failed });
+            }
+        }
+        counts
     }
 
     pub(super) fn len(&self) -> usize {
@@ -176,15 +213,14 @@ impl Timers {
     }
 }
 
-/// Defines a timer that is compared by one of its properties.
-macro_rules! ordered_by {
-    ($name:ident, $timer:ident => $property:expr) => {
+/// Defines a wrapper of a timer that is ordered by its method `sort_key`, so that one timer can be in two sorted sets.
+macro_rules! ordered_timer {
+    ($name:ident) => {
         struct $name(Arc<Timer>);
 
         impl Ord for $name {
             fn cmp(&self, other: &Self) -> Ordering {
-                let [own, other] = [self, other].map(|Self($timer)| $property);
-                own.cmp(&other)
+                Ord::cmp(&self.sort_key(), &other.sort_key())
             }
         }
 
@@ -204,9 +240,22 @@ macro_rules! ordered_by {
     };
 }
 
-ordered_by!(ByKey, timer => timer.key());
-ordered_by!(ByTime, timer => (timer.due_ms, timer.number));
+ordered_timer!(ByKey);
+ordered_timer!(ByTime);
 
+impl ByKey {
+    fn sort_key(&self) -> &str {
+        self.0.key()
+    }
+}
+
+impl ByTime {
+    fn sort_key(&self) -> (u64, u64) {
+        (self.0.due_ms, self.0.number)
+    }
+}
+
+/// Lets a set find a timer by its key alone.
 impl Borrow<str> for ByKey {
     fn borrow(&self) -> &str {
         self.0.key()

@@ -1,6 +1,6 @@
 //! The date and time that all nodes share.
 //!
-//! It is the time of the log and an offset. A leader writes its system time into an entry only if that sum is off, so
+//! It is log time plus an offset. A leader writes its system time into an entry only if that sum is off, so
 //! most entries have none.
 
 use std::sync::Arc;
@@ -16,12 +16,19 @@ const TOLERANCE_MS: u64 = 10;
 
 /// The calendar of a state. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(in crate::rsm) struct Calendar(Arc<[AtomicU64; 2]>);
+pub(in crate::rsm) struct Calendar(Arc<SharedSetting>);
+
+/// The fields of a [`Setting`], which other tasks read without a lock.
+#[derive(Debug, Default)]
+struct SharedSetting {
+    offset_ms: AtomicU64,
+    floor_ms: AtomicU64,
+}
 
 /// What a snapshot holds of a calendar, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::rsm) struct Setting {
-    /// The date at which the time of the log was 0.
+    /// The date at which log time was 0.
     pub(in crate::rsm) offset_ms: u64,
     /// The latest date by an earlier offset. If a leader's clock is behind that, the calendar waits for it.
     floor_ms: u64,
@@ -29,28 +36,34 @@ pub(in crate::rsm) struct Setting {
 
 impl Calendar {
     pub(in crate::rsm) fn setting(&self) -> Setting {
-        let [offset_ms, floor_ms] = self.0.each_ref().map(|number| number.load(Ordering::Relaxed));
-        Setting { offset_ms, floor_ms }
+        Setting {
+            offset_ms: self.0.offset_ms.load(Ordering::Relaxed),
+            floor_ms: self.0.floor_ms.load(Ordering::Relaxed),
+        }
     }
 
-    pub(in crate::rsm) fn restore(&self, Setting { offset_ms, floor_ms }: Setting) {
-        self.0[0].store(offset_ms, Ordering::Relaxed);
-        self.0[1].store(floor_ms, Ordering::Relaxed);
+    pub(in crate::rsm) fn restore(&self, setting: Setting) {
+        self.0.offset_ms.store(setting.offset_ms, Ordering::Relaxed);
+        self.0.floor_ms.store(setting.floor_ms, Ordering::Relaxed);
     }
 
-    /// The date at a time of the log.
+    /// The date at a log time, in milliseconds since 1970.
     pub(in crate::rsm) fn date_ms(&self, time_ms: u64) -> u64 {
         let Setting { offset_ms, floor_ms } = self.setting();
         time_ms.saturating_add(offset_ms).max(floor_ms)
     }
 
-    /// The system time, if an entry with this time of the log needs it.
+    /// The system time that the leader writes into an entry with log time `at_ms`. `None` if the calendar is within
+    /// [`TOLERANCE_MS`] of it.
     pub(in crate::rsm) fn correction(&self, at_ms: u64) -> Option<u64> {
-        let now_ms = system_ms()?;
-        (now_ms.saturating_sub(at_ms).abs_diff(self.setting().offset_ms) > TOLERANCE_MS).then_some(now_ms)
+        let system_ms = system_ms()?;
+        let true_offset_ms = system_ms.saturating_sub(at_ms);
+        let error_ms = true_offset_ms.abs_diff(self.setting().offset_ms);
+        if error_ms > TOLERANCE_MS { Some(system_ms) } else { None }
     }
 
-    /// Applies the correction in an entry with the time `at_ms`. The log had the time `before_ms` until then.
+    /// Applies the correction in an entry: log time `at_ms` is the date `date_ms`. The date never goes back, so it
+    /// stays at least what it was at `before_ms`, the log time before the entry.
     pub(in crate::rsm) fn correct(&self, before_ms: u64, at_ms: u64, date_ms: u64) {
         self.restore(Setting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: self.date_ms(before_ms) });
     }
@@ -60,19 +73,21 @@ impl Calendar {
         self.restore(Setting { offset_ms: date_ms.saturating_sub(at_ms), floor_ms: 0 });
     }
 
-    /// For how long the date stands still from this time of the log on, because an earlier clock was ahead.
+    /// For how long the date stands still from this log time on, because an earlier clock was ahead.
     pub(in crate::rsm) fn ahead_ms(&self, time_ms: u64) -> u64 {
         let Setting { offset_ms, floor_ms } = self.setting();
         floor_ms.saturating_sub(time_ms.saturating_add(offset_ms))
     }
 }
 
-/// The system time, in milliseconds since 1970.
+/// The system time, in milliseconds since 1970. `None` if the clock is set to an earlier date.
 pub(in crate::rsm) fn system_ms() -> Option<u64> {
-    u64::try_from(platform::date().duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis()).ok()
+    let since_1970 = platform::date().duration_since(SystemTime::UNIX_EPOCH).ok()?;
+    u64::try_from(since_1970.as_millis()).ok()
 }
 
 impl Setting {
+    /// Whether no entry has set the date yet.
     pub(in crate::rsm) fn is_unset(&self) -> bool {
         *self == Self::default()
     }

@@ -1,4 +1,4 @@
-//! The clock that all nodes share.
+//! Log time: the clock that leaders write into their entries, and that all nodes therefore share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,21 +20,40 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(in crate::rsm) struct LogClock {
     applied_ms: Arc<AtomicU64>,
-    reign: Arc<Mutex<Option<Reign>>>,
+    term_clock: Arc<Mutex<Option<TermClock>>>,
 }
 
-/// The clock during one term.
+/// The clock of a leader during one term. It showed `from_ms` at the instant `began`, and has run on since.
 #[derive(Debug)]
-struct Reign {
+struct TermClock {
     term: Term,
     began: Instant,
     from_ms: u64,
-    /// The last tick, or the end of the last pause. Other threads also read the clock while the node's own is stalled.
+    /// The last tick, or the end of the last pause. A stamp does not count as a tick, because other threads also take
+    /// stamps while the node's own is stalled.
     read_at: Option<Instant>,
 }
 
+impl TermClock {
+    /// If the process was paused since the last tick, lets all that time count as a single [`TICK`].
+    fn skip_pause(&mut self, now: Instant) {
+        let Some(read_at) = self.read_at else { return };
+        let since_tick = now.saturating_duration_since(read_at);
+        if since_tick >= PAUSE_MIN {
+            self.began += since_tick - TICK;
+            self.read_at = Some(now);
+        }
+    }
+
+    /// The log time at an instant.
+    fn time_ms(&self, now: Instant) -> u64 {
+        let elapsed_ms = now.saturating_duration_since(self.began).as_millis();
+        self.from_ms.saturating_add(u64::try_from(elapsed_ms).unwrap_or(u64::MAX))
+    }
+}
+
 impl LogClock {
-    /// Notes the stamp of an applied entry, and returns the time after it.
+    /// Notes the stamp of an applied entry, and returns the log time after it, which never goes back.
     pub(in crate::rsm) fn advance(&self, stamp_ms: u64) -> u64 {
         self.applied_ms.fetch_max(stamp_ms, Ordering::AcqRel).max(stamp_ms)
     }
@@ -51,36 +70,33 @@ impl LogClock {
 
     /// The stamp for a new entry of this node, which leads in `term`.
     pub(in crate::rsm) fn stamp(&self, term: Term) -> u64 {
-        let mut reign = self.reign.lock();
-        // Another thread may have come first, with a later time or term.
+        let mut term_clock = self.term_clock.lock();
+        // Another thread may have come first, with a later time or term. So the time is read under the lock, and the
+        // clock of a later term stays.
         let now = Instant::now();
-        let current = match &mut *reign {
-            Some(reign) if reign.term >= term => reign,
-            other => other.insert(Reign { term, began: now, from_ms: self.applied_ms(), read_at: None }),
+        let current = match &mut *term_clock {
+            Some(current) if current.term >= term => current,
+            outdated => outdated.insert(TermClock { term, began: now, from_ms: self.applied_ms(), read_at: None }),
         };
-        if let Some(read_at) = &mut current.read_at {
-            let unread = now.saturating_duration_since(*read_at);
-            if unread >= PAUSE_MIN {
-                current.began += unread - TICK;
-                *read_at = now;
-            }
-        }
-        let passed = now.saturating_duration_since(current.began).as_millis();
-        let stamp = current.from_ms.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX));
+        current.skip_pause(now);
+        let stamp_ms = current.time_ms(now);
         // A new leader may still apply the entries of earlier ones: the time continues from there.
         let applied_ms = self.applied_ms();
-        if stamp < applied_ms {
-            (current.began, current.from_ms) = (now, applied_ms);
+        if stamp_ms < applied_ms {
+            current.began = now;
+            current.from_ms = applied_ms;
+            return applied_ms;
         }
-        stamp.max(applied_ms)
+        stamp_ms
     }
 
     /// Keeps reading the clock of the leader of a term, so that it notices if the process is paused. Never returns.
     pub(in crate::rsm) async fn tick(&self, term: Term) {
         loop {
+            // The stamp is not needed, but taking it starts the clock of the term and skips a pause.
             self.stamp(term);
-            if let Some(reign) = &mut *self.reign.lock() {
-                reign.read_at = Some(Instant::now());
+            if let Some(term_clock) = &mut *self.term_clock.lock() {
+                term_clock.read_at = Some(Instant::now());
             }
             tokio::time::sleep(TICK).await;
         }

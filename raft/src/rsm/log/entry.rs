@@ -2,6 +2,9 @@
 //!
 //! They have format 1, without a number, format 3 if they name a caller, have a date or run a timer, or format 4 if
 //! they have an idempotency key. The other entries are in `decision.rs`.
+//!
+//! One thread has consensus and all commands, so it applies a command in a single pass over its JSON: [`RunEntry`]
+//! writes and recognizes what surrounds the command without a parser. [`Entry`] is the general form.
 
 use std::fmt::{self, Write as _};
 
@@ -18,7 +21,12 @@ use crate::storage::format::{self, FormatError};
 /// The newest format of entries.
 const ENTRY_FORMAT: u32 = 4;
 
-/// One entry.
+/// The formats that actions need: a plain command, a timer, and a command with an idempotency key.
+const PLAIN_FORMAT: u32 = 1;
+const TIMER_FORMAT: u32 = 3;
+const KEY_FORMAT: u32 = 4;
+
+/// One entry, as a JSON parser reads it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::rsm) struct Entry<'a> {
     /// A random id, by which the waiting caller is found.
@@ -26,31 +34,31 @@ pub(in crate::rsm) struct Entry<'a> {
     /// The client that opens a session, as a hash of its name. With it, `id` is the name of the session.
     #[serde(default)]
     pub(in crate::rsm) owner: Option<u64>,
-    /// The time of the log when the leader received the entry, in milliseconds.
+    /// The log time at which the leader received the entry, in milliseconds.
     #[serde(default)]
     pub(in crate::rsm) at: u64,
-    /// See [`Stamp`].
+    /// See [`Stamp::wall`].
     #[serde(default)]
     pub(in crate::rsm) wall: Option<u64>,
+    /// The name of the caller.
     #[serde(default)]
     pub(in crate::rsm) by: Option<String>,
-    /// The action.
     #[serde(borrow)]
     pub(in crate::rsm) action: Action<'a>,
 }
 
-/// An action.
+/// What an entry does.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(in crate::rsm) enum Action<'a> {
     /// Runs a command.
     Run {
-        /// With a ticket, the command runs only once.
+        /// With a request id, the command runs only once.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         ticket: Option<Ticket>,
+        /// The idempotency key, which has the same effect for a caller without a session.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<LoggedKey>,
-        /// The command.
         #[serde(borrow)]
         command: &'a RawValue,
     },
@@ -60,7 +68,7 @@ pub(in crate::rsm) enum Action<'a> {
     OpenSession,
     /// States that every voter understands these commands.
     KnowCommands(Vec<String>),
-    /// Compares digests of format 1, which are not judged.
+    /// The consistency check of earlier releases. Its digests have format 1, and are not compared.
     Compare {
         index: Index,
         digest: u32,
@@ -70,13 +78,17 @@ pub(in crate::rsm) enum Action<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// Reads an entry. `None` if the text is none at all: another user of the log has written it.
+    /// Reads an entry. `None` if the text is not an entry at all: another user of the log has written it.
     ///
-    /// Until the machinery has version 2, `is_strict` is false. Then an entry that cannot be read counts as none, and
-    /// unknown fields are ignored, as by the programs that may share the log.
+    /// `is_strict` is false until `rsm` has version 2. Then an entry that cannot be read also gives `None`, and unknown
+    /// fields are ignored, as by the earlier releases that may share the log.
+    ///
+    /// # Errors
+    /// If the entry has a newer format, or if it is read strictly and has anything that this release does not know.
     pub(in crate::rsm) fn read(command: &'a Command, is_strict: bool) -> Result<Option<Self>, FormatError> {
+        /// The fields that tell an entry of any format from other JSON.
         #[derive(Deserialize)]
-        struct Outline {
+        struct RequiredFields {
             #[serde(rename = "id")]
             _id: u64,
             #[serde(rename = "action")]
@@ -87,15 +99,18 @@ impl<'a> Entry<'a> {
         if !is_strict {
             return Ok(serde_json::from_str(json).ok());
         }
-        let is_entry = json.starts_with('{') && serde_json::from_str::<Outline>(json).is_ok();
-        is_entry.then(|| format::read(json.as_bytes(), ENTRY_FORMAT)).transpose()
+        let is_entry = json.starts_with('{') && serde_json::from_str::<RequiredFields>(json).is_ok();
+        if !is_entry {
+            return Ok(None);
+        }
+        format::read(json.as_bytes(), ENTRY_FORMAT).map(Some)
     }
 }
 
 /// What a leader adds to a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(in crate::rsm) struct Stamp<'a> {
-    /// The time of the log, in milliseconds.
+    /// The log time, in milliseconds.
     pub(in crate::rsm) at: u64,
     /// The system time in milliseconds since 1970, if the calendar needs a correction.
     pub(in crate::rsm) wall: Option<u64>,
@@ -104,20 +119,25 @@ pub(in crate::rsm) struct Stamp<'a> {
 }
 
 impl Stamp<'_> {
-    /// Writes an entry up to its action, which needs this format.
-    fn write(self, id: u64, format: u32, text: &mut String) -> fmt::Result {
+    /// Writes an entry up to the value of its action, such as `{"id":7,"at":1500,"action":`.
+    ///
+    /// `action_format` is the format that the action needs. The entry gets the lowest format that holds both the action
+    /// and the stamp, so that earlier releases can read as many entries as possible.
+    fn write(self, id: u64, action_format: u32, text: &mut String) -> fmt::Result {
         let Self { at, wall, by } = self;
-        text.write_str(match format {
-            4 => r#"{"format":4,"#,
-            1 if wall.is_none() && by.is_none() => "{",
+        let opening = match action_format {
+            KEY_FORMAT => r#"{"format":4,"#,
+            PLAIN_FORMAT if wall.is_none() && by.is_none() => "{",
             _ => r#"{"format":3,"#,
-        })?;
+        };
+        text.write_str(opening)?;
         write!(text, r#""id":{id},"at":{at},"#)?;
         if let Some(wall) = wall {
             write!(text, r#""wall":{wall},"#)?;
         }
         if let Some(by) = by {
-            write!(text, r#""by":{},"#, serde_json::to_string(by).map_err(|_| fmt::Error)?)?;
+            let quoted = serde_json::to_string(by).map_err(|_| fmt::Error)?;
+            write!(text, r#""by":{quoted},"#)?;
         }
         text.write_str(r#""action":"#)
     }
@@ -126,7 +146,7 @@ impl Stamp<'_> {
 /// An entry that runs the first timer, if that is due.
 pub(in crate::rsm) fn timer(id: u64, stamp: Stamp<'_>) -> Command {
     let mut text = String::new();
-    stamp.write(id, 3, &mut text).expect("writing to a string cannot fail");
+    stamp.write(id, TIMER_FORMAT, &mut text).expect("writing to a string cannot fail");
     Command::from_json(text + r#""timer"}"#).expect("it is JSON")
 }
 
@@ -146,18 +166,21 @@ impl<'a> RunEntry<'a> {
         /// The usual length of what precedes a command.
         const HEAD_BYTES: usize = 160;
         let mut heads = String::with_capacity(HEAD_BYTES * entries.len());
-        let write = |entry: &Self| {
+        let mut head_ranges = Vec::with_capacity(entries.len());
+        for entry in entries {
             let start = heads.len();
             entry.write_head(&mut heads).expect("writing to a string cannot fail");
-            start..heads.len()
-        };
-        let ranges: Vec<_> = entries.iter().map(write).collect();
-        let parts = entries.iter().zip(&ranges).map(|(entry, head)| [&heads[head.clone()], entry.command, "}}}"]);
+            head_ranges.push(start..heads.len());
+        }
+        // The three braces close `run`, the action and the entry.
+        let parts = entries.iter().zip(&head_ranges).map(|(entry, head)| [&heads[head.clone()], entry.command, "}}}"]);
         Command::pack(parts).collect()
     }
 
+    /// Writes all that precedes the command, such as `{"id":7,"at":1500,"action":{"run":{"command":`.
     fn write_head(&self, text: &mut String) -> fmt::Result {
-        self.stamp.write(self.id, if self.key.is_some() { 4 } else { 1 }, text)?;
+        let action_format = if self.key.is_some() { KEY_FORMAT } else { PLAIN_FORMAT };
+        self.stamp.write(self.id, action_format, text)?;
         text.write_str(r#"{"run":{"#)?;
         if let Some(Ticket { session, number, answered_below }) = self.ticket {
             write!(text, r#""ticket":{{"session":{session},"number":{number},"answered_below":{answered_below}}},"#)?;
@@ -176,13 +199,21 @@ impl<'a> RunEntry<'a> {
     /// If other members follow the command, they end up in `command`, which is then not valid JSON.
     pub(in crate::rsm) fn recognize(entry: &'a Command) -> Option<Self> {
         let mut rest = entry.json().strip_prefix('{')?;
-        rest = rest.strip_prefix(r#""format":3,"#).or_else(|| rest.strip_prefix(r#""format":4,"#)).unwrap_or(rest);
+        if let Some(after) = rest.strip_prefix(r#""format":3,"#).or_else(|| rest.strip_prefix(r#""format":4,"#)) {
+            rest = after;
+        }
         let id = number_after(r#""id":"#, &mut rest)?;
         let at = number_after(r#","at":"#, &mut rest)?;
-        let mut stamp = Stamp { at, wall: number_after(r#","wall":"#, &mut rest), by: None };
-        if let Some(named) = rest.strip_prefix(r#","by":""#) {
-            let (name, after) = named.split_once('"').filter(|(name, _)| !name.contains('\\'))?;
-            (stamp.by, rest) = (Some(name), after);
+        let wall = number_after(r#","wall":"#, &mut rest);
+        let mut by = None;
+        if let Some(from_name) = rest.strip_prefix(r#","by":""#) {
+            let (name, after) = from_name.split_once('"')?;
+            // Only a parser can undo escapes.
+            if name.contains('\\') {
+                return None;
+            }
+            by = Some(name);
+            rest = after;
         }
         rest = rest.strip_prefix(r#","action":{"run":{"#)?;
         let mut ticket = None;
@@ -193,36 +224,41 @@ impl<'a> RunEntry<'a> {
             ticket = Some(Ticket { session, number, answered_below });
         }
         let mut key = None;
-        if let Some(keyed) = rest.strip_prefix(r#""key":""#) {
-            let (text, after) = keyed.split_at_checked(LoggedKey::TEXT_BYTES)?;
-            (key, rest) = (Some(LoggedKey::read(text)?), after.strip_prefix("\",")?);
+        if let Some(from_key) = rest.strip_prefix(r#""key":""#) {
+            let (key_text, after) = from_key.split_at_checked(LoggedKey::TEXT_BYTES)?;
+            key = Some(LoggedKey::read(key_text)?);
+            rest = after.strip_prefix("\",")?;
         }
         let command = rest.strip_prefix(r#""command":"#)?.strip_suffix("}}}")?.trim_ascii();
-        Some(Self { id, stamp, ticket, key, command })
+        Some(Self { id, stamp: Stamp { at, wall, by }, ticket, key, command })
     }
 }
 
-/// Takes `prefix` and the number after it from the beginning of `text`.
+/// Takes `prefix` and the number after it from the beginning of `text`. If they are not there, `text` stays as it is.
 #[inline]
 fn number_after(prefix: &str, text: &mut &str) -> Option<u64> {
     let rest = text.strip_prefix(prefix)?;
-    let (digits, rest) = rest.split_at_checked(rest.bytes().position(|byte| !byte.is_ascii_digit())?)?;
+    let digit_count = rest.bytes().position(|byte| !byte.is_ascii_digit())?;
+    let (digits, rest) = rest.split_at_checked(digit_count)?;
     let number = digits.parse().ok()?;
     *text = rest;
     Some(number)
 }
 
-/// Whether an entry runs a command of the state machine. Others keep sessions and the like. One that cannot be read may
-/// be a command of another version.
+/// Whether an entry runs a command or a timer of the state machine, unlike a decision or the opening of a session. An
+/// entry that cannot be read counts too, because it may be a command of another version.
 pub(crate) fn runs_command(entry: &Command) -> bool {
-    match Entry::read(entry, true) {
-        _ if Decision::is_in(entry) => Decision::read(entry, 0).is_err(),
+    if Decision::is_in(entry) {
+        return Decision::read(entry, 0).is_err();
+    }
+    let is_strict = true;
+    match Entry::read(entry, is_strict) {
         Ok(Some(entry)) => matches!(entry.action, Action::Run { .. } | Action::Timer),
         Ok(None) | Err(_) => true,
     }
 }
 
-/// Encodes an entry as a command for the log.
+/// Encodes an entry of format 1 for the log. The parameters are the fields of [`Entry`].
 pub(in crate::rsm) fn encode(id: u64, owner: Option<u64>, at: u64, action: &Action<'_>) -> Command {
     #[derive(Serialize)]
     struct Borrowed<'a, 'b> {
@@ -255,7 +291,7 @@ mod tests {
             let ticket = ticket.map(|[session, number, answered_below]| Ticket { session, number, answered_below });
             let command = serde_json::value::to_raw_value(&serde_json::json!({ "put": { "key": text } })).unwrap();
             let entry = encode(id, None, at, &Action::Run { ticket, key: None, command: &command });
-            let (stamp, key) = (Stamp { at, ..Stamp::default() }, key.map(LoggedKey));
+            let (stamp, key) = (Stamp { at, ..Stamp::default() }, key.map(LoggedKey::from_words));
             let run = || RunEntry { id, stamp, ticket, key: None, command: command.get() };
             prop_assert_eq!(RunEntry::recognize(&entry), Some(run()));
             prop_assert_eq!(RunEntry::encode(&[run(), run()]), [entry.clone(), entry.clone()]);

@@ -35,11 +35,12 @@ impl KnownCommands {
         }
     }
 
+    /// A copy of the names. `None` if the log has named none.
     pub(in crate::rsm) fn get(&self) -> Option<BTreeSet<String>> {
         self.0.read().clone()
     }
 
-    /// Takes over those of a snapshot.
+    /// Replaces the names by those of a snapshot.
     pub(in crate::rsm) fn restore(&self, names: Option<BTreeSet<String>>) {
         *self.0.write() = names;
     }
