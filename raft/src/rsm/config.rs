@@ -81,7 +81,7 @@ impl Default for RsmConfig {
 }
 
 impl NodeConfig {
-    /// The bounds of both times.
+    /// The bounds of the election timeout and of the heartbeat interval.
     const TIME_MIN: Duration = Duration::from_millis(1);
     const TIME_MAX: Duration = Duration::from_secs(60);
 
@@ -108,8 +108,8 @@ impl NodeConfig {
         }
     }
 
-    /// Adds a node of the cluster and its URL. List all nodes, including this one. An empty node founds a cluster of
-    /// them; later starts need the list only if nodes have moved.
+    /// Adds a node of the cluster and its URL. List all nodes, including this one. An empty node bootstraps a cluster
+    /// of them; later starts need the list only if nodes have moved.
     #[must_use]
     pub fn peer(mut self, id: NodeId, url: impl Into<String>) -> Self {
         self.peers.insert(id, url.into());
@@ -132,38 +132,39 @@ impl NodeConfig {
         self
     }
 
-    /// Lets an empty node found the cluster although some of its peers cannot be reached, if a majority can.
+    /// Lets an empty node bootstrap the cluster although some of its peers cannot be reached, if a quorum (a majority)
+    /// can.
     #[must_use]
     pub fn bootstrap(mut self) -> Self {
         self.bootstrap = true;
         self
     }
 
-    /// Lets an empty node wait until this cluster adds it, instead of founding one.
+    /// Lets an empty node wait until this cluster adds it, instead of bootstrapping one.
     #[must_use]
     pub fn join(mut self, cluster: ClusterId) -> Self {
         self.join = Some(cluster);
         self
     }
 
-    /// Keeps the cluster from raising the versions of its services, so that the previous program can still return. One
-    /// member with this setting is enough. A new cluster begins with the versions of its program all the same.
+    /// Keeps the cluster from raising the versions of its services, so that the previous release can still return. One
+    /// member with this setting is enough. A new cluster begins with the versions of its binary all the same.
     #[must_use]
     pub fn hold_version(mut self) -> Self {
         self.holds_version = true;
         self
     }
 
-    /// Lets the node start although this program answers commands in its log otherwise than was recorded. Acknowledged
+    /// Lets the node start although this binary gives other replies to commands in its log than recorded. Acknowledged
     /// commands may then have other effects than their replies said. It is for one start of all nodes, if no
-    /// program gives the recorded replies, as when a method has read a clock.
+    /// binary gives the recorded replies, as when a method has read a clock.
     #[must_use]
     pub fn accept_changed_replies(mut self) -> Self {
         self.accepts_changed_replies = true;
         self
     }
 
-    /// The fingerprint of the program's services, which the nodes compare. See
+    /// The fingerprint of the binary's services, which the nodes compare. See
     /// [`Profile::schema`](crate::Profile::schema).
     #[must_use]
     pub fn schema(mut self, fingerprint: HeaderValue) -> Self {
@@ -235,6 +236,7 @@ impl NodeConfig {
         self.check_times()
     }
 
+    /// Checks the election timeout and the heartbeat interval: each alone, and against each other.
     fn check_times(&self) -> Result<(), ConfigError> {
         let Self { election_timeout, heartbeat, .. } = *self;
         for (name, time) in [("election timeout", election_timeout), ("heartbeat", heartbeat)] {

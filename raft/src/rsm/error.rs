@@ -13,8 +13,8 @@ pub enum OpenError {
     /// The settings are wrong. Nothing was changed.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The data cannot be used: it is locked, damaged, unreadable, belongs to another node, or this program
-    /// would answer its commands otherwise or lacks their version.
+    /// The data cannot be used: it is locked, damaged, unreadable, belongs to another node, or this binary
+    /// would give other replies to its commands or lacks their version.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The log is from an earlier version and does not contain the members of the cluster. Neither do the settings.

@@ -1,4 +1,5 @@
 //! [`RsmHandle`], the generic shell of [`DynRsm`]. It is compiled for each state machine, so it only forwards.
+//! Keep logic out of it: every user compiles it again after each edit.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -42,7 +43,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
     /// Opens a data directory and starts a node with `machine`, which is in its initial state. Must be called within a
     /// tokio runtime. Other nodes can reach it once [`RaftHandle::server`] of [`RsmHandle::raft`] is served at its URL.
     ///
-    /// If the program has changed since the last start, this replays the log first, and blocks meanwhile. If the
+    /// If the binary has changed since the last start, this replays the log first, and blocks meanwhile. If the
     /// directory is damaged, it blocks for up to 10 s while it looks for a leader from which the node can fetch the
     /// data.
     ///
@@ -63,6 +64,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         Arc::new(Self { inner, machine: PhantomData })
     }
 
+    /// The node without the type of its state machine.
     pub(crate) fn as_dyn(&self) -> &Arc<DynRsm> {
         &self.inner
     }
@@ -100,7 +102,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.read_at(|_, machine| look(machine)).await
     }
 
-    /// The same, with the revision and the time of the state.
+    /// Like [`RsmHandle::read`], with the revision and the time of the state.
     ///
     /// # Errors
     /// As [`RsmHandle::read`].
@@ -129,7 +131,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.peek_at(|_, machine| look(machine))
     }
 
-    /// The same, with the revision and the time of the state.
+    /// Like [`RsmHandle::peek`], with the revision and the time of the state.
     pub fn peek_at<T>(&self, look: impl FnOnce(&ApplyContext, &M) -> T) -> T {
         self.inner.peek_at(|cx, machine| look(cx, machine.downcast()))
     }
@@ -163,7 +165,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.inner.state_check()
     }
 
-    /// The versions that this node works by, and those that its program can run.
+    /// The versions that this node works by, and those that its binary can run.
     pub fn versions(&self) -> VersionsReply {
         self.inner.versions()
     }
@@ -196,7 +198,7 @@ impl<M: RawStateMachine> RsmHandle<M> {
         self.inner.stop().await;
     }
 
-    /// Waits until the node has ended.
+    /// Waits until the node has stopped.
     ///
     /// # Errors
     /// If its disk has failed or its state has diverged.
@@ -213,9 +215,11 @@ impl<M: StateMachine> RsmHandle<M> {
     /// See [`ReplyErr`], which says whether the command may still take effect.
     pub async fn submit(&self, command: &M::Command, ticket: Option<Ticket>) -> Result<M::Reply, ReplyErr> {
         let command = to_raw_value(command).map_err(|error| ReplyErr::Invalid(error.to_string()))?;
-        // Some values change on their way through JSON: a NaN becomes null. Such a command must not reach the log.
+        // Some values change on their way through JSON: a NaN becomes null. Such a command must not reach the log, so
+        // `submit_raw` checks the JSON again.
         let reply = self.submit_raw(&command, ticket).await?;
-        serde_json::from_str(reply.get()).map_err(|error| undecodable(&error, true))
+        let is_submitted = true;
+        serde_json::from_str(reply.get()).map_err(|error| undecodable(&error, is_submitted))
     }
 
     /// Answers a query from a state that contains every command acknowledged before this call.
@@ -230,7 +234,8 @@ impl<M: StateMachine> RsmHandle<M> {
 /// Keeps a handle alive until its node has stopped, so that a task with a `Weak` to it works for as long.
 fn keep_while_running(raft: Arc<RaftHandle>, handle: Arc<dyn Send + Sync>) {
     tokio::spawn(async move {
-        let _stopped = raft.join().await;
+        // It does not matter here why the node has stopped.
+        let _ = raft.join().await;
         drop(handle);
     });
 }

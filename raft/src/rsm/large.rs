@@ -1,5 +1,8 @@
 //! Answers that are slow to encode as JSON, such as values of several megabytes. Encoding them on the node's thread
 //! would delay everything else, so another thread does it.
+//!
+//! The size of an answer is known only once it is encoded. So the node remembers the queries whose last answers were
+//! large, and expects the same of their next ones.
 
 use std::hash::Hash;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,41 +21,47 @@ use super::hash_of;
 /// From this size on, an answer or a batch of entries is large.
 pub(super) const LARGE_BYTES: usize = 256 << 10;
 /// How long a large answer waits for another thread.
-const TURN_WAIT_MAX: Duration = Duration::from_millis(500);
+const PERMIT_WAIT_MAX: Duration = Duration::from_millis(500);
 /// After that wait, the thread of the node writes one such answer in this time. If it wrote all of them at once, an
 /// overload would delay its heartbeats.
 const INLINE_INTERVAL: Duration = Duration::from_millis(50);
-/// How many queries with large answers are remembered.
-const REMEMBERED: usize = 256;
-/// The bits of a remembered query that say how large its answer was: the number of bits of its size.
-const SIZE_BITS: u64 = 63;
+/// How many queries with large answers are remembered. A query replaces another whose hash selects the same slot.
+const SLOTS: usize = 256;
+/// The lowest six bits of a slot hold the size of the answer as an exponent: 22 for 3 MB, which is below 2^22 bytes.
+const SIZE_MASK: u64 = 0b11_1111;
+/// The other bits are those of the query's hash.
+const HASH_MASK: u64 = !SIZE_MASK;
 
 /// The queries whose last answers were large.
 pub(crate) struct LargeAnswers {
     /// The hash of each query, in the slot that the hash selects, with the size of the answer in its lowest bits.
-    queries: [AtomicU64; REMEMBERED],
+    queries: [AtomicU64; SLOTS],
+    /// Whether any answer was large yet. Until then, no query needs to be hashed.
     has_any: AtomicBool,
     /// Held while such an answer is written, so that few are in memory, and a core is left to the rest of the node.
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// When the thread of the node last took a large answer.
     last_inline: Mutex<Option<Instant>>,
 }
 
 impl Default for LargeAnswers {
     fn default() -> Self {
-        let turns = std::thread::available_parallelism().map_or(1, |cores| cores.get().saturating_sub(1).max(1));
+        let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
+        let permits = (cores - 1).max(1);
         Self {
-            queries: [const { AtomicU64::new(0) }; REMEMBERED],
+            queries: [const { AtomicU64::new(0) }; SLOTS],
             has_any: AtomicBool::new(false),
-            turns: Arc::new(Semaphore::new(turns)),
+            permits: Arc::new(Semaphore::new(permits)),
             last_inline: Mutex::default(),
         }
     }
 }
 
 impl LargeAnswers {
-    fn place(&self, query: u64) -> &AtomicU64 {
-        &self.queries[(query >> SIZE_BITS.count_ones()) as usize % REMEMBERED]
+    /// The slot of the query with this hash. Only the bits in [`HASH_MASK`] select it.
+    fn slot(&self, hash: u64) -> &AtomicU64 {
+        let hash_bits = hash >> SIZE_MASK.count_ones();
+        &self.queries[hash_bits as usize % SLOTS]
     }
 
     /// Whether the last answer to this query was large.
@@ -65,38 +74,45 @@ impl LargeAnswers {
         if !self.has_any.load(Ordering::Relaxed) {
             return None;
         }
-        let query = hash_of(query);
-        let found = self.place(query).load(Ordering::Relaxed);
-        (found & !SIZE_BITS == query & !SIZE_BITS).then(|| 1 << (found & SIZE_BITS))
+        let hash = hash_of(query);
+        let remembered = self.slot(hash).load(Ordering::Relaxed);
+        if remembered & HASH_MASK != hash & HASH_MASK {
+            return None;
+        }
+        let size_exponent = remembered & SIZE_MASK;
+        Some(1 << size_exponent)
     }
 
-    /// Waits for a turn. Without one, the thread of the node does the work: the next turn may belong to a call that
-    /// nobody polls at the moment.
+    /// Waits for a permit to encode a large answer on another thread.
+    ///
+    /// `None` means that the thread of the node does the work instead. The wait must end, because the next permit may
+    /// go to a call that nobody polls at the moment.
     pub(super) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
-        let mut turn = Box::pin(self.turns.clone().acquire_owned());
-        let mut wait = TURN_WAIT_MAX;
+        // The same future serves all rounds, so that this call keeps its position in the queue.
+        let mut acquire = Box::pin(self.permits.clone().acquire_owned());
+        let mut wait = PERMIT_WAIT_MAX;
         loop {
-            if let Ok(turn) = timeout(wait, &mut turn).await {
-                return turn.ok();
+            if let Ok(permit) = timeout(wait, &mut acquire).await {
+                return permit.ok();
             }
-            let mut last = self.last_inline.lock();
-            if last.is_none_or(|last| last.elapsed() >= INLINE_INTERVAL) {
-                *last = Some(Instant::now());
+            let mut last_inline = self.last_inline.lock();
+            if last_inline.is_none_or(|last| last.elapsed() >= INLINE_INTERVAL) {
+                *last_inline = Some(Instant::now());
                 return None;
             }
             wait = INLINE_INTERVAL;
         }
     }
 
-    /// Notes the size of an answer.
+    /// Remembers a query if its answer of `bytes` was large, and forgets it otherwise.
     pub(crate) fn note(&self, query: &impl Hash, bytes: usize) {
         if bytes >= LARGE_BYTES {
-            let query = hash_of(query);
-            let size = u64::from(usize::BITS - bytes.leading_zeros());
-            self.place(query).store(query & !SIZE_BITS | size, Ordering::Relaxed);
+            let hash = hash_of(query);
+            let size_exponent = u64::from(bytes.ilog2() + 1);
+            self.slot(hash).store((hash & HASH_MASK) | size_exponent, Ordering::Relaxed);
             self.has_any.store(true, Ordering::Relaxed);
         } else if self.expects(query) {
-            self.place(hash_of(query)).store(0, Ordering::Relaxed);
+            self.slot(hash_of(query)).store(0, Ordering::Relaxed);
         }
     }
 }
@@ -114,14 +130,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn answers_without_a_turn_are_not_all_written_at_once() {
         let (large, began) = (LargeAnswers::default(), Instant::now());
-        large.turns.forget_permits(usize::MAX);
+        large.permits.forget_permits(usize::MAX);
         let waited = async || {
             assert!(large.turn().await.is_none());
             began.elapsed()
         };
         let mut times = <[_; 3]>::from(tokio::join!(waited(), waited(), waited()));
         times.sort();
-        assert_eq!(times, [0, 1, 2].map(|before| TURN_WAIT_MAX + before * INLINE_INTERVAL));
+        assert_eq!(times, [0, 1, 2].map(|before| PERMIT_WAIT_MAX + before * INLINE_INTERVAL));
     }
 
     #[test]

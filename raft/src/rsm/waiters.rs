@@ -5,10 +5,9 @@ use std::collections::hash_map::Entry;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, MutexGuard};
 
-use traitwire::sync::Mutex;
-
 use serde_json::value::RawValue;
 use tokio::sync::oneshot;
+use traitwire::sync::Mutex;
 
 use crate::services::raft::Term;
 use crate::services::rsm::{BATCH_REPLY_BYTES, BatchOutcome, ReplyErr};
@@ -28,17 +27,32 @@ type Outcomes = Result<Vec<BatchOutcome>, ReplyErr>;
 
 /// The waiting callers. Each waits for one entry or for consecutive ones, and is known by the id of the first.
 #[derive(Clone, Default)]
-pub(in crate::rsm) struct Waiters(Arc<Mutex<State>>);
+pub(in crate::rsm) struct Waiters(Arc<Mutex<WaiterTable>>);
 
 #[derive(Default)]
-struct State {
+struct WaiterTable {
+    /// The callers by the id of their first entry.
     by_id: HashMap<u64, Waiter, BuildHasherDefault<IdHasher>>,
-    /// The caller whose batch is partly applied.
+    /// The key in `by_id` of the caller whose batch is partly applied.
     unfinished: Option<u64>,
     /// What counts against [`BATCHED_MAX`].
     batched: usize,
     /// The node is stopping, and no caller may begin to wait.
     closed: bool,
+}
+
+impl WaiterTable {
+    /// The key in `by_id` of the caller that waits for this entry next, if any does.
+    fn find_waiting_for(&self, entry_id: u64) -> Option<u64> {
+        let expects_entry = |key: u64| self.by_id.get(&key).is_some_and(|waiter| waiter.next_id() == entry_id);
+        // The entry need not continue the unfinished batch: another leader may have replaced the rest of that.
+        if let Some(unfinished) = self.unfinished
+            && expects_entry(unfinished)
+        {
+            return Some(unfinished);
+        }
+        if expects_entry(entry_id) { Some(entry_id) } else { None }
+    }
 }
 
 /// This node chooses the ids at random, so each is its own hash. The order is the same in every simulated run.
@@ -55,9 +69,11 @@ impl Hasher for IdHasher {
     }
 }
 
+/// A caller that waits for one entry, or for a batch of consecutive ones.
 struct Waiter {
-    /// The term of the entry, once it is known.
+    /// The term of the entries, once it is known.
     term: Option<Term>,
+    /// The ids of the entries, in the order of the log.
     ids: Vec<u64>,
     /// The outcomes so far, and their size.
     outcomes: Vec<BatchOutcome>,
@@ -65,77 +81,97 @@ struct Waiter {
     sender: Answer<Outcomes>,
 }
 
-/// The place of a waiting caller. Dropping it ends the wait.
-pub(in crate::rsm) struct Place {
+impl Waiter {
+    /// The id of the first entry that has no outcome yet.
+    fn next_id(&self) -> u64 {
+        self.ids[self.outcomes.len()]
+    }
+
+    /// Adds the outcome of the next entry. If the reply is full, the outcome is omitted, and not even computed.
+    fn add_outcome(&mut self, compute: impl FnOnce() -> Outcome) {
+        let outcome = if self.bytes < BATCH_REPLY_BYTES { compute().into() } else { BatchOutcome::Omitted };
+        self.bytes += outcome.bytes();
+        self.outcomes.push(outcome);
+    }
+
+    fn has_all_outcomes(&self) -> bool {
+        self.outcomes.len() == self.ids.len()
+    }
+}
+
+/// What a waiting caller holds. Dropping it ends the wait.
+pub(in crate::rsm) struct Registration {
     waiters: Waiters,
+    /// The id of the caller's first entry.
     id: u64,
+    /// The number of its other entries.
     batched: usize,
     outcomes: oneshot::Receiver<Outcomes>,
 }
 
-/// Why there is no place.
+/// Why a caller cannot begin to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::rsm) enum NoPlace {
     /// The node is stopping.
     Closed,
-    /// Too many wait.
+    /// Too many callers or entries are waiting.
     Full,
 }
 
 impl Waiters {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, WaiterTable> {
         // A panic under this lock leaves nothing half done.
         self.0.lock()
     }
 
-    /// Begins to wait for at least one entry. This must happen before the entries can be applied.
-    pub(in crate::rsm) fn enter(&self, ids: Vec<u64>) -> Result<Place, NoPlace> {
-        let mut state = self.lock();
-        if state.closed {
+    /// Begins to wait for the entries with these ids, of which there is at least one. This must happen before the
+    /// entries can be applied.
+    pub(in crate::rsm) fn enter(&self, ids: Vec<u64>) -> Result<Registration, NoPlace> {
+        let mut table = self.lock();
+        if table.closed {
             return Err(NoPlace::Closed);
         }
-        let (id, batched) = (ids[0], ids.len() - 1);
-        if state.by_id.len() >= WAITERS_MAX || state.batched + batched > BATCHED_MAX {
+        let id = ids[0];
+        let batched = ids.len() - 1;
+        if table.by_id.len() >= WAITERS_MAX || table.batched + batched > BATCHED_MAX {
             return Err(NoPlace::Full);
         }
         let (sender, outcomes) = oneshot::channel();
         let sender = Answer::new(sender);
-        state.by_id.insert(id, Waiter { term: None, outcomes: Vec::with_capacity(ids.len()), ids, bytes: 0, sender });
-        state.batched += batched;
-        Ok(Place { waiters: self.clone(), id, batched, outcomes })
+        table.by_id.insert(id, Waiter { term: None, outcomes: Vec::with_capacity(ids.len()), ids, bytes: 0, sender });
+        table.batched += batched;
+        Ok(Registration { waiters: self.clone(), id, batched, outcomes })
     }
 
-    /// Notes the term of an entry.
+    /// Notes the term in which a caller's entries were appended, for [`Waiters::end_up_to`]. `id` is that of the first.
     pub(in crate::rsm) fn entry_has_term(&self, id: u64, term: Term) {
         if let Some(waiter) = self.lock().by_id.get_mut(&id) {
             waiter.term = Some(term);
         }
     }
 
-    /// Passes on the outcomes of entries, in the order of the log. Only those for which a caller waits are computed.
+    /// Passes the outcomes of applied entries to their callers. `applied` has the id of each entry, in the order of the
+    /// log, and a function that computes its outcome. That is called only if a caller waits for the entry.
     pub(in crate::rsm) fn resolve(&self, applied: impl IntoIterator<Item = (u64, impl FnOnce() -> Outcome)>) {
-        let (mut state, mut finished) = (self.lock(), Vec::new());
-        for (id, outcome) in applied {
-            // Another leader may have replaced the rest of a caller's entries.
-            let is_next = |first: &u64| state.by_id.get(first).is_some_and(|it| it.ids[it.outcomes.len()] == id);
-            let Some(first) = state.unfinished.into_iter().chain([id]).find(is_next) else { continue };
-            let Entry::Occupied(mut place) = state.by_id.entry(first) else { continue };
-            let waiter = place.get_mut();
-            let outcome = if waiter.bytes < BATCH_REPLY_BYTES { outcome().into() } else { BatchOutcome::Omitted };
-            waiter.bytes += outcome.bytes();
-            waiter.outcomes.push(outcome);
-            let is_finished = waiter.outcomes.len() == waiter.ids.len();
-            if is_finished {
-                let Waiter { sender, outcomes, .. } = place.remove();
+        let mut table = self.lock();
+        let mut finished = Vec::new();
+        for (entry_id, compute_outcome) in applied {
+            let Some(key) = table.find_waiting_for(entry_id) else { continue };
+            let Entry::Occupied(mut waiter) = table.by_id.entry(key) else { continue };
+            waiter.get_mut().add_outcome(compute_outcome);
+            if waiter.get().has_all_outcomes() {
+                let Waiter { sender, outcomes, .. } = waiter.remove();
                 finished.push((sender, Ok(outcomes)));
+                table.unfinished = None;
+            } else {
+                table.unfinished = Some(key);
             }
-            state.unfinished = (!is_finished).then_some(first);
         }
-        drop(state);
+        drop(table);
         Answer::send_all(finished);
     }
 
-    /// Ends the wait for entries that did not get into the log.
+    /// Ends the wait for entries that did not get into the log. `id` is that of the first.
     pub(in crate::rsm) fn refuse(&self, id: u64, why: ReplyErr) {
         if let Some(waiter) = self.lock().by_id.remove(&id) {
             waiter.sender.send(Err(why));
@@ -146,9 +182,9 @@ impl Waiters {
     /// them.
     pub(in crate::rsm) fn end_up_to(&self, term: Term, why: &ReplyErr) {
         let ended: Vec<_> = {
-            let mut state = self.lock();
-            let is_over = |_: &u64, waiter: &mut Waiter| waiter.term.is_some_and(|it| it <= term);
-            state.by_id.extract_if(is_over).collect()
+            let mut table = self.lock();
+            let is_over = |_: &u64, waiter: &mut Waiter| waiter.term.is_some_and(|entry_term| entry_term <= term);
+            table.by_id.extract_if(is_over).collect()
         };
         for (_, waiter) in ended {
             waiter.sender.send(Err(why.clone()));
@@ -158,9 +194,9 @@ impl Waiters {
     /// Ends all waits, and allows no new ones.
     pub(in crate::rsm) fn close(&self, why: &ReplyErr) {
         let ended = {
-            let mut state = self.lock();
-            state.closed = true;
-            std::mem::take(&mut state.by_id)
+            let mut table = self.lock();
+            table.closed = true;
+            std::mem::take(&mut table.by_id)
         };
         for (_, waiter) in ended {
             waiter.sender.send(Err(why.clone()));
@@ -169,23 +205,23 @@ impl Waiters {
 
     /// The number of entries for which callers wait.
     pub(in crate::rsm) fn len(&self) -> usize {
-        let state = self.lock();
-        state.by_id.len() + state.batched
+        let table = self.lock();
+        table.by_id.len() + table.batched
     }
 }
 
-impl Place {
-    /// Waits for the outcomes of the entries. `None` if the node has ended.
+impl Registration {
+    /// Waits for the outcomes of the entries. `None` if the node has stopped.
     pub(in crate::rsm) async fn outcomes(&mut self) -> Option<Outcomes> {
         (&mut self.outcomes).await.ok()
     }
 }
 
-impl Drop for Place {
+impl Drop for Registration {
     fn drop(&mut self) {
-        let mut state = self.waiters.lock();
-        state.by_id.remove(&self.id);
-        state.batched -= self.batched;
+        let mut table = self.waiters.lock();
+        table.by_id.remove(&self.id);
+        table.batched -= self.batched;
     }
 }
 
@@ -203,7 +239,7 @@ mod tests {
         waiters.resolve(ids.iter().map(|id| (*id, reply(*id))));
     }
 
-    fn replies(place: &mut Place) -> Result<Vec<Option<u64>>, ReplyErr> {
+    fn replies(place: &mut Registration) -> Result<Vec<Option<u64>>, ReplyErr> {
         let id = |reply: Outcome| serde_json::from_str::<[u64; 1]>(reply.unwrap().get()).unwrap()[0];
         let outcomes = place.outcomes.try_recv().expect("the wait has ended")?;
         Ok(outcomes.into_iter().map(|outcome| outcome.into_result().map(id)).collect())

@@ -1,7 +1,7 @@
 //! Refuses a method that keeps panicking, so that nobody can keep a cluster rebuilding its state. This is a part of the
-//! replicated state, and goes by the time of the log.
+//! replicated state, and goes by log time.
 //!
-//! From version 4 of the machinery on, a panic counts against its *source*: the caller, or without one the arguments.
+//! From version 4 of `rsm` on, a panic counts against its *source*: the caller, or without one the arguments.
 //! Only the first panic of each source counts against the whole method.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use traitwire::log::Excerpt;
 use crate::rsm::Digest;
 use crate::rsm::machine::context::UNNAMED;
 
-/// How long a method is refused after its second panic. Each further one doubles the time.
+/// How long a method is refused after its second panic. Each further one doubles the time, up to 256 s.
 const REFUSED_FIRST_MS: u64 = 1_000;
 const DOUBLINGS_MAX: u32 = 8;
 
@@ -23,19 +23,22 @@ const FORGOTTEN_AFTER_MS: u64 = 10 * 60 * 1_000;
 /// The greatest number of methods with panics. Commands of further ones count as those of a single method.
 const METHODS_MAX: usize = 256;
 
-/// How many more sources than one must make a method panic before it is refused for everybody.
+/// How many more panics a method may have if they count by source. So it is refused for everybody after the sixth
+/// source, and not after the second.
 const SOURCES_TOLERATED: u32 = 4;
 
 /// The longest name of a method.
 const NAME_BYTES_MAX: usize = 128;
 
-/// The recent panics of each method, and of each source.
+/// The recent panics of each method, and of each source. The key is the name of the method, or a [`source_key`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::rsm) struct Panics(BTreeMap<String, Streak>);
 
+/// The panics of a method or of a source since they were last forgotten.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Streak {
     count: u32,
+    /// The log time at which commands may run again. After a tolerated panic, it is the time of that panic.
     refused_until_ms: u64,
 }
 
@@ -48,61 +51,90 @@ impl Panics {
     pub(in crate::rsm) fn note(&mut self, command: &str, source: Option<&str>, now_ms: u64) -> String {
         let method = self.method_of(command);
         let message = format!("`{}` has panicked, and the command has no effect", Excerpt(&method));
-        // Half of the places stay free for methods.
-        let has_room = |key: &String| self.0.len() < METHODS_MAX / 2 || self.0.contains_key(key);
-        let own = source.map(|source| source_key(&method, source)).filter(has_room);
-        if own.is_none_or(|own| self.count(own, 0, now_ms) == 1) {
-            self.count(method, source.map_or(0, |_| SOURCES_TOLERATED), now_ms);
+        let Some(source) = source else {
+            self.add_panic(method, 0, now_ms);
+            return message;
+        };
+        let key = source_key(&method, source);
+        // Half of the streaks are reserved for methods. A source that finds no room counts as a new one each time.
+        let has_room = self.0.len() < METHODS_MAX / 2 || self.0.contains_key(&key);
+        let panics_of_source = if has_room { self.add_panic(key, 0, now_ms) } else { 1 };
+        if panics_of_source == 1 {
+            self.add_panic(method, SOURCES_TOLERATED, now_ms);
         }
         message
     }
 
-    /// Adds a panic to a streak, and returns its length.
-    fn count(&mut self, key: String, tolerated: u32, now_ms: u64) -> u32 {
+    /// Adds a panic to the streak with this key, and returns the new count. The first panic causes no refusal, and
+    /// neither do `tolerated` more. The next ones cause refusals of 1 s, 2 s, 4 s and so on.
+    fn add_panic(&mut self, key: String, tolerated: u32, now_ms: u64) -> u32 {
         let streak = self.0.entry(key).or_default();
-        let more = streak.count.checked_sub(1 + tolerated);
-        let refused_ms = more.map_or(0, |more| REFUSED_FIRST_MS << more.min(DOUBLINGS_MAX));
-        *streak = Streak { count: streak.count.saturating_add(1), refused_until_ms: now_ms.saturating_add(refused_ms) };
+        let free_panics = 1 + tolerated;
+        let refused_ms = match streak.count.checked_sub(free_panics) {
+            Some(earlier_refusals) => REFUSED_FIRST_MS << earlier_refusals.min(DOUBLINGS_MAX),
+            None => 0,
+        };
+        streak.count = streak.count.saturating_add(1);
+        streak.refused_until_ms = now_ms.saturating_add(refused_ms);
         streak.count
     }
 
-    /// Notes that a timer has run, which shows that its method works for others.
+    /// Forgets the panics of a method after one of its timers has run, which shows that the method works for others.
     pub(in crate::rsm) fn note_success(&mut self, command: &str) {
         if !self.is_empty() {
             self.0.remove(&self.method_of(command));
         }
     }
 
-    /// Why a command must not run now.
+    /// The message for the caller if a command must not run now. This also forgets the panics that are old enough.
     pub(in crate::rsm) fn refusal(&mut self, command: &str, source: Option<&str>, now_ms: u64) -> Option<String> {
         self.0.retain(|_, streak| now_ms.saturating_sub(streak.refused_until_ms) < FORGOTTEN_AFTER_MS);
-        let Streak { count, refused_until_ms } = self.refusing(command, source, now_ms)?;
-        let (method, seconds) = (self.method_of(command), (refused_until_ms - now_ms).div_ceil(1_000));
+        let Streak { count, refused_until_ms } = self.refusing_streak(command, source, now_ms)?;
+        let method = self.method_of(command);
+        let seconds = (refused_until_ms - now_ms).div_ceil(1_000);
         Some(format!("`{}` has panicked {count} times, and is refused for another {seconds} s", Excerpt(&method)))
     }
 
     /// Until when a command is refused, if that is after now.
     pub(in crate::rsm) fn refused_until(&self, command: &str, source: Option<&str>, now_ms: u64) -> Option<u64> {
-        self.refusing(command, source, now_ms).map(|streak| streak.refused_until_ms)
+        self.refusing_streak(command, source, now_ms).map(|streak| streak.refused_until_ms)
     }
 
-    fn refusing(&self, command: &str, source: Option<&str>, now_ms: u64) -> Option<Streak> {
-        let refuses = |streak: &Streak| streak.refused_until_ms > now_ms;
-        let method = self.0.values().any(refuses).then(|| self.method_of(command))?;
-        let keys = source.map(|source| source_key(&method, source)).into_iter().chain([method]);
-        keys.filter_map(|key| self.0.get(&key).copied()).filter(refuses).max_by_key(|streak| streak.refused_until_ms)
+    /// The streak for which a command is refused now: that of its source or of its method, whichever lasts longer.
+    fn refusing_streak(&self, command: &str, source: Option<&str>, now_ms: u64) -> Option<Streak> {
+        let is_refusing = |streak: &Streak| streak.refused_until_ms > now_ms;
+        // While nothing is refused, the command need not be parsed.
+        if !self.0.values().any(is_refusing) {
+            return None;
+        }
+        let method = self.method_of(command);
+        let of_source = source.and_then(|source| self.0.get(&source_key(&method, source)));
+        let of_method = self.0.get(&method);
+        let refusing = [of_source, of_method].into_iter().flatten().copied().filter(is_refusing);
+        refusing.max_by_key(|streak| streak.refused_until_ms)
     }
 
-    /// The only key of a command, or its text if it is a string. That is the method of a call, or the variant of an
-    /// enum.
+    /// The name under which the panics of a command count. Callers may choose names, so the commands whose name is too
+    /// long or finds no room share [`UNNAMED`] with those that have none.
     fn method_of(&self, command: &str) -> String {
-        let keys = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(command).ok().filter(|keys| keys.len() == 1);
-        let name = keys.and_then(|keys| keys.into_keys().next()).or_else(|| serde_json::from_str(command).ok());
-        let has_room = |name: &String| self.0.len() < METHODS_MAX || self.0.contains_key(name);
-        name.filter(|name| name.len() <= NAME_BYTES_MAX && has_room(name)).unwrap_or_else(|| UNNAMED.to_owned())
+        let Some(name) = name_in(command) else { return UNNAMED.to_owned() };
+        let has_room = self.0.len() < METHODS_MAX || self.0.contains_key(&name);
+        if has_room && name.len() <= NAME_BYTES_MAX { name } else { UNNAMED.to_owned() }
     }
 }
 
+/// The only key of a command, or its text if it is a string. That is the method of a call, or the variant of an enum:
+/// `add` in `{"add":7}`, and `reset` in `"reset"`.
+fn name_in(command: &str) -> Option<String> {
+    if let Ok(object) = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(command)
+        && object.len() == 1
+    {
+        return object.into_keys().next();
+    }
+    serde_json::from_str(command).ok()
+}
+
+/// The key of a source's streak. The source is hashed, because arguments can be long.
 fn source_key(method: &str, source: &str) -> String {
     format!("{method} {:016x}", Digest::hash(0, source.as_bytes()))
 }

@@ -1,5 +1,8 @@
 //! Which parts of a state go into its snapshots.
 //!
+//! Where several services share a log, the state of each is a *part*. The parts form a tree, nested as the pairs of
+//! their services are. The *position* of a part counts the leaves of that tree from the left.
+//!
 //! A part that a snapshot lacks has its initial state. It stays out of later snapshots until the cluster uses its
 //! service, so that the previous release can still read them.
 
@@ -17,10 +20,11 @@ use crate::rsm::{Digest, Snapshot};
 
 /// Saves and restores a state machine part by part.
 pub(crate) struct Parts {
+    /// The parts of this binary. `None` for a state machine that is not made of replicated services, and has no parts.
     types: Option<Tree<PartType>>,
     /// The initial state of each part, if there are several and it can be saved.
     initial: Vec<Option<Vec<u8>>>,
-    /// The parts that the last snapshot lacked, and that no command has reached since.
+    /// The positions of the parts that the last snapshot lacked, and that no command has reached since.
     unused: BTreeSet<usize>,
 }
 
@@ -28,80 +32,127 @@ impl Parts {
     /// The machine must be in its initial state.
     pub(crate) fn new(machine: &dyn DynMachine) -> Self {
         let parts = machine.state_parts();
-        let initial = parts.iter().filter(|_| parts.len() > 1).map(|part| read_now(|| part.compact_snapshot()).ok());
-        Self { types: (machine.machine_type().part_types)(), initial: initial.collect(), unused: BTreeSet::new() }
+        let mut initial = Vec::new();
+        // A snapshot cannot lack the only part.
+        if parts.len() > 1 {
+            initial = parts.iter().map(|part| read_now(|| part.compact_snapshot()).ok()).collect();
+        }
+        Self { types: (machine.machine_type().part_types)(), initial, unused: BTreeSet::new() }
     }
 
-    /// The fields of a machine in its initial state.
+    /// Lists the fields of a machine in its initial state, and tells its tables from the other fields. Each is named as
+    /// the version of a table is, such as `table:jobs.open` for the field `open` of the service `jobs`.
     pub(in crate::rsm) fn fields(&self, machine: &dyn DynMachine) -> Fields {
-        let parts: Vec<(_, &dyn Snapshot)> = match &self.types {
-            Some(types) => types.leaves().iter().map(|it| it.name()).zip(machine.state_parts()).collect(),
+        let named_parts: Vec<(String, &dyn Snapshot)> = match &self.types {
+            Some(types) => types.leaves().into_iter().map(PartType::name).zip(machine.state_parts()).collect(),
             None => vec![("state".to_owned(), machine)],
         };
         let mut fields = Fields::default();
-        for (service, part) in parts {
-            let walk = || Digest::without_rows(|digest| part.add_to_digest(digest)).0.sums();
-            for path in catch_unwind(AssertUnwindSafe(walk)).unwrap_or_default().keys() {
+        for (service, part) in named_parts {
+            // A digest has a hash for each field, under a path such as `state/open`. Without its rows, a table appears
+            // as a placeholder below its own path.
+            let take_digest = || {
+                let (digest, _) = Digest::without_rows(|digest| part.add_to_digest(digest));
+                digest.sums()
+            };
+            let sums = catch_unwind(AssertUnwindSafe(take_digest)).unwrap_or_default();
+            for path in sums.keys() {
                 let Some(path) = path.strip_prefix("state") else { continue };
-                let name = path.trim_end_matches(PLACEHOLDER_FIELD).trim_end_matches('/').replace('/', ".");
-                let kind = if path.ends_with(PLACEHOLDER_FIELD) { &mut fields.tables } else { &mut fields.others };
-                kind.insert(format!("{TABLE}{service}{name}"));
+                let dotted_path = path.trim_end_matches(PLACEHOLDER_FIELD).trim_end_matches('/').replace('/', ".");
+                let name = format!("{TABLE}{service}{dotted_path}");
+                if path.ends_with(PLACEHOLDER_FIELD) {
+                    fields.tables.insert(name);
+                } else {
+                    fields.others.insert(name);
+                }
             }
         }
         fields
     }
 
+    /// The names of the parts that the next snapshot holds. `None` if no part is in use, or the machine has none.
     pub(crate) fn layout(&self) -> Option<Layout> {
-        self.types.as_ref()?.filter_map(&mut 0, &mut |place, it| (!self.unused.contains(&place)).then(|| it.name()))
+        self.map_used(|_, part_type| part_type.name())
     }
 
-    /// The snapshot that [`Parts::layout`] describes, with each part in a form.
+    /// The snapshot that [`Parts::layout`] describes, or that of the whole machine if there is no layout. `encode`
+    /// takes the snapshot of one part.
     pub(crate) fn save(
         &self,
         machine: &dyn DynMachine,
-        form: fn(&dyn Snapshot) -> Box<dyn Read + Send>,
+        encode: fn(&dyn Snapshot) -> Box<dyn Read + Send>,
     ) -> Box<dyn Read + Send> {
         let parts = machine.state_parts();
-        let mut save = |place, _: &PartType| (!self.unused.contains(&place)).then(|| form(parts[place]));
-        self.types.as_ref().and_then(|types| types.filter_map(&mut 0, &mut save)).map_or_else(|| form(machine), join)
+        match self.map_used(|position, _| encode(parts[position])) {
+            Some(snapshots) => join(snapshots),
+            None => encode(machine),
+        }
     }
 
-    /// Replaces the state, and returns the places of the parts that the snapshot has. Call [`Parts::note_used`] next.
+    /// The tree of the parts in use, with what `map` makes of the position and the type of each. `None` if it is empty.
+    fn map_used<T>(&self, map: impl Fn(usize, &PartType) -> T) -> Option<Tree<T>> {
+        let mut next_position = 0;
+        self.types.as_ref()?.filter_map(&mut next_position, &mut |position, part_type| {
+            if self.unused.contains(&position) { None } else { Some(map(position, part_type)) }
+        })
+    }
+
+    /// Replaces the state, and returns the positions of the parts that the snapshot has. The others get their initial
+    /// state, and count as unused. Call [`Parts::note_used`] next.
     pub(crate) fn restore(
         &mut self,
         machine: &mut dyn DynMachine,
         described: Described<'_>,
         snapshot: &mut dyn Read,
     ) -> io::Result<Tree<usize>> {
-        let Some(types) = &self.types else { return machine.restore(snapshot).map(|()| Tree::Leaf(0)) };
+        let Some(types) = &self.types else {
+            machine.restore(snapshot)?;
+            return Ok(Tree::Leaf(0));
+        };
         let mut parts = machine.state_parts_mut();
         self.unused = (0..parts.len()).collect();
-        let places = read_parts(types, described, snapshot, &mut |place, part| {
-            self.unused.remove(&place);
-            parts[place].restore(part)
+        let positions = read_parts(types, described, snapshot, &mut |position, saved_part| {
+            self.unused.remove(&position);
+            parts[position].restore(saved_part)
         })?;
-        self.unused.iter().try_for_each(|place| match self.initial[*place].as_deref() {
-            Some(mut initial) => parts[*place].restore(&mut initial),
-            None => Err(io::Error::other("the initial state of a new service cannot be saved")),
-        })?;
-        Ok(places)
+        for &position in &self.unused {
+            let Some(mut initial) = self.initial[position].as_deref() else {
+                return Err(io::Error::other("the initial state of a new service cannot be saved"));
+            };
+            parts[position].restore(&mut initial)?;
+        }
+        Ok(positions)
     }
 
-    /// Notes the first commands of a log that does not name its parts. Services with other commands came later.
+    /// Notes the first known commands of a log that does not name its parts. Services with other commands came later,
+    /// so every part that has commands counts as unused. Call [`Parts::note_used`] next, which brings back those whose
+    /// commands the log names.
     pub(crate) fn note_first_commands(&mut self, commands: Option<&BTreeSet<String>>) {
-        let types = self.types.as_ref().map(Tree::leaves).unwrap_or_default();
-        let has_commands =
-            |part: &PartType| part.services.iter().flat_map(|it| it.methods).any(|it| !it.is_read_only());
-        if types.iter().any(|part| part.has_any(commands)) {
-            self.unused = (0..types.len()).filter(|place| has_commands(types[*place])).collect();
+        let Some(types) = &self.types else { return };
+        let types = types.leaves();
+        // Commands that belong to no part say nothing about which parts are in use.
+        if types.iter().any(|part_type| part_type.has_any(commands)) {
+            self.unused = (0..types.len()).filter(|position| has_commands(types[*position])).collect();
         }
     }
 
-    /// Notes which commands and versions the log allows. Returns whether that brings a part into use.
+    /// Brings each part into use of which the log knows a command, or has raised a version. Returns whether any of
+    /// those was unused.
     pub(crate) fn note_used(&mut self, commands: Option<&BTreeSet<String>>, versions: &Versions) -> bool {
-        let (types, before) = (self.types.as_ref().map(Tree::leaves).unwrap_or_default(), self.unused.len());
-        let is_raised = |part: &PartType| part.services.iter().any(|it| versions.get(it.version_name()) > 1);
-        self.unused.retain(|place| !types[*place].has_any(commands) && !is_raised(types[*place]));
-        self.unused.len() < before
+        let Some(types) = &self.types else { return false };
+        let types = types.leaves();
+        let is_used = |part_type: &PartType| {
+            part_type.has_any(commands)
+                || part_type.services.iter().any(|service| versions.get(service.version_name()) > 1)
+        };
+        let unused_before = self.unused.len();
+        self.unused.retain(|position| !is_used(types[*position]));
+        self.unused.len() < unused_before
     }
+}
+
+/// Whether a service of this part has a method that may change its state.
+fn has_commands(part_type: &PartType) -> bool {
+    let mut methods = part_type.services.iter().flat_map(|service| service.methods);
+    methods.any(|method| !method.is_read_only())
 }

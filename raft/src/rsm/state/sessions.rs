@@ -6,22 +6,21 @@ mod replies;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
 
+use serde::{Deserialize, Serialize};
 use traitwire::sync::Mutex;
 
-use serde::{Deserialize, Serialize};
-
-use self::replies::{Kept, Replies};
+use self::replies::{KeptReply, Replies};
 use crate::services::raft::Index;
 use crate::services::rsm::Ticket;
 use crate::services::rsm::input::REPLIES_MAX;
 
-/// The greatest number of sessions. Opening more ends others; see [`Sessions::make_room`].
+/// The greatest number of sessions. Opening more ends others; see [`Sessions::evict_one`].
 const SESSIONS_MAX: usize = 10_000;
 
-/// The greatest size of all kept replies; see [`Kept::bytes`].
+/// The greatest size of all kept replies; see [`KeptReply::bytes`].
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// A client with at most this many sessions is protected from clients that open many; see [`Sessions::make_room`].
+/// A client with at most this many sessions is protected from clients that open many; see [`Sessions::evict_one`].
 const PROTECTED_PER_CLIENT: usize = 32;
 
 /// The sessions.
@@ -29,29 +28,37 @@ const PROTECTED_PER_CLIENT: usize = 32;
 /// Invariants:
 /// - Everything else follows from `by_id`.
 /// - `by_id` has at most [`SESSIONS_MAX`] sessions.
-/// - Each session is once in `protected` or `exposed`, ordered by its last use or an earlier time. Only
-///   [`Sessions::least_used`] needs the exact order, and updates it.
+/// - Each session has one [`EvictionRank`], in `protected` or in `exposed`. It may be from an earlier use than the
+///   last, so that a command need not move it. Only [`Sessions::next_to_evict`] needs the exact order, and updates it.
 #[derive(Clone, Debug, Default)]
 pub(in crate::rsm) struct Sessions {
-    /// The sessions by the index of the entry that opened them, which is also their id in the tickets of the log.
+    /// The sessions by the index of the entry that opened them, which is also their id in the log's request ids.
     by_id: BTreeMap<Index, Session>,
     /// The sessions of each client.
     owners: BTreeMap<u64, BTreeSet<Index>>,
     /// The sessions in use, of clients that have at most [`PROTECTED_PER_CLIENT`].
-    protected: BTreeSet<(Index, Index)>,
-    /// All others.
-    exposed: BTreeSet<(Index, Index)>,
+    protected: BTreeSet<EvictionRank>,
+    /// All others, which are evicted first.
+    exposed: BTreeSet<EvictionRank>,
+    /// The size of the replies of all sessions.
     reply_bytes: usize,
     names: SessionNames,
 }
 
+/// The position of a session in the order of eviction: the least recently used comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct EvictionRank {
+    used_at: Index,
+    id: Index,
+}
+
 /// The sessions by the names that clients use. A name is random, so that nobody can guess the session of another
-/// client. The log does not contain the names in tickets: the leader looks them up when it receives a command.
+/// client. A request id in the log has the session's id instead: the leader looks that up when it receives a command.
 #[derive(Clone, Debug, Default)]
 pub(in crate::rsm) struct SessionNames(Arc<Mutex<BTreeMap<u64, Index>>>);
 
 impl SessionNames {
-    /// The session with this name.
+    /// The id of the session with this name.
     pub(in crate::rsm) fn find(&self, name: u64) -> Option<Index> {
         self.lock().get(&name).copied()
     }
@@ -66,8 +73,8 @@ impl SessionNames {
 struct Session {
     /// The index of the last entry that used the session, or of the entry that opened it.
     last_used: Index,
-    /// Its place in `protected` or `exposed`, at most `last_used`.
-    placed_at: Index,
+    /// The `used_at` of its [`EvictionRank`], at most `last_used`.
+    ranked_at: Index,
     /// The client has all replies below this number.
     answered_below: u64,
     replies: Replies,
@@ -98,16 +105,16 @@ impl From<SavedSession> for Session {
         let SavedSession { last_used, answered_below, commands, owner, name, .. } = saved;
         let mut replies = Replies::default();
         for (number, reply) in saved.replies {
-            replies.add(Kept { number, reply, command: commands.get(&number).copied() });
+            replies.add(KeptReply { number, reply, command_crc: commands.get(&number).copied() });
         }
-        Self { last_used, placed_at: last_used, answered_below, replies, owner, name }
+        Self { last_used, ranked_at: last_used, answered_below, replies, owner, name }
     }
 }
 
 impl From<&Session> for SavedSession {
     fn from(session: &Session) -> Self {
         let Session { last_used, answered_below, ref replies, owner, name, .. } = *session;
-        let commands = replies.iter().filter_map(|kept| Some((kept.number, kept.command?))).collect();
+        let commands = replies.iter().filter_map(|kept| Some((kept.number, kept.command_crc?))).collect();
         let replies = replies.iter().map(|kept| (kept.number, kept.reply.clone())).collect();
         Self { last_used, answered_below, replies, commands, owner, name }
     }
@@ -122,7 +129,7 @@ pub(in crate::rsm) struct Opening {
     pub(in crate::rsm) name: Option<u64>,
 }
 
-/// The decision about a command.
+/// What a session says about a command with a request id.
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::rsm) enum Verdict {
     /// The command is new.
@@ -138,8 +145,25 @@ pub(in crate::rsm) enum Verdict {
 }
 
 impl Session {
+    /// The name by which the client knows this session, whose id is `id`.
     fn name(&self, id: Index) -> u64 {
         self.name.unwrap_or(id)
+    }
+
+    /// Decides about the command with this serial number, by the replies that the session keeps.
+    fn classify(&self, number: u64, command: &str) -> Verdict {
+        if let Some(kept) = self.replies.get(number) {
+            let is_other_command = kept.command_crc.is_some_and(|crc| crc != crc32fast::hash(command.as_bytes()));
+            return if is_other_command { Verdict::NumberTaken } else { Verdict::Done(kept.reply.to_string()) };
+        }
+        if number < self.answered_below {
+            // This is a late copy of a command whose reply the client has acknowledged. Nobody waits for it.
+            return Verdict::NoSession;
+        }
+        if self.replies.iter().len() >= REPLIES_MAX {
+            return Verdict::TooManyUnanswered;
+        }
+        Verdict::Run
     }
 }
 
@@ -147,11 +171,11 @@ impl Sessions {
     /// Begins a session for the entry at `index`, and returns the name for the client.
     pub(in crate::rsm) fn open(&mut self, index: Index, opening: Opening) -> u64 {
         if self.by_id.len() >= SESSIONS_MAX {
-            self.make_room();
+            self.evict_one();
         }
         let Opening { owner, name } = opening;
         let session =
-            Session { last_used: index, placed_at: index, answered_below: 1, owner, name, ..Session::default() };
+            Session { last_used: index, ranked_at: index, answered_below: 1, owner, name, ..Session::default() };
         let name = session.name(index);
         self.add(index, session);
         name
@@ -160,25 +184,27 @@ impl Sessions {
     /// Ends the least recently used session. Sessions in use by clients with few of them end last, so that nobody can
     /// end the sessions of others by opening many. An unused session needs no protection, because its client can open
     /// another one.
-    fn make_room(&mut self) {
-        if let Some(id) = self.least_used() {
+    fn evict_one(&mut self) {
+        if let Some(id) = self.next_to_evict() {
             self.end(id);
         }
     }
 
-    /// The session to end first.
-    fn least_used(&mut self) -> Option<Index> {
+    /// The least recently used of the exposed sessions, or else of the protected ones.
+    fn next_to_evict(&mut self) -> Option<Index> {
         loop {
-            let (placed_at, id) = self.exposed.first().or_else(|| self.protected.first()).copied()?;
-            // Every other place is later, and no session was used before its place. So this is the least recently used
-            // one.
-            if self.by_id.get(&id).is_none_or(|session| session.last_used == placed_at) {
-                return Some(id);
+            let first = *self.exposed.first().or_else(|| self.protected.first())?;
+            // A rank that is out of date is too early, never too late. So if the first rank is up to date, no other
+            // session can have been used less recently.
+            let is_up_to_date = self.by_id.get(&first.id).is_none_or(|session| session.last_used == first.used_at);
+            if is_up_to_date {
+                return Some(first.id);
             }
-            self.place(id);
+            self.rank(first.id);
         }
     }
 
+    /// Inserts a session, and updates all that follows from it.
     fn add(&mut self, id: Index, session: Session) {
         self.reply_bytes += session.replies.bytes();
         self.names.lock().insert(session.name(id), id);
@@ -186,86 +212,93 @@ impl Sessions {
         self.by_id.insert(id, session);
         let owned = self.owners.entry(owner).or_default();
         owned.insert(id);
-        let crosses = owned.len() == PROTECTED_PER_CLIENT + 1;
-        self.place(id);
-        if crosses {
-            self.place_all(owner);
+        let owner_loses_protection = owned.len() == PROTECTED_PER_CLIENT + 1;
+        self.rank(id);
+        if owner_loses_protection {
+            self.rank_all(owner);
         }
     }
 
+    /// Removes a session, and updates all that follows from it.
     fn end(&mut self, id: Index) {
         let Some(session) = self.by_id.remove(&id) else { return };
         self.names.lock().remove(&session.name(id));
         self.reply_bytes -= session.replies.bytes();
-        self.protected.remove(&(session.placed_at, id));
-        self.exposed.remove(&(session.placed_at, id));
+        let rank = EvictionRank { used_at: session.ranked_at, id };
+        self.protected.remove(&rank);
+        self.exposed.remove(&rank);
         let Some(owned) = self.owners.get_mut(&session.owner) else { return };
         owned.remove(&id);
-        match owned.len() {
-            0 => drop(self.owners.remove(&session.owner)),
-            PROTECTED_PER_CLIENT => self.place_all(session.owner),
-            _ => {}
+        if owned.is_empty() {
+            self.owners.remove(&session.owner);
+        } else if owned.len() == PROTECTED_PER_CLIENT {
+            // The client has few enough sessions to be protected again.
+            self.rank_all(session.owner);
         }
     }
 
-    /// Moves a session to its place in `protected` or `exposed`, by its last use.
-    fn place(&mut self, id: Index) {
+    /// Brings the rank of a session up to date, and puts it into `protected` or `exposed`.
+    fn rank(&mut self, id: Index) {
         let Some(session) = self.by_id.get_mut(&id) else { return };
-        let before = (std::mem::replace(&mut session.placed_at, session.last_used), id);
-        self.exposed.remove(&before);
-        self.protected.remove(&before);
-        let owned = self.owners.get(&session.owner).map_or(0, BTreeSet::len);
-        let is_protected = session.last_used > id && owned <= PROTECTED_PER_CLIENT;
-        let places = if is_protected { &mut self.protected } else { &mut self.exposed };
-        places.insert((session.last_used, id));
+        let old_rank = EvictionRank { used_at: session.ranked_at, id };
+        self.exposed.remove(&old_rank);
+        self.protected.remove(&old_rank);
+
+        session.ranked_at = session.last_used;
+        let new_rank = EvictionRank { used_at: session.last_used, id };
+        // The id is the index of the entry that opened the session, so any later entry is a command.
+        let is_in_use = session.last_used > id;
+        let owned_count = self.owners.get(&session.owner).map_or(0, BTreeSet::len);
+        if is_in_use && owned_count <= PROTECTED_PER_CLIENT {
+            self.protected.insert(new_rank);
+        } else {
+            self.exposed.insert(new_rank);
+        }
     }
 
-    /// The same for all sessions of a client.
-    fn place_all(&mut self, owner: u64) {
+    /// Ranks all sessions of a client again, after it has gained or lost its protection.
+    fn rank_all(&mut self, owner: u64) {
         let owned = self.owners.get(&owner).cloned().unwrap_or_default();
-        owned.into_iter().for_each(|id| self.place(id));
+        for id in owned {
+            self.rank(id);
+        }
     }
 
+    /// Whether the command with this request id has run, and its reply is still kept.
     pub(in crate::rsm) fn has_reply(&self, ticket: &Ticket) -> bool {
         self.by_id.get(&ticket.session).is_some_and(|session| session.replies.get(ticket.number).is_some())
     }
 
-    /// Decides about the command of `ticket`, in the entry at `index`.
+    /// Decides whether the command with this request id runs, in the entry at `index`. This counts as a use of its
+    /// session, and drops the replies that the client acknowledges. If the command runs, call [`Sessions::keep`] next.
     pub(in crate::rsm) fn check(&mut self, ticket: &Ticket, index: Index, command: &str) -> Verdict {
         let id = ticket.session;
         let Some(session) = self.by_id.get_mut(&id) else { return Verdict::NoSession };
-        let is_first_use = std::mem::replace(&mut session.last_used, index) == id;
+        let is_first_use = session.last_used == id;
+        session.last_used = index;
         if ticket.answered_below > session.answered_below {
             session.answered_below = ticket.answered_below;
             self.reply_bytes -= session.replies.drop_below(ticket.answered_below);
         }
-        let verdict = match session.replies.get(ticket.number) {
-            Some(Kept { reply, command: known, .. }) => {
-                let is_other = known.is_some_and(|known| known != crc32fast::hash(command.as_bytes()));
-                if is_other { Verdict::NumberTaken } else { Verdict::Done(reply.to_string()) }
-            }
-            // This is a late copy of a command whose reply the client has acknowledged. Nobody waits for it.
-            None if ticket.number < session.answered_below => Verdict::NoSession,
-            None if session.replies.iter().len() >= REPLIES_MAX => Verdict::TooManyUnanswered,
-            None => Verdict::Run,
-        };
+        let verdict = session.classify(ticket.number, command);
         if is_first_use {
             // The session is in use from now on, and therefore protected.
-            self.place(id);
+            self.rank(id);
         }
-        if verdict == Verdict::Run && !self.has_space_for_reply(id) {
-            return Verdict::TooManyUnanswered;
+        if verdict != Verdict::Run {
+            return verdict;
         }
-        verdict
+        let has_room = self.make_room_for_reply(id);
+        if has_room { Verdict::Run } else { Verdict::TooManyUnanswered }
     }
 
-    /// Whether there is space for another reply of a session. If all replies together are too large, the session with
-    /// the largest ones ends. If that is this session, there is no space.
-    fn has_space_for_reply(&mut self, id: Index) -> bool {
+    /// Ends the session with the most bytes of replies for as long as all replies together are too large. Returns
+    /// whether there is room then for another reply of session `id`. There is none if its own replies are the largest.
+    fn make_room_for_reply(&mut self, id: Index) -> bool {
         while self.reply_bytes >= REPLY_BYTES_MAX {
             let largest = self.by_id.iter().max_by_key(|(_, session)| session.replies.bytes());
-            match largest.map(|(largest, _)| *largest) {
-                Some(largest) if largest != id => self.end(largest),
+            match largest {
+                Some((&largest_id, _)) if largest_id != id => self.end(largest_id),
                 Some(_) | None => return false,
             }
         }
@@ -275,8 +308,8 @@ impl Sessions {
     /// Keeps the reply of a command that was new.
     pub(in crate::rsm) fn keep(&mut self, ticket: &Ticket, command: &str, reply: &str) {
         if let Some(session) = self.by_id.get_mut(&ticket.session) {
-            let command = Some(crc32fast::hash(command.as_bytes()));
-            let kept = Kept { number: ticket.number, reply: reply.into(), command };
+            let command_crc = Some(crc32fast::hash(command.as_bytes()));
+            let kept = KeptReply { number: ticket.number, reply: reply.into(), command_crc };
             self.reply_bytes += kept.bytes();
             session.replies.add(kept);
         }
@@ -292,6 +325,7 @@ impl Sessions {
         }
     }
 
+    /// About how much memory the replies of all sessions take.
     pub(in crate::rsm) fn reply_bytes(&self) -> u64 {
         self.reply_bytes as u64
     }
@@ -301,15 +335,17 @@ impl Sessions {
         self.names.clone()
     }
 
-    /// Replaces `before`. Its shared names become those of these sessions.
-    pub(in crate::rsm) fn replace(mut self, before: &mut Self) {
-        let names = std::mem::take(&mut *self.names.lock());
-        self.names = before.names();
-        *self.names.lock() = names;
-        *before = self;
+    /// Puts these sessions, which come from a snapshot, in the place of `current`. Other tasks hold the
+    /// [`SessionNames`] of `current`, so that map stays, and receives the new names.
+    pub(in crate::rsm) fn replace(mut self, current: &mut Self) {
+        let new_names = std::mem::take(&mut *self.names.lock());
+        self.names = current.names();
+        *self.names.lock() = new_names;
+        *current = self;
     }
 }
 
+/// A snapshot holds the pairs of `by_id` alone, because everything else follows from them.
 impl Serialize for Sessions {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.by_id.iter().map(|(id, session)| (id, SavedSession::from(session))))
@@ -318,9 +354,11 @@ impl Serialize for Sessions {
 
 impl<'de> Deserialize<'de> for Sessions {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let by_id: BTreeMap<Index, Session> = Vec::<(Index, Session)>::deserialize(deserializer)?.into_iter().collect();
+        let pairs = Vec::<(Index, Session)>::deserialize(deserializer)?;
         let mut sessions = Self::default();
-        by_id.into_iter().for_each(|(id, session)| sessions.add(id, session));
+        for (id, session) in BTreeMap::from_iter(pairs) {
+            sessions.add(id, session);
+        }
         Ok(sessions)
     }
 }
@@ -329,13 +367,13 @@ impl<'de> Deserialize<'de> for Sessions {
 mod tests {
     use super::*;
 
-    /// Equality compares the replicated state only. It ignores the names, which follow from the rest, and places that
+    /// Equality compares the replicated state only. It ignores the names, which follow from the rest, and ranks that
     /// are out of date.
     impl PartialEq for Sessions {
         fn eq(&self, other: &Self) -> bool {
             let parts = |sessions: &Self| {
                 let mut all = sessions.clone();
-                sessions.by_id.keys().for_each(|id| all.place(*id));
+                sessions.by_id.keys().for_each(|id| all.rank(*id));
                 (all.by_id, all.owners, all.protected, all.exposed, all.reply_bytes)
             };
             parts(self) == parts(other)

@@ -6,18 +6,20 @@ use std::collections::VecDeque;
 const REPLY_OVERHEAD: usize = 64;
 
 /// The queue shrinks once it has room for this many times its replies, so that a burst leaves no memory behind.
-const ROOM_MAX: usize = 4;
+const SPARE_FACTOR_MAX: usize = 4;
 
 /// The reply to a command.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Kept {
+pub(super) struct KeptReply {
+    /// The serial number of the command in its session.
     pub(super) number: u64,
     pub(super) reply: Box<str>,
     /// The CRC-32 of the command. Snapshots of earlier versions lack it.
-    pub(super) command: Option<u32>,
+    pub(super) command_crc: Option<u32>,
 }
 
-impl Kept {
+impl KeptReply {
+    /// About how much memory the reply takes.
     pub(super) fn bytes(&self) -> usize {
         self.reply.len() + REPLY_OVERHEAD
     }
@@ -26,8 +28,8 @@ impl Kept {
 /// Replies in the order of their numbers. Nearly all arrive and leave in that order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Replies {
-    queue: VecDeque<Kept>,
-    /// The sum of [`Kept::bytes`].
+    queue: VecDeque<KeptReply>,
+    /// The sum of [`KeptReply::bytes`].
     bytes: usize,
 }
 
@@ -36,16 +38,17 @@ impl Replies {
         self.bytes
     }
 
-    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &Kept> {
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &KeptReply> {
         self.queue.iter()
     }
 
-    pub(super) fn get(&self, number: u64) -> Option<&Kept> {
+    /// The reply to the command with this serial number.
+    pub(super) fn get(&self, number: u64) -> Option<&KeptReply> {
         self.queue.get(self.count_below(number)).filter(|kept| kept.number == number)
     }
 
     /// Adds a reply whose number is new.
-    pub(super) fn add(&mut self, kept: Kept) {
+    pub(super) fn add(&mut self, kept: KeptReply) {
         // Most sessions never have a second one.
         if self.queue.is_empty() {
             self.queue.reserve_exact(1);
@@ -58,18 +61,21 @@ impl Replies {
     pub(super) fn drop_below(&mut self, number: u64) -> usize {
         let freed = self.queue.drain(..self.count_below(number)).map(|kept| kept.bytes()).sum();
         self.bytes -= freed;
+        // The reply to the next command needs room too.
         let needed = self.queue.len() + 1;
-        if self.queue.capacity() > ROOM_MAX * needed {
+        if self.queue.capacity() > SPARE_FACTOR_MAX * needed {
             self.queue.shrink_to(2 * needed);
         }
         freed
     }
 
+    /// How many replies have a lower number. This is also the position of the reply with this number.
     fn count_below(&self, number: u64) -> usize {
-        match self.queue.back() {
-            Some(last) if last.number >= number => self.queue.partition_point(|kept| kept.number < number),
-            Some(_) | None => self.queue.len(),
+        // The number of a new command is usually the highest, and needs no search.
+        if self.queue.back().is_none_or(|last| last.number < number) {
+            return self.queue.len();
         }
+        self.queue.partition_point(|kept| kept.number < number)
     }
 }
 
@@ -87,16 +93,17 @@ mod tests {
             let number = step + random.u64(..100);
             assert_eq!(replies.get(number), model.get(&number));
             if random.u8(..100) == 0 {
-                let freed = model.extract_if(..number, |_, _| true).map(|(_, kept)| Kept::bytes(&kept)).sum::<usize>();
+                let freed =
+                    model.extract_if(..number, |_, _| true).map(|(_, kept)| KeptReply::bytes(&kept)).sum::<usize>();
                 assert_eq!(replies.drop_below(number), freed);
             } else if replies.get(number).is_none() {
-                let kept = Kept { number, reply: step.to_string().into(), command: None };
+                let kept = KeptReply { number, reply: step.to_string().into(), command_crc: None };
                 replies.add(kept.clone());
                 model.insert(number, kept);
             }
             assert!(replies.iter().eq(model.values()));
-            assert_eq!(replies.bytes(), model.values().map(Kept::bytes).sum::<usize>());
-            assert!(replies.queue.capacity() <= ROOM_MAX * (model.len() + 1));
+            assert_eq!(replies.bytes(), model.values().map(KeptReply::bytes).sum::<usize>());
+            assert!(replies.queue.capacity() <= SPARE_FACTOR_MAX * (model.len() + 1));
         }
     }
 }
