@@ -37,8 +37,8 @@
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # let folder = tempfile::tempdir()?;
-//! # let data = folder.path();
+//! # let directory = tempfile::tempdir()?;
+//! # let data = directory.path();
 //! // A node of a cluster of one. `NodeConfig::peer` names the nodes of a larger cluster.
 //! let node = CounterReplica::open(&NodeConfig::new("counters", 1, data), Counters::default())?;
 //! let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
@@ -72,12 +72,12 @@
 //!
 //! # What the log holds
 //!
-//! An entry is a call: `{"counter.add":{"name":"visits","by":2}}`. Logs and snapshots outlive versions of a program, so
-//! a later version must still be able to read the arguments of its commands; `schema check` finds changes that prevent
+//! An entry is a call: `{"counter.add":{"name":"visits","by":2}}`. Logs and snapshots outlive each release, so
+//! a later one must still be able to read the arguments of its commands; `schema check` finds changes that prevent
 //! that. A node that cannot read an entry stops without data loss. During a rolling upgrade, the leader refuses a new
 //! command until every voter understands it.
 //!
-//! A new program runs the old calls again, so a command that changes its rules needs a new `version` of its service,
+//! A new release runs the old calls again, so a command that changes its rules needs a new `version` of its service,
 //! and keeps the old rules for lower values of [`ApplyContext::version`]. [`assert_history_holds`] tests that.
 //!
 //! The state is saved through serde. A large one implements [`Snapshot`] itself.
@@ -125,7 +125,7 @@ pub use self::timer::Timer;
 pub use crate::services::replicated::consistency::{CONSISTENCY, Consistency};
 
 /// The methods of replicated services over their state. `#[traitwire::service(replicated)]` generates the
-/// implementation for one service.
+/// implementation for one service. It is the one dispatch table for requests and for entries of the log.
 pub trait Replicated: Send + 'static {
     /// The state.
     type State: Snapshot;
@@ -158,14 +158,14 @@ pub trait Replicated: Send + 'static {
 
     /// Whether the command with this name has `#[rpc(frees_space)]`.
     fn frees_space(method: &str) -> bool {
-        let _unread = method;
+        let _ = method;
         false
     }
 
     /// Whether a method with `#[rpc(timer)]` has this name. [`Replicated::run`] knows those, and nothing else does.
     #[doc(hidden)]
     fn is_timer(method: &str) -> bool {
-        let _unread = method;
+        let _ = method;
         false
     }
 
@@ -187,6 +187,7 @@ pub trait Replicated: Send + 'static {
         vec![state]
     }
 
+    /// Like [`Replicated::parts`], to restore them.
     #[doc(hidden)]
     fn parts_mut(state: &mut Self::State) -> Vec<&mut dyn Snapshot> {
         vec![state]
@@ -195,14 +196,14 @@ pub trait Replicated: Send + 'static {
     /// The name of the method's only parameter, if that is the whole message.
     #[doc(hidden)]
     fn parameter(method: &str) -> Option<&'static str> {
-        let _unread = method;
+        let _ = method;
         None
     }
 
     /// Runs the `#[rpc(upgrade)]` method of the service with this [version name](ServiceDescriptor::version_name), if
     /// it has one.
     fn upgrade_service(state: &mut Self::State, cx: &ApplyContext, service: &str, to: u32) {
-        let _unread = (state, cx, service, to);
+        let _ = (state, cx, service, to);
     }
 }
 
@@ -214,7 +215,7 @@ pub trait ConnectStub {
     fn connect(url: impl Into<String>) -> Self;
 }
 
-/// The names of the streams of events.
+/// The names of the methods that stream events. The other streams of replicated services are live queries.
 pub(crate) fn event_streams_of(
     services: impl IntoIterator<Item = &'static ServiceDescriptor>,
 ) -> impl Iterator<Item = &'static str> {

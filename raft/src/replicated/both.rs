@@ -64,10 +64,12 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
     }
 
     fn check(method: &str, arguments: &str) -> RpcResult<()> {
-        match (A::method(method), B::method(method)) {
-            (Some(_), _) => A::check(method, arguments),
-            (None, Some(_)) => B::check(method, arguments),
-            (None, None) => Err(unknown_method(&Self::services(), method)),
+        if A::method(method).is_some() {
+            A::check(method, arguments)
+        } else if B::method(method).is_some() {
+            B::check(method, arguments)
+        } else {
+            Err(unknown_method(&Self::services(), method))
         }
     }
 
@@ -81,9 +83,10 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
         method: &str,
         arguments: &str,
     ) -> RpcResult<RpcResult<String>> {
-        match A::method(method).is_some() || A::is_timer(method) {
-            true => A::run(one, cx, method, arguments),
-            false => B::run(other, cx, method, arguments),
+        if has_method_or_timer::<A>(method) {
+            A::run(one, cx, method, arguments)
+        } else {
+            B::run(other, cx, method, arguments)
         }
     }
 
@@ -104,7 +107,7 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
     }
 
     fn check_timer(method: &str, arguments: &str) -> RpcResult<()> {
-        if A::method(method).is_some() || A::is_timer(method) {
+        if has_method_or_timer::<A>(method) {
             A::check_timer(method, arguments)
         } else {
             B::check_timer(method, arguments)
@@ -131,6 +134,11 @@ impl<A: Replicated, B: Replicated> Replicated for (A, B) {
         A::upgrade_service(one, cx, service, to);
         B::upgrade_service(other, cx, service, to);
     }
+}
+
+/// Whether a call with this name belongs to the services `R`. [`Replicated::method`] does not know timers.
+fn has_method_or_timer<R: Replicated>(name: &str) -> bool {
+    R::method(name).is_some() || R::is_timer(name)
 }
 
 impl<A: Snapshot, B: Snapshot> Snapshot for Both<A, B> {

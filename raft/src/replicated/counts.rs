@@ -10,15 +10,17 @@ use traitwire::prometheus_client::metrics::MetricType;
 use traitwire::prometheus_client::metrics::counter::ConstCounter;
 use traitwire::{MethodDescriptor, ServiceDescriptor};
 
+/// A counter for each command, query and timer.
 #[derive(Debug)]
 pub(super) struct CallCounts(Vec<(&'static MethodDescriptor, AtomicU64)>);
 
 impl CallCounts {
     pub(super) fn new(services: &[&'static ServiceDescriptor]) -> Self {
-        let methods = services.iter().flat_map(|it| it.methods.iter().chain(it.extensions().timers()));
+        let methods = services.iter().flat_map(|service| service.methods.iter().chain(service.extensions().timers()));
         Self(methods.filter(|method| !method.is_stream()).map(|method| (*method, AtomicU64::new(0))).collect())
     }
 
+    /// Counts a call of the method with this name or alias.
     pub(super) fn add(&self, name: &str) {
         if let Some((_, count)) = self.0.iter().find(|(method, _)| method.answers_to(name)) {
             count.fetch_add(1, Ordering::Relaxed);
@@ -26,23 +28,24 @@ impl CallCounts {
     }
 }
 
-/// The counts as a metric. The function returns none while the state cannot be read.
-pub(super) struct Reported<F>(pub(super) F);
+/// The counts as a metric. The function returns `None` while the state cannot be read.
+pub(super) struct CallCountCollector<F>(pub(super) F);
 
-impl<F> fmt::Debug for Reported<F> {
+impl<F> fmt::Debug for CallCountCollector<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reported").finish_non_exhaustive()
+        f.debug_struct("CallCountCollector").finish_non_exhaustive()
     }
 }
 
-impl<F: Fn() -> Option<Arc<CallCounts>> + Send + Sync + 'static> Collector for Reported<F> {
+impl<F: Fn() -> Option<Arc<CallCounts>> + Send + Sync + 'static> Collector for CallCountCollector<F> {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let Some(counts) = (self.0)() else { return Ok(()) };
         let help = "Commands, timers and queries that this node has run on its state.";
         let mut family = encoder.encode_descriptor("traitwire_service_calls", help, None, MetricType::Counter)?;
-        counts.0.iter().try_for_each(|(method, count)| {
+        for (method, count) in &counts.0 {
             let labels = [("method", method.name)];
-            ConstCounter::new(count.load(Ordering::Relaxed)).encode(family.encode_family(&labels)?)
-        })
+            ConstCounter::new(count.load(Ordering::Relaxed)).encode(family.encode_family(&labels)?)?;
+        }
+        Ok(())
     }
 }

@@ -1,6 +1,9 @@
 //! The streams of replicated services: their events, and the answers of live queries. Any node serves them.
 //!
-//! Each follower pulls. So a slow one costs no memory, and no task runs while nobody follows.
+//! The macro declares both as ordinary methods with streams. A live query is named after its query, with `.live` at the
+//! end, and sends the answer again whenever it changes.
+//!
+//! Each subscriber pulls. So a slow one costs no memory, and no task runs while nobody is subscribed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +23,7 @@ use crate::WatchPermit;
 use crate::bugs::effects::EffectBug;
 use crate::rsm::effects::Effects;
 
-/// How many different live queries a node serves. Followers with equal arguments count once.
+/// How many different live queries a node serves. Subscribers with equal arguments count once.
 pub const LIVE_QUERIES_MAX: usize = 10_000;
 
 /// The pause after a live query was answered. The changes within it lead to a single answer.
@@ -47,68 +50,74 @@ pub trait Emits: Replicated {
 }
 
 /// An item of a stream as JSON, after its position if it has one.
-type Item = (Option<u64>, Bytes);
+type StreamItem = (Option<u64>, Bytes);
 
-/// A state that can be followed.
+/// What streams need of a node or a local server.
 #[traitwire::async_trait]
-pub(super) trait Followed: Send + Sync + 'static {
+pub(super) trait StreamSource: Send + Sync + 'static {
     fn effects(&self) -> &Effects;
 
     fn live(&self) -> &LiveQueries;
 
+    /// The revision of the state at this moment.
     fn revision(&self) -> u64;
 
     /// Waits until the state has every command that was acknowledged before this call.
     async fn catch_up(&self) -> RpcResult<()>;
 
     /// Answers a query, unless the state cannot be read at the moment.
-    fn try_answer(&self, method: &str, arguments: &str) -> Option<Answer>;
+    fn try_answer(&self, method: &str, arguments: &str) -> Option<QueryAnswer>;
 
-    /// Completes with the error that ends the streams.
+    /// Completes once the state may be stale, with the error that closes the streams.
     async fn outdated(&self) -> RpcError;
 }
 
 /// The answer to a query.
-pub(super) struct Answer {
+pub(super) struct QueryAnswer {
     pub(super) json: RpcResult<Bytes>,
-    /// Whether the query has asked who calls. No other follower gets that answer.
+    /// Whether the query has asked who calls. No other subscriber gets that answer.
     pub(super) is_personal: bool,
+    /// Whether the query has read the time. Its answer may then change although the state does not.
     pub(super) has_read_time: bool,
 }
 
 /// Answers the call of a method with a stream, whose arguments were checked.
 pub(super) async fn follow(
-    state: Arc<dyn Followed>,
+    state: Arc<dyn StreamSource>,
     methods: &Methods,
     method: &'static MethodDescriptor,
     arguments: &[u8],
 ) -> RpcResult<Bytes> {
-    let position = last_position(method)?;
-    let items = match method.name.strip_suffix(".live").and_then(methods.method) {
+    let last_event_id = last_position(method)?;
+    let live_query = method.name.strip_suffix(".live").and_then(methods.method);
+    let items = match live_query {
         Some(query) => {
-            let follower = state.live().join(query.name, text(arguments)?)?;
+            let subscription = state.live().subscribe(query.name, text(arguments)?)?;
             // Another node may have shown this caller a later state.
             unless_outdated(&*state, state.catch_up()).await?;
             WatchPermit::generate(async move |items| {
-                unless_outdated(&*state, send_answers(&*state, &follower, items)).await
+                unless_outdated(&*state, send_answers(&*state, &subscription, items)).await
             })
         }
         None => {
-            let after = position_in(arguments, position)?;
-            let first = unless_outdated(&*state, first_position(&*state, after)).await?;
-            state.effects().events_after(method.name, first)?;
-            WatchPermit::generate(async move |items: ItemSender<Item>| {
+            let after = requested_revision(arguments, last_event_id)?;
+            let start = unless_outdated(&*state, start_revision(&*state, after)).await?;
+            // If the events are gone, the call fails before its stream begins.
+            state.effects().events_after(method.name, start)?;
+            WatchPermit::generate(async move |items: ItemSender<StreamItem>| {
                 if after.is_none() {
-                    items.send((Some(first), format!(r#"{{"revision":{first},"events":[]}}"#).into())).await?;
+                    // An item without events gives the subscriber a revision from which it can resume.
+                    items.send((Some(start), format!(r#"{{"revision":{start},"events":[]}}"#).into())).await?;
                 }
-                unless_outdated(&*state, send_events(state.effects(), method.name, first, items)).await
+                unless_outdated(&*state, send_events(state.effects(), method.name, start, items)).await
             })
         }
     };
     answer_with_items(method, items)
 }
 
-async fn unless_outdated<T>(state: &dyn Followed, work: impl Future<Output = RpcResult<T>>) -> RpcResult<T> {
+/// Runs `work`, but fails as soon as the state may be stale.
+async fn unless_outdated<T>(state: &dyn StreamSource, work: impl Future<Output = RpcResult<T>>) -> RpcResult<T> {
     tokio::select! {
         biased;
         error = state.outdated() => Err(error),
@@ -116,11 +125,12 @@ async fn unless_outdated<T>(state: &dyn Followed, work: impl Future<Output = Rpc
     }
 }
 
-/// The position that a browser has sent, or else the argument `after`.
-fn position_in(arguments: &[u8], sent: Option<String>) -> RpcResult<Option<u64>> {
-    if let Some(id) = sent {
-        let invalid = |_| RpcError::invalid_argument("`Last-Event-ID` is not a revision");
-        return id.parse().map(Some).map_err(invalid);
+/// The revision after which a subscriber wants events: the `Last-Event-ID` of a browser that reconnects, or else the
+/// argument `after`.
+fn requested_revision(arguments: &[u8], last_event_id: Option<String>) -> RpcResult<Option<u64>> {
+    if let Some(id) = last_event_id {
+        let revision = id.parse().map_err(|_| RpcError::invalid_argument("`Last-Event-ID` is not a revision"))?;
+        return Ok(Some(revision));
     }
     let arguments: serde_json::Value = serde_json::from_slice(arguments).unwrap_or_default();
     let after = arguments.get("after").unwrap_or(&arguments);
@@ -128,28 +138,42 @@ fn position_in(arguments: &[u8], sent: Option<String>) -> RpcResult<Option<u64>>
     Ok(after.as_u64().or_else(|| after.as_f64().map(|number| number as u64)))
 }
 
-async fn first_position(state: &dyn Followed, after: Option<u64>) -> RpcResult<u64> {
-    if after.is_none_or(|after| after > state.revision()) {
+/// The revision after which a stream of events begins: `after`, or else the latest one.
+///
+/// # Errors
+/// If `after` is in the future even though the state has caught up.
+async fn start_revision(state: &dyn StreamSource, after: Option<u64>) -> RpcResult<u64> {
+    let Some(after) = after else {
+        state.catch_up().await?;
+        return Ok(state.revision());
+    };
+    // The subscriber may come from a node that is ahead of this one.
+    if after > state.revision() {
         state.catch_up().await?;
     }
-    match (after, state.revision()) {
-        (Some(after), latest) if after > latest => {
-            let message = format!("revision {after} is in the future; the latest one is {latest}");
-            Err(RpcError::new(Code::OutOfRange, message).with_detail(serde_json::json!({ "latest": latest })))
-        }
-        // A stream continues after the revision that its subscriber names.
-        (Some(after), _) => Ok(after - u64::from(after > 0 && EffectBug::EventIsRepeated.is_seeded())),
-        (None, latest) => Ok(latest),
+    let latest = state.revision();
+    if after > latest {
+        let message = format!("revision {after} is in the future; the latest one is {latest}");
+        return Err(RpcError::new(Code::OutOfRange, message).with_detail(serde_json::json!({ "latest": latest })));
     }
+    // A stream continues after the revision that its subscriber names, because the subscriber has those events.
+    if after > 0 && EffectBug::EventIsRepeated.is_seeded() {
+        return Ok(after - 1);
+    }
+    Ok(after)
 }
 
-async fn send_events(effects: &Effects, stream: &str, mut after: u64, items: ItemSender<Item>) -> RpcResult<()> {
+/// Sends the events after a revision, and then each new one. Returns only if the subscriber is gone, or so slow that
+/// its next events are.
+async fn send_events(effects: &Effects, stream: &str, mut after: u64, items: ItemSender<StreamItem>) -> RpcResult<()> {
     let mut emitted = effects.emitted();
     loop {
+        // This precedes the read, so that an event after the read ends the wait.
         emitted.mark_unchanged();
         let page = effects.events_after(stream, after)?;
         if page.is_empty() {
-            let _the_effects_have_the_sender = emitted.changed().await;
+            // This cannot fail, because `effects` holds the sender.
+            let _ = emitted.changed().await;
         }
         for (revision, item) in page {
             items.send((Some(revision), item)).await?;
@@ -158,82 +182,118 @@ async fn send_events(effects: &Effects, stream: &str, mut after: u64, items: Ite
     }
 }
 
-async fn send_answers(state: &dyn Followed, follower: &Follower, items: ItemSender<Item>) -> RpcResult<()> {
-    let (mut changes, mut sent) = (state.effects().changes(), None);
+/// Sends the answer to a live query, and again whenever it differs. Returns only if the query fails, or the subscriber
+/// is gone.
+async fn send_answers(
+    state: &dyn StreamSource,
+    subscription: &Subscription,
+    items: ItemSender<StreamItem>,
+) -> RpcResult<()> {
+    let mut changes = state.effects().changes();
+    let mut last_sent = None;
     loop {
-        let count = *changes.borrow_and_update();
-        let Some((answer, expiry)) = follower.answer(state, count) else {
+        let change_count = *changes.borrow_and_update();
+        let Some(LiveAnswer { json, expires_at, .. }) = subscription.answer(state, change_count) else {
             sleep(LIVE_PAUSE).await;
             continue;
         };
-        let answer = answer?;
-        if sent.as_ref() != Some(&answer) {
-            sent = Some(answer.clone());
-            items.send((None, answer)).await?;
+        let json = json?;
+        if last_sent.as_ref() != Some(&json) {
+            last_sent = Some(json.clone());
+            items.send((None, json)).await?;
         }
         sleep(LIVE_PAUSE).await;
-        let changed = async { drop(changes.wait_for(|now| *now != count).await) };
-        match expiry {
-            Some(expiry) => timeout_at(expiry, changed).await.unwrap_or(()),
-            None => changed.await,
+        let state_changes = async {
+            // This cannot fail, because the effects of `state` hold the sender.
+            let _ = changes.wait_for(|count| *count != change_count).await;
+        };
+        if let Some(expires_at) = expires_at {
+            // The query runs again after a change and after the expiry alike.
+            let _ = timeout_at(expires_at, state_changes).await;
+        } else {
+            state_changes.await;
         }
     }
 }
 
-/// A method and its arguments.
-type Question = (&'static str, Arc<str>);
+/// What identifies a live query.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Question {
+    method: &'static str,
+    arguments: Arc<str>,
+}
 
-/// The last answer to a question, and how often the state had changed before it.
-type LastAnswer = Arc<Mutex<Option<(u64, Expiring)>>>;
+/// An answer to a live query, and for how long it holds.
+#[derive(Clone)]
+struct LiveAnswer {
+    json: RpcResult<Bytes>,
+    /// The state had changed at least this often when it gave the answer.
+    change_count: u64,
+    /// Set if the answer depends on the time.
+    expires_at: Option<Instant>,
+}
 
-/// An answer, and when it expires if it depends on the time.
-type Expiring = (RpcResult<Bytes>, Option<Instant>);
+/// The last answer to a question. Its subscribers share it, so that the query runs once for all of them.
+type AnswerCache = Arc<Mutex<Option<LiveAnswer>>>;
 
-/// The live queries that have followers.
+#[derive(Default)]
+struct LiveQuery {
+    subscriber_count: usize,
+    cache: AnswerCache,
+}
+
+/// The live queries that have subscribers.
 #[derive(Clone, Default)]
-pub(super) struct LiveQueries(Arc<Mutex<HashMap<Question, (usize, LastAnswer)>>>);
+pub(super) struct LiveQueries(Arc<Mutex<HashMap<Question, LiveQuery>>>);
 
-struct Follower {
+/// One subscriber of a live query. The query is forgotten when the last one is dropped.
+struct Subscription {
     queries: LiveQueries,
     question: Question,
-    last: LastAnswer,
+    cache: AnswerCache,
 }
 
 impl LiveQueries {
-    fn join(&self, method: &'static str, arguments: &str) -> RpcResult<Follower> {
-        let (question, mut queries) = ((method, arguments.into()), self.0.lock());
+    /// Adds a subscriber, unless its query would be one more than [`LIVE_QUERIES_MAX`].
+    fn subscribe(&self, method: &'static str, arguments: &str) -> RpcResult<Subscription> {
+        let question = Question { method, arguments: arguments.into() };
+        let mut queries = self.0.lock();
         if queries.len() >= LIVE_QUERIES_MAX && !queries.contains_key(&question) {
             let message = format!("this node has {LIVE_QUERIES_MAX} different live queries, which is the limit");
             return Err(RpcError::resource_exhausted(message).not_executed());
         }
-        let (followers, last) = queries.entry(question.clone()).or_default();
-        *followers += 1;
-        Ok(Follower { queries: self.clone(), question, last: last.clone() })
+        let query = queries.entry(question.clone()).or_default();
+        query.subscriber_count += 1;
+        Ok(Subscription { queries: self.clone(), question, cache: query.cache.clone() })
     }
 }
 
-impl Follower {
-    /// The answer of a state that has changed at least `changes` times.
-    fn answer(&self, state: &dyn Followed, changes: u64) -> Option<Expiring> {
-        let mut last = self.last.lock();
-        if let Some((_, answer)) = last.as_ref().filter(|(count, _)| *count >= changes)
-            && answer.1.is_none_or(|expiry| Instant::now() < expiry)
+impl Subscription {
+    /// The answer of a state that has changed at least `change_count` times: from the cache, or else from the state.
+    /// `None` if the state cannot be read at the moment.
+    fn answer(&self, state: &dyn StreamSource, change_count: u64) -> Option<LiveAnswer> {
+        let mut cache = self.cache.lock();
+        if let Some(cached) = &*cache
+            && cached.change_count >= change_count
+            && cached.expires_at.is_none_or(|expires_at| Instant::now() < expires_at)
         {
-            return Some(answer.clone());
+            return Some(cached.clone());
         }
-        let Answer { json, is_personal, has_read_time } = state.try_answer(self.question.0, &self.question.1)?;
-        let answer = (json, has_read_time.then(|| Instant::now() + TIMED_INTERVAL));
-        *last = (!is_personal).then(|| (changes, answer.clone()));
+        let fresh = state.try_answer(self.question.method, &self.question.arguments)?;
+        let expires_at = if fresh.has_read_time { Some(Instant::now() + TIMED_INTERVAL) } else { None };
+        let answer = LiveAnswer { json: fresh.json, change_count, expires_at };
+        *cache = if fresh.is_personal { None } else { Some(answer.clone()) };
         Some(answer)
     }
 }
 
-impl Drop for Follower {
+impl Drop for Subscription {
     fn drop(&mut self) {
         let mut queries = self.queries.0.lock();
-        match queries.get_mut(&self.question) {
-            Some((1, _)) | None => drop(queries.remove(&self.question)),
-            Some((followers, _)) => *followers -= 1,
+        let Some(query) = queries.get_mut(&self.question) else { return };
+        query.subscriber_count -= 1;
+        if query.subscriber_count == 0 {
+            queries.remove(&self.question);
         }
     }
 }

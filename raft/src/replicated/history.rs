@@ -1,7 +1,7 @@
 //! Recorded history: calls that a version of a service has run, kept in files and run again by every later version.
 //!
-//! A file is named after its versions, such as `seats-2.jsonl`. Each line is a [`Line`]: a header, the commands with
-//! the digests of their replies and of the state after them, and the snapshot at the end.
+//! A file is named after its versions, such as `seats-2.jsonl`. Each line is a [`HistoryLine`]: a header, the
+//! commands with the digests of their replies and of the state after them, and the snapshot at the end.
 //!
 //! Format 2 names the parts of the snapshot, and adds the timers that were pending in it, as commands with a time.
 
@@ -14,7 +14,7 @@ use futures_util::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 use traitwire::RpcClient;
 
-use self::running::{Running, record};
+use self::running::{HistoryRunner, record};
 use super::machine::MachineAccess;
 use super::{Machine, Replicated};
 use crate::rsm::machine::digest::{DIGEST_FORMAT, Sums, difference};
@@ -31,15 +31,18 @@ const FORMAT: u32 = 2;
 /// With this variable, a history that is missing is recorded.
 const RECORD: &str = "TRAITWIRE_TEST_RECORD";
 
+/// The advice if today's code does not repeat a recorded history.
 const ADVICE: &str = "raise `version` in `#[service]`, and keep the old rule while `cx.version()` is lower";
-/// The same if the code is that which has just been recorded.
+/// The advice if the same code that has just recorded a history does not repeat it.
 const ADVICE_FOR_SAME_CODE: &str =
     "the method is not deterministic; use `cx.time()` and `cx.random()`, and do not rely on the order of a hash map";
 
+/// A line of a history file, after the one with the format.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Line {
+enum HistoryLine {
     Header {
+        /// The format of the digests in this file.
         digests: u32,
         versions: Versions,
         /// The state that the upgrade to these versions makes of the snapshot in each earlier file.
@@ -99,178 +102,290 @@ pub fn assert_history_holds<R: Replicated>(
     first: impl Fn() -> R::State,
     calls: impl AsyncFnOnce(RpcClient),
 ) {
-    let records = std::env::var_os(RECORD).is_some_and(|value| value == "1");
-    let first = || -> Box<dyn DynMachine> { Box::new(Machine::<R>::new(first())) };
-    let tested = Tested {
-        first: &first,
+    let is_recording = std::env::var_os(RECORD).is_some_and(|value| value == "1");
+    let mode = if is_recording { Mode::Record } else { Mode::Check };
+    let tested = TestedServices {
+        initial_state: &|| Box::new(Machine::<R>::new(first())),
         access: MachineAccess::for_services::<R>(),
-        program: MachineType::for_machine::<Machine<R>>().supported_versions(),
+        supported: MachineType::for_machine::<Machine<R>>().supported_versions(),
     };
-    if let Err(message) = check(folder.as_ref(), &tested, Box::new(|client| Box::pin(calls(client))), records) {
+    if let Err(message) = check(folder.as_ref(), &tested, Box::new(|client| Box::pin(calls(client))), mode) {
         panic!("{message}");
     }
 }
 
+/// What a test does if a history is missing.
+#[derive(Clone, Copy, PartialEq)]
+enum Mode {
+    /// It fails.
+    Check,
+    /// It writes the file.
+    Record,
+}
+
 /// The services under test, without their type.
-struct Tested<'a> {
-    first: &'a dyn Fn() -> Box<dyn DynMachine>,
+struct TestedServices<'a> {
+    initial_state: &'a dyn Fn() -> Box<dyn DynMachine>,
     access: MachineAccess,
-    program: SupportedVersions,
+    supported: SupportedVersions,
 }
 
 /// What a test does with a client of the services.
 type Calls<'a> = Box<dyn FnOnce(RpcClient) -> LocalBoxFuture<'a, ()> + 'a>;
 
-fn check(folder: &Path, tested: &Tested<'_>, calls: Calls<'_>, records: bool) -> Result<(), String> {
-    let program = &tested.program;
-    let mut newest = BTreeMap::from(program.newest());
-    newest.remove(MACHINERY);
-    let newest = Versions::from(newest);
-    let mut files = read_folder(folder)?;
-    files.retain(|file| program.can_run(&file.versions).is_ok() || !is_below(program, &file.versions, &newest));
-    let mut upgraded = BTreeMap::new();
-    for file in &files {
-        let failed = |message| format!("{}: {message}", folder.join(&file.name).display());
-        program.can_run(&file.versions).map_err(failed)?;
-        let saved = replay(file, tested.first, ADVICE).map_err(failed)?;
-        let state = upgrade(saved, program, file, &files).map_err(failed)?;
-        upgraded.extend(state.map(|state| (file.name.clone(), state)));
-    }
-    let mut lines = vec![Line::Header { digests: DIGEST_FORMAT, versions: newest.clone(), upgraded }];
+/// Replays all histories in a directory, and makes sure that one of them has today's calls at today's versions.
+fn check(directory: &Path, tested: &TestedServices<'_>, calls: Calls<'_>, mode: Mode) -> Result<(), String> {
+    let supported = &tested.supported;
+    let newest = newest_service_versions(supported);
+    let mut files = read_directory(directory)?;
+    files.retain(|file| !is_obsolete(file, supported, &newest));
+    let upgraded = check_files(directory, &files, tested)?;
+
+    let mut lines = vec![HistoryLine::Header { digests: DIGEST_FORMAT, versions: newest.clone(), upgraded }];
     lines.extend(record(tested, newest.clone(), calls)?);
-    // A file of format 1 lacks the later timers. It stays valid, and recording adds a file that has them.
-    let calls = lines.iter().position(|line| matches!(line, Line::Command { later_ms: Some(_), .. }));
-    let covers = |file: &File, lines| file.versions == newest && commands(&file.lines).eq(commands(lines));
-    if files.iter().any(|it| covers(it, &lines[..]) || calls.is_some_and(|end| !records && covers(it, &lines[..end]))) {
+    if files.iter().any(|file| file.versions == newest && has_same_commands(file, &lines, mode)) {
         return Ok(());
     }
-    let path = free_path(folder, program, &newest);
-    let file = File { name: String::new(), versions: newest, is_judged: true, upgraded: BTreeMap::new(), lines };
-    replay(&file, tested.first, ADVICE_FOR_SAME_CODE)?;
-    if !records {
-        return Err(format!(
+
+    let path = free_path(directory, supported, &newest);
+    let file = HistoryFile {
+        name: String::new(),
+        versions: newest,
+        has_current_digests: true,
+        upgraded: BTreeMap::new(),
+        lines,
+    };
+    replay(&file, tested.initial_state, ADVICE_FOR_SAME_CODE)?;
+    match mode {
+        Mode::Record => write_file(directory, &path, &file.lines),
+        Mode::Check => Err(format!(
             "these commands have no history yet: run the test with {RECORD}=1, and commit {}",
             path.display()
-        ));
+        )),
     }
-    let text: Result<String, _> =
-        file.lines.iter().map(|line| serde_json::to_string(line).map(|line| line + "\n")).collect();
-    let text = format!("{{\"format\":{FORMAT}}}\n{}", text.map_err(|error| error.to_string())?);
-    let written = std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&path, text));
-    written.map_err(|error| format!("{}: {error}", path.display()))
 }
 
-fn is_below(program: &SupportedVersions, versions: &Versions, newest: &Versions) -> bool {
-    program.services().all(|service| versions.get(service) <= newest.get(service))
+/// The newest version of each service. That of `rsm` is not a part of a history.
+fn newest_service_versions(supported: &SupportedVersions) -> Versions {
+    let mut newest = BTreeMap::from(supported.newest());
+    newest.remove(MACHINERY);
+    Versions::from(newest)
 }
 
-fn commands(lines: &[Line]) -> impl Iterator<Item = &String> {
-    lines.iter().filter_map(|line| if let Line::Command { call, .. } = line { Some(call) } else { None })
+/// Whether a file is from a version whose rules the services have dropped. Such a file is skipped, whereas one from a
+/// newer version is an error.
+fn is_obsolete(file: &HistoryFile, supported: &SupportedVersions, newest: &Versions) -> bool {
+    let is_newer = supported.services().any(|service| file.versions.get(service) > newest.get(service));
+    !is_newer && supported.can_run(&file.versions).is_err()
 }
 
-fn free_path(folder: &Path, program: &SupportedVersions, versions: &Versions) -> PathBuf {
-    let names: Vec<_> = program.services().map(|service| format!("{service}-{}", versions.get(service))).collect();
-    let path = |count| folder.join(format!("{}{count}.jsonl", names.join("-")));
-    let mut paths = std::iter::once(String::new()).chain((2_u64..).map(|count| format!(".{count}"))).map(path);
-    paths.find(|path| !path.exists()).expect("a directory has fewer files than there are numbers")
+/// Replays each file, and upgrades its last state. Returns the digests after the upgrades, by the names of the files.
+fn check_files(
+    directory: &Path,
+    files: &[HistoryFile],
+    tested: &TestedServices<'_>,
+) -> Result<BTreeMap<String, Sums>, String> {
+    let mut upgraded = BTreeMap::new();
+    for file in files {
+        let with_path = |message| format!("{}: {message}", directory.join(&file.name).display());
+        tested.supported.can_run(&file.versions).map_err(with_path)?;
+        let runner = replay(file, tested.initial_state, ADVICE).map_err(with_path)?;
+        if let Some(digest) = upgrade(runner, &tested.supported, file, files).map_err(with_path)? {
+            upgraded.insert(file.name.clone(), digest);
+        }
+    }
+    Ok(upgraded)
+}
+
+/// Whether a file has the commands that were just recorded in `lines`.
+fn has_same_commands(file: &HistoryFile, lines: &[HistoryLine], mode: Mode) -> bool {
+    if commands(&file.lines).eq(commands(lines)) {
+        return true;
+    }
+    // A file of format 1 lacks the timers that run after the last call. It stays valid, but recording adds a file that
+    // has them.
+    let first_later_timer =
+        lines.iter().position(|line| matches!(line, HistoryLine::Command { later_ms: Some(_), .. }));
+    match (mode, first_later_timer) {
+        (Mode::Check, Some(end)) => commands(&file.lines).eq(commands(&lines[..end])),
+        (Mode::Check, None) | (Mode::Record, _) => false,
+    }
+}
+
+/// The calls of the commands among these lines.
+fn commands(lines: &[HistoryLine]) -> impl Iterator<Item = &String> {
+    lines.iter().filter_map(|line| match line {
+        HistoryLine::Command { call, .. } => Some(call),
+        HistoryLine::Header { .. } | HistoryLine::Snapshot { .. } => None,
+    })
+}
+
+/// The path for a new history: `seats-2.jsonl`, or if that exists `seats-2.2.jsonl`, `seats-2.3.jsonl` and so on.
+fn free_path(directory: &Path, supported: &SupportedVersions, versions: &Versions) -> PathBuf {
+    let names: Vec<_> = supported.services().map(|service| format!("{service}-{}", versions.get(service))).collect();
+    let stem = names.join("-");
+    let mut path = directory.join(format!("{stem}.jsonl"));
+    let mut number = 1_u64;
+    while path.exists() {
+        number += 1;
+        path = directory.join(format!("{stem}.{number}.jsonl"));
+    }
+    path
 }
 
 /// A recorded history.
-struct File {
+struct HistoryFile {
     name: String,
     versions: Versions,
     /// Whether its digests have today's format. Otherwise its commands only have to run.
-    is_judged: bool,
+    has_current_digests: bool,
+    /// The field of the same name in its header.
     upgraded: BTreeMap<String, Sums>,
-    lines: Vec<Line>,
+    lines: Vec<HistoryLine>,
 }
 
-fn read_folder(folder: &Path) -> Result<Vec<File>, String> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut names: Vec<_> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+impl HistoryFile {
+    /// The field in which today's digest differs from one that this file has recorded, if they can be compared.
+    fn differing_field(&self, today: &Sums, recorded: &Sums) -> Option<String> {
+        if !self.has_current_digests {
+            return None;
+        }
+        difference(today, recorded).map(str::to_owned)
+    }
+}
+
+/// Writes a history to `path`, and creates its directory if necessary.
+fn write_file(directory: &Path, path: &Path, lines: &[HistoryLine]) -> Result<(), String> {
+    let mut text = format!("{{\"format\":{FORMAT}}}\n");
+    for line in lines {
+        text += &serde_json::to_string(line).map_err(|error| error.to_string())?;
+        text.push('\n');
+    }
+    let with_path = |error| format!("{}: {error}", path.display());
+    std::fs::create_dir_all(directory).map_err(with_path)?;
+    std::fs::write(path, text).map_err(with_path)
+}
+
+/// Reads all histories in a directory, in the order of their names. A directory that cannot be read has none.
+fn read_directory(directory: &Path) -> Result<Vec<HistoryFile>, String> {
+    let Ok(entries) = std::fs::read_dir(directory) else { return Ok(Vec::new()) };
+    let mut names: Vec<_> = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
     names.retain(|name| name.ends_with(".jsonl"));
     names.sort();
-    let read =
-        |name: String| read_file(folder, &name).map_err(|error| format!("{} {error}", folder.join(name).display()));
-    names.into_iter().map(read).collect()
+    let mut files = Vec::new();
+    for name in names {
+        let with_path = |error| format!("{} {error}", directory.join(&name).display());
+        files.push(read_file(directory, &name).map_err(with_path)?);
+    }
+    Ok(files)
 }
 
-fn read_file(folder: &Path, name: &str) -> Result<File, String> {
-    let text = std::fs::read_to_string(folder.join(name)).map_err(|error| format!("cannot be read: {error}"))?;
+/// Reads one history. A byte order mark and blank lines are ignored.
+fn read_file(directory: &Path, name: &str) -> Result<HistoryFile, String> {
+    let text = std::fs::read_to_string(directory.join(name)).map_err(|error| format!("cannot be read: {error}"))?;
     let mut lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.trim().is_empty());
-    format::check(lines.next().unwrap_or_default().as_bytes(), FORMAT).map_err(|error| error.to_string())?;
-    let lines: Result<Vec<Line>, _> = lines.map(|line| format::read(line.as_bytes(), FORMAT)).collect();
+    let format_line = lines.next().unwrap_or_default();
+    format::check(format_line.as_bytes(), FORMAT).map_err(|error| error.to_string())?;
+    let lines: Result<Vec<HistoryLine>, _> = lines.map(|line| format::read(line.as_bytes(), FORMAT)).collect();
     let lines = lines.map_err(|error| error.to_string())?;
-    let [Line::Header { digests, versions, upgraded }, .., Line::Snapshot { .. }] = &lines[..] else {
+    let [HistoryLine::Header { digests, versions, upgraded }, .., HistoryLine::Snapshot { .. }] = &lines[..] else {
         return Err("is not a whole history: take it from version control again".to_owned());
     };
-    let (name, is_judged) = (name.to_owned(), *digests == DIGEST_FORMAT);
-    Ok(File { name, versions: versions.clone(), is_judged, upgraded: upgraded.clone(), lines })
+    Ok(HistoryFile {
+        name: name.to_owned(),
+        versions: versions.clone(),
+        has_current_digests: *digests == DIGEST_FORMAT,
+        upgraded: upgraded.clone(),
+        lines,
+    })
 }
 
-/// Runs the commands of a file. Returns the state of its snapshot.
-fn replay(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>, advice: &str) -> Result<Running, String> {
-    let mut running = Running::new(first(), file.versions.clone());
-    running.places = restore(file, first).ok().map(|(_, places)| places);
-    let differs = |own: &Sums, recorded| difference(own, recorded).filter(|_| file.is_judged).map(str::to_owned);
+/// Runs the commands of a file, and compares each reply and state with the recorded one. Returns a runner with the
+/// state in the file's snapshot. `advice` ends the message if a command differs.
+fn replay(
+    file: &HistoryFile,
+    initial_state: &dyn Fn() -> Box<dyn DynMachine>,
+    advice: &str,
+) -> Result<HistoryRunner, String> {
+    let mut runner = HistoryRunner::new(initial_state(), file.versions.clone());
+    // The snapshot shows which services the file knows. If it cannot be read, its own line reports that below.
+    if let Ok((_, positions)) = restore(file, initial_state) {
+        runner.part_positions = Some(positions);
+    }
     for line in &file.lines {
         match line {
-            Line::Header { .. } => {}
-            Line::Command { call, caller, later_ms, reply, reply_digest, state_digest } => {
-                running.later_ms = *later_ms;
-                let unread = |error| format!("{call} can no longer be run, but logs hold such calls: {error}");
-                let (now, digest) = running.run(call, caller.as_deref()).map_err(unread)?;
-                if let Some(field) = differs(&digest, reply_digest) {
-                    if now == *reply {
+            HistoryLine::Header { .. } => {}
+            HistoryLine::Command { call, caller, later_ms, reply, reply_digest, state_digest } => {
+                runner.later_ms = *later_ms;
+                let cannot_run = |error| format!("{call} can no longer be run, but logs hold such calls: {error}");
+                let (new_reply, new_digest) = runner.run(call, caller.as_deref()).map_err(cannot_run)?;
+                if let Some(field) = file.differing_field(&new_digest, reply_digest) {
+                    if new_reply == *reply {
                         return Err(format!("{call} now has another effect in `{field}`: {advice}"));
                     }
-                    return Err(format!("{call} was answered with {reply}, and now with {now}: {advice}"));
+                    return Err(format!("{call} was answered with {reply}, and now with {new_reply}: {advice}"));
                 }
-                if let Some(field) = differs(&running.digest(), state_digest) {
+                if let Some(field) = file.differing_field(&runner.digest(), state_digest) {
                     return Err(format!("{call} now stores something else in `{field}`: {advice}"));
                 }
             }
-            Line::Snapshot { digest, .. } => {
-                (running.machine, running.later_ms) = (restore(file, first)?.0, None);
-                if let Some(field) = differs(&running.digest(), digest) {
+            HistoryLine::Snapshot { digest, .. } => {
+                let (restored, _) = restore(file, initial_state)?;
+                runner.machine = restored;
+                runner.later_ms = None;
+                if let Some(field) = file.differing_field(&runner.digest(), digest) {
                     return Err(format!("`{field}` does not come back from its snapshot as it was"));
                 }
             }
         }
     }
-    Ok(running)
+    Ok(runner)
 }
 
-/// The state in the snapshot of a file, and the places of its parts.
-fn restore(file: &File, first: &dyn Fn() -> Box<dyn DynMachine>) -> Result<(Box<dyn DynMachine>, Tree<usize>), String> {
-    let Some(Line::Snapshot { parts, bytes, .. }) = file.lines.last() else { unreachable!("a file ends with one") };
-    let called = commands(&file.lines).filter_map(|call| Some(first_member(call)?.0.to_owned())).collect();
-    let (mut machine, described) = (first(), Described { layout: parts.as_ref(), commands: Some(&called) });
-    let places = Parts::new(&*machine).restore(&mut *machine, described, &mut &bytes.0[..]).map_err(|error| {
+/// The state in the snapshot of a file, and the positions of the snapshot's parts among today's.
+fn restore(
+    file: &HistoryFile,
+    initial_state: &dyn Fn() -> Box<dyn DynMachine>,
+) -> Result<(Box<dyn DynMachine>, Tree<usize>), String> {
+    let Some(HistoryLine::Snapshot { parts, bytes, .. }) = file.lines.last() else {
+        unreachable!("a file ends with one")
+    };
+    // A file of format 1 does not name its parts, so the methods that it calls identify them.
+    let methods = commands(&file.lines).filter_map(|call| first_member(call));
+    let called = methods.map(|(method, _)| method.to_owned()).collect();
+    let described = Described { layout: parts.as_ref(), commands: Some(&called) };
+    let mut machine = initial_state();
+    let positions = Parts::new(&*machine).restore(&mut *machine, described, &mut &bytes.0[..]).map_err(|error| {
         format!("its snapshot can no longer be read ({error}): keep old fields, and give new ones a default")
     })?;
-    Ok((machine, places))
+    Ok((machine, positions))
 }
 
-/// Upgrades the state of a file step by step, and compares it with what later files have recorded of that. Returns its
-/// digest in the end, unless it needs no upgrade.
+/// Upgrades the state of `file` step by step, and compares it with what the later ones among `files` have recorded of
+/// that upgrade. Returns the digest of the state in the end, or `None` if it needs no upgrade.
 fn upgrade(
-    mut running: Running,
-    program: &SupportedVersions,
-    file: &File,
-    files: &[File],
+    mut runner: HistoryRunner,
+    supported: &SupportedVersions,
+    file: &HistoryFile,
+    files: &[HistoryFile],
 ) -> Result<Option<Sums>, String> {
     let mut upgraded = None;
-    while let Some((service, to)) = program.next(&running.versions, |service, _| service != MACHINERY) {
-        running.versions.set(service, to);
-        running.index += 1;
-        let cx = running.context();
-        running.machine.upgrade_service(&cx, service, to);
-        running.snapshot()?;
-        let digest = running.digest();
-        let later = files.iter().filter(|later| later.is_judged && later.versions == running.versions);
-        if let Some(field) = later.filter_map(|it| it.upgraded.get(&file.name)).find_map(|it| difference(&digest, it)) {
-            return Err(format!("the upgrade of `{service}` to version {to} now stores something else in `{field}`"));
+    while let Some((service, to)) = supported.next(&runner.versions, |service, _| service != MACHINERY) {
+        runner.versions.set(service, to);
+        runner.index += 1;
+        let cx = runner.context();
+        runner.machine.upgrade_service(&cx, service, to);
+        // A node must be able to save the upgraded state.
+        runner.snapshot()?;
+        let digest = runner.digest();
+        for later in files.iter().filter(|later| later.has_current_digests && later.versions == runner.versions) {
+            if let Some(recorded) = later.upgraded.get(&file.name)
+                && let Some(field) = difference(&digest, recorded)
+            {
+                return Err(format!(
+                    "the upgrade of `{service}` to version {to} now stores something else in `{field}`"
+                ));
+            }
         }
         upgraded = Some(digest);
     }

@@ -32,6 +32,7 @@ use crate::services::rsm::{
 /// How many queries of a batch are answered at the same time.
 const QUERIES_AT_ONCE: usize = 16;
 
+/// Wraps `inner`, the node's own `rsm` service, and adds layers (middleware), idempotency keys and forwarding.
 pub(super) struct Layered<S> {
     pub(super) inner: Arc<S>,
     pub(super) rsm: Arc<DynRsm>,
@@ -41,50 +42,62 @@ pub(super) struct Layered<S> {
 }
 
 impl<S: Rsm> Layered<S> {
+    /// Whether the current call comes with the certificate of a node of this cluster.
     fn is_from_node(&self) -> bool {
         matches!(Caller::current(self.rsm.raft().cluster()), Some(Caller::Node(_)))
     }
 
-    /// A node with a certificate forwards only what its own layers have accepted, from callers that these cannot see.
+    /// The layers that the calls inside the current call must pass, if the server has any.
     fn layers(&self) -> Option<Arc<WrappedLayers>> {
-        WrappedLayers::current().filter(|_| !self.is_from_node())
+        let layers = WrappedLayers::current()?;
+        // A node with a certificate forwards only what its own layers have accepted, from callers that these cannot
+        // see.
+        if self.is_from_node() { None } else { Some(layers) }
     }
 
-    /// Runs the layers, if there are any, around `submit`.
-    async fn submit_through<F: Future<Output = Result<Box<RawValue>, ReplyErr>> + Send>(
+    /// Runs the layers, if there are any, around `submit`. It takes a command, and returns its outcome as JSON.
+    async fn submit_through_layers<F: Future<Output = Result<Box<RawValue>, ReplyErr>> + Send>(
         &self,
         command: Box<RawValue>,
         submit: impl Fn(Box<RawValue>) -> F + Send + Sync,
     ) -> Result<Box<RawValue>, ReplyErr> {
         let Some(layers) = self.layers() else { return submit(command).await };
         let call = call_in(self.methods, &command)?;
-        let (name, submit, is_replay) = (call.method.clone(), &submit, &AtomicBool::new(false));
-        let submit = move |command| async move {
-            let (outcome, is_stored) = read_replay(submit(command).await?);
-            is_replay.store(is_stored, Ordering::Relaxed);
+        let method = call.method.clone();
+        // Layers see the plain result of the method. So the outcome is unwrapped for them and wrapped again afterwards,
+        // and this flag remembers whether it was a replay for an idempotency key.
+        let is_replay = &AtomicBool::new(false);
+        let submit = &submit;
+        let submit_and_unwrap = move |command| async move {
+            let (outcome, is_replayed) = read_replay(submit(command).await?);
+            is_replay.store(is_replayed, Ordering::Relaxed);
             Ok(read_outcome(outcome))
         };
-        let outcome = write_outcome(&name, through(self.methods, &layers, call, submit).await?.map(text));
-        json(if is_replay.load(Ordering::Relaxed) { write_replay(&outcome) } else { outcome })
+        let result = run_layers(self.methods, &layers, call, submit_and_unwrap).await?;
+        let mut outcome = write_outcome(&method, result.map(into_text));
+        if is_replay.load(Ordering::Relaxed) {
+            outcome = write_replay(&outcome);
+        }
+        into_json(outcome)
     }
 
-    /// Runs the command of a cluster client.
-    async fn submit_own(&self, args: SubmitArgs, key: Option<&KeyHeader>) -> Result<Box<RawValue>, ReplyErr> {
+    /// Runs the command of a cluster client at this node, which must lead.
+    async fn submit_here(&self, args: SubmitArgs, key: Option<&KeyHeader>) -> Result<Box<RawValue>, ReplyErr> {
         let SubmitArgs { ticket, command } = args;
         let submit = move |command: Box<RawValue>| async move {
             let Some(key) = key else { return self.rsm.submit_raw(&command, ticket).await };
             let call = call_in(self.methods, &command)?;
-            let key = self.keys.bind(key.clone(), &call.method, &text(call.arguments));
+            let key = self.keys.bind(key.clone(), &call.method, &into_text(call.arguments));
             let caller = caller_name::current(self.rsm.raft().cluster());
-            let key = key.map(|key| LoggedKey::new(caller.as_deref(), &key));
             let caller = caller.as_deref();
+            let key = key.map(|key| LoggedKey::new(caller, &key));
             self.rsm.submit(Submission { command: &command, checked: None, ticket, caller, key }).await
         };
-        self.submit_through(command, submit).await
+        self.submit_through_layers(command, submit).await
     }
 
-    /// Takes the command of a cluster client to the leader.
-    async fn submit_anywhere(
+    /// Takes the command of a cluster client to the leader, which the client cannot reach itself.
+    async fn submit_at_leader(
         &self,
         args: SubmitArgs,
         key: Option<&KeyHeader>,
@@ -92,18 +105,19 @@ impl<S: Rsm> Layered<S> {
     ) -> Result<Box<RawValue>, ReplyErr> {
         let SubmitArgs { ticket, command } = args;
         let submit = move |command: Box<RawValue>| async move {
-            let (method, call) = (self.methods.check_command(command.get())?, call_in(self.methods, &command)?);
-            let key = key.and_then(|key| self.keys.bind(key.clone(), &call.method, &text(call.arguments)));
+            let method = self.methods.check_command(command.get())?;
+            let call = call_in(self.methods, &command)?;
+            let key = key.and_then(|key| self.keys.bind(key.clone(), &call.method, &into_text(call.arguments)));
             let request = Request { command: &command, method, ticket, key, announce: None };
             // Only the outer call has the headers that the layers of the leader need.
-            self.at_leader(context.clone().scope(self.leader.submit(request))).await
+            self.await_forwarded(context.clone().scope(self.leader.submit(request))).await
         };
-        self.submit_through(command, submit).await
+        self.submit_through_layers(command, submit).await
     }
 
     /// Awaits a call that this node forwards. Its error names no leader, which a client would take for a refusal to
     /// forward. Without a leader, the client is better off at another node than waiting here.
-    async fn at_leader<T>(&self, call: impl Future<Output = Result<T, ReplyErr>>) -> Result<T, ReplyErr> {
+    async fn await_forwarded<T>(&self, call: impl Future<Output = Result<T, ReplyErr>>) -> Result<T, ReplyErr> {
         if self.rsm.raft().status().leader.is_none() {
             return Err(ReplyErr::WrongLeader { leader: None, submitted: false });
         }
@@ -113,35 +127,51 @@ impl<S: Rsm> Layered<S> {
         })
     }
 
+    /// Runs a command that a follower has forwarded to this node.
     async fn submit_forwarded(&self, forwarded: ForwardedCommand) -> Result<Box<RawValue>, ReplyErr> {
-        let (ticket, origin) = (forwarded.ticket, forwarded.origin.as_deref());
+        let ticket = forwarded.ticket;
+        let origin = forwarded.origin.as_deref();
         let submit = move |command: Box<RawValue>| async move {
-            let sender = self.sender();
-            self.rsm.submit(sender.submission(&command, ticket, origin)).await
+            let forwarder = self.forwarder();
+            self.rsm.submit(forwarder.submission(&command, ticket, origin)).await
         };
-        self.submit_through(forwarded.command, submit).await
+        self.submit_through_layers(forwarded.command, submit).await
     }
 
-    fn sender(&self) -> Sender {
-        if self.is_from_node() { Sender::Node } else { Sender::Other(caller_name::current(self.rsm.raft().cluster())) }
+    /// Who has sent the current call of `rsm.forward`.
+    fn forwarder(&self) -> Forwarder {
+        if self.is_from_node() {
+            Forwarder::Node
+        } else {
+            Forwarder::Other(caller_name::current(self.rsm.raft().cluster()))
+        }
     }
 
-    async fn query_through(&self, layers: &WrappedLayers, question: &RawValue) -> Result<Box<RawValue>, ReplyErr> {
-        let ask = |question| async move { Ok(Ok(bytes_of(self.inner.query(QueryArgs { question }).await?.answer))) };
-        let answer = through(self.methods, layers, call_in(self.methods, question)?, ask).await?;
-        json(text(answer.map_err(ReplyErr::Failed)?))
+    /// Answers a query inside the layers.
+    async fn query_through_layers(
+        &self,
+        layers: &WrappedLayers,
+        question: &RawValue,
+    ) -> Result<Box<RawValue>, ReplyErr> {
+        let ask = |question| async move {
+            let reply = self.inner.query(QueryArgs { question }).await?;
+            Ok(Ok(bytes_of(reply.answer)))
+        };
+        let answer = run_layers(self.methods, layers, call_in(self.methods, question)?, ask).await?;
+        into_json(into_text(answer.map_err(ReplyErr::Failed)?))
     }
 }
 
 /// Who has sent forwarded commands.
-enum Sender {
+enum Forwarder {
     /// A node with a certificate, which may name their callers.
     Node,
     /// Anybody else, with the name that the layers have recognized.
     Other(Option<String>),
 }
 
-impl Sender {
+impl Forwarder {
+    /// Prepares a forwarded command for the log. The caller that `origin` names counts only if a node has sent it.
     fn submission<'a>(
         &'a self,
         command: &'a RawValue,
@@ -149,7 +179,10 @@ impl Sender {
         origin: Option<&'a CommandOrigin>,
     ) -> Submission<'a> {
         let named = origin.and_then(|origin| origin.caller.as_deref());
-        let caller = if let Self::Other(recognized) = self { recognized.as_deref() } else { named };
+        let caller = match self {
+            Self::Node => named,
+            Self::Other(recognized) => recognized.as_deref(),
+        };
         // A key must be the same at every node, even if only the follower can recognize its caller.
         let key = origin.and_then(|origin| origin.key.as_ref()).map(|key| LoggedKey::new(caller.or(named), key));
         Submission { command, checked: None, ticket, caller, key }
@@ -163,54 +196,66 @@ fn call_in(methods: &Methods, logged: &RawValue) -> Result<Call, ReplyErr> {
     Ok(Call::new(method.name, arguments.to_owned()))
 }
 
-/// Runs the layers around `run`. The outer error says that the method has not given a result.
-async fn through<F: Future<Output = Result<RpcResult<Bytes>, ReplyErr>> + Send>(
+/// Runs the layers around `run`, which takes the call in the form of the log.
+///
+/// The inner result is that of the method, as the layers have left it. The outer error says that the method has not
+/// given a result: a layer has refused the call, or the node could not run it.
+async fn run_layers<F: Future<Output = Result<RpcResult<Bytes>, ReplyErr>> + Send>(
     methods: &Methods,
     layers: &WrappedLayers,
     call: Call,
     run: impl Fn(Box<RawValue>) -> F + Send + Sync,
 ) -> Result<RpcResult<Bytes>, ReplyErr> {
-    // Layers know only `RpcError`, and the client needs to learn which node leads.
-    let ending = Mutex::new(None);
-    let (run, noted) = (&run, &ending);
-    let finish = move |call: Call| async move {
+    // Layers know only `RpcError`, and the client needs to learn which node leads. So the node's own error is noted
+    // beside them. The value stays `None` if no layer passes the call on, and is `Ok` once the method has a result.
+    let node_result = &Mutex::new(None);
+    let run = &run;
+    let innermost = move |call: Call| async move {
         let method = call.descriptor.ok_or_else(|| methods.unknown(&call.method))?;
         let result = run(LoggedCall::write(method.name, &call.arguments)?).await;
-        *noted.lock() = Some(result.as_ref().map(drop).map_err(Clone::clone));
+        *node_result.lock() = match &result {
+            Ok(_) => Some(Ok(())),
+            Err(error) => Some(Err(error.clone())),
+        };
         result?
     };
-    let result = layers.run(call, methods.method, finish).await;
-    let ending = ending.lock().take();
-    match (result, ending) {
-        (Err(error), None | Some(Err(ReplyErr::Failed(_)))) => Err(ReplyErr::Failed(error)),
-        (Err(_), Some(Err(error))) => Err(error),
-        (result, _) => Ok(result),
+    let layers_error = match layers.run(call, methods.method, innermost).await {
+        Ok(reply) => return Ok(Ok(reply)),
+        Err(error) => error,
+    };
+    match node_result.lock().take() {
+        Some(Ok(())) => Ok(Err(layers_error)),
+        None | Some(Err(ReplyErr::Failed(_))) => Err(ReplyErr::Failed(layers_error)),
+        Some(Err(node_error)) => Err(node_error),
     }
 }
 
+/// Refuses a batch that has an idempotency key in its headers, because a key belongs to a single command.
 fn refuse_shared_key() -> RpcResult<()> {
     let has_key = CallContext::current().is_some_and(|context| context.headers.contains_key(&IDEMPOTENCY_KEY));
     if has_key { Err(key_header::covers_many()) } else { Ok(()) }
 }
 
-fn text(reply: Bytes) -> String {
+fn into_text(reply: Bytes) -> String {
     String::from_utf8_lossy(&reply).into_owned()
 }
 
-fn json(reply: String) -> Result<Box<RawValue>, ReplyErr> {
+/// Checks that a reply is still JSON after the layers, which may have replaced it.
+fn into_json(reply: String) -> Result<Box<RawValue>, ReplyErr> {
     let malformed = |error| ReplyErr::Failed(RpcError::internal(format!("a layer's reply is not JSON: {error}")));
     RawValue::from_string(reply).map_err(malformed)
 }
 
 /// The reply to a batch, without the outcomes for which it has no room.
-fn bounded(results: Vec<Result<Box<RawValue>, ReplyErr>>) -> BatchReply {
+fn batch_reply(results: Vec<Result<Box<RawValue>, ReplyErr>>) -> BatchReply {
     let mut bytes = 0;
-    let outcomes = results.into_iter().map(|result| {
+    let mut outcomes = Vec::with_capacity(results.len());
+    for result in results {
         let outcome = if bytes >= BATCH_REPLY_BYTES { BatchOutcome::Omitted } else { result.into() };
         bytes += outcome.bytes();
-        outcome
-    });
-    BatchReply { outcomes: outcomes.collect() }
+        outcomes.push(outcome);
+    }
+    BatchReply { outcomes }
 }
 
 #[traitwire::async_trait]
@@ -218,13 +263,15 @@ impl<S: Rsm> Rsm for Layered<S> {
     async fn submit(&self, args: SubmitArgs) -> Result<SubmitReply, ReplyErr> {
         let context = CallContext::current().unwrap_or_default();
         let key = KeyHeader::read(&context)?;
-        let (reply, is_replay) = read_replay(if context.headers.contains_key(&FORWARD) {
-            Box::pin(self.submit_anywhere(args, key.as_ref(), &context)).await?
+        // The first two futures are boxed, so that they do not enlarge the future of a call that needs neither.
+        let outcome = if context.headers.contains_key(&FORWARD) {
+            Box::pin(self.submit_at_leader(args, key.as_ref(), &context)).await?
         } else if key.is_some() || self.layers().is_some() {
-            Box::pin(self.submit_own(args, key.as_ref())).await?
+            Box::pin(self.submit_here(args, key.as_ref())).await?
         } else {
             return self.inner.submit(args).await;
-        });
+        };
+        let (reply, is_replay) = read_replay(outcome);
         if is_replay {
             self.rsm.raft().metrics().replays.inc();
             key_header::mark_replay(&context);
@@ -236,17 +283,21 @@ impl<S: Rsm> Rsm for Layered<S> {
         refuse_shared_key()?;
         self.rsm.raft().metrics().forwarded_commands.inc_by(commands.len() as u64);
         if commands.len() == 1 || self.layers().is_some() {
-            return Ok(bounded(join_all(commands.into_iter().map(|command| self.submit_forwarded(command))).await));
+            let submitted = commands.into_iter().map(|command| self.submit_forwarded(command));
+            return Ok(batch_reply(join_all(submitted).await));
         }
-        let sender = self.sender();
-        let mut all: Vec<_> =
-            commands.iter().map(|it| sender.submission(&it.command, it.ticket, it.origin.as_deref())).collect();
-        Ok(BatchReply { outcomes: self.rsm.submit_all(&mut all).await? })
+        // Without layers, the commands enter the log together.
+        let forwarder = self.forwarder();
+        let mut submissions: Vec<_> = commands
+            .iter()
+            .map(|forwarded| forwarder.submission(&forwarded.command, forwarded.ticket, forwarded.origin.as_deref()))
+            .collect();
+        Ok(BatchReply { outcomes: self.rsm.submit_all(&mut submissions).await? })
     }
 
     async fn query(&self, args: QueryArgs) -> Result<QueryReply, ReplyErr> {
         let Some(layers) = self.layers() else { return self.inner.query(args).await };
-        Ok(QueryReply { answer: Box::pin(self.query_through(&layers, &args.question)).await? })
+        Ok(QueryReply { answer: Box::pin(self.query_through_layers(&layers, &args.question)).await? })
     }
 
     async fn submit_batch(&self, args: SubmitBatchArgs) -> Result<BatchReply, ReplyErr> {
@@ -255,14 +306,15 @@ impl<S: Rsm> Rsm for Layered<S> {
             return self.inner.submit_batch(args).await;
         }
         let SubmitBatchArgs { session, answered_below, commands } = args;
+        // One invalid command fails the batch before any has run.
         for NumberedCommand { command, .. } in &commands {
             self.methods.check_command(command.get())?;
         }
         let submitted = commands.into_iter().map(|NumberedCommand { number, command }| {
             let ticket = Some(Ticket { session, number, answered_below });
-            self.submit_own(SubmitArgs { ticket, command }, None)
+            self.submit_here(SubmitArgs { ticket, command }, None)
         });
-        Ok(bounded(join_all(submitted).await))
+        Ok(batch_reply(join_all(submitted).await))
     }
 
     async fn query_batch(&self, args: QueryBatchArgs) -> Result<BatchReply, ReplyErr> {
@@ -270,18 +322,20 @@ impl<S: Rsm> Rsm for Layered<S> {
         let mut reply = BatchReply { outcomes: Vec::new() };
         // Answers can be large, and those that wait here count in no limit of the server.
         for questions in args.questions.chunks(QUERIES_AT_ONCE) {
-            if reply.outcomes.iter().map(BatchOutcome::bytes).sum::<usize>() >= BATCH_REPLY_BYTES {
+            let reply_bytes: usize = reply.outcomes.iter().map(BatchOutcome::bytes).sum();
+            if reply_bytes >= BATCH_REPLY_BYTES {
                 break;
             }
-            let asked = questions.iter().map(|question| self.query_through(&layers, question));
-            reply.outcomes.extend(bounded(join_all(asked).await).outcomes);
+            let asked = questions.iter().map(|question| self.query_through_layers(&layers, question));
+            reply.outcomes.extend(batch_reply(join_all(asked).await).outcomes);
         }
         reply.outcomes.resize(args.questions.len(), BatchOutcome::Omitted);
         Ok(reply)
     }
 
     async fn open_session(&self) -> Result<SessionReply, ReplyErr> {
-        if !CallContext::current().is_some_and(|context| context.headers.contains_key(&FORWARD)) {
+        let asks_to_forward = CallContext::current().is_some_and(|context| context.headers.contains_key(&FORWARD));
+        if !asks_to_forward {
             return self.inner.open_session().await;
         }
         let open = |route: Route<RsmStub>| async move {
@@ -290,7 +344,7 @@ impl<S: Rsm> Rsm for Layered<S> {
                 Route::Remote(stub) => stub.open_session().await,
             }
         };
-        self.at_leader(self.leader.call(0, open)).await
+        self.await_forwarded(self.leader.call(0, open)).await
     }
 
     async fn read_index(&self) -> Result<ReadIndexReply, ReplyErr> {

@@ -1,4 +1,6 @@
 //! Work that only the leader does.
+//!
+//! Its fencing token is an index of the log and not the term, because a restored cluster may repeat terms.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -19,6 +21,9 @@ use crate::services::raft::Term;
 
 /// The pause before a task that has failed starts again.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
+/// The pause before a leader tries again to get its fencing token.
+const TOKEN_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The task of a leader, without its type.
 pub(crate) type Task = Box<dyn Fn(Leading) -> BoxFuture<'static, RpcResult<()>> + Send + Sync>;
@@ -82,12 +87,13 @@ impl<R: Replicated> LocalServer<R> {
 
 impl DynReplica {
     pub(crate) fn while_leading(&self, task: Task) -> AbortHandle {
-        let (rsm, client) = (self.node().rsm().clone(), RpcClient::in_process(self.services()));
+        let rsm = self.node().rsm().clone();
+        let client = RpcClient::in_process(self.services());
         let run = async move {
             tokio::select! {
                 biased;
                 _ = rsm.join() => {}
-                () = in_each_term(&rsm, &client, &task) => {}
+                () = run_in_each_term(&rsm, &client, &task) => {}
             }
         };
         tokio::spawn(run).abort_handle()
@@ -97,43 +103,53 @@ impl DynReplica {
 impl DynLocalServer {
     pub(crate) fn while_leading(&self, task: Task) -> AbortHandle {
         let leading = Leading { term: 1, token: self.revision(), client: self.client() };
-        tokio::spawn(async move { repeat(&task, leading).await }).abort_handle()
+        tokio::spawn(async move { run_until_ok(&task, leading).await }).abort_handle()
     }
 }
 
-async fn in_each_term(rsm: &DynRsm, client: &RpcClient, task: &Task) {
+/// Runs the task once in each term in which this node leads, and drops it when that leadership ends.
+async fn run_in_each_term(rsm: &DynRsm, client: &RpcClient, task: &Task) {
     let mut status = rsm.raft().watch();
     loop {
-        let Ok(term) = status.wait_for(|it| it.role == RaftRole::Leader).await.map(|it| it.term) else { return };
+        let term = match status.wait_for(|status| status.role == RaftRole::Leader).await {
+            Ok(status) => status.term,
+            // The node has stopped.
+            Err(_) => return,
+        };
         let work = async {
-            let token = token_of(rsm, term).await;
-            repeat(task, Leading { term, token, client: client.clone() }).await;
+            let token = fencing_token(rsm, term).await;
+            run_until_ok(task, Leading { term, token, client: client.clone() }).await;
+            // A task that has finished does not start again in this term.
             std::future::pending::<()>().await;
         };
+        let leadership_ends = status.wait_for(|status| status.role != RaftRole::Leader || status.term != term);
         tokio::select! {
             biased;
-            _ = status.wait_for(|it| it.role != RaftRole::Leader || it.term != term).map(drop) => {}
+            _ = leadership_ends.map(drop) => {}
             () = work => {}
         }
     }
 }
 
-/// A committed index of this term. Those of a later term follow all of them in the log. The term may have no entry yet,
-/// so this writes one without effect.
-async fn token_of(rsm: &DynRsm, term: Term) -> u64 {
+/// Waits for a committed index of this term. Those of a later term follow all of them in the log.
+async fn fencing_token(rsm: &DynRsm, term: Term) -> u64 {
     loop {
-        if rsm.note_time().await.is_ok()
+        // The term may have no entry yet, so this writes one without effect.
+        let has_entry = rsm.note_time().await.is_ok();
+        if has_entry
             && let Ok(index) = rsm.read_index().await
             && rsm.raft().status().term == term
         {
             return index;
         }
-        sleep(RESTART_PAUSE / 10).await;
+        sleep(TOKEN_RETRY_PAUSE).await;
     }
 }
 
-async fn repeat(task: &Task, leading: Leading) {
+/// Runs the task, and again after each error or panic.
+async fn run_until_ok(task: &Task, leading: Leading) {
     loop {
+        // The call is inside the future, so that a panic in it is caught too.
         let error = match AssertUnwindSafe(async { task(leading.clone()).await }).catch_unwind().await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),

@@ -17,9 +17,9 @@ use traitwire::sync::Mutex;
 use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcError, RpcResult, Server, ServiceDescriptor};
 
 use super::Replicated;
-use super::follow::{Answer, Emits, Emitted, Followed, LiveQueries, follow};
+use super::follow::{Emits, Emitted, LiveQueries, QueryAnswer, StreamSource, follow};
 use super::methods::Methods;
-use super::undo::{DynState, Typed, Undo};
+use super::undo::{DynState, TypedState, Undo};
 use crate::rsm::ApplyContext;
 use crate::rsm::effects::{Effects, Queue};
 use crate::rsm::idempotency::IdempotencyCache;
@@ -30,7 +30,7 @@ use crate::services::replicated::retries::RecentCommands;
 /// The longest sleep of a stream that waits for the next timer.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
-/// Replicated services without a log or a disk, for tests and for programs with a single server. The generated
+/// Replicated services without a log or a disk, for tests and for applications with one server. The generated
 /// `CounterServer` is this type for the service `Counter`.
 ///
 /// ```
@@ -67,10 +67,10 @@ pub struct LocalServer<R: Replicated> {
 
 impl<R: Replicated> LocalServer<R> {
     /// Serves `state` from memory. Revisions begin with the time in microseconds, so that they also grow when the
-    /// program starts again.
+    /// application starts again.
     pub fn local(state: R::State) -> Self {
         Self {
-            inner: DynLocalServer::new(Box::new(Typed::<R>(state)), Methods::for_services::<R>()),
+            inner: DynLocalServer::new(Box::new(TypedState::<R>(state)), Methods::for_services::<R>()),
             services: PhantomData,
         }
     }
@@ -89,12 +89,12 @@ impl<R: Replicated> LocalServer<R> {
         self.peek_at(|_, state| look(state))
     }
 
-    /// The same, with the revision of the last command.
+    /// Like [`LocalServer::peek`], with the revision of the last command.
     pub fn peek_at<T>(&self, look: impl FnOnce(u64, &R::State) -> T) -> T {
-        let inner = self.inner.0.now();
-        let state: &dyn Any = &*inner.state;
-        let Typed::<R>(state) = state.downcast_ref().expect("a server has the type of its state");
-        look(inner.revision, state)
+        let locked = self.inner.0.lock_current();
+        let state: &dyn Any = &*locked.state;
+        let TypedState::<R>(state) = state.downcast_ref().expect("a server has the type of its state");
+        look(locked.revision, state)
     }
 
     /// Moves the clock forward, and runs the timers that become due.
@@ -109,13 +109,15 @@ impl<R: Replicated> LocalServer<R> {
 
     /// The number of timers that have not run yet.
     pub fn pending_timers(&self) -> usize {
-        let _current = self.inner.0.now();
+        // Taking the lock runs the timers that are due.
+        let _guard = self.inner.0.lock_current();
         self.inner.0.effects.timer_count()
     }
 
     /// The number of timers that have panicked.
     pub fn failed_timers(&self) -> usize {
-        let _current = self.inner.0.now();
+        // Taking the lock runs the timers that are due.
+        let _guard = self.inner.0.lock_current();
         self.inner.0.effects.failed_count()
     }
 }
@@ -128,7 +130,8 @@ impl<R: Emits> LocalServer<R> {
     pub fn take_events(&self) -> Vec<R::Event> {
         let mut all = Vec::new();
         self.inner.take_events(&mut |item| {
-            all.extend(serde_json::from_slice::<Emitted<_>>(item).unwrap_or_else(|error| panic!("{error}")).events);
+            let emitted: Emitted<_> = serde_json::from_slice(item).unwrap_or_else(|error| panic!("{error}"));
+            all.extend(emitted.events);
         });
         all
     }
@@ -183,12 +186,15 @@ impl<R: Replicated> Server for LocalServer<R> {
 
 /// A [`LocalServer`] without the type of its services. Methods that both have are documented there.
 #[derive(Clone)]
-pub(crate) struct DynLocalServer(Arc<Shared>);
+pub(crate) struct DynLocalServer(Arc<LocalNode>);
 
-struct Shared {
-    inner: Mutex<Inner>,
+/// What the clones of a local server share. It does for one process what a node does for a cluster.
+struct LocalNode {
+    locked: Mutex<LockedState>,
     methods: &'static Methods,
-    began: (Instant, SystemTime),
+    /// When log time was 0, and the date at that moment.
+    began_at: Instant,
+    began_date: SystemTime,
     effects: AssertUnwindSafe<Effects>,
     live: LiveQueries,
     key_rules: KeyRules,
@@ -196,26 +202,30 @@ struct Shared {
     cluster: Arc<str>,
 }
 
-struct Inner {
+/// All that a command changes, apart from its timers and events.
+struct LockedState {
     state: Box<dyn DynState>,
     undo: Undo,
     keys: IdempotencyCache,
-    /// By their arguments alone, which spares a copy.
+    /// Recognizes retries without a key. It knows commands by their arguments alone, which spares a copy.
     recent: RecentCommands,
     /// Grows with each command.
     revision: u64,
+    /// The log time of the state.
     time_ms: u64,
+    /// How far [`LocalServer::advance`] has moved the clock in all.
     advanced: Duration,
     /// The revision of the last event that a test has taken.
-    taken: u64,
+    taken_revision: u64,
 }
 
 impl DynLocalServer {
     fn new(state: Box<dyn DynState>, methods: &'static Methods) -> Self {
-        let began = (Instant::now(), SystemTime::now());
-        let time = began.1.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let revision = u64::try_from(time.as_micros()).unwrap_or_default();
-        let inner = Mutex::new(Inner {
+        let began_at = Instant::now();
+        let began_date = SystemTime::now();
+        let since_1970 = began_date.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let revision = u64::try_from(since_1970.as_micros()).unwrap_or_default();
+        let locked = Mutex::new(LockedState {
             state,
             undo: Undo::default(),
             keys: IdempotencyCache::default(),
@@ -223,12 +233,20 @@ impl DynLocalServer {
             revision,
             time_ms: 0,
             advanced: Duration::ZERO,
-            taken: revision,
+            taken_revision: revision,
         });
         let effects = AssertUnwindSafe(Effects::default());
         effects.begin_at(revision);
-        let (live, key_rules) = (LiveQueries::default(), KeyRules::new(methods.services));
-        Self(Arc::new(Shared { inner, methods, began, effects, live, key_rules, cluster: "".into() }))
+        Self(Arc::new(LocalNode {
+            locked,
+            methods,
+            began_at,
+            began_date,
+            effects,
+            live: LiveQueries::default(),
+            key_rules: KeyRules::new(methods.services),
+            cluster: "".into(),
+        }))
     }
 
     pub(super) fn client(&self) -> RpcClient {
@@ -241,88 +259,115 @@ impl DynLocalServer {
     }
 
     fn advance(&self, time: Duration) {
-        self.0.inner.lock().advanced += time;
-        drop(self.0.now());
+        self.0.locked.lock().advanced += time;
+        // Taking the lock runs the timers that have become due.
+        drop(self.0.lock_current());
     }
 
     fn run_timers(&self) -> impl Future<Output = ()> + use<> {
-        let (shared, mut next_due) = (Arc::downgrade(&self.0), self.0.effects.next_due_ms());
+        // The future holds the server only while it runs timers, so that it ends with the server.
+        let weak_node = Arc::downgrade(&self.0);
+        let mut next_due = self.0.effects.next_due_ms();
         async move {
-            while let Some(wait) = shared.upgrade().map(|shared| shared.time_until(&mut next_due)) {
-                let _has_changed = timeout(wait, next_due.changed()).await;
+            loop {
+                let wait = match weak_node.upgrade() {
+                    Some(node) => node.run_due_timers(&mut next_due),
+                    None => return,
+                };
+                // The wait also ends if another timer becomes the first.
+                let _ = timeout(wait, next_due.changed()).await;
             }
         }
     }
 
     /// Passes the JSON of each new [`Emitted`] to `take`.
     fn take_events(&self, take: &mut dyn FnMut(&[u8])) {
-        let mut inner = self.0.now();
+        let mut locked = self.0.lock_current();
         let stream = self.0.methods.event_stream().unwrap_or_default();
         loop {
-            let page = self.0.effects.events_after(stream, inner.taken).unwrap_or_else(|error| panic!("{error}"));
+            let page =
+                self.0.effects.events_after(stream, locked.taken_revision).unwrap_or_else(|error| panic!("{error}"));
             let Some((last, _)) = page.last() else { return };
-            inner.taken = *last;
-            page.iter().for_each(|(_, item)| take(item));
+            locked.taken_revision = *last;
+            for (_, item) in &page {
+                take(item);
+            }
         }
     }
 }
 
-impl Shared {
-    /// The state at the current time, after all timers up to that.
-    fn now(&self) -> MutexGuard<'_, Inner> {
-        let mut inner = self.inner.lock();
-        let now_ms = u64::try_from((self.began.0.elapsed() + inner.advanced).as_millis()).unwrap_or(u64::MAX);
-        let mut left = None;
+impl LocalNode {
+    /// Locks the state and brings it to the current time, which runs all timers up to that.
+    fn lock_current(&self) -> MutexGuard<'_, LockedState> {
+        let mut locked = self.locked.lock();
+        let elapsed = self.began_at.elapsed() + locked.advanced;
+        let now_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        // A millisecond has room for the timers that are pending when it begins. So time passes even if a timer sets
+        // itself again without a wait. This is `None` before the first timer.
+        let mut room_in_millisecond: Option<usize> = None;
         while let Some(timer) = self.effects.take_due(now_ms) {
-            // A millisecond has room for the timers that are pending when it begins. So time passes even if a timer
-            // sets itself again without a wait.
-            let time_ms = timer.due_ms.max(inner.time_ms + u64::from(left == Some(0)));
-            left = left.filter(|_| time_ms == inner.time_ms).map(|left| left - 1).or(Some(self.effects.timer_count()));
-            inner.time_ms = time_ms;
-            if let Ok((method, arguments)) = LoggedCall::parts(timer.call())
-                && self.run(&mut inner, None, method, arguments).is_err()
-            {
+            let earliest_ms = if room_in_millisecond == Some(0) { locked.time_ms + 1 } else { locked.time_ms };
+            let time_ms = timer.due_ms.max(earliest_ms);
+            room_in_millisecond = match room_in_millisecond {
+                Some(room) if time_ms == locked.time_ms => Some(room - 1),
+                Some(_) | None => Some(self.effects.timer_count()),
+            };
+            locked.time_ms = time_ms;
+            let Ok((method, arguments)) = LoggedCall::parts(timer.call()) else { continue };
+            let result = self.run(&mut locked, None, method, arguments);
+            if result.is_err() {
                 self.effects.put_back(&timer, Queue::Failed, time_ms);
             }
         }
-        inner.time_ms = inner.time_ms.max(now_ms);
-        inner
+        locked.time_ms = locked.time_ms.max(now_ms);
+        locked
     }
 
     /// Runs the timers that are due, and returns how long to sleep before the next.
-    fn time_until(&self, next_due: &mut watch::Receiver<Option<u64>>) -> Duration {
-        let now_ms = self.now().time_ms;
+    fn run_due_timers(&self, next_due: &mut watch::Receiver<Option<u64>>) -> Duration {
+        let now_ms = self.lock_current().time_ms;
         let due_ms = next_due.borrow_and_update().unwrap_or(u64::MAX);
-        Duration::from_millis(due_ms.saturating_sub(now_ms).max(1)).min(SLEEP_MAX)
+        let wait_ms = due_ms.saturating_sub(now_ms).max(1);
+        Duration::from_millis(wait_ms).min(SLEEP_MAX)
     }
 
-    fn context(&self, inner: &Inner, cluster: Option<&Arc<str>>) -> ApplyContext {
-        let time = Duration::from_millis(inner.time_ms);
-        let cx = ApplyContext::new(inner.revision, time, fastrand::u64(..));
-        cx.with_wall_time(self.began.1 + time).for_current_call(cluster.cloned())
+    /// The context of a command or a query. With a `cluster`, it finds the caller of the current call. A timer passes
+    /// `None`, because it has no caller.
+    fn context(&self, locked: &LockedState, cluster: Option<&Arc<str>>) -> ApplyContext {
+        let time = Duration::from_millis(locked.time_ms);
+        let cx = ApplyContext::new(locked.revision, time, fastrand::u64(..));
+        cx.with_wall_time(self.began_date + time).for_current_call(cluster.cloned())
     }
 
-    fn run(&self, inner: &mut Inner, cluster: Option<&Arc<str>>, method: &str, arguments: &str) -> RpcResult<String> {
-        inner.revision += 1;
-        let cx = self.context(inner, cluster);
-        let reply = inner.undo.run(&mut *inner.state, &cx, method, arguments)?;
+    /// Runs a command or a timer as the next revision, and carries out its effects. One that panics has none.
+    fn run(
+        &self,
+        locked: &mut LockedState,
+        cluster: Option<&Arc<str>>,
+        method: &str,
+        arguments: &str,
+    ) -> RpcResult<String> {
+        locked.revision += 1;
+        let cx = self.context(locked, cluster);
+        let reply = locked.undo.run(&mut *locked.state, &cx, method, arguments)?;
         self.effects.take_from(&cx);
-        self.effects.note_changes(inner.revision);
+        self.effects.note_changes(locked.revision);
         reply
     }
 
-    fn answer(&self, method: &str, arguments: &str) -> Answer {
-        let inner = self.now();
-        let cx = self.context(&inner, Some(&self.cluster));
-        let answer = inner.state.answer(&cx, method, arguments);
-        drop(inner);
+    /// Answers a query. Its answer is encoded without the lock, because that can take long.
+    fn answer(&self, method: &str, arguments: &str) -> QueryAnswer {
+        let locked = self.lock_current();
+        let cx = self.context(&locked, Some(&self.cluster));
+        let answer = locked.state.answer(&cx, method, arguments);
+        drop(locked);
         let json = answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from);
-        Answer { json, is_personal: cx.is_personal(), has_read_time: cx.has_read_time() }
+        QueryAnswer { json, is_personal: cx.is_personal(), has_read_time: cx.has_read_time() }
     }
 }
 
 #[traitwire::async_trait]
-impl Followed for Shared {
+impl StreamSource for LocalNode {
     fn effects(&self) -> &Effects {
         &self.effects
     }
@@ -332,14 +377,14 @@ impl Followed for Shared {
     }
 
     fn revision(&self) -> u64 {
-        self.now().revision
+        self.lock_current().revision
     }
 
     async fn catch_up(&self) -> RpcResult<()> {
         Ok(())
     }
 
-    fn try_answer(&self, method: &str, arguments: &str) -> Option<Answer> {
+    fn try_answer(&self, method: &str, arguments: &str) -> Option<QueryAnswer> {
         Some(self.answer(method, arguments))
     }
 
@@ -347,8 +392,9 @@ impl Followed for Shared {
     async fn outdated(&self) -> RpcError {
         let mut next_due = self.effects.next_due_ms();
         loop {
-            let wait = self.time_until(&mut next_due);
-            let _has_changed = timeout(wait, next_due.changed()).await;
+            let wait = self.run_due_timers(&mut next_due);
+            // The wait also ends if another timer becomes the first.
+            let _ = timeout(wait, next_due.changed()).await;
         }
     }
 }

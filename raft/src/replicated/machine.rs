@@ -141,9 +141,11 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
     }
 
     fn check_timer_call(call: &str) -> Result<(), InvalidInput> {
-        LoggedCall::read(call, |name, arguments| match R::method(name).filter(|method| method.is_read_only()) {
-            Some(_) => Err(InvalidInput(format!("`{name}` is a query"))),
-            None => R::check_timer(name, arguments).map_err(invalid),
+        LoggedCall::read(call, |name, arguments| {
+            if R::method(name).is_some_and(|method| method.is_read_only()) {
+                return Err(InvalidInput(format!("`{name}` is a query")));
+            }
+            R::check_timer(name, arguments).map_err(invalid)
         })
     }
 
@@ -175,6 +177,7 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
             }
             self.counts.add(name);
             let result = R::run(&mut self.state, cx, name, arguments).map_err(invalid)?;
+            // Of an error, the digest of the replies gets the code.
             if let Err(error) = &result {
                 cx.add_reply(name, error.code().as_str());
             }
@@ -185,12 +188,14 @@ impl<R: Replicated> RawStateMachine for Machine<R> {
     fn prefetch(&self, upcoming: &mut dyn Iterator<Item = &str>) {
         let mut arguments = upcoming.filter_map(first_member).map(|(_, arguments)| arguments);
         // The arguments may be invalid, and a mere hint must not stop the node.
-        let _panicked = catch_unwind(AssertUnwindSafe(|| (self.prefetch)(&self.state, &mut arguments)));
+        let _ = catch_unwind(AssertUnwindSafe(|| (self.prefetch)(&self.state, &mut arguments)));
     }
 
     fn frees_space_raw(&self, command: &str) -> bool {
         let Ok((name, arguments)) = LoggedCall::parts(command) else { return false };
-        R::method(name).is_some_and(|it| R::frees_space(it.name) || (self.frees_space)(&self.state, it.name, arguments))
+        // The call may use an alias, so the method's own name is looked up.
+        let Some(method) = R::method(name) else { return false };
+        R::frees_space(method.name) || (self.frees_space)(&self.state, method.name, arguments)
     }
 
     fn query_raw(&self, cx: &ApplyContext, query: &str) -> Result<RpcResult<Unwritten>, InvalidInput> {

@@ -1,4 +1,8 @@
 //! Replicated services without their type, so that what serves them is compiled once for all of them.
+//!
+//! `Replica` and `LocalServer` are generic shells that forward to types without parameters, whose names begin with
+//! `Dyn`. Those reach the services through the table of functions here. Keep logic out of the shells: every user
+//! compiles them again after each edit.
 
 use std::ops::RangeInclusive;
 
@@ -36,6 +40,7 @@ impl Methods {
         (self.method)(name).ok_or_else(|| self.unknown(name))
     }
 
+    /// The error for a call of a method that does not exist.
     pub(super) fn unknown(&self, name: &str) -> RpcError {
         unknown_method(&(self.services)(), name)
     }
@@ -44,9 +49,11 @@ impl Methods {
     pub(super) fn checked(&self, method: &MethodDescriptor, arguments: Bytes) -> RpcResult<Bytes> {
         let json = text(&arguments)?;
         let Err(error) = (self.check)(method.name, json) else { return Ok(arguments) };
-        let usual = usual_form(method, (self.parameter)(method.name), json);
-        let usual = usual.filter(|usual| (self.check)(method.name, usual).is_ok());
-        usual.map(|usual| Bytes::copy_from_slice(usual.as_bytes())).ok_or(error)
+        // A caller may have used another accepted form, such as `null` for a method without parameters.
+        match usual_form(method, (self.parameter)(method.name), json) {
+            Some(usual) if (self.check)(method.name, usual).is_ok() => Ok(Bytes::copy_from_slice(usual.as_bytes())),
+            Some(_) | None => Err(error),
+        }
     }
 
     /// Checks a call in the form of the log, and returns the name of its method.
@@ -61,6 +68,7 @@ impl Methods {
         })
     }
 
+    /// The names of the methods that may change the state.
     pub(super) fn command_names(&self) -> Vec<&'static str> {
         let methods = (self.services)().into_iter().flat_map(|service| service.methods);
         methods.filter(|method| !method.is_read_only()).map(|method| method.name).collect()
@@ -70,6 +78,7 @@ impl Methods {
         (self.services)().iter().map(|service| service.name).collect()
     }
 
+    /// The range of versions that each service can run, under the name that its version has in the log.
     pub(super) fn service_versions(&self) -> Vec<(&'static str, RangeInclusive<u32>)> {
         let versions = |service: &ServiceDescriptor| {
             let extensions = service.extensions();
@@ -84,6 +93,7 @@ impl Methods {
     }
 }
 
+/// Turns the error of a check into that of a state machine.
 pub(super) fn invalid(error: RpcError) -> InvalidInput {
     InvalidInput(error.message().to_owned())
 }

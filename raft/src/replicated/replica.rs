@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use traitwire::{HttpServer, Listener, RpcClient, Server, Services};
 
-use super::counts::Reported;
+use super::counts::CallCountCollector;
 use super::follow::LiveQueries;
 use super::layered::Layered;
 use super::machine::MachineAccess;
@@ -48,7 +48,7 @@ impl<R: Replicated> Replica<R> {
         Self::open_machine(config, Machine::new(state))
     }
 
-    /// The same for a machine with settings, such as [`Machine::with_prefetch`].
+    /// Like [`Replica::open`], for a machine with settings, such as [`Machine::with_prefetch`].
     ///
     /// # Errors
     /// See [`OpenError`].
@@ -134,19 +134,29 @@ impl DynReplica {
     }
 
     pub(crate) fn server(&self) -> HttpServer {
-        let (rsm, counts) = (self.node.rsm().clone(), self.access.counts);
-        let counts = Reported(move || rsm.try_peek(|_, machine| counts(machine)));
-        self.node.server(self.services()).metrics(|registry| registry.register_collector(Box::new(counts)))
+        let rsm = self.node.rsm().clone();
+        let counts_of = self.access.counts;
+        let collector = CallCountCollector(move || rsm.try_peek(|_, machine| counts_of(machine)));
+        self.node.server(self.services()).metrics(|registry| registry.register_collector(Box::new(collector)))
     }
 
+    /// All that the node serves: the replicated services, those beside them, and its own.
     pub(super) fn services(&self) -> Services {
-        let Self { node, access, beside, live } = self;
-        let (rsm, keys) = (node.rsm(), Arc::new(KeyRules::new(access.methods.services)));
-        let (leader, access, live) = (node.leader(), *access, live.clone());
-        let service = ReplicaService { rsm: rsm.clone(), leader, access, live, keys: keys.clone() };
-        let services = beside.iter().cloned().fold(Services::new().mount(service), Services::mount);
-        let (rsm, leader, methods) = (rsm.clone(), node.leader(), access.methods);
-        node.mount_with(services, |inner| Arc::new(Layered { inner, rsm, leader, methods, keys }))
+        let methods = self.access.methods;
+        let keys = Arc::new(KeyRules::new(methods.services));
+        let mut services = Services::new().mount(ReplicaService {
+            rsm: self.node.rsm().clone(),
+            leader: self.node.leader(),
+            access: self.access,
+            live: self.live.clone(),
+            keys: keys.clone(),
+        });
+        for server in &self.beside {
+            services = services.mount(server.clone());
+        }
+        let rsm = self.node.rsm().clone();
+        let leader = self.node.leader();
+        self.node.mount_with(services, |inner| Arc::new(Layered { inner, rsm, leader, methods, keys }))
     }
 
     pub(crate) fn node(&self) -> &Arc<DynNode> {

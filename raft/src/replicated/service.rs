@@ -11,7 +11,7 @@ use traitwire::{
 };
 
 use super::Consistency;
-use super::follow::{Answer, Followed, LiveQueries, follow};
+use super::follow::{LiveQueries, QueryAnswer, StreamSource, follow};
 use super::machine::MachineAccess;
 use crate::node::{DynLeaderClient, Request, Route};
 use crate::rsm::effects::Effects;
@@ -26,6 +26,7 @@ use crate::services::rsm::{QueryArgs, ReplyErr, Rsm as _, RsmStub};
 const EARLY_PART: u32 = 8;
 const EARLY_PAUSE: Duration = Duration::from_millis(25);
 
+/// Serves replicated services at a node: takes commands to the leader, and answers queries and streams.
 #[derive(Clone)]
 pub(super) struct ReplicaService {
     pub(super) rsm: Arc<DynRsm>,
@@ -36,7 +37,7 @@ pub(super) struct ReplicaService {
 }
 
 #[traitwire::async_trait]
-impl Followed for ReplicaService {
+impl StreamSource for ReplicaService {
     fn effects(&self) -> &Effects {
         self.rsm.effects()
     }
@@ -54,15 +55,14 @@ impl Followed for ReplicaService {
         self.leader.catch_up().await.map_err(|error| failed(error).not_executed())
     }
 
-    fn try_answer(&self, method: &str, arguments: &str) -> Option<Answer> {
+    fn try_answer(&self, method: &str, arguments: &str) -> Option<QueryAnswer> {
         let (answer, is_personal, has_read_time) = self.rsm.try_peek(|cx, machine| {
-            ((self.access.answer)(machine, cx, method, arguments), cx.is_personal(), cx.has_read_time())
+            let answer = (self.access.answer)(machine, cx, method, arguments);
+            (answer, cx.is_personal(), cx.has_read_time())
         })?;
-        Some(Answer {
-            json: answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from),
-            is_personal,
-            has_read_time,
-        })
+        // The answer is encoded without the lock of the state, because that can take long.
+        let json = answer.flatten().and_then(|mut write| write(String::new())).map(Bytes::from);
+        Some(QueryAnswer { json, is_personal, has_read_time })
     }
 
     async fn outdated(&self) -> RpcError {
@@ -71,33 +71,39 @@ impl Followed for ReplicaService {
 }
 
 impl ReplicaService {
+    /// Answers a query from a state that has every command acknowledged before this call.
     async fn query(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
         let began = Instant::now();
-        // The usual case needs neither retries nor their timer.
+        // Usually this node leads, and then needs neither retries nor their timer.
         let confirmed = if self.rsm.raft().is_leader() { Some(self.rsm.confirm_query().await) } else { None };
         let answer = match confirmed {
             Some(Ok(())) => self.answer(name, args).await,
             Some(Err(ReplyErr::WrongLeader { .. })) | None => Box::pin(self.query_any_leader(name, args)).await,
             Some(Err(error)) => Err(error),
         };
-        answer.map_err(|error| failure(error, began))
+        answer.map_err(|error| error_for_caller(error, began))
     }
 
+    /// Like [`ReplicaService::query`], with retries at whichever node leads.
     async fn query_any_leader(&self, name: &str, args: &Bytes) -> Result<Bytes, ReplyErr> {
-        let _counted = self.leader.count_query();
+        let _count_guard = self.leader.count_query();
         let ask = |route: Route<RsmStub>| async move {
-            let (rsm, query) = (&self.rsm, (name, args));
             match route {
-                Route::Local => rsm.confirm_read().await?,
-                // This node has the same state once it has applied the same entries, and need not fetch the answer.
-                Route::Remote(_) if self.leader.catches_up_with_others().await => {}
-                Route::Remote(stub)
-                    if rsm.large().expects(&query) && rsm.catches_up(stub.read_index().await?.index).await => {}
+                Route::Local => self.rsm.confirm_read().await?,
                 Route::Remote(stub) => {
-                    let question = LoggedCall::write(name, args)?;
-                    let answer = bytes_of(stub.query(QueryArgs { question }).await?.answer);
-                    rsm.large().note(&query, answer.len());
-                    return Ok(answer);
+                    // This node has the same state once it has applied the same entries, and need not fetch the answer.
+                    // That pays if many queries share the read index, or if the answer is large.
+                    let mut is_current = self.leader.catches_up_with_others().await;
+                    if !is_current && self.rsm.large().expects(&(name, args)) {
+                        let read_index = stub.read_index().await?.index;
+                        is_current = self.rsm.catches_up(read_index).await;
+                    }
+                    if !is_current {
+                        let question = LoggedCall::write(name, args)?;
+                        let answer = bytes_of(stub.query(QueryArgs { question }).await?.answer);
+                        self.rsm.large().note(&(name, args), answer.len());
+                        return Ok(answer);
+                    }
                 }
             }
             self.answer(name, args).await
@@ -105,6 +111,7 @@ impl ReplicaService {
         self.leader.call(0, ask).await
     }
 
+    /// Runs a query on the state of this node as it is. The caller makes sure that it is recent enough.
     async fn answer(&self, name: &str, args: &Bytes) -> Result<Bytes, ReplyErr> {
         let look = |cx: &ApplyContext, machine: &dyn DynMachine| (self.access.answer)(machine, cx, name, text(args)?);
         self.rsm.answer(&(name, args), look).await?.flatten().map(Bytes::from).map_err(ReplyErr::Failed)
@@ -112,30 +119,37 @@ impl ReplicaService {
 
     /// Answers a query from the state of this node, which may be behind.
     async fn query_locally(&self, name: &str, args: &Bytes) -> RpcResult<Bytes> {
-        let problem = self.rsm.raft().problems().own();
-        let is_empty = || (self.rsm.applied_index() == 0).then(|| "the node has no state yet".to_owned());
-        if let Some(reason) = problem.or_else(is_empty) {
-            return Err(RpcError::unavailable(reason).not_executed());
+        if let Some(problem) = self.rsm.raft().problems().own() {
+            return Err(RpcError::unavailable(problem).not_executed());
+        }
+        if self.rsm.applied_index() == 0 {
+            return Err(RpcError::unavailable("the node has no state yet").not_executed());
         }
         Ok(self.answer(name, args).await?)
     }
 
     /// Runs a command whose arguments were checked.
     async fn submit(&self, method: &'static MethodDescriptor, args: &Bytes) -> RpcResult<Bytes> {
-        let (context, began) = (CallContext::current().unwrap_or_default(), Instant::now());
-        let (command, ticket) = (LoggedCall::write(method.name, args)?, ticket_header::read(&context.headers)?);
-        let arguments = || first_member(command.get()).expect("it was just written").1;
-        let key = KeyHeader::read(&context)?.and_then(|key| self.keys.bind(key, method.name, arguments()));
+        let context = CallContext::current().unwrap_or_default();
+        let began = Instant::now();
+        let command = LoggedCall::write(method.name, args)?;
+        let ticket = ticket_header::read(&context.headers)?;
+        let key = KeyHeader::read(&context)?.and_then(|header| {
+            let (_, arguments) = first_member(command.get()).expect("it was just written");
+            self.keys.bind(header, method.name, arguments)
+        });
         let may_be_retried = key.is_some() || ticket.is_some() || method.idempotency != Idempotency::None;
         if !may_be_retried && retries::is_retry(&context) {
             Box::pin(self.check_retry(&command)).await?;
         }
-        let announce = (!may_be_retried).then_some(&context);
+        // A gRPC client does not retry once it has the response headers. So if a retry would be unsafe, those leave
+        // before the command can take effect.
+        let announce = if may_be_retried { None } else { Some(&context) };
         let request = Request { command: &command, method: Some(method.name), ticket, key, announce };
         let outcome = self.leader.submit(request).await.map_err(|error| {
             context.allow_retries();
-            let error = failure(error, began);
-            // The application sees only the status of the last attempt.
+            let error = error_for_caller(error, began);
+            // The application sees only the status of the last attempt, and an earlier one may have taken effect.
             if may_be_retried && retries::is_retry(&context) { error.maybe_executed() } else { error }
         })?;
         let (outcome, is_replay) = read_replay(outcome);
@@ -146,24 +160,32 @@ impl ReplicaService {
         read_outcome(outcome)
     }
 
+    /// Refuses the retry of a command without a key or a request id, if an earlier attempt may have taken effect.
     async fn check_retry(&self, command: &RawValue) -> RpcResult<()> {
         let began = Instant::now();
-        self.leader.catch_up().await.map_err(|error| failure(error, began).maybe_executed())?;
+        self.leader.catch_up().await.map_err(|error| error_for_caller(error, began).maybe_executed())?;
         if self.rsm.may_have_run(command).await { Err(retries::refusal()) } else { Ok(()) }
     }
 }
 
-/// gRPC callers expect `deadline_exceeded` once their time is used up, and take `unavailable` as a reason to retry.
-fn failure(error: ReplyErr, began: Instant) -> RpcError {
-    let (is_of_method, error) = (matches!(error, ReplyErr::Failed(_)), RpcError::from(error));
-    let deadline =
-        CallContext::current().filter(|it| it.headers.contains_key("grpc-timeout")).and_then(|it| it.deadline);
-    let is_late = deadline.is_some_and(|end| end <= Instant::now() + began.elapsed() / EARLY_PART + EARLY_PAUSE);
-    if is_of_method || !is_late || error.code() != Code::Unavailable {
+/// The error for a call that began at `began`. It is `deadline_exceeded` instead of `unavailable` if the node has given
+/// up at the deadline of a gRPC caller: those expect that code, and take `unavailable` as a reason to retry.
+fn error_for_caller(error: ReplyErr, began: Instant) -> RpcError {
+    let is_of_method = matches!(error, ReplyErr::Failed(_));
+    let error = RpcError::from(error);
+    if is_of_method || error.code() != Code::Unavailable || !is_at_grpc_deadline(began) {
         return error;
     }
     let late = RpcError::deadline_exceeded(error.message());
     if error.executed() == Executed::No { late.not_executed() } else { late }
+}
+
+/// Whether the current call has a gRPC deadline, and is so close to it that the node gives up.
+fn is_at_grpc_deadline(began: Instant) -> bool {
+    let Some(context) = CallContext::current() else { return false };
+    let Some(deadline) = context.deadline else { return false };
+    let margin = began.elapsed() / EARLY_PART + EARLY_PAUSE;
+    context.headers.contains_key("grpc-timeout") && deadline <= Instant::now() + margin
 }
 
 #[traitwire::async_trait]

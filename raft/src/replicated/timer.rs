@@ -39,10 +39,13 @@ impl<'a, Methods: From<Due<'a>>> Timer<'a, Methods> {
 
     /// Sets the timer to a date. It runs once the leader's system time has passed that, and so at once after an outage.
     pub fn at_date(self, date: SystemTime) -> Methods {
-        self.due(date.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default(), ApplyContext::set_date_timer)
+        let since_1970 = date.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        self.due(since_1970, ApplyContext::set_date_timer)
     }
 
+    /// Fixes the time of the timer. `set` decides whether that is a log time or a date.
     fn due(self, time: Duration, set: SetTimer) -> Methods {
+        // The time is rounded up, so that the timer never runs early.
         let due_ms = u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
         Due { cx: self.cx, key: self.key, due_ms, set }.into()
     }
@@ -73,6 +76,8 @@ pub struct Due<'a> {
 }
 
 impl Due<'_> {
+    /// Sets the timer to call this method with these arguments.
+    ///
     /// # Panics
     /// If JSON cannot hold the arguments. The command has no effect then.
     pub fn call<M: Method<INDEX>, const INDEX: usize>(self, method: &MethodDescriptor, arguments: &M::Arguments) {

@@ -15,17 +15,21 @@ const LOG_BYTES_MIN: usize = 1 << 20;
 
 /// The state of any services.
 pub(super) trait DynState: Any + Send {
-    fn saved(&mut self) -> &mut dyn Snapshot;
+    /// The state, to save or to restore it.
+    fn as_snapshot(&mut self) -> &mut dyn Snapshot;
 
+    /// See [`Replicated::run`].
     fn run(&mut self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<String>>;
 
+    /// See [`Replicated::answer`]. A panic of the query is the outer error.
     fn answer(&self, cx: &ApplyContext, method: &str, arguments: &str) -> RpcResult<RpcResult<Unwritten>>;
 }
 
-pub(super) struct Typed<R: Replicated>(pub(super) R::State);
+/// The state of the services `R`.
+pub(super) struct TypedState<R: Replicated>(pub(super) R::State);
 
-impl<R: Replicated> DynState for Typed<R> {
-    fn saved(&mut self) -> &mut dyn Snapshot {
+impl<R: Replicated> DynState for TypedState<R> {
+    fn as_snapshot(&mut self) -> &mut dyn Snapshot {
         &mut self.0
     }
 
@@ -38,20 +42,25 @@ impl<R: Replicated> DynState for Typed<R> {
     }
 }
 
-/// A command with its context, its method and its arguments.
-type Logged = (ApplyContext, Box<str>, Box<str>);
+/// All that is needed to run a command again.
+struct LoggedCommand {
+    cx: ApplyContext,
+    method: Box<str>,
+    arguments: Box<str>,
+}
 
+/// A snapshot and the commands since, from which the state before a panic can be rebuilt.
 #[derive(Default)]
 pub(super) struct Undo {
     /// The state before the log. `None` if it cannot be saved.
     snapshot: Option<Vec<u8>>,
-    log: Vec<Logged>,
-    /// By how much the log may grow.
+    log: Vec<LoggedCommand>,
+    /// By how many bytes the log may grow. At 0, the next command takes a new snapshot first.
     room: usize,
 }
 
 impl Undo {
-    /// Runs a command. The outer error says that it has not finished.
+    /// Runs a command, and undoes it if it panics. The outer error says that it has not finished.
     pub(super) fn run(
         &mut self,
         state: &mut dyn DynState,
@@ -59,36 +68,53 @@ impl Undo {
         method: &str,
         arguments: &str,
     ) -> RpcResult<RpcResult<String>> {
-        if !state.saved().needs_undo() {
+        if !state.as_snapshot().needs_undo() {
             return state.run(cx, method, arguments);
         }
         if self.room == 0 {
-            let snapshot = read_now(|| state.saved().compact_snapshot()).ok();
-            *self = Self { room: snapshot.as_ref().map_or(0, Vec::len).max(LOG_BYTES_MIN), snapshot, log: Vec::new() };
+            self.take_snapshot(state);
         }
-        // The copy of the context must know the caller once the call is over.
+        // A context looks up its caller on first use. Its copy must know the caller once the call is over.
         cx.caller();
-        let logged = (cx.clone(), method.into(), arguments.into());
-        let (Ok(result), _) = meter::run(Limit::Command, || state.run(cx, method, arguments)) else {
-            if self.rebuild(state) {
-                let message = format!("`{method}` has panicked, and the command has no effect");
-                return Err(RpcError::internal(message).not_executed());
-            }
-            self.room = 0;
-            return Err(RpcError::internal(format!("`{method}` has panicked, and the state cannot be restored")));
-        };
-        self.room = self.room.saturating_sub(size_of::<Logged>() + method.len() + arguments.len());
+        let logged = LoggedCommand { cx: cx.clone(), method: method.into(), arguments: arguments.into() };
+        let (result_or_panic, _) = meter::run(Limit::Command, || state.run(cx, method, arguments));
+        let Ok(result) = result_or_panic else { return Err(self.undo_panic(state, method)) };
+        self.room = self.room.saturating_sub(size_of::<LoggedCommand>() + method.len() + arguments.len());
         self.log.push(logged);
         result
     }
 
-    /// Returns whether the state is again that after the log.
-    fn rebuild(&self, state: &mut dyn DynState) -> bool {
-        let _silent = silence_tracing();
-        let is_restored = self.snapshot.as_deref().is_some_and(|mut bytes| state.saved().restore(&mut bytes).is_ok());
-        for (cx, method, arguments) in self.log.iter().filter(|_| is_restored) {
-            let _answered_before = state.run(&cx.clone(), method, arguments);
+    /// Replaces the snapshot and the log by a snapshot of the current state.
+    fn take_snapshot(&mut self, state: &mut dyn DynState) {
+        self.snapshot = read_now(|| state.as_snapshot().compact_snapshot()).ok();
+        let snapshot_bytes = self.snapshot.as_ref().map_or(0, Vec::len);
+        self.room = snapshot_bytes.max(LOG_BYTES_MIN);
+        self.log = Vec::new();
+    }
+
+    /// Rebuilds the state after a command has panicked, and returns the error for its caller.
+    fn undo_panic(&mut self, state: &mut dyn DynState, method: &str) -> RpcError {
+        let is_rebuilt = self.rebuild(state);
+        if is_rebuilt {
+            let message = format!("`{method}` has panicked, and the command has no effect");
+            return RpcError::internal(message).not_executed();
         }
-        is_restored
+        // The log no longer leads to the state, so the next command begins with a new snapshot.
+        self.room = 0;
+        RpcError::internal(format!("`{method}` has panicked, and the state cannot be restored"))
+    }
+
+    /// Restores the snapshot, and runs the log again. Returns `false` if there is no snapshot that can be restored.
+    fn rebuild(&self, state: &mut dyn DynState) -> bool {
+        let _silence_guard = silence_tracing();
+        let Some(mut snapshot) = self.snapshot.as_deref() else { return false };
+        if state.as_snapshot().restore(&mut snapshot).is_err() {
+            return false;
+        }
+        for command in &self.log {
+            // The caller has had this reply. The context is a copy, so that the logged one stays unused.
+            let _ = state.run(&command.cx.clone(), &command.method, &command.arguments);
+        }
+        true
     }
 }

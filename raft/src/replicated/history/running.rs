@@ -9,7 +9,7 @@ use traitwire::codegen::{text, to_wire};
 use traitwire::sync::Mutex;
 use traitwire::{Bytes, MethodDescriptor, RpcClient, RpcResult, Server, ServiceDescriptor};
 
-use super::{Calls, Line, Tested};
+use super::{Calls, HistoryLine, TestedServices};
 use crate::access::caller_name;
 use crate::replicated::machine::MachineAccess;
 use crate::rsm::effects::Effects;
@@ -24,50 +24,58 @@ const LATER_RUNS_PER_KEY: u32 = 3;
 const LATER_RUNS_MAX: usize = 1_000;
 
 /// A state that runs commands as a node would.
-pub(super) struct Running {
+pub(super) struct HistoryRunner {
     pub(super) machine: Box<dyn DynMachine>,
     pub(super) versions: Versions,
+    /// The index of the last command. Command `n` runs at second `n`.
     pub(super) index: u64,
     /// The time, once it no longer follows from the index.
     pub(super) later_ms: Option<u64>,
     /// The parts that a recorded history has. Services may have been added since.
-    pub(super) places: Option<Tree<usize>>,
+    pub(super) part_positions: Option<Tree<usize>>,
     effects: Effects,
 }
 
-impl Running {
+impl HistoryRunner {
     pub(super) fn new(machine: Box<dyn DynMachine>, versions: Versions) -> Self {
-        Self { machine, versions, index: 0, later_ms: None, places: None, effects: Effects::default() }
+        Self { machine, versions, index: 0, later_ms: None, part_positions: None, effects: Effects::default() }
     }
 
+    /// The context at the current index, which is also the seed of its random numbers.
     pub(super) fn context(&self) -> ApplyContext {
         let time = self.later_ms.map_or(Duration::from_secs(self.index), Duration::from_millis);
         ApplyContext::new(self.index, time, self.index).in_log(self.versions.clone())
     }
 
-    /// Returns the reply to a command, and its digest.
+    /// Runs the next command. Returns its reply, and the digest of that reply.
     pub(super) fn run(&mut self, call: &str, caller: Option<&str>) -> Result<(String, Sums), String> {
         self.index += 1;
-        let (cx, mut digest) = (caller.into_iter().fold(self.context(), ApplyContext::with_caller), None);
+        let mut cx = self.context();
+        if let Some(caller) = caller {
+            cx = cx.with_caller(caller);
+        }
+        let mut digest = None;
         let reply = cx.digesting(&mut digest, || self.machine.apply_raw(&cx, call)).map_err(|error| error.0)?;
         self.effects.take_from(&cx);
         Ok((reply, digest.unwrap_or_default().sums()))
     }
 
     /// Runs a command, and adds its line. Returns its reply.
-    fn record(&mut self, lines: &mut Vec<Line>, call: String, caller: Option<String>) -> RpcResult<String> {
+    fn record(&mut self, lines: &mut Vec<HistoryLine>, call: String, caller: Option<String>) -> RpcResult<String> {
         let (reply, reply_digest) = self.run(&call, caller.as_deref()).map_err(traitwire::RpcError::internal)?;
-        let (later_ms, state_digest) = (self.later_ms, self.digest());
-        lines.push(Line::Command { call, caller, later_ms, reply: reply.clone(), reply_digest, state_digest });
+        let later_ms = self.later_ms;
+        let state_digest = self.digest();
+        lines.push(HistoryLine::Command { call, caller, later_ms, reply: reply.clone(), reply_digest, state_digest });
         Ok(reply)
     }
 
-    fn record_pending_timers(&mut self, lines: &mut Vec<Line>) -> RpcResult<()> {
-        let mut runs = BTreeMap::new();
+    /// Lets time pass after the last call: runs the pending timers, each at its time, and adds their lines.
+    fn record_pending_timers(&mut self, lines: &mut Vec<HistoryLine>) -> RpcResult<()> {
+        let mut runs_by_key = BTreeMap::new();
         for _ in 0..LATER_RUNS_MAX {
             // The last millisecond stands for never.
             let Some(timer) = self.effects.take_due(u64::MAX - 1) else { break };
-            let count = runs.entry(timer.key().to_owned()).or_insert(0);
+            let count = runs_by_key.entry(timer.key().to_owned()).or_insert(0);
             *count += 1;
             if *count <= LATER_RUNS_PER_KEY {
                 self.later_ms = Some(timer.due_ms.max(self.context().time_ms()));
@@ -77,43 +85,61 @@ impl Running {
         Ok(())
     }
 
+    /// The digest of the state, without the services that the recorded history does not know.
     pub(super) fn digest(&self) -> Sums {
         let mut digest = Digest::default();
-        match &self.places {
-            Some(places) => places.add_parts_to(&mut digest, &self.machine.state_parts()),
+        match &self.part_positions {
+            Some(positions) => positions.add_parts_to(&mut digest, &self.machine.state_parts()),
             None => self.machine.add_to_digest(&mut digest),
         }
         digest.sums()
     }
 
+    /// Saves the state, and checks that the snapshot can be read again.
     pub(super) fn snapshot(&self) -> Result<Vec<u8>, String> {
+        let cannot_save = |error| format!("the state cannot be saved: {error}");
+        let check_snapshot = self.machine.machine_type().check_snapshot;
         let mut bytes = Vec::new();
-        let check = self.machine.machine_type().check_snapshot;
-        let saved = self.machine.snapshot().read_to_end(&mut bytes).and_then(|_| check(&mut &bytes[..]));
-        saved.map(|()| bytes).map_err(|error| format!("the state cannot be saved: {error}"))
+        self.machine.snapshot().read_to_end(&mut bytes).map_err(cannot_save)?;
+        check_snapshot(&mut &bytes[..]).map_err(cannot_save)?;
+        Ok(bytes)
     }
 }
 
-pub(super) fn record(tested: &Tested<'_>, versions: Versions, calls: Calls<'_>) -> Result<Vec<Line>, String> {
-    let recorded = Arc::new(Mutex::new((Running::new((tested.first)(), versions), Vec::new())));
+/// Runs the calls of a test on the initial state, and returns the lines of their history without the header.
+pub(super) fn record(
+    tested: &TestedServices<'_>,
+    versions: Versions,
+    calls: Calls<'_>,
+) -> Result<Vec<HistoryLine>, String> {
+    let runner = HistoryRunner::new((tested.initial_state)(), versions);
+    let recording = Arc::new(Mutex::new(Recording { runner, lines: Vec::new() }));
+    let recorder = Recorder { recording: recording.clone(), access: tested.access };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    let client =
-        async { calls(RpcClient::in_process(Recorder { recorded: recorded.clone(), access: tested.access })).await };
-    runtime.map_err(|error| error.to_string())?.block_on(client);
-    let (running, lines) = &mut *recorded.lock();
+    runtime.map_err(|error| error.to_string())?.block_on(async { calls(RpcClient::in_process(recorder)).await });
+
+    let Recording { runner, lines } = &mut *recording.lock();
     if lines.is_empty() {
         return Err("no command was called, so there is no history".to_owned());
     }
-    let parts = Parts::new(&*(tested.first)()).layout();
-    let snapshot = Line::Snapshot { parts, bytes: SnapshotBytes(running.snapshot()?.into()), digest: running.digest() };
-    running.record_pending_timers(lines).map_err(|error| error.to_string())?;
+    // The snapshot is the last line, but holds the state before the pending timers have run.
+    let parts = Parts::new(&*(tested.initial_state)()).layout();
+    let bytes = SnapshotBytes(runner.snapshot()?.into());
+    let snapshot = HistoryLine::Snapshot { parts, bytes, digest: runner.digest() };
+    runner.record_pending_timers(lines).map_err(|error| error.to_string())?;
     lines.push(snapshot);
     Ok(std::mem::take(lines))
 }
 
+/// A history while it is recorded.
+struct Recording {
+    runner: HistoryRunner,
+    lines: Vec<HistoryLine>,
+}
+
 /// Serves a state, and notes its commands.
 struct Recorder {
-    recorded: Arc<Mutex<(Running, Vec<Line>)>>,
+    recording: Arc<Mutex<Recording>>,
     access: MachineAccess,
 }
 
@@ -127,18 +153,19 @@ impl Server for Recorder {
     async fn try_dispatch(&self, name: &str, args: Bytes) -> RpcResult<Bytes> {
         let method = self.access.methods.find(name)?;
         let args = self.access.methods.checked(method, args)?;
-        let (running, lines) = &mut *self.recorded.lock();
+        let Recording { runner, lines } = &mut *self.recording.lock();
         if method.is_read_only() {
-            let mut write = (self.access.answer)(&*running.machine, &running.context(), method.name, text(&args)?)??;
+            let mut write = (self.access.answer)(&*runner.machine, &runner.context(), method.name, text(&args)?)??;
             return write(String::new()).map(Bytes::from);
         }
         let call = LoggedCall::write(method.name, &args)?.get().to_owned();
-        // The time is fixed first, so that a timer which sets itself again cannot keep this going.
-        let now_ms = (running.index + 1) * 1_000;
-        while let Some(timer) = running.effects.take_due(now_ms) {
-            running.record(lines, timer.call().to_owned(), None)?;
+        // The timers that are due by the time of this command run before it. That time is fixed first, so that a timer
+        // which sets itself again cannot keep this going.
+        let now_ms = (runner.index + 1) * 1_000;
+        while let Some(timer) = runner.effects.take_due(now_ms) {
+            runner.record(lines, timer.call().to_owned(), None)?;
         }
-        let reply = running.record(lines, call, caller_name::current(""))?;
+        let reply = runner.record(lines, call, caller_name::current(""))?;
         let outcome = serde_json::value::RawValue::from_string(reply);
         read_outcome(outcome.map_err(|error| traitwire::RpcError::internal(error.to_string()))?)
     }

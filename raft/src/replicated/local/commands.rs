@@ -3,7 +3,7 @@
 use serde_json::value::RawValue;
 use traitwire::{Bytes, CallContext, Idempotency, MethodDescriptor, OrInternal, RpcError, RpcResult};
 
-use super::Shared;
+use super::LocalNode;
 use crate::access::caller_name;
 use crate::rsm::TIMERS_MAX;
 use crate::rsm::idempotency::{KEY_BYTES_DEFAULT, LoggedKey};
@@ -11,35 +11,49 @@ use crate::services::replicated::call::{read_outcome, write_outcome};
 use crate::services::replicated::key_header::{self, KeyHeader};
 use crate::services::replicated::retries;
 
-impl Shared {
+impl LocalNode {
+    /// Runs the command of the current call, or replays the reply that is kept for its idempotency key.
     pub(super) fn submit(&self, descriptor: &MethodDescriptor, arguments: &str) -> RpcResult<Bytes> {
-        let (method, context) = (descriptor.name, CallContext::current());
+        let method = descriptor.name;
+        let context = CallContext::current();
         let is_unsafe_retry =
             descriptor.idempotency == Idempotency::None && context.as_ref().is_some_and(retries::is_retry);
-        let key = context.as_ref().map_or(Ok(None), KeyHeader::read)?;
-        let key = key.and_then(|key| self.key_rules.bind(key, method, arguments));
-        let key = key.map(|key| LoggedKey::new(caller_name::current(&self.cluster).as_deref(), &key));
-        let mut inner = self.now();
-        let (now_ms, frees_space) = (inner.time_ms, || (self.methods.frees_space)(method));
-        if let Some((key, context)) = key.zip(context) {
-            inner.keys.free(now_ms);
-            if let Some(outcome) = inner.keys.find(key, now_ms)? {
+        let key = match &context {
+            Some(context) => self.idempotency_key(context, method, arguments)?,
+            None => None,
+        };
+        let frees_space = || (self.methods.frees_space)(method);
+        let mut locked = self.lock_current();
+        let now_ms = locked.time_ms;
+        if let Some(key) = key
+            && let Some(context) = context
+        {
+            locked.keys.free(now_ms);
+            if let Some(outcome) = locked.keys.find(key, now_ms)? {
                 key_header::mark_replay(&context);
                 return read_outcome(RawValue::from_string(outcome).or_internal()?);
             }
-            inner.keys.usage().check_room(KEY_BYTES_DEFAULT, frees_space)?;
-        } else if is_unsafe_retry && inner.recent.may_contain(arguments) {
+            locked.keys.usage().check_room(KEY_BYTES_DEFAULT, frees_space)?;
+        } else if is_unsafe_retry && locked.recent.may_contain(arguments) {
             return Err(retries::refusal());
         }
         if self.effects.is_full() && !frees_space() {
             let message = format!("{TIMERS_MAX} timers are pending, which is the limit");
             return Err(RpcError::resource_exhausted(message).not_executed());
         }
-        inner.recent.note(arguments, now_ms);
-        let result = self.run(&mut inner, Some(&self.cluster), method, arguments);
+        locked.recent.note(arguments, now_ms);
+        let result = self.run(&mut locked, Some(&self.cluster), method, arguments);
         if let Some(key) = key {
-            inner.keys.keep(key, now_ms, &write_outcome(method, result.clone()));
+            locked.keys.keep(key, now_ms, &write_outcome(method, result.clone()));
         }
         result.map(Bytes::from)
+    }
+
+    /// The idempotency key in the headers of a call, tied to its caller, its method and its arguments.
+    fn idempotency_key(&self, context: &CallContext, method: &str, arguments: &str) -> RpcResult<Option<LoggedKey>> {
+        let Some(header) = KeyHeader::read(context)? else { return Ok(None) };
+        let Some(key) = self.key_rules.bind(header, method, arguments) else { return Ok(None) };
+        let caller = caller_name::current(&self.cluster);
+        Ok(Some(LoggedKey::new(caller.as_deref(), &key)))
     }
 }
