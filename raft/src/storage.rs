@@ -3,6 +3,19 @@
 //! - [`wal`]: a segmented write-ahead log over a [`Disk`], for production.
 //! - [`PersisterStorage`]: one small file that each sync rewrites.
 //! - [`Memory`]: for tests and benchmarks.
+//!
+//! # Invariants
+//!
+//! - Term, vote, truncations and entries reach the disk as one ordered stream.
+//! - A failed sync stops the node and is never retried, because the system may have dropped the data.
+//! - A node never guesses at damaged data that is known to have been synced. It rewrites that data from memory, or
+//!   gives up its incarnation and fetches everything from a leader. It does the latter only after a quorum of the other
+//!   nodes has committed an entry.
+//! - With a [`Wal`], a node's memory does not grow with its log, neither while it runs nor when it starts. The newest
+//!   entries stay in memory. Of the *evicted* ones before them only the terms do, and an [`EntryReader`] reads the
+//!   rest.
+//!
+//! Only `storage/disk/unix.rs` needs Unix. On other systems, opening a data directory fails.
 
 mod access;
 pub mod disk;
@@ -27,7 +40,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::core::{DiskSpace, Op, Restored};
+use crate::core::{DiskSpace, Op, Restored};
 use crate::services::raft::{NodeId, SnapshotBytes, SnapshotMeta};
 
 pub(crate) use access::{Piece, Saving, SnapshotAccess, SnapshotSender};
@@ -72,7 +85,9 @@ pub trait Storage: Send {
     /// # Errors
     /// As [`Storage::sync`]. If only the housekeeping fails, `durable` has been called.
     fn sync_then(&mut self, durable: &mut dyn FnMut()) -> Result<(), StorageError> {
-        self.sync().map(|()| durable())
+        self.sync()?;
+        durable();
+        Ok(())
     }
 
     /// Tells the storage that nothing more will come for a while. It can then prove that the last batch was synced,
@@ -116,7 +131,8 @@ pub trait Snapshots: Send + Sync {
     /// An error loses nothing: the previous snapshot stays.
     fn save(&self, meta: &SnapshotMeta, state: &mut dyn io::Read) -> Result<(), StorageError>;
 
-    /// The same, if `check` accepts the state. By default it reads a copy in memory; files are read back from the disk.
+    /// Like [`Snapshots::save`], but only if `check` accepts the state. By default `check` reads a copy in memory. A
+    /// storage with files lets it read back what was written.
     ///
     /// # Errors
     /// As [`Snapshots::save`], or that of `check`.
@@ -127,8 +143,9 @@ pub trait Snapshots: Send + Sync {
         check: SnapshotCheck<'_>,
     ) -> Result<(), StorageError> {
         let mut bytes = Vec::new();
-        let checked = state.read_to_end(&mut bytes).and_then(|_| check(&mut &bytes[..]).map_err(not_read_back));
-        checked.map_err(|error| StorageError::Io { path: "the snapshot".into(), error })?;
+        let failed = |error| StorageError::Io { path: "the snapshot".into(), error };
+        state.read_to_end(&mut bytes).map_err(failed)?;
+        check(&mut &bytes[..]).map_err(not_read_back).map_err(failed)?;
         self.save(meta, &mut &bytes[..])
     }
 
@@ -177,9 +194,10 @@ pub trait Snapshots: Send + Sync {
 /// Checks that a state can be restored, without restoring it.
 pub type SnapshotCheck<'a> = &'a dyn Fn(&mut dyn io::Read) -> io::Result<()>;
 
-/// The same for a state machine, which needs no data for it.
+/// A [`SnapshotCheck`] that captures nothing, such as that of a state machine.
 pub(crate) type Check = fn(&mut dyn io::Read) -> io::Result<()>;
 
+/// Explains the error of a [`SnapshotCheck`] that has refused the node's own snapshot.
 pub(crate) fn not_read_back(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("the state cannot be read back: {error}"))
 }
@@ -223,7 +241,7 @@ pub enum StorageError {
         /// Advice for the operator.
         advice: &'static str,
     },
-    /// The directory belongs to another node or cluster, or to another version of this program.
+    /// The directory belongs to another node or cluster, or was written by a release with another format.
     #[error("{path}: {what}")]
     Foreign {
         /// The file.
@@ -287,7 +305,7 @@ impl StorageError {
     }
 
     /// The error of a read. Only there does `EIO` mean that bytes are lost.
-    fn unread(path: PathBuf, offset: u64, error: io::Error) -> Self {
+    fn read_failed(path: PathBuf, offset: u64, error: io::Error) -> Self {
         match error.raw_os_error() {
             Some(EIO) => Self::Damaged { path, offset, what: error.to_string(), advice: "Check the disk" },
             _ => Self::Io { path, error },
@@ -306,7 +324,7 @@ impl StorageError {
     }
 }
 
-/// Locks a folder for this process.
+/// Locks a directory for this process.
 pub(crate) fn lock(disk: &dyn Disk) -> Result<DiskLock, StorageError> {
     disk.lock().map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => StorageError::InUse { path: disk.path("") },
@@ -332,12 +350,15 @@ fn read_all(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, StorageError> {
         buffer.truncate(read);
         Ok(buffer)
     };
-    read().map_err(|error| StorageError::unread(disk.path(name), 0, error))
+    read().map_err(|error| StorageError::read_failed(disk.path(name), 0, error))
 }
 
 /// Removes a file durably, unless it is gone already.
 fn remove(disk: &dyn Disk, name: &str) -> Result<(), StorageError> {
-    let removed = disk.remove(name).or_else(|it| if it.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(it) });
+    let removed = match disk.remove(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    };
     removed.and_then(|()| disk.sync_names()).map_err(StorageError::io(disk, name))
 }
 
@@ -349,8 +370,8 @@ mod tests {
     #[test]
     fn only_a_failed_read_is_damage() {
         let eio = || io::Error::from_raw_os_error(5);
-        assert!(StorageError::unread("file".into(), 0, eio()).is_damage());
-        assert!(!StorageError::unread("file".into(), 0, io::ErrorKind::PermissionDenied.into()).is_damage());
+        assert!(StorageError::read_failed("file".into(), 0, eio()).is_damage());
+        assert!(!StorageError::read_failed("file".into(), 0, io::ErrorKind::PermissionDenied.into()).is_damage());
         assert!(!StorageError::io(&RealDisk::view("data".as_ref()), "file")(eio()).is_damage());
     }
 }

@@ -12,19 +12,20 @@ use crate::services::raft::{NodeId, SnapshotBytes, SnapshotMeta};
 /// How a node saves its own state.
 #[derive(Clone, Copy)]
 pub(crate) struct Saving {
-    /// Must accept the state before it counts.
+    /// Reads the saved state back. The snapshot is published only if this succeeds.
     pub(crate) check: Option<Check>,
-    /// Whether to leave time for everything else.
+    /// Whether the saving thread pauses to leave the disk to the log; see [`Paced`].
     pub(crate) is_paced: bool,
     /// How much of the log a leader keeps for nodes that are behind, because sending the state would cost more.
     pub(crate) kept_log_bytes: usize,
 }
 
-/// See [`Snapshots::read`].
+/// A piece of a snapshot and whether it is the last one, or `None` if the snapshot is gone; see [`Snapshots::read`].
 pub(crate) type Piece = Result<Option<(SnapshotBytes, bool)>, StorageError>;
 
 /// Reads snapshots for other nodes, if their files are not the whole state.
 pub(crate) trait SnapshotSender: Send + Sync {
+    /// Reads a piece for the node `to`, as [`Snapshots::read`] does.
     fn read(&self, to: NodeId, meta: &SnapshotMeta, offset: u64, bytes_max: usize) -> Piece;
 
     /// Ends all transfers.
@@ -55,6 +56,7 @@ impl SnapshotAccess {
         Saving { check, is_paced, .. }: Saving,
         log_growth: impl Fn() -> u64 + Send + 'static,
     ) -> Result<Result<SnapshotMeta, StorageError>, JoinError> {
+        // An immediate storage saves on the runtime's thread, which must not sleep.
         let is_paced = is_paced && !self.is_immediate;
         self.run(move |snapshots| {
             let state: &mut dyn io::Read = if is_paced { &mut Paced::new(state, &log_growth) } else { &mut state };
@@ -70,7 +72,7 @@ impl SnapshotAccess {
         .await
     }
 
-    /// Runs work that may block on the disk in a thread for that. If the storage never blocks, runs it in place.
+    /// Runs work on a blocking thread, or in place if the storage never blocks.
     ///
     /// # Errors
     /// If the work has panicked, or the runtime is shutting down.

@@ -83,7 +83,7 @@ pub trait DiskFile: Send + Sync {
     /// The length of the file in bytes.
     ///
     /// # Errors
-    /// What the system says, as in all methods here.
+    /// The error of the system, as for all methods here.
     fn bytes(&self) -> io::Result<u64>;
 
     /// Reads from an offset until the buffer is full or the file ends, and returns the number of bytes.
@@ -113,14 +113,14 @@ pub trait DiskFile: Send + Sync {
     }
 }
 
-/// The file that a process locks while it uses the folder.
+/// The file that a process locks while it uses the directory.
 pub(crate) const LOCK_NAME: &str = "lock";
 
-/// The file that marks an unfinished restore or recovery. It is the first file in the folder, and removed last.
-pub(super) const MARK_NAME: &str = "unfinished";
-/// The name of that mark before its content is complete.
-pub(super) const TEMPORARY_MARK_NAME: &str = "unfinished.tmp";
-/// The file that says which node a folder belongs to.
+/// The marker of an unfinished restore or recovery. It is created before any other file, and removed last.
+pub(super) const MARKER_NAME: &str = "unfinished";
+/// The name of that marker before its content is complete.
+pub(super) const TEMPORARY_MARKER_NAME: &str = "unfinished.tmp";
+/// The file that says which node a directory belongs to.
 pub(crate) const IDENTITY_NAME: &str = "identity.json";
 /// The next version of that file while it is written.
 pub(super) const TEMPORARY_IDENTITY_NAME: &str = "identity.tmp";
@@ -132,20 +132,20 @@ pub(super) const TEMPORARY_RESERVE_NAME: &str = "reserve.tmp";
 /// The copy of a removed segment while it is written.
 pub(super) const TEMPORARY_SEGMENT_NAME: &str = "segment.tmp";
 
-/// The file with the replies since the last comparison.
+/// The file with the replies since the last consistency check.
 pub(crate) const ANSWERS_NAME: &str = "answers.json";
 
 /// A directory of the file system. Its files are regular files: a symbolic link, a pipe, a device or a directory with
 /// the name of one of them is an error, and is neither followed nor replaced.
 #[derive(Debug)]
 pub struct RealDisk {
-    folder: PathBuf,
+    directory: PathBuf,
     writable: bool,
     /// See [`RealDisk::fenced`].
     fence: Option<Fence>,
 }
 
-/// Whether the lock of a folder was taken, and is released again.
+/// True once the lock of the directory has been released. From then on the disk only reads.
 type Fence = Arc<RwLock<bool>>;
 
 impl RealDisk {
@@ -155,28 +155,37 @@ impl RealDisk {
     /// # Errors
     /// If the directory cannot be created or read. On a system other than Unix, the error is always
     /// [`io::ErrorKind::Unsupported`], and nothing is created.
-    pub fn new(folder: &Path) -> io::Result<Self> {
-        os::create_folder(folder)?;
-        Ok(Self { folder: folder.to_owned(), writable: true, fence: None })
+    pub fn new(directory: &Path) -> io::Result<Self> {
+        os::create_directory(directory)?;
+        Ok(Self { directory: directory.to_owned(), writable: true, fence: None })
     }
 
-    /// A disk that only reads once its lock is released. Threads of a node may outlive it, for example with a long
-    /// snapshot, and the folder may belong to the next node by then.
+    /// Makes the disk read-only from the moment that its lock is released. A thread may outlive its node, for example
+    /// while it saves a large snapshot, and the directory may belong to the next node by then.
     pub(crate) fn fenced(self) -> Self {
         Self { fence: Some(Fence::default()), ..self }
     }
 
-    /// Changes a name. The lock is not released meanwhile.
+    /// Creates, renames or removes a file, unless the fence forbids it. Holding the fence's read guard keeps the
+    /// directory locked until the change is done.
     fn change<T>(&self, change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let is_released = self.fence.as_ref().map(|fence| fence.read());
-        if is_released.as_deref() == Some(&true) { Err(io::Error::other("the node has stopped")) } else { change() }
+        if is_released.as_deref() == Some(&true) {
+            return Err(io::Error::other("the node has stopped"));
+        }
+        change()
     }
 
-    /// The path of a file. An error if something else has its name.
-    fn regular(&self, name: &str) -> io::Result<PathBuf> {
-        let path = self.folder.join(name);
+    /// Whether the disk is fenced, and its lock has been released.
+    fn is_released(&self) -> bool {
+        self.fence.as_ref().is_some_and(|fence| *fence.read())
+    }
+
+    /// The path of a file, which need not exist. Fails if something other than a regular file has that name.
+    fn regular_path(&self, name: &str) -> io::Result<PathBuf> {
+        let path = self.directory.join(name);
         match fs::symlink_metadata(&path) {
-            Ok(metadata) => regular(name, metadata.file_type())?,
+            Ok(metadata) => require_regular(name, metadata.file_type())?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
@@ -184,21 +193,21 @@ impl RealDisk {
     }
 
     /// Opens a directory only for reading: nothing is created or changed.
-    pub fn view(folder: &Path) -> Self {
-        Self { folder: folder.to_owned(), writable: false, fence: None }
+    pub fn view(directory: &Path) -> Self {
+        Self { directory: directory.to_owned(), writable: false, fence: None }
     }
 }
 
 impl Disk for RealDisk {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(&self.folder)? {
+        for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
-            // Names that are not UTF-8, folders and links do not belong to the node.
+            // Names that are not UTF-8, directories and links do not belong to the node.
             let Ok(name) = entry.file_name().into_string() else { continue };
             let kind = entry.file_type()?;
             if is_data(&name) {
-                regular(&name, kind)?;
+                require_regular(&name, kind)?;
             }
             if kind.is_file() {
                 names.push(name);
@@ -208,44 +217,49 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let path = self.regular(name)?;
+        let path = self.regular_path(name)?;
         let file = self.change(|| os::writable()?.truncate(true).open(&path))?;
-        Ok(Box::new(RealFile(file, os::Name::new(path))))
+        Ok(Box::new(RealFile { file, name: os::Name::new(path) }))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let path = self.regular(name)?;
-        let writes = self.writable && !self.fence.as_ref().is_some_and(|is_released| *is_released.read());
-        Ok(Box::new(RealFile(File::options().read(true).write(writes).open(&path)?, os::Name::new(path))))
+        let path = self.regular_path(name)?;
+        let may_write = self.writable && !self.is_released();
+        let file = File::options().read(true).write(may_write).open(&path)?;
+        Ok(Box::new(RealFile { file, name: os::Name::new(path) }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.change(|| fs::rename(self.regular(from)?, self.regular(to)?))
+        self.change(|| fs::rename(self.regular_path(from)?, self.regular_path(to)?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.change(|| fs::remove_file(self.folder.join(name)))
+        self.change(|| fs::remove_file(self.directory.join(name)))
     }
 
     fn sync_names(&self) -> io::Result<()> {
-        File::open(&self.folder)?.sync_all()
+        File::open(&self.directory)?.sync_all()
     }
 
     fn lock(&self) -> io::Result<DiskLock> {
-        let file = os::writable()?.truncate(false).open(self.regular(LOCK_NAME)?)?;
+        let file = os::writable()?.truncate(false).open(self.regular_path(LOCK_NAME)?)?;
         file.try_lock()?;
-        // Someone may remove the file. Some network file systems cannot lock a directory.
+        // The directory is locked too, because someone may remove the lock file. Some network file systems cannot lock
+        // a directory, so only a lock held by another process is an error.
         let mut locked = Locked { files: vec![file], fence: None };
-        locked.files.push(File::open(&self.folder)?);
+        locked.files.push(File::open(&self.directory)?);
         if let Err(taken @ fs::TryLockError::WouldBlock) = locked.files[1].try_lock() {
             return Err(taken.into());
         }
-        locked.fence = self.fence.clone().inspect(|fence| *fence.write() = false);
+        if let Some(fence) = &self.fence {
+            *fence.write() = false;
+            locked.fence = Some(fence.clone());
+        }
         Ok(Box::new(locked))
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.directory.join(name)
     }
 
     fn is_directory(&self) -> bool {
@@ -255,7 +269,7 @@ impl Disk for RealDisk {
     #[cfg(target_os = "linux")]
     fn free_bytes(&self) -> Option<u64> {
         // Some file systems report no blocks at all.
-        let blocks = rustix::fs::statvfs(&self.folder).ok().filter(|blocks| blocks.f_blocks > 0)?;
+        let blocks = rustix::fs::statvfs(&self.directory).ok().filter(|blocks| blocks.f_blocks > 0)?;
         Some(blocks.f_bavail.saturating_mul(blocks.f_frsize))
     }
 }
@@ -269,32 +283,38 @@ struct Locked {
 
 impl Drop for Locked {
     fn drop(&mut self) {
-        self.fence.iter().for_each(|fence| *fence.write() = true);
-        // If that fails, the lock ends with the last copy of the descriptor.
-        self.files.iter().for_each(|file| drop(file.unlock()));
+        if let Some(fence) = &self.fence {
+            *fence.write() = true;
+        }
+        for file in &self.files {
+            // If this fails, the lock ends with the last copy of the descriptor.
+            let _ = file.unlock();
+        }
     }
 }
 
 /// Whether a file with this name belongs to a node.
 fn is_data(name: &str) -> bool {
-    let is = |begin, end| name.starts_with(begin) && name.ends_with(end);
-    name == LOCK_NAME
-        || name == "state.json"
-        || name == IDENTITY_NAME
-        || name == ANSWERS_NAME
-        || name == RESERVE_NAME
-        || name == TEMPORARY_RESERVE_NAME
-        || name == TEMPORARY_SEGMENT_NAME
-        || name == MARK_NAME
-        || name == TEMPORARY_MARK_NAME
-        || name == TEMPORARY_IDENTITY_NAME
-        || name.starts_with(".saving-")
-        || is("wal-", ".log")
-        || is("snapshot-", ".snap")
-        || is("snapshot-", ".tmp")
+    const FIXED_NAMES: [&str; 10] = [
+        LOCK_NAME,
+        "state.json",
+        IDENTITY_NAME,
+        ANSWERS_NAME,
+        RESERVE_NAME,
+        TEMPORARY_RESERVE_NAME,
+        TEMPORARY_SEGMENT_NAME,
+        MARKER_NAME,
+        TEMPORARY_MARKER_NAME,
+        TEMPORARY_IDENTITY_NAME,
+    ];
+    let is_segment = name.starts_with("wal-") && name.ends_with(".log");
+    let is_snapshot = name.starts_with("snapshot-") && (name.ends_with(".snap") || name.ends_with(".tmp"));
+    let is_being_saved = name.starts_with(".saving-");
+    FIXED_NAMES.contains(&name) || is_segment || is_snapshot || is_being_saved
 }
 
-fn regular(name: &str, kind: fs::FileType) -> io::Result<()> {
+/// Fails unless `kind` is that of a regular file.
+fn require_regular(name: &str, kind: fs::FileType) -> io::Result<()> {
     if kind.is_file() {
         return Ok(());
     }
@@ -309,17 +329,20 @@ fn regular(name: &str, kind: fs::FileType) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-struct RealFile(File, os::Name);
+struct RealFile {
+    file: File,
+    name: os::Name,
+}
 
 impl DiskFile for RealFile {
     fn bytes(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut read = 0;
         while read < buffer.len() {
-            match os::read_at(&self.0, &mut buffer[read..], offset + read as u64) {
+            match os::read_at(&self.file, &mut buffer[read..], offset + read as u64) {
                 Ok(0) => break,
                 Ok(bytes) => read += bytes,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -330,21 +353,21 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        os::write_all_at(&self.0, bytes, offset)
+        os::write_all_at(&self.file, bytes, offset)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn is_removed(&self) -> bool {
-        self.1.has_left(&self.0)
+        self.name.is_gone(&self.file)
     }
 
     #[cfg(target_os = "linux")]
     fn reserve(&self, bytes: u64) -> io::Result<bool> {
         use rustix::io::{Errno, retry_on_intr};
-        match retry_on_intr(|| rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, bytes)) {
+        match retry_on_intr(|| rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, bytes)) {
             Ok(()) => Ok(true),
             // File systems and sandboxes refuse the call in several ways.
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => Ok(false),
@@ -355,7 +378,7 @@ impl DiskFile for RealFile {
     #[cfg(target_os = "linux")]
     fn evict(&self) {
         // This is only advice.
-        let _ = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed);
+        let _ = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed);
     }
 }
 

@@ -15,8 +15,8 @@ pub trait EntryReader: Send + Sync {
     /// If the disk fails or is damaged. It may also fail for an entry that was compacted or truncated.
     fn read(&self, span: EntrySpan) -> Result<Vec<Entry>, StorageError>;
 
-    /// The same after [`EntryReader::read`] has found damage: the first entries of the span, if they are intact
-    /// themselves. By default there are none.
+    /// Reads the first entries of a span after [`EntryReader::read`] has found damage, if those entries themselves are
+    /// intact. By default it returns none.
     fn salvage(&self, span: EntrySpan) -> Vec<Entry> {
         let _ = span;
         Vec::new()
@@ -45,17 +45,20 @@ impl EntryAccess {
         self.run(move |access| access.read_now(span)).await
     }
 
-    /// The same, but damage to other entries does not count.
+    /// Like [`EntryAccess::read`], but succeeds if only other entries of the segment are damaged.
     pub(crate) async fn read_past_damage(&self, span: EntrySpan) -> Result<Vec<Entry>, StorageError> {
         self.run(move |access| {
-            access.read_now(span).or_else(|error| {
-                let salvaged = access.reader.as_ref().filter(|_| error.is_damage()).map(|reader| reader.salvage(span));
-                salvaged.filter(|entries| !entries.is_empty()).ok_or(error)
-            })
+            let damage = match access.read_now(span) {
+                Err(error) if error.is_damage() => error,
+                other => return other,
+            };
+            let salvaged = access.reader.as_ref().map(|reader| reader.salvage(span)).unwrap_or_default();
+            if salvaged.is_empty() { Err(damage) } else { Ok(salvaged) }
         })
         .await
     }
 
+    /// Runs a read on a blocking thread, or in place if the storage never blocks.
     async fn run(
         &self,
         read: impl FnOnce(&Self) -> Result<Vec<Entry>, StorageError> + Send + 'static,
@@ -68,6 +71,7 @@ impl EntryAccess {
         read.unwrap_or_else(|error| Err(unreadable(io::Error::other(error))))
     }
 
+    /// Reads at least one entry on this thread, which may block.
     fn read_now(&self, span: EntrySpan) -> Result<Vec<Entry>, StorageError> {
         let no_reader = || unreadable(io::Error::other("the storage has evicted entries, and no `EntryReader`"));
         let entries = self.reader.as_ref().ok_or_else(no_reader)?.read(span)?;
@@ -86,13 +90,18 @@ impl Opened {
     /// The entries of the log from the index `first` on, with their indices. Evicted ones are read when they are
     /// reached. An error of [`EntryReader::read`] is the last item.
     pub fn entries_from(&self, first: Index) -> impl Iterator<Item = Result<(Index, Entry), StorageError>> {
-        let (restored, access) = (&self.restored, EntryAccess::new(&*self.storage));
-        let (mut loaded, mut has_failed) = (Vec::new().into_iter(), false);
-        (first.max(restored.base_index + 1)..=restored.last_index()).map_while(move |index| {
+        let restored = &self.restored;
+        let access = EntryAccess::new(&*self.storage);
+        // Evicted entries that were read from the disk and not yet returned.
+        let mut loaded = Vec::new().into_iter();
+        let mut has_failed = false;
+        let first = first.max(restored.base_index + 1);
+        (first..=restored.last_index()).map_while(move |index| {
             if has_failed {
                 return None;
             }
             let Some(span) = restored.evicted.span_from(index) else {
+                // The entry is in memory.
                 let offset = usize::try_from(index - restored.first_in_memory()).ok()?;
                 return Some(Ok((index, restored.entries.get(offset)?.clone())));
             };

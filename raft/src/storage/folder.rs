@@ -1,4 +1,4 @@
-//! The files of a data folder as a whole.
+//! The files of a data directory as a whole.
 
 use super::snapshot_file::Reader;
 use super::snapshots::{is_snapshot, newest_in};
@@ -21,6 +21,7 @@ impl SnapshotScan {
         Ok(newest_in(disk)?.map(|reader| Self { reader, offset: 0 }))
     }
 
+    /// The index of the last entry in the snapshot.
     pub(crate) fn index(&self) -> Index {
         self.reader.meta.last_index
     }
@@ -28,7 +29,10 @@ impl SnapshotScan {
     /// Checks the next piece. `None` if it was the last one.
     pub(crate) fn step(self) -> Result<Option<Self>, StorageError> {
         let (piece, is_last) = self.reader.read(self.offset, PIECE_BYTES)?;
-        Ok((!is_last).then(|| Self { offset: self.offset + piece.len() as u64, ..self }))
+        if is_last {
+            return Ok(None);
+        }
+        Ok(Some(Self { offset: self.offset + piece.len() as u64, ..self }))
     }
 
     /// Checks the whole snapshot, if there is one.
@@ -59,7 +63,9 @@ fn data_files(disk: &dyn Disk) -> Result<Vec<String>, StorageError> {
 pub(crate) fn evict_cold_files(disk: &dyn Disk) {
     // The last two are the active segment and the next one.
     for name in data_files(disk).unwrap_or_default().iter().rev().skip(2) {
-        disk.open(name).iter().for_each(|file| file.evict());
+        if let Ok(file) = disk.open(name) {
+            file.evict();
+        }
     }
 }
 

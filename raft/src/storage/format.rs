@@ -1,7 +1,8 @@
 //! Reads stored JSON without dropping anything.
 //!
 //! An object names its format in the field `format`, and has format 1 without it. serde would ignore a field that a
-//! newer program has written, and it would be lost with the next copy.
+//! newer release has written, and it would be lost with the next copy. So an unknown format is refused by its number,
+//! and an unknown field by its name.
 
 use serde::Deserialize;
 use traitwire::log::Excerpt;
@@ -20,15 +21,20 @@ pub(crate) enum FormatError {
 /// Reads a value of a format up to `newest`.
 pub(crate) fn read<'a, T: Deserialize<'a>>(json: &'a [u8], newest: u32) -> Result<T, FormatError> {
     check(json, newest)?;
-    let (mut reader, mut unknown) = (serde_json::Deserializer::from_slice(json), None);
+    let mut reader = serde_json::Deserializer::from_slice(json);
+    let mut first_unknown = None;
     let value = serde_ignored::deserialize(&mut reader, |path| {
         let path = path.to_string();
         if path != "format" {
-            unknown.get_or_insert(path);
+            first_unknown.get_or_insert(path);
         }
     });
-    let value = value.and_then(|value| reader.end().map(|()| value)).map_err(FormatError::Invalid)?;
-    unknown.map_or(Ok(value), |field| Err(FormatError::Unknown(field)))
+    let value = value.map_err(FormatError::Invalid)?;
+    reader.end().map_err(FormatError::Invalid)?;
+    match first_unknown {
+        Some(field) => Err(FormatError::Unknown(field)),
+        None => Ok(value),
+    }
 }
 
 /// Refuses an object of a format above `newest`.
@@ -37,6 +43,7 @@ pub(crate) fn check(json: &[u8], newest: u32) -> Result<(), FormatError> {
     struct Numbered {
         format: u64,
     }
+    // serde also reads a struct from an array, whose first element would pass for the format.
     let is_object = json.trim_ascii_start().starts_with(b"{");
     match serde_json::from_slice(json) {
         Ok(Numbered { format }) if is_object && format > newest.into() => Err(FormatError::Newer { format, newest }),

@@ -1,7 +1,10 @@
-//! The file that says which node a folder belongs to.
+//! The file that says which node a directory belongs to.
 //!
 //! The file is `identity.json`: `{"format":1,"crc32":N,"identity":{…}}`, with the CRC-32 (IEEE) of the text of
 //! `identity`. It is replaced atomically: a new file is written and synced, then renamed, and the name is synced.
+//!
+//! The data directory determines a node's identity. An empty directory gets a new incarnation, so its node never
+//! bootstraps a cluster, votes or acknowledges entries on behalf of the node that had its id before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
@@ -75,7 +78,7 @@ impl NodeIdentity {
     }
 }
 
-/// The file.
+/// The content of the file: the identity as JSON text, with its format and checksum.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Envelope {
@@ -124,14 +127,20 @@ impl IdentityFile {
         let text = super::read_all(disk, IDENTITY_NAME)?;
         let parsed: Envelope = match serde_json::from_slice(&text) {
             Ok(parsed) => parsed,
-            Err(error) => return Err(newer(disk, &text).unwrap_or_else(|| damaged(disk, error.to_string()))),
+            Err(error) => {
+                // A newer format may have fields that this release does not know.
+                return Err(match newer_format(&text) {
+                    Some(format) => unknown_format(disk, format),
+                    None => damaged(disk, error.to_string()),
+                });
+            }
         };
         let crc32 = crc32fast::hash(parsed.identity.get().as_bytes());
         if crc32 == parsed.crc32 && format::is_flipped(parsed.format, FORMAT) {
             return Err(damaged(disk, format!("it has format {FORMAT}, not {} as it says", parsed.format)));
         }
         if parsed.format != FORMAT {
-            return Err(foreign(disk, parsed.format));
+            return Err(unknown_format(disk, parsed.format));
         }
         if crc32 != parsed.crc32 {
             return Err(damaged(disk, format!("its checksum is {crc32}, not {} as it says", parsed.crc32)));
@@ -152,7 +161,7 @@ impl IdentityFile {
     /// If the disk fails.
     pub fn create(disk: Arc<dyn Disk>, identity: NodeIdentity) -> Result<Self, StorageError> {
         match write(&*disk, &identity) {
-            // A node must start on a full disk.
+            // A node must be able to start on a full disk. If the file has this identity already, a sync is enough.
             Err(error) if error.is_full() && Self::read(&*disk)?.as_ref() == Some(&identity) => {
                 let sync = disk.open(IDENTITY_NAME).and_then(|file| file.sync()).and_then(|()| disk.sync_names());
                 sync.map_err(StorageError::io(&*disk, IDENTITY_NAME))?;
@@ -211,6 +220,7 @@ impl IdentityFile {
     }
 }
 
+/// Replaces the file atomically and durably.
 fn write(disk: &dyn Disk, identity: &NodeIdentity) -> Result<(), StorageError> {
     let failed = |error| StorageError::io(disk, IDENTITY_NAME)(error);
     let text = || {
@@ -235,14 +245,15 @@ fn damaged(disk: &dyn Disk, what: String) -> StorageError {
     StorageError::Damaged { path: disk.path(IDENTITY_NAME), offset: 0, what, advice: ADVICE }
 }
 
-/// The error for a file of a newer format, which may have fields that this version does not know.
-fn newer(disk: &dyn Disk, text: &[u8]) -> Option<StorageError> {
+/// The format that a file names, if it is newer than [`FORMAT`].
+fn newer_format(text: &[u8]) -> Option<u32> {
     let value: serde_json::Value = serde_json::from_slice(text).ok()?;
-    let format = value.get("format")?.as_u64().filter(|format| *format > u64::from(FORMAT))?;
-    Some(foreign(disk, u32::try_from(format).unwrap_or(u32::MAX)))
+    let format = value.get("format")?.as_u64()?;
+    let format = u32::try_from(format).unwrap_or(u32::MAX);
+    (format > FORMAT).then_some(format)
 }
 
-fn foreign(disk: &dyn Disk, format: u32) -> StorageError {
+fn unknown_format(disk: &dyn Disk, format: u32) -> StorageError {
     let what = format!("written in format {format}; this version of the binary knows format {FORMAT} only");
     StorageError::Foreign { path: disk.path(IDENTITY_NAME), what }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::super::core::{Evicted, Op, Restored, entry_bytes};
+use crate::core::{Evicted, Op, Restored, entry_bytes};
 use crate::services::raft::{Entry, Index, NodeId, SnapshotMeta, Term};
 
 /// The state of a stream without its entries.
@@ -28,7 +28,7 @@ pub(super) enum Change {
 }
 
 impl Change {
-    /// A piece of a snapshot changes nothing.
+    /// `None` for a piece of a snapshot, which does not change the log.
     fn from_op(op: &Op) -> Option<Self> {
         Some(match op {
             Op::Vote { term, voted_for } => Self::Vote { term: *term, voted_for: *voted_for },
@@ -50,40 +50,51 @@ impl LogHead {
             Change::Vote { term, voted_for } => self.vote(term, voted_for)?,
             Change::Truncate(index) => {
                 let range = self.base_index + 1..=self.last_index + 1;
-                ensure(range.contains(&index), || format!("entries from {index} on, of {range:?}, cannot go"))?;
+                if !range.contains(&index) {
+                    return Err(format!("entries from {index} on, of {range:?}, cannot go"));
+                }
                 self.last_index = index - 1;
             }
             Change::Append { first, count } => {
                 let next = self.last_index + 1;
-                ensure(first == next, || format!("entry {first} comes where {next} belongs"))?;
+                if first != next {
+                    return Err(format!("entry {first} comes where {next} belongs"));
+                }
                 self.last_index += count;
             }
             Change::Install { index, term, keep_suffix } => {
                 let base = self.base_index;
-                ensure(index >= base, || format!("snapshot {index} is older than what was compacted, {base}"))?;
-                (self.base_index, self.base_term) = (index, term);
+                if index < base {
+                    return Err(format!("snapshot {index} is older than what was compacted, {base}"));
+                }
+                self.base_index = index;
+                self.base_term = term;
                 self.last_index = if keep_suffix { self.last_index.max(index) } else { index };
             }
             Change::Compact { index, term } => {
                 let range = self.base_index..=self.last_index;
-                ensure(range.contains(&index), || format!("entry {index}, of {range:?}, cannot be compacted"))?;
-                (self.base_index, self.base_term) = (index, term);
+                if !range.contains(&index) {
+                    return Err(format!("entry {index}, of {range:?}, cannot be compacted"));
+                }
+                self.base_index = index;
+                self.base_term = term;
             }
         }
         Ok(())
     }
 
     fn vote(&mut self, term: Term, voted_for: Option<NodeId>) -> Result<(), String> {
-        ensure(term >= self.term, || format!("term {term} comes after term {}", self.term))?;
-        let changed = term == self.term && self.voted_for.is_some() && self.voted_for != voted_for;
-        ensure(!changed, || format!("a second vote in term {term}: {:?}, then {voted_for:?}", self.voted_for))?;
-        (self.term, self.voted_for) = (term, voted_for);
+        if term < self.term {
+            return Err(format!("term {term} comes after term {}", self.term));
+        }
+        let has_voted_in_term = term == self.term && self.voted_for.is_some();
+        if has_voted_in_term && self.voted_for != voted_for {
+            return Err(format!("a second vote in term {term}: {:?}, then {voted_for:?}", self.voted_for));
+        }
+        self.term = term;
+        self.voted_for = voted_for;
         Ok(())
     }
-}
-
-fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(otherwise()) }
 }
 
 /// The state of a stream with its entries.
@@ -112,6 +123,7 @@ impl LogState {
             self.head.apply(change)?;
         }
         let count = self.entries.len();
+        // How many of the entries in memory have this index or a lower one.
         let count_up_to = |index: Index| usize_of(index.saturating_sub(before_memory).min(count as u64));
         let removed = match op {
             Op::Truncate(first) => {
@@ -160,13 +172,19 @@ impl LogState {
     /// Returns the operation that records it. The error is the index up to which entries are compacted and in no
     /// snapshot.
     pub(super) fn reconcile(&mut self, newest: Option<&SnapshotMeta>) -> Result<Option<Op>, Index> {
-        let Some(snapshot) = newest.filter(|snapshot| snapshot.last_index >= self.head.base_index) else {
-            return if self.head.base_index == 0 { Ok(None) } else { Err(self.head.base_index) };
+        let base = self.head.base_index;
+        let snapshot = match newest {
+            Some(snapshot) if snapshot.last_index >= base => snapshot,
+            None if base == 0 => return Ok(None),
+            Some(_) | None => return Err(base),
         };
-        let op = match (self.term_at(snapshot.last_index) == Some(snapshot.last_term), self.gap()) {
-            (true, None) => return Ok(None),
-            (true, Some(_)) => Op::Compact { index: snapshot.last_index, term: snapshot.last_term },
-            (false, _) => Op::Install { snapshot: snapshot.clone(), keep_suffix: false },
+        let continues_snapshot = self.term_at(snapshot.last_index) == Some(snapshot.last_term);
+        let op = if !continues_snapshot {
+            Op::Install { snapshot: snapshot.clone(), keep_suffix: false }
+        } else if self.gap().is_some() {
+            Op::Compact { index: snapshot.last_index, term: snapshot.last_term }
+        } else {
+            return Ok(None);
         };
         self.apply(op.clone()).expect("the snapshot is not older than the base");
         Ok(Some(op))
@@ -190,6 +208,7 @@ impl LogState {
         self.entries.iter()
     }
 
+    /// The term of an entry, or of the last compacted one. `None` for any other index.
     pub(super) fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.head.base_index {
             return Some(self.head.base_term);
@@ -200,6 +219,7 @@ impl LogState {
         }
     }
 
+    /// The index before that of the first entry in memory.
     fn before_memory(&self) -> Index {
         self.head.last_index - self.entries.len() as u64
     }

@@ -8,10 +8,10 @@ use traitwire::sync::Mutex;
 
 use bytes::Bytes;
 
-use super::super::core::{DiskSpace, Op};
 use super::log_state::LogState;
 use super::readable::Readable;
 use super::{Completed, Opened, SnapshotCheck, Snapshots, Storage, StorageError};
+use crate::core::{DiskSpace, Op};
 use crate::services::raft::{SnapshotBytes, SnapshotMeta};
 
 /// The content of a disk in memory. Clones share it, so opening it again simulates a restart.
@@ -29,7 +29,20 @@ struct Synced {
     log: LogState,
     snapshots: Readable<Bytes>,
     /// The received part of a snapshot. It is lost when the storage is opened again.
-    received: Option<(SnapshotMeta, Vec<u8>)>,
+    received: Option<Received>,
+}
+
+/// The pieces of a snapshot that have arrived so far.
+struct Received {
+    meta: SnapshotMeta,
+    bytes: Vec<u8>,
+}
+
+impl Received {
+    /// Whether a piece of the snapshot `meta` at `offset` is the next one.
+    fn is_continued_by(&self, meta: &SnapshotMeta, offset: u64) -> bool {
+        self.meta == *meta && self.bytes.len() as u64 == offset
+    }
 }
 
 impl Memory {
@@ -49,6 +62,7 @@ impl Memory {
         self.0.lock()
     }
 
+    /// Makes a snapshot the newest one, unless it or a newer one is there already.
     fn publish(&self, meta: SnapshotMeta, state: Bytes) {
         let mut synced = self.locked();
         if synced.snapshots.newest_meta().is_none_or(|newest| newest.last_index < meta.last_index) {
@@ -63,17 +77,18 @@ struct MemoryStorage {
 }
 
 impl MemoryStorage {
+    /// Adds a piece of a snapshot. A piece that neither begins one nor is the next drops what was received.
     fn receive(&mut self, snapshot: SnapshotMeta, offset: u64, data: &[u8], last: bool) {
         let mut synced = self.memory.locked();
         let mut received = match synced.received.take() {
-            _ if offset == 0 => (snapshot, Vec::new()),
-            Some((meta, bytes)) if meta == snapshot && bytes.len() as u64 == offset => (meta, bytes),
+            _ if offset == 0 => Received { meta: snapshot, bytes: Vec::new() },
+            Some(received) if received.is_continued_by(&snapshot, offset) => received,
             _ => return,
         };
-        received.1.extend(data);
+        received.bytes.extend(data);
         if last {
             drop(synced);
-            self.memory.publish(received.0, received.1.into());
+            self.memory.publish(received.meta, received.bytes.into());
         } else {
             synced.received = Some(received);
         }
@@ -117,8 +132,7 @@ impl Storage for MemoryStorage {
 impl Snapshots for Memory {
     fn save(&self, meta: &SnapshotMeta, state: &mut dyn Read) -> Result<(), StorageError> {
         let mut bytes = Vec::new();
-        let path = || "memory".into();
-        state.read_to_end(&mut bytes).map_err(|error| StorageError::Io { path: path(), error })?;
+        state.read_to_end(&mut bytes).map_err(|error| StorageError::Io { path: "memory".into(), error })?;
         self.publish(meta.clone(), bytes.into());
         Ok(())
     }
@@ -155,8 +169,8 @@ impl Snapshots for Memory {
         if self.newest().is_some_and(|newest| newest.last_index >= meta.last_index) {
             return Ok(Completed::Published);
         }
-        let received = self.locked().received.take_if(|(it, bytes)| it == meta && bytes.len() as u64 == offset);
-        let Some((_, mut bytes)) = received else { return Ok(Completed::Incomplete) };
+        let received = self.locked().received.take_if(|received| received.is_continued_by(meta, offset));
+        let Some(Received { mut bytes, .. }) = received else { return Ok(Completed::Incomplete) };
         bytes.extend(data);
         Ok(match check(&mut bytes.as_slice()) {
             Ok(()) => {

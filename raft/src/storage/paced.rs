@@ -1,4 +1,7 @@
-//! Reads a state at a pace that leaves time for everything else.
+//! Slows down the thread that saves a snapshot.
+//!
+//! The thread rests for three quarters of the time, which leaves the disk to the log. It stops resting if the log grows
+//! faster than the snapshot.
 
 use std::io::{self, Read};
 use std::time::{Duration, Instant};
@@ -44,7 +47,8 @@ impl<R: Read, G: Fn() -> u64> Read for Paced<R, G> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.bytes - self.rested_bytes >= BYTES_BETWEEN_RESTS {
             std::thread::sleep(self.rest(self.rested_at.elapsed()));
-            (self.rested_at, self.rested_bytes) = (Instant::now(), self.bytes);
+            self.rested_at = Instant::now();
+            self.rested_bytes = self.bytes;
         }
         let count = self.inner.read(buffer)?;
         self.bytes += count as u64;

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use traitwire::Persister;
 
-use super::super::core::{DiskSpace, Op};
 use super::log_state::{LogHead, LogState};
 use super::snapshots::SnapshotFiles;
 use super::{Disk, DiskLock, Identity, Opened, RealDisk, Snapshots, Storage, StorageError, lock};
+use crate::core::{DiskSpace, Op};
 use crate::services::raft::{Entry, Index, NodeId, Term};
 
 const FILE_NAME: &str = "state.json";
@@ -44,7 +44,7 @@ impl fmt::Debug for PersisterStorage {
     }
 }
 
-/// The file.
+/// The content of the file: a [`Saved`] as JSON text, with its format and checksum.
 #[derive(Serialize, Deserialize)]
 struct Envelope {
     format: u32,
@@ -52,7 +52,7 @@ struct Envelope {
     state: Box<RawValue>,
 }
 
-/// The content of the file. It is borrowed for writing, and owned after reading.
+/// The owner of the log, and all of its state.
 #[derive(Serialize, Deserialize)]
 struct Saved {
     cluster: String,
@@ -72,8 +72,8 @@ impl PersisterStorage {
     /// - [`StorageError::Foreign`] if it belongs to another node or cluster, or has a newer format.
     /// - [`StorageError::Damaged`] if the file differs from what was written.
     /// - [`StorageError::Io`] if the disk fails.
-    pub fn open(folder: &Path, identity: Identity) -> Result<Opened, StorageError> {
-        let disk = RealDisk::new(folder).map_err(|error| StorageError::Io { path: folder.into(), error })?;
+    pub fn open(directory: &Path, identity: Identity) -> Result<Opened, StorageError> {
+        let disk = RealDisk::new(directory).map_err(|error| StorageError::Io { path: directory.into(), error })?;
         let disk = Arc::new(disk);
         let guard = lock(&*disk)?;
         // Anything but a regular file is refused before it is read.
@@ -144,6 +144,7 @@ impl PersisterStorage {
         }
     }
 
+    /// Rewrites the file if the log has changed.
     fn save(&mut self) -> Result<(), StorageError> {
         if !self.unsaved {
             return Ok(());
@@ -190,13 +191,13 @@ impl Storage for PersisterStorage {
 }
 
 fn encode(saved: &Saved) -> String {
-    let text = |result: serde_json::Result<_>| result.expect("numbers, texts and commands have a JSON form");
     let state = serde_json::value::to_raw_value(saved).expect("numbers, texts and commands have a JSON form");
     let crc32 = crc32fast::hash(state.get().as_bytes());
-    text(serde_json::to_string(&Envelope { format: FORMAT, crc32, state }))
+    let envelope = Envelope { format: FORMAT, crc32, state };
+    serde_json::to_string(&envelope).expect("numbers, texts and commands have a JSON form")
 }
 
-/// The state in a folder, if it has one.
+/// The state in a directory, if it has one.
 fn read(disk: &dyn Disk, persister: &Persister, identity: &Identity) -> Result<Option<LogState>, StorageError> {
     let text = match persister.try_read() {
         Ok(text) => text,
@@ -211,7 +212,7 @@ fn read(disk: &dyn Disk, persister: &Persister, identity: &Identity) -> Result<O
         let exists = names.iter().any(|name| name == FILE_NAME);
         return if exists { Err(damaged(disk, 0, "the file is empty".to_owned())) } else { Ok(None) };
     }
-    let no_json = |error: serde_json::Error| damaged(disk, place(&text, &error), error.to_string());
+    let no_json = |error: serde_json::Error| damaged(disk, error_offset(&text, &error), error.to_string());
     let Envelope { format, crc32, state } = serde_json::from_str(&text).map_err(no_json)?;
     let foreign = |what| Err(StorageError::Foreign { path: disk.path(FILE_NAME), what });
     if crc32 != crc32fast::hash(state.get().as_bytes()) {
@@ -221,7 +222,7 @@ fn read(disk: &dyn Disk, persister: &Persister, identity: &Identity) -> Result<O
         return foreign(format!("written in format {format}, which this version does not know"));
     }
     let saved: Saved = serde_json::from_str(state.get()).map_err(no_json)?;
-    if (saved.node, &saved.cluster) != (identity.node, &identity.cluster) {
+    if saved.node != identity.node || saved.cluster != identity.cluster {
         return foreign(format!(
             "belongs to node {} of cluster `{}`, not to node {} of cluster `{}`",
             saved.node, saved.cluster, identity.node, identity.cluster
@@ -244,8 +245,9 @@ fn damaged(disk: &dyn Disk, offset: u64, what: String) -> StorageError {
     StorageError::Damaged { path: disk.path(FILE_NAME), offset, what, advice: ADVICE }
 }
 
-/// The offset of a JSON error.
-fn place(text: &str, error: &serde_json::Error) -> u64 {
-    let lines = text.split_inclusive('\n').take(error.line().saturating_sub(1));
-    (lines.map(str::len).sum::<usize>() + error.column().saturating_sub(1)) as u64
+/// The offset in `text` of a JSON error, whose line and column count from 1.
+fn error_offset(text: &str, error: &serde_json::Error) -> u64 {
+    let lines_before = text.split_inclusive('\n').take(error.line().saturating_sub(1));
+    let line_start: usize = lines_before.map(str::len).sum();
+    (line_start + error.column().saturating_sub(1)) as u64
 }

@@ -27,12 +27,14 @@ impl<T> Default for Readable<T> {
 }
 
 impl<T: Clone> Readable<T> {
-    /// Adds a newer snapshot.
+    /// Adds a newer snapshot, and drops the older ones that nobody has read since the last call.
     pub(super) fn publish(&mut self, meta: SnapshotMeta, state: T) {
         let before = self.newest.replace(Kept { meta, state, is_read: false });
         self.older.extend(before);
         self.older.retain(|older| older.is_read);
-        self.older.iter_mut().for_each(|older| older.is_read = false);
+        for older in &mut self.older {
+            older.is_read = false;
+        }
         let surplus = self.older.len().saturating_sub(OLDER_MAX);
         self.older.drain(..surplus);
     }

@@ -24,6 +24,7 @@ use crate::services::raft::SnapshotMeta;
 
 const MAGIC: [u8; 8] = *b"TWSNAP\r\n";
 const VERSION: u32 = 1;
+/// The length of a header without its JSON text.
 const HEADER_FIXED: usize = 32;
 /// The greatest length of a header, which suffices for tens of thousands of nodes.
 const HEADER_BYTES_MAX: usize = 1 << 20;
@@ -53,10 +54,13 @@ impl Layout {
         Self { header_bytes: HEADER_FIXED + json.len(), seed: crc32fast::hash(json) }
     }
 
+    /// The offset of a block in the file.
     fn offset(&self, block: u64) -> u64 {
         self.header_bytes as u64 + block * (BLOCK_BYTES + CRC_BYTES) as u64
     }
 
+    /// The checksum of a block. It covers the JSON text and the block's number, so it also detects a block that belongs
+    /// to another snapshot or another place.
     fn crc(&self, block: u64, bytes: &[u8]) -> u32 {
         let mut crc = crc32fast::Hasher::new_with_initial(self.seed);
         crc.update(&block.to_le_bytes());
@@ -75,7 +79,9 @@ pub(super) struct Writer {
     file: Box<dyn DiskFile>,
     /// The bytes of the block that is not full yet.
     block: Vec<u8>,
+    /// The number of full blocks in the file.
     blocks: u64,
+    /// The bytes that were written since the last sync.
     unsynced: usize,
     is_in_background: bool,
 }
@@ -122,13 +128,15 @@ impl Writer {
         Ok(())
     }
 
+    /// Writes the buffered block with its checksum, and syncs the file if enough has been written since the last sync.
     fn write_block(&mut self) -> Result<(), StorageError> {
         let crc = self.layout.crc(self.blocks, &self.block);
         self.block.extend(crc.to_le_bytes());
         self.unsynced += self.block.len();
+        let unsynced_max = if self.is_in_background { BACKGROUND_UNSYNCED_MAX } else { UNSYNCED_MAX };
         let mut write = || {
             self.file.write_at(&self.block, self.layout.offset(self.blocks))?;
-            if self.unsynced >= if self.is_in_background { BACKGROUND_UNSYNCED_MAX } else { UNSYNCED_MAX } {
+            if self.unsynced >= unsynced_max {
                 self.file.sync()?;
                 self.unsynced = 0;
                 if self.is_in_background {
@@ -157,6 +165,7 @@ impl Writer {
     }
 }
 
+/// Encodes the header, as the table at the top of this file lays it out.
 fn header(state_bytes: u64, json: &[u8]) -> Vec<u8> {
     let bytes = HEADER_FIXED + json.len();
     let mut out = Vec::with_capacity(bytes);
@@ -172,6 +181,7 @@ fn header(state_bytes: u64, json: &[u8]) -> Vec<u8> {
     out
 }
 
+/// The checksum of a header, which covers everything except itself.
 fn header_crc(header: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     crc.update(&header[..20]);
@@ -189,6 +199,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
+    /// Opens a file and checks its header. Blocks are checked when they are read.
     pub(super) fn open(disk: &dyn Disk, name: &str) -> Result<Self, StorageError> {
         let path = disk.path(name);
         let file = disk.open(name).map_err(StorageError::io(disk, name))?;
@@ -197,7 +208,7 @@ impl Reader {
         let read = |buffer: &mut [u8]| match file.read_at(buffer, 0) {
             Ok(bytes) if bytes == buffer.len() => Ok(()),
             Ok(_) => Err(no_header()),
-            Err(error) => Err(StorageError::unread(path.clone(), 0, error)),
+            Err(error) => Err(StorageError::read_failed(path.clone(), 0, error)),
         };
         read(&mut fixed)?;
         let u32_at =
@@ -205,8 +216,9 @@ impl Reader {
         if fixed[..8] != MAGIC || u32_at(&fixed, 12) != crc32fast::hash(&fixed[..12]) {
             return Err(no_header());
         }
-        if u32_at(&fixed, 8) != VERSION {
-            let what = format!("written in format {}, which this version does not know", u32_at(&fixed, 8));
+        let version = u32_at(&fixed, 8);
+        if version != VERSION {
+            let what = format!("written in format {version}, which this version does not know");
             return Err(StorageError::Foreign { path, what });
         }
         let file_bytes = file.bytes().map_err(StorageError::io(disk, name))?;
@@ -237,6 +249,7 @@ impl Reader {
         for block in begin / block_bytes..end.div_ceil(block_bytes) {
             let block_begin = block * block_bytes;
             let bytes = self.read_block(block, block_bytes.min(self.state_bytes - block_begin))?;
+            // Only a part of the first and of the last block may be wanted.
             let from = begin.saturating_sub(block_begin);
             let to = (end - block_begin).min(bytes.len() as u64);
             let within = |place| usize::try_from(place).expect("a place in a block is below 64 KiB");
@@ -245,12 +258,13 @@ impl Reader {
         Ok((out, end == self.state_bytes))
     }
 
+    /// Reads a block that holds `bytes` of the state, and verifies its checksum.
     fn read_block(&self, block: u64, bytes: u64) -> Result<Vec<u8>, StorageError> {
         let bytes = usize::try_from(bytes).expect("a block is at most 64 KiB");
         let offset = self.layout.offset(block);
         let mut buffer = vec![0; bytes + CRC_BYTES];
         let read = self.file.read_at(&mut buffer, offset);
-        let read = read.map_err(|error| StorageError::unread(self.path.clone(), offset, error))?;
+        let read = read.map_err(|error| StorageError::read_failed(self.path.clone(), offset, error))?;
         let crc = buffer.split_off(bytes);
         if read < bytes + CRC_BYTES || crc != self.layout.crc(block, &buffer).to_le_bytes() {
             return Err(damaged(&self.path, offset, "the checksum of this block does not match"));

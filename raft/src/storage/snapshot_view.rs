@@ -26,8 +26,8 @@ impl SnapshotView {
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         let not_a_file = || StorageError::Io { path: path.to_owned(), error: ErrorKind::InvalidInput.into() };
         let name = path.file_name().and_then(|name| name.to_str()).ok_or_else(not_a_file)?;
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        let disk = RealDisk::view(folder.unwrap_or(Path::new(".")));
+        let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
+        let disk = RealDisk::view(directory.unwrap_or(Path::new(".")));
         Reader::open(&disk, name).map(|reader| Self(Stream::new(reader)))
     }
 

@@ -7,10 +7,10 @@ use std::sync::{Arc, MutexGuard};
 
 use traitwire::sync::Mutex;
 
-use super::super::core::Op;
 use super::readable::Readable;
 use super::snapshot_file::{Reader, Writer};
 use super::{Completed, Disk, SnapshotCheck, Snapshots, StorageError, not_read_back};
+use crate::core::Op;
 use crate::services::raft::{SnapshotBytes, SnapshotMeta};
 
 /// The end of the name of a file that is being written.
@@ -44,7 +44,7 @@ struct Receiving {
 }
 
 impl SnapshotFiles {
-    /// Finds the newest snapshot in a folder. Removes older and unfinished ones.
+    /// Finds the newest snapshot in a directory. Removes older and unfinished ones.
     ///
     /// # Errors
     /// If the newest snapshot is damaged or has a newer format, or the disk fails.
@@ -96,34 +96,33 @@ impl SnapshotFiles {
         if self.covers(snapshot) {
             return Ok(());
         }
-        let mut receiving = locked(&self.receiving);
-        let continued = match receiving.writer.take() {
-            Some(writer) if *offset == 0 || writer.meta != *snapshot || writer.bytes() != *offset => {
-                self.give_up(&writer);
-                None
-            }
-            other => other,
-        };
-        let mut writer = match continued {
+        let mut receiving = self.receiving.lock();
+        let is_first = *offset == 0;
+        let is_next = |writer: &Writer| !is_first && writer.meta == *snapshot && writer.bytes() == *offset;
+        if let Some(stale) = receiving.writer.take_if(|writer| !is_next(writer)) {
+            self.give_up(&stale);
+        }
+        let mut writer = match receiving.writer.take() {
             Some(writer) => writer,
-            None if *offset == 0 => self.begin(snapshot)?,
+            None if is_first => self.begin(snapshot)?,
             None => return Ok(()),
         };
-        let mut taken = writer.write(&data.0);
+        let mut written = writer.write(&data.0);
         if *last {
-            taken = taken.and_then(|()| writer.finish()).and_then(|()| self.publish(&writer));
+            written = written.and_then(|()| writer.finish()).and_then(|()| self.publish(&writer));
         }
-        match taken {
-            Err(_) => self.give_up(&writer),
-            Ok(()) if !last => receiving.writer = Some(writer),
-            Ok(()) => {}
+        if written.is_err() {
+            self.give_up(&writer);
+        } else if !last {
+            receiving.writer = Some(writer);
         }
-        taken
+        written
     }
 
-    /// Takes the received part of a snapshot, if it ends at `offset`.
+    /// Takes the received part of a snapshot, if it ends at `offset`, and notes that it is being completed. The error
+    /// is the answer of [`Snapshots::complete`].
     fn take_received(&self, meta: &SnapshotMeta, offset: u64) -> Result<Writer, Completed> {
-        let mut receiving = locked(&self.receiving);
+        let mut receiving = self.receiving.lock();
         if receiving.completing.is_some() {
             return Err(Completed::Busy);
         }
@@ -153,9 +152,14 @@ impl SnapshotFiles {
         let mut state = Stream::new(Reader::open(&*self.disk, &writer.name)?);
         let mut buffered = io::BufReader::with_capacity(BUFFER_BYTES, &mut state);
         let checked = check(&mut buffered).and_then(|()| io::copy(&mut buffered, &mut io::sink()));
-        state.failed.map_or(Ok(checked.map(drop)), Err)
+        // If the file could not be read, that is the cause of whatever `check` has reported.
+        if let Some(error) = state.failed {
+            return Err(error);
+        }
+        Ok(checked.map(|_| ()))
     }
 
+    /// Saves a snapshot that this node has taken. After an error, the unfinished file is removed.
     fn save_own(
         &self,
         meta: &SnapshotMeta,
@@ -180,6 +184,7 @@ impl SnapshotFiles {
         saved
     }
 
+    /// Creates a file under a new temporary name.
     fn begin(&self, meta: &SnapshotMeta) -> Result<Writer, StorageError> {
         let number = self.begun.fetch_add(1, Ordering::Relaxed);
         Writer::create(&*self.disk, format!("snapshot-{number}{UNFINISHED}"), meta)
@@ -187,7 +192,7 @@ impl SnapshotFiles {
 
     /// Makes a complete snapshot the newest one, unless a newer one exists by now.
     fn publish(&self, writer: &Writer) -> Result<(), StorageError> {
-        let _publishing = locked(&self.publishing);
+        let _publishing = self.publishing.lock();
         if self.covers(&writer.meta) {
             self.give_up(writer);
             return Ok(());
@@ -208,6 +213,7 @@ impl SnapshotFiles {
         let _ = self.disk.remove(&writer.name);
     }
 
+    /// Removes the snapshots before the one with this name.
     fn remove_older(&self, newest: &str) -> Result<(), StorageError> {
         let names = self.disk.list().map_err(StorageError::io(&*self.disk, ""))?;
         for name in names.iter().filter(|name| is_snapshot(name) && name.as_str() < newest) {
@@ -217,7 +223,7 @@ impl SnapshotFiles {
     }
 
     fn readable(&self) -> MutexGuard<'_, Readable<Arc<Reader>>> {
-        locked(&self.readable)
+        self.readable.lock()
     }
 }
 
@@ -287,7 +293,7 @@ struct Completing<'a>(&'a Mutex<Receiving>);
 
 impl Drop for Completing<'_> {
     fn drop(&mut self) {
-        locked(self.0).completing = None;
+        self.0.lock().completing = None;
     }
 }
 
@@ -334,10 +340,11 @@ impl Read for Stream {
     }
 }
 
-/// The newest snapshot in a folder.
+/// The newest snapshot in a directory.
 pub(super) fn newest_in(disk: &dyn Disk) -> Result<Option<Reader>, StorageError> {
     let names = disk.list().map_err(StorageError::io(disk, ""))?;
-    names.iter().filter(|name| is_snapshot(name)).max().map(|name| Reader::open(disk, name)).transpose()
+    let newest = names.iter().filter(|name| is_snapshot(name)).max();
+    newest.map(|name| Reader::open(disk, name)).transpose()
 }
 
 /// Copies a state. The outer error is one of reading, the inner one of writing.
@@ -364,9 +371,4 @@ pub(crate) fn file_name(meta: &SnapshotMeta) -> String {
 
 pub(super) fn is_snapshot(name: &str) -> bool {
     name.starts_with("snapshot-") && name.ends_with(".snap")
-}
-
-/// Locks a mutex. A panic under these locks leaves nothing half done, so poisoning is ignored.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }

@@ -10,13 +10,16 @@ use super::wal::segment_number;
 /// A log always has an active segment and the next one.
 const SEGMENTS_MIN: u64 = 2;
 
+/// What the files of a data directory take, and what is left.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Usage {
     /// The free space, and that of snapshots that are being written. `None` if the disk does not tell.
     pub(crate) free_bytes: Option<u64>,
+    /// The size of the newest snapshot's file.
     pub(crate) snapshot_bytes: u64,
     /// The segments that a new snapshot would free.
     pub(crate) old_log_bytes: u64,
+    /// Whether the file of [`make_reserve`] is missing.
     pub(crate) lacks_reserve: bool,
 }
 
@@ -48,6 +51,7 @@ pub(crate) fn make_reserve(disk: &dyn Disk) {
     };
     if let Err(error) = make() {
         tracing::debug!(%error, "the node has no reserve on its disk yet");
-        let _tried_again_later = disk.remove(TEMPORARY_RESERVE_NAME);
+        // If this fails, the next attempt reuses the name.
+        let _ = disk.remove(TEMPORARY_RESERVE_NAME);
     }
 }

@@ -110,15 +110,15 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
-use super::super::core::{DiskSpace, Op};
 use super::log_state::{Change, LogHead};
 use super::snapshots::SnapshotFiles;
 use super::{Disk, DiskLock, EntryReader, Identity, Snapshots, Storage, StorageError};
+use crate::core::{DiskSpace, Op};
 use crate::services::raft::Index;
 use format::{FramePosition, SegmentHeader, encode_frame};
 use load::SegmentReader;
 use record::Kind;
-use segments::{ActiveSegment, IDLE_SPARES, NextSegment, SegmentAllocator, SegmentIndex, file_name};
+use segments::{ActiveSegment, NextSegment, SegmentAllocator, SegmentIndex, file_name};
 
 #[allow(deprecated)]
 pub use crate::deprecated::WalOptions;
@@ -142,9 +142,11 @@ pub struct Wal {
     head: LogHead,
     /// The base of the log before its last compaction. Segments that were obsolete then are not needed for recycling.
     previous_base: Index,
+    /// The position of the next frame.
     position: FramePosition,
     /// Records that no frame contains yet.
     pending: Vec<u8>,
+    /// The bytes of the last write. The buffer is reused.
     frame: Vec<u8>,
     /// Whether the last frame has records and nothing after it proves that it was synced.
     needs_sentinel: bool,
@@ -184,7 +186,7 @@ impl Storage for Wal {
         self.guarded(|wal| {
             wal.flush()?;
             durable();
-            if wal.space != Space::Free || wal.keeps_no_spares() || wal.segments.spare(wal.previous_base, 0).is_some() {
+            if wal.deletes_while_busy() {
                 wal.delete_obsolete_segments(1)?;
             }
             wal.prepare_in_step()
@@ -200,7 +202,7 @@ impl Storage for Wal {
     }
 
     fn has_idle_work(&self) -> bool {
-        self.segments.spare(self.head.base_index, if self.keeps_no_spares() { 0 } else { IDLE_SPARES }).is_some()
+        self.segments.oldest_obsolete(self.head.base_index, self.spares_kept()).is_some()
     }
 
     /// Reports a full disk at least once, and then checks it again with each call.
@@ -209,6 +211,7 @@ impl Storage for Wal {
             Space::Free => {}
             Space::RanOut => self.space = Space::Full,
             Space::Full => {
+                // Try to allocate the whole next segment. That sets `RanOut` if the disk is still full.
                 self.space = Space::Free;
                 // Any other error poisons the log, and the next call reports that.
                 let prepared = self.guarded(|wal| wal.prepare(wal.allocator.segment_bytes));
@@ -244,6 +247,7 @@ impl Wal {
         result
     }
 
+    /// Adds an operation to the pending records. A piece of a snapshot goes to its own file instead.
     fn add(&mut self, op: &Op) -> Result<(), StorageError> {
         match op {
             Op::SnapshotPiece { .. } => self.receive(op)?,
@@ -278,24 +282,26 @@ impl Wal {
         }
         while !rest.is_empty() {
             let mut bytes = record::bytes_within(rest, self.active.room());
-            if bytes == 0 && self.active.header.is_none() {
+            // If not even one record fits, go on in the next segment, unless this one is still empty.
+            if bytes == 0 && self.active.is_begun() {
                 self.begin_segment()?;
                 bytes = record::bytes_within(rest, self.active.room());
             }
             // A record that is larger than a segment extends the file.
             let bytes = bytes.max(record::first(rest).expect("the log has encoded it").bytes());
-            let (records, behind) = rest.split_at(bytes);
-            self.follow(records);
+            let (records, later) = rest.split_at(bytes);
+            self.advance_head(records);
             self.write_frame(records)?;
-            rest = behind;
+            rest = later;
         }
+        // Keep the buffer's capacity for the next batch.
         self.pending = pending;
         self.pending.clear();
         Ok(())
     }
 
     /// Updates the state of the stream by records that are about to be written.
-    fn follow(&mut self, mut records: &[u8]) {
+    fn advance_head(&mut self, mut records: &[u8]) {
         while let Some(record) = record::first(records) {
             if matches!(record.kind, Kind::Compact | Kind::Install) {
                 self.previous_base = self.head.base_index;
@@ -308,6 +314,7 @@ impl Wal {
         }
     }
 
+    /// Writes and syncs one frame. The first frame of a segment is written together with the segment's header.
     fn write_frame(&mut self, records: &[u8]) -> Result<(), StorageError> {
         self.frame.clear();
         self.frame.extend(self.active.header.take().unwrap_or_default());
@@ -333,7 +340,7 @@ impl Wal {
     /// Leaves the active segment before it is full, if there is space for the next one.
     fn end_segment(&mut self) -> Result<(), StorageError> {
         self.prepare(self.allocator.segment_bytes)?;
-        if self.space == Space::Free && self.active.header.is_none() {
+        if self.space == Space::Free && self.active.is_begun() {
             self.begin_segment()?;
         }
         Ok(())
@@ -343,12 +350,11 @@ impl Wal {
     fn begin_segment(&mut self) -> Result<(), StorageError> {
         self.active.restore_if_removed(&*self.disk).map_err(StorageError::io(&*self.disk, ""))?;
         self.prepare(self.allocator.segment_bytes)?;
-        let no_next_segment = || io::Error::new(io::ErrorKind::StorageFull, "there is no next segment");
-        let next_segment = self
-            .next_segment
-            .take()
-            .ok_or_else(no_next_segment)
-            .map_err(StorageError::io(&*self.disk, &file_name(self.active.number + 1)))?;
+        let Some(next_segment) = self.next_segment.take() else {
+            let path = self.disk.path(&file_name(self.active.number + 1));
+            let error = io::Error::new(io::ErrorKind::StorageFull, "there is no next segment");
+            return Err(StorageError::Io { path, error });
+        };
         let header = SegmentHeader {
             number: next_segment.number,
             identity: self.identity.clone(),

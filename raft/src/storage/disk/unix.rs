@@ -8,8 +8,8 @@ use std::sync::OnceLock;
 
 use super::is_data;
 
-/// The permissions of a data folder and its files: only the owner has access.
-const FOLDER_MODE: u32 = 0o700;
+/// The permissions of a data directory and its files: only the owner has access.
+const DIRECTORY_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
 /// The permissions of everybody except the owner.
@@ -17,16 +17,17 @@ const OTHERS: u32 = 0o077;
 /// The permission of users outside the group to replace files.
 const WORLD_WRITABLE: u32 = 0o002;
 
-/// Creates a folder durably if it does not exist, and restricts it to its owner.
-pub(super) fn create_folder(folder: &Path) -> io::Result<()> {
-    let missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.is_dir();
-    let made: Vec<&Path> = folder.ancestors().take_while(missing).collect();
-    DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(folder)?;
-    for folder in made {
-        let above = folder.parent().filter(|above| !above.as_os_str().is_empty());
+/// Creates a directory durably if it does not exist, and restricts it to its owner.
+pub(super) fn create_directory(directory: &Path) -> io::Result<()> {
+    let missing = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.is_dir();
+    let made: Vec<&Path> = directory.ancestors().take_while(missing).collect();
+    DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(directory)?;
+    // The name of a new directory is durable once its parent is synced.
+    for directory in made {
+        let above = directory.parent().filter(|above| !above.as_os_str().is_empty());
         File::open(above.unwrap_or(Path::new(".")))?.sync_all()?;
     }
-    close_to_others(folder)
+    close_to_others(directory)
 }
 
 /// Options that create a file for its owner alone, or open it.
@@ -47,6 +48,7 @@ pub(super) fn write_all_at(file: &File, bytes: &[u8], offset: u64) -> io::Result
 /// The path by which a file was opened.
 pub(super) struct Name {
     path: PathBuf,
+    /// The inode number of the open file, read at first use. `None` if that has failed.
     inode: OnceLock<Option<u64>>,
 }
 
@@ -56,8 +58,8 @@ impl Name {
     }
 
     /// Whether the path now leads to another file, or to none.
-    pub(super) fn has_left(&self, file: &File) -> bool {
-        let own = self.inode.get_or_init(|| file.metadata().ok().map(|it| it.ino()));
+    pub(super) fn is_gone(&self, file: &File) -> bool {
+        let own = self.inode.get_or_init(|| file.metadata().ok().map(|metadata| metadata.ino()));
         match inode(&self.path) {
             Ok(named) => own.is_some_and(|own| own != named),
             Err(error) => error.kind() == io::ErrorKind::NotFound,
@@ -65,8 +67,10 @@ impl Name {
     }
 }
 
-/// Does not ask for the times of the file. Linux would then give its next write an exact time, and so each sync of the
-/// log would have an inode to write.
+/// The inode number of a path.
+///
+/// This avoids asking for the times of the file. Linux would then give its next write an exact time, and so each sync
+/// of the log would have an inode to write.
 fn inode(path: &Path) -> io::Result<u64> {
     #[cfg(target_os = "linux")]
     if let Ok(found) =
@@ -77,15 +81,16 @@ fn inode(path: &Path) -> io::Result<u64> {
     Ok(fs::metadata(path)?.ino())
 }
 
-/// Removes the access of everybody except the owner to the folder and its files.
-fn close_to_others(folder: &Path) -> io::Result<()> {
+/// Removes the access of everybody except the owner to the directory and its files.
+fn close_to_others(directory: &Path) -> io::Result<()> {
+    // Whether the directory has files that are not the node's.
     let mut is_shared = false;
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let is_own = entry.file_name().to_str().is_some_and(is_data);
         is_shared |= !is_own && entry.file_name() != "lost+found";
         let metadata = match entry.metadata() {
-            // The folder is not locked yet, so a node may be running in it.
+            // The directory is not locked yet, so a node may be running in it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             metadata => metadata?,
         };
@@ -93,23 +98,26 @@ fn close_to_others(folder: &Path) -> io::Result<()> {
             fs::set_permissions(entry.path(), Permissions::from_mode(FILE_MODE))?;
         }
     }
-    let mode = fs::metadata(folder)?.permissions().mode();
+    let mode = fs::metadata(directory)?.permissions().mode();
     if mode & OTHERS == 0 {
         return Ok(());
     }
     if is_shared {
-        let folder = folder.display();
+        let directory = directory.display();
         tracing::warn!(
-            "{folder} can be used by others and has files of others, so it stays open to them: give the node a \
+            "{directory} can be used by others and has files of others, so it stays open to them: give the node a \
              directory of its own"
         );
         return Ok(());
     }
-    match fs::set_permissions(folder, Permissions::from_mode(FOLDER_MODE)) {
+    match fs::set_permissions(directory, Permissions::from_mode(DIRECTORY_MODE)) {
         // A volume often belongs to root, and admits the node by its group, as with the `fsGroup` of Kubernetes.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             if mode & WORLD_WRITABLE != 0 {
-                tracing::warn!("every user can write to {}: keep the data in a directory below it", folder.display());
+                tracing::warn!(
+                    "every user can write to {}: keep the data in a directory below it",
+                    directory.display()
+                );
             }
             Ok(())
         }

@@ -6,7 +6,7 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub(super) fn create_folder(_: &Path) -> io::Result<()> {
+pub(super) fn create_directory(_: &Path) -> io::Result<()> {
     Err(unsupported())
 }
 
@@ -35,7 +35,7 @@ impl Name {
         Self
     }
 
-    pub(super) fn has_left(&self, _: &File) -> bool {
+    pub(super) fn is_gone(&self, _: &File) -> bool {
         false
     }
 }

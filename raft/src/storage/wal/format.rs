@@ -3,11 +3,11 @@
 use super::super::Identity;
 use super::super::log_state::LogHead;
 
-/// The version that this program writes. Programs that know only version 1 cannot read a recycled segment: its old
+/// The version that this release writes. Releases that know only version 1 cannot read a recycled segment: its old
 /// frames look like damage to them. The number makes them refuse the log instead.
 pub(super) const VERSION: u32 = 2;
 
-/// The versions that this program reads. The layout of both is the same.
+/// The versions that this release reads. The layout of both is the same.
 const READABLE: std::ops::RangeInclusive<u32> = 1..=VERSION;
 
 /// The signature at the beginning of every segment, in all versions.
@@ -29,7 +29,7 @@ pub(super) const FRAME_BYTES_MIN: usize = frame_bytes(0);
 /// The length of a segment's header without the name of the cluster.
 const SEGMENT_HEADER_FIXED: usize = 100;
 
-/// The length of a frame with a body of this length.
+/// The length of a frame with a body of this length: header, body, a checksum of 4 bytes, and padding.
 pub(super) const fn frame_bytes(body: usize) -> usize {
     aligned(FRAME_HEADER_BYTES + body + 4)
 }
@@ -68,11 +68,12 @@ pub(super) struct SegmentHeader {
 pub(super) enum NoHeader {
     /// The header was never written, or only in part, or is damaged.
     Invalid,
-    /// This program does not support the version of the format.
+    /// This release does not support the version of the format.
     Version(u32),
 }
 
 impl SegmentHeader {
+    /// The bytes of the header, with its padding.
     pub(super) fn encode(&self) -> Vec<u8> {
         let cluster = self.identity.cluster.as_bytes();
         let bytes = aligned(SEGMENT_HEADER_FIXED + cluster.len());
@@ -155,8 +156,10 @@ impl FrameHeader {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let header = bytes.get(..FRAME_HEADER_BYTES)?;
         let crc = u32_at(header, 20);
-        let valid = header[..4] == FRAME_MAGIC && crc == crc32fast::hash(&header[..20]);
-        valid.then(|| Self {
+        if header[..4] != FRAME_MAGIC || crc != crc32fast::hash(&header[..20]) {
+            return None;
+        }
+        Some(Self {
             body_bytes: u32_at(header, 4) as usize,
             position: FramePosition { sequence: u64_at(header, 8), chain: u32_at(header, 16) },
             crc,
@@ -169,8 +172,10 @@ impl FrameHeader {
         let body = bytes.get(FRAME_HEADER_BYTES..)?.get(..self.body_bytes)?;
         let end = FRAME_HEADER_BYTES + self.body_bytes;
         let chain = u32_at(bytes.get(..end + 4)?, end);
-        (chain == body_crc(self.crc, body))
-            .then_some((body, FramePosition { sequence: self.position.sequence + 1, chain }))
+        if chain != body_crc(self.crc, body) {
+            return None;
+        }
+        Some((body, FramePosition { sequence: self.position.sequence + 1, chain }))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Inspects a log without opening it. This changes nothing and does not lock the folder.
+//! Inspects a log without opening it. This changes nothing and does not lock the directory.
 
 use super::super::{Disk, Identity, StorageError, Unfinished};
 use super::format::{FRAME_HEADER_BYTES, SegmentHeader};
@@ -79,7 +79,9 @@ pub fn inspect_to_last_entry(
         Err(error) => return Ok((Inspection { verdict: Verdict::Refused(error), needs_sentinel: false }, None)),
     };
     if !is_whole {
-        let _being_written = walk(disk, None, first, &mut shown);
+        // The damage is in segments that the snapshot replaces, so show the log after them. An error here only means
+        // that a node is writing to it.
+        let _ = walk(disk, None, first, &mut shown);
     }
     let last = state.term_at(state.head.last_index).map(|term| (state.head.last_index, term));
     // A torn write at the beginning of a segment shows only if the header of the segment is there.
@@ -88,7 +90,8 @@ pub fn inspect_to_last_entry(
         Some(Verdict::Cut { segment: tail.number, offset: tail.offset as u64, bytes: bytes as u64 })
     });
     let verdict = torn.unwrap_or(Verdict::Sound);
-    Ok((Inspection { verdict, needs_sentinel: end.tail.is_some_and(|tail| tail.needs_sentinel) }, last))
+    let needs_sentinel = end.tail.is_some_and(|tail| tail.needs_sentinel);
+    Ok((Inspection { verdict, needs_sentinel }, last))
 }
 
 /// The owner of the log in a directory. `None` if there is no log.
@@ -97,10 +100,12 @@ pub fn inspect_to_last_entry(
 /// If the disk cannot be read, or the log is damaged.
 pub fn owner(disk: &dyn Disk) -> Result<Option<Identity>, StorageError> {
     let mut read = Recovery::default();
-    walk(disk, None, 0, &mut read).or_else(|_| {
+    if walk(disk, None, 0, &mut read).is_err() {
+        // The damage may be in segments that the snapshot replaces. Read the log after them.
         read = Recovery::default();
-        walk(disk, None, recover(disk, None, 0)?.first, &mut read)
-    })?;
+        let first = recover(disk, None, 0)?.first;
+        walk(disk, None, first, &mut read)?;
+    }
     Ok(read.first.map(|header| header.identity))
 }
 
@@ -139,8 +144,10 @@ impl Visit for Shown<'_> {
         while !body.is_empty() {
             let record = record::first(body).ok_or("a record that this version does not know")?;
             line.kind = record.kind.as_str();
-            (line.offset, line.bytes) = (offset, record.bytes() as u64);
-            line.index = (record.kind != Kind::Vote || record.flag).then_some(record.index);
+            line.offset = offset;
+            line.bytes = record.bytes() as u64;
+            let is_term_without_vote = record.kind == Kind::Vote && !record.flag;
+            line.index = if is_term_without_vote { None } else { Some(record.index) };
             line.term = (record.kind != Kind::Truncate).then_some(record.term);
             (self.0)(line.clone());
             offset += line.bytes;

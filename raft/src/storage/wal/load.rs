@@ -22,12 +22,17 @@ impl EntryReader for SegmentReader {
         let disk = &*self.disk;
         let mut found = Found { span, entries: Vec::new() };
         let numbers = self.segments.candidates(span.first);
-        let (mut end, mut position) = ((numbers.start, 0), None);
+        // Where the stream ends without the entry, for the error.
+        let mut end_segment = numbers.start;
+        let mut end_offset = 0;
+        // The position with which the next segment must begin to continue the stream.
+        let mut position = None;
         // The first segment has the entry, unless a truncation has replaced the one that was written there.
         for number in numbers {
             let bytes = read_all(disk, &file_name(number))?;
             let Some((header, header_bytes)) = header(disk, None, number, &bytes)? else {
-                end = (number, 0);
+                end_segment = number;
+                end_offset = 0;
                 break;
             };
             if position.is_some_and(|position| position != header.position) {
@@ -37,18 +42,22 @@ impl EntryReader for SegmentReader {
             if !found.entries.is_empty() {
                 return Ok(found.entries);
             }
-            (end, position) = ((number, tail.offset), Some(tail.position));
+            end_segment = number;
+            end_offset = tail.offset;
+            position = Some(tail.position);
         }
-        let (number, offset) = end;
-        Err(damaged(disk, number, offset, format!("entry {} of term {} is missing", span.first, span.term)))
+        let what = format!("entry {} of term {} is missing", span.first, span.term);
+        Err(damaged(disk, end_segment, end_offset, what))
     }
 
-    /// An index and a term name one entry, wherever its frame is.
+    /// Searches all intact frames, also those after damage. That is safe because an index and a term identify an entry,
+    /// wherever its frame is.
     fn salvage(&self, span: EntrySpan) -> Vec<Entry> {
         let mut found = Found { span, entries: Vec::new() };
         for number in self.segments.candidates(span.first) {
             let bytes = read_all(&*self.disk, &file_name(number)).unwrap_or_default();
-            if bodies(&bytes).try_for_each(|body| found.take(body)).is_err() || !found.entries.is_empty() {
+            let decoded = bodies(&bytes).try_for_each(|body| found.take(body));
+            if decoded.is_err() || !found.entries.is_empty() {
                 break;
             }
         }
@@ -73,12 +82,14 @@ impl Visit for Found {
 }
 
 impl Found {
+    /// Adds the entries in the body of a frame that come next in the span.
     fn take(&mut self, body: &[u8]) -> Result<(), String> {
         let EntrySpan { first, last, term } = self.span;
         let mut wanted = Vec::new();
         for record in record::all(body) {
             let next = first + (self.entries.len() + wanted.len()) as u64;
-            if record.kind.is_entry() && (record.index, record.term) == (next, term) && next <= last {
+            let is_next = record.kind.is_entry() && record.index == next && record.term == term;
+            if is_next && next <= last {
                 wanted.push(record);
             }
         }

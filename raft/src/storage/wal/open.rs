@@ -3,7 +3,6 @@
 use std::io;
 use std::sync::Arc;
 
-use super::super::super::core::{LOG_CACHE_BYTES, Op};
 use super::super::disk::SEGMENT_BYTES;
 use super::super::log_state::LogHead;
 use super::super::snapshots::SnapshotFiles;
@@ -11,8 +10,9 @@ use super::super::{Disk, DiskFile, Identity, Opened, StorageError, Unfinished, l
 use super::format::{FramePosition, SegmentHeader};
 use super::read::{End, Tail};
 use super::recovery::{Recovered, recover};
-use super::segments::{ActiveSegment, NextSegment, SegmentAllocator, file_name, numbers, scrub};
+use super::segments::{ActiveSegment, NextSegment, SegmentAllocator, file_name, numbers, zero_from};
 use super::{Signals, Space, Wal};
+use crate::core::{LOG_CACHE_BYTES, Op};
 
 /// The settings of a [`Wal`].
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ impl Wal {
         Self::open_with(disk, identity, options, Arc::default())
     }
 
-    /// The same, also for a folder that a restore or a recovery has marked as unfinished.
+    /// Like [`Wal::open`], but also opens a directory that a restore or a recovery has marked as unfinished.
     pub(crate) fn open_with(
         disk: Arc<dyn Disk>,
         identity: Identity,
@@ -73,9 +73,9 @@ impl Wal {
         disk.sync_names().map_err(StorageError::io(&*disk, ""))?;
 
         let allocator = SegmentAllocator { disk: disk.clone(), segment_bytes: options.segment_bytes };
-        let (position, needs_sentinel) =
-            end.tail.as_ref().map_or((FramePosition::START, false), |tail| (tail.position, tail.needs_sentinel));
-        let (active, next_segment) = files(&allocator, &identity, end)?;
+        let position = end.tail.as_ref().map_or(FramePosition::START, |tail| tail.position);
+        let needs_sentinel = end.tail.as_ref().is_some_and(|tail| tail.needs_sentinel);
+        let (active, next_segment) = open_files(&allocator, &identity, end)?;
         *signals.segments.lock() = segments.clone();
         let mut wal = Self {
             disk,
@@ -102,12 +102,14 @@ impl Wal {
 
     /// Writes what recovery has found out to the stream, and a sentinel after it.
     fn start(&mut self, reconciled: Option<Op>) -> Result<(), StorageError> {
-        if self.active.header.is_some() {
+        if !self.active.is_begun() {
             self.segments.begin(self.active.number, self.head.last_index);
-            // Once the header is synced, a lost vote shows as damage and not as a new folder.
+            // Once the header is synced, a lost vote shows as damage and not as a new directory.
             self.write_frame(&[])?;
         }
-        reconciled.iter().try_for_each(|op| self.add(op))?;
+        if let Some(op) = &reconciled {
+            self.add(op)?;
+        }
         self.flush()?;
         self.write_sentinel()?;
         self.delete_obsolete_segments(usize::MAX)?;
@@ -116,7 +118,7 @@ impl Wal {
 }
 
 /// Opens the files for writing: the active segment, and the next one if it exists.
-fn files(
+fn open_files(
     allocator: &SegmentAllocator,
     identity: &Identity,
     end: End,
@@ -140,7 +142,11 @@ fn files(
         };
         return Ok((active, next_segment));
     }
-    let mut first = next_segment.map_or_else(|| allocator.create(1), Ok)?;
+    // The log is new.
+    let mut first = match next_segment {
+        Some(unused) => unused,
+        None => allocator.create(1)?,
+    };
     allocator.prepare(&mut first, allocator.segment_bytes)?;
     let header = SegmentHeader {
         number: first.number,
@@ -151,11 +157,11 @@ fn files(
     Ok((ActiveSegment::new(first, &header), None))
 }
 
-/// Repeats the last write, removes everything after it, and syncs both. Rules 4 and 5 of the module say why.
+/// Repeats the last write, removes everything after it, and syncs both. Rules 4 and 5 of `wal` say why.
 fn repaired(disk: &dyn Disk, tail: &Tail) -> io::Result<Box<dyn DiskFile>> {
     let file = disk.open(&file_name(tail.number))?;
     file.write_at(&tail.bytes[tail.last.clone()], tail.last.start as u64)?;
-    scrub(&*file, &tail.bytes, tail.offset)?;
+    zero_from(&*file, &tail.bytes, tail.offset)?;
     file.sync()?;
     Ok(file)
 }

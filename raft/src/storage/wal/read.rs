@@ -9,7 +9,10 @@ use crate::bugs::health::HealthBug;
 
 /// Receives the stream while it is read. An error says what does not fit, and becomes [`StorageError::Damaged`].
 pub(super) trait Visit {
+    /// A segment begins with this header, whose length is `bytes`.
     fn segment(&mut self, header: &SegmentHeader, bytes: usize) -> Result<(), String>;
+
+    /// The next frame of the current segment.
     fn frame(&mut self, frame: &Frame<'_>) -> Result<(), String>;
 }
 
@@ -23,7 +26,7 @@ pub(super) struct Frame<'a> {
 
 /// The end of the stream.
 pub(super) struct End {
-    /// The segment with the last whole frame. `None` in a folder that was never used.
+    /// The segment with the last whole frame. `None` in a directory that was never used.
     pub(super) tail: Option<Tail>,
     /// The segments after it. They contain nothing of this stream that was ever synced, except frames of an earlier
     /// use.
@@ -45,7 +48,7 @@ pub(super) struct Tail {
     pub(super) position: FramePosition,
 }
 
-/// Reads the segments of a folder from a number on. If an owner is given, the folder must belong to it.
+/// Reads the segments of a directory from a number on. If an owner is given, the directory must belong to it.
 pub(super) fn walk(
     disk: &dyn Disk,
     owner: Option<&Identity>,
@@ -68,10 +71,12 @@ pub(super) fn walk(
         tail = Some(frames(disk, &header, header_bytes, bytes, visit)?);
         unread.remove(0);
     }
-    let (number, offset, position) =
-        tail.as_ref().map_or((first, 0, FramePosition::START), |tail| (tail.number, tail.offset, tail.position));
-    if let Some((segment, place)) = proof(disk, tail.as_ref(), &unread, position)?
-        // A log that is broken before its end counts as damaged. What follows that place was acknowledged.
+    let (number, offset, position) = match &tail {
+        Some(tail) => (tail.number, tail.offset, tail.position),
+        None => (first, 0, FramePosition::START),
+    };
+    // A log that is broken before its end is damaged and must not be cut: what follows that place was acknowledged.
+    if let Some((segment, place)) = find_proof(disk, tail.as_ref(), &unread, position)?
         && !HealthBug::DamageCutsTheLog.is_seeded()
     {
         let path = disk.path(&file_name(segment));
@@ -106,7 +111,9 @@ pub(super) fn header(
             ));
         }
     };
-    if let Some(owner) = owner.filter(|owner| **owner != header.identity) {
+    if let Some(owner) = owner
+        && *owner != header.identity
+    {
         let Identity { cluster, node } = &header.identity;
         return foreign(format!(
             "belongs to node {node} of cluster `{cluster}`, not to node {} of cluster `{}`",
@@ -157,13 +164,15 @@ pub(super) fn frames(
     Ok(tail)
 }
 
+/// The body of the frame at the beginning of `bytes` and the position of the next one, if the frame is whole and has
+/// this position.
 fn frame(bytes: &[u8], position: FramePosition) -> Option<(&[u8], FramePosition)> {
     FrameHeader::decode(bytes).filter(|header| header.position == position)?.body(bytes)
 }
 
 /// Searches past the end of the stream for something that can only have been written once the missing frame was synced.
 /// Returns its segment and offset.
-fn proof(
+fn find_proof(
     disk: &dyn Disk,
     tail: Option<&Tail>,
     unread: &[u64],
@@ -196,12 +205,12 @@ fn proof(
 /// counts too.
 fn later_frame(bytes: &[u8], from: usize, missing: FramePosition) -> Option<usize> {
     let end = written_end(bytes, from);
-    (from..end).step_by(ALIGNMENT).find(|&place| {
-        FrameHeader::decode(&bytes[place..]).is_some_and(|header| {
-            header.position.sequence > missing.sequence
-                || header.position.sequence == missing.sequence && header.position.chain != missing.chain
-        })
-    })
+    let is_later = |found: FramePosition| {
+        let has_other_predecessor = found.sequence == missing.sequence && found.chain != missing.chain;
+        found.sequence > missing.sequence || has_other_predecessor
+    };
+    let mut places = (from..end).step_by(ALIGNMENT);
+    places.find(|&place| FrameHeader::decode(&bytes[place..]).is_some_and(|header| is_later(header.position)))
 }
 
 /// The length of a torn frame at this place. `None` if its header is not there: then the bytes cannot be distinguished

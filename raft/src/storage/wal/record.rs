@@ -1,8 +1,8 @@
 //! Operations as records in the body of a frame, and back; their layout is in the module above.
 
-use super::super::super::core::Op;
 use super::super::log_state::Change;
 use super::format::{u32_at, u64_at};
+use crate::core::Op;
 use crate::services::raft::{Command, Entry, Membership, Payload, SnapshotMeta};
 
 /// The bytes of a record before its payload.
@@ -68,9 +68,24 @@ impl From<&Record<'_>> for Change {
     }
 }
 
-impl Record<'_> {
+impl<'a> Record<'a> {
+    /// A record whose flag is not set.
+    fn new(kind: Kind, index: u64, term: u64, payload: &'a [u8]) -> Self {
+        Self { kind, flag: false, index, term, payload }
+    }
+
+    /// The length of the record with its header.
     pub(super) fn bytes(&self) -> usize {
         RECORD_HEADER_BYTES + self.payload.len()
+    }
+
+    fn write(self, out: &mut Vec<u8>) {
+        let length = u32::try_from(self.payload.len()).expect("an entry is far below 4 GiB");
+        out.extend([self.kind as u8, u8::from(self.flag), 0, 0]);
+        out.extend(length.to_le_bytes());
+        out.extend(self.index.to_le_bytes());
+        out.extend(self.term.to_le_bytes());
+        out.extend(self.payload);
     }
 }
 
@@ -78,39 +93,31 @@ impl Record<'_> {
 pub(super) fn encode(out: &mut Vec<u8>, op: &Op) {
     match op {
         Op::Vote { term, voted_for } => {
-            put(out, Kind::Vote, voted_for.is_some(), (voted_for.unwrap_or(0), *term), &[]);
+            let vote = Record::new(Kind::Vote, voted_for.unwrap_or(0), *term, &[]);
+            Record { flag: voted_for.is_some(), ..vote }.write(out);
         }
-        Op::Truncate(index) => put(out, Kind::Truncate, false, (*index, 0), &[]),
+        Op::Truncate(index) => Record::new(Kind::Truncate, *index, 0, &[]).write(out),
         Op::Append { first, entries } => {
             for (index, entry) in (*first..).zip(entries) {
-                let at = (index, entry.term);
                 match &entry.payload {
-                    Payload::Blank => put(out, Kind::Blank, false, at, &[]),
+                    Payload::Blank => Record::new(Kind::Blank, index, entry.term, &[]).write(out),
                     Payload::Command(command) => {
-                        put(out, Kind::Command, false, at, command.json().as_bytes());
+                        Record::new(Kind::Command, index, entry.term, command.json().as_bytes()).write(out);
                     }
                     Payload::Membership(membership) => {
-                        put(out, Kind::Membership, false, at, &json(membership));
+                        Record::new(Kind::Membership, index, entry.term, &json(membership)).write(out);
                     }
                 }
             }
         }
         Op::SnapshotPiece { .. } => {}
         Op::Install { snapshot, keep_suffix } => {
-            let at = (snapshot.last_index, snapshot.last_term);
-            put(out, Kind::Install, *keep_suffix, at, &json(snapshot));
+            let payload = json(snapshot);
+            let install = Record::new(Kind::Install, snapshot.last_index, snapshot.last_term, &payload);
+            Record { flag: *keep_suffix, ..install }.write(out);
         }
-        Op::Compact { index, term } => put(out, Kind::Compact, false, (*index, *term), &[]),
+        Op::Compact { index, term } => Record::new(Kind::Compact, *index, *term, &[]).write(out),
     }
-}
-
-fn put(out: &mut Vec<u8>, kind: Kind, flag: bool, (index, term): (u64, u64), payload: &[u8]) {
-    let length = u32::try_from(payload.len()).expect("an entry is far below 4 GiB");
-    out.extend([kind as u8, u8::from(flag), 0, 0]);
-    out.extend(length.to_le_bytes());
-    out.extend(index.to_le_bytes());
-    out.extend(term.to_le_bytes());
-    out.extend(payload);
 }
 
 fn json<T: serde::Serialize>(value: &T) -> Vec<u8> {
@@ -143,7 +150,11 @@ pub(super) fn bytes_within(records: &[u8], room: usize) -> usize {
 /// The whole records at the beginning of a body.
 pub(super) fn all(body: &[u8]) -> impl Iterator<Item = Record<'_>> {
     let mut rest = body;
-    std::iter::from_fn(move || first(rest).inspect(|record| rest = &rest[record.bytes()..]))
+    std::iter::from_fn(move || {
+        let record = first(rest)?;
+        rest = &rest[record.bytes()..];
+        Some(record)
+    })
 }
 
 /// Decodes the operations in a body. If its checksum is correct, an error cannot be due to accidental damage.
@@ -152,11 +163,13 @@ pub(super) fn decode(body: &[u8]) -> Result<Vec<Op>, String> {
     if records.iter().map(Record::bytes).sum::<usize>() < body.len() {
         return Err("a record that this version does not know".to_owned());
     }
+    // A run of consecutive entries becomes one `Op::Append`. Every other record is a run of its own.
     let is_run = |one: &Record<'_>, next: &Record<'_>| {
         one.kind.is_entry() && next.kind.is_entry() && one.index.checked_add(1) == Some(next.index)
     };
     let op = |run: &[Record<'_>]| {
-        let record @ Record { flag, index, term, .. } = run[0];
+        let record = run[0];
+        let Record { flag, index, term, .. } = record;
         Ok(match record.kind {
             Kind::Vote => Op::Vote { term, voted_for: flag.then_some(index) },
             Kind::Truncate => Op::Truncate(index),
@@ -173,7 +186,9 @@ pub(super) fn decode(body: &[u8]) -> Result<Vec<Op>, String> {
 pub(super) fn entries(records: &[Record<'_>]) -> Result<Vec<Entry>, String> {
     let mut texts = Vec::with_capacity(records.len());
     for Record { index, payload, .. } in records {
-        texts.push([std::str::from_utf8(payload).map_err(|error| format!("entry {index}: {error}"))?]);
+        let text = std::str::from_utf8(payload).map_err(|error| format!("entry {index}: {error}"))?;
+        // `Command::pack` takes each command as a list of parts.
+        texts.push([text]);
     }
     let mut entries = Vec::with_capacity(records.len());
     for (record, command) in records.iter().zip(Command::pack(texts.iter().copied())) {

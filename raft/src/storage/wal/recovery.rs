@@ -9,7 +9,7 @@ use super::record;
 use super::segments::{SegmentIndex, file_name, number};
 use crate::core::Op;
 
-/// How to deal with a folder that lacks the beginning of its data, where truncating the log cannot help.
+/// How to deal with a directory that lacks the beginning of its data, where truncating the log cannot help.
 const ADVICE: &str = "If the cluster has other nodes, start this one while they have a leader: it then fetches their \
     data. Otherwise restore a backup";
 
@@ -26,7 +26,7 @@ pub(super) struct Recovered {
     pub(super) state: LogState,
 }
 
-/// Reads the log: the intact segments at the end of the folder, which must continue the snapshot. The header of a
+/// Reads the log: the intact segments at the end of the directory, which must continue the snapshot. The header of a
 /// segment has the term and the vote, so nothing else is needed of earlier ones. The error is the first damage that
 /// the snapshot does not cover.
 pub(super) fn recover(
@@ -34,19 +34,30 @@ pub(super) fn recover(
     owner: Option<&Identity>,
     cache_bytes: usize,
 ) -> Result<Recovered, StorageError> {
-    let (mut from, mut damage) = (0, None);
+    // Each round that meets damage starts again after the damaged segment.
+    let mut from = 0;
+    // The damage to report if the segments after it turn out not to continue the snapshot.
+    let mut damage = None;
     loop {
         let mut recovery = Recovery { cache_bytes, ..Recovery::default() };
         let error = match walk(disk, owner, from, &mut recovery) {
             Ok(end) => return recovery.finish(disk, end).map_err(|error| damage.unwrap_or(error)),
             Err(error) => error,
         };
-        let (Some(number), Ok(Some(snapshot))) = (damaged_segment(&error), newest_in(disk)) else { return Err(error) };
-        let needs_no_earlier = recovery.first.is_some_and(|it| it.head.last_index < snapshot.meta.last_index);
-        (from, damage) = (number + 1, damage.filter(|_| !needs_no_earlier).or(Some(error)));
+        let newest = newest_in(disk);
+        let Some(number) = damaged_segment(&error) else { return Err(error) };
+        let Ok(Some(snapshot)) = newest else { return Err(error) };
+        // If this round began before the snapshot's last entry, the snapshot covers all damage of earlier rounds.
+        let covers_earlier_damage =
+            recovery.first.is_some_and(|header| header.head.last_index < snapshot.meta.last_index);
+        if damage.is_none() || covers_earlier_damage {
+            damage = Some(error);
+        }
+        from = number + 1;
     }
 }
 
+/// The number of the segment that an error reports as damaged. `None` for any other error.
 pub(super) fn damaged_segment(error: &StorageError) -> Option<u64> {
     let StorageError::Damaged { path, .. } = error else { return None };
     number(path.file_name()?.to_str()?)
@@ -55,6 +66,7 @@ pub(super) fn damaged_segment(error: &StorageError) -> Option<u64> {
 /// Rebuilds the state of the log from the stream.
 #[derive(Default)]
 pub(super) struct Recovery {
+    /// The header of the first segment that was read.
     pub(super) first: Option<SegmentHeader>,
     state: LogState,
     segments: SegmentIndex,
@@ -87,11 +99,14 @@ impl Recovery {
     /// Checks that the snapshot has all entries that the stream lacks, and drops a log that it has overtaken.
     fn finish(self, disk: &dyn Disk, end: End) -> Result<Recovered, StorageError> {
         let Self { first, mut state, segments, .. } = self;
-        let (first, head) = (first.map_or(1, |header| header.number), state.head.clone());
+        let first = first.map_or(1, |header| header.number);
+        let head = state.head.clone();
         let newest = newest_in(disk)?.map(|newest| newest.meta);
         let lacks = |name: &str, what| StorageError::Damaged { path: disk.path(name), offset: 0, what, advice: ADVICE };
         // The log must still have the last entry of the snapshot, or nothing shows that the next ones continue it.
-        if let Some((from, to)) = state.gap().filter(|(_, to)| newest.as_ref().is_none_or(|it| it.last_index <= *to)) {
+        if let Some((from, to)) = state.gap()
+            && newest.as_ref().is_none_or(|snapshot| snapshot.last_index <= to)
+        {
             let what = format!("the segments before this one are missing, with entries {from} to {to}");
             return Err(lacks(&file_name(first), what));
         }

@@ -6,46 +6,55 @@ use super::record::{self, Kind};
 use super::segments::number;
 use crate::services::raft::Membership;
 
-/// What the intact parts of a folder say about its node.
+/// What the intact parts of a directory say about its node.
 #[derive(Debug, Default)]
 pub(crate) struct Remains {
     pub(crate) owner: Option<Identity>,
-    /// The newest one that is readable.
+    /// The newest membership that is readable.
     pub(crate) membership: Option<Membership>,
 }
 
-/// Reads every header and frame of a folder that is intact, wherever it is.
+/// Reads every header and frame of a directory that is intact, wherever it is.
 pub(crate) fn remains(disk: &dyn Disk) -> Remains {
     let snapshot = snapshots::newest_in(disk).ok().flatten().map(|snapshot| snapshot.meta);
-    let mut newest = snapshot.map(|meta| ((meta.last_term, meta.last_index), *meta.membership));
+    // The term and the index of the newest membership so far. A higher term wins, and then a higher index.
+    let mut newest_at = snapshot.as_ref().map(|meta| (meta.last_term, meta.last_index));
+    let mut newest = snapshot.map(|meta| *meta.membership);
     let mut owner = None;
     for name in disk.list().unwrap_or_default().iter().filter(|name| number(name).is_some()) {
         let bytes = read_all(disk, name).unwrap_or_default();
-        owner = owner.or_else(|| Some(SegmentHeader::decode(&bytes).ok()?.0.identity));
+        if owner.is_none()
+            && let Ok((header, _)) = SegmentHeader::decode(&bytes)
+        {
+            owner = Some(header.identity);
+        }
         for record in bodies(&bytes).flat_map(record::all) {
             let place = (record.term, record.index);
             if record.kind == Kind::Membership
-                && newest.as_ref().is_none_or(|(known, _)| *known < place)
+                && newest_at.is_none_or(|known| known < place)
                 && let Ok(membership) = record::membership(&record)
             {
-                newest = Some((place, *membership));
+                newest_at = Some(place);
+                newest = Some(*membership);
             }
         }
     }
-    Remains { owner, membership: newest.map(|(_, membership)| membership) }
+    Remains { owner, membership: newest }
 }
 
 /// The bodies of the intact frames in a segment.
 pub(super) fn bodies(segment: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let (mut place, end) = (0, written_end(segment, 0));
+    let end = written_end(segment, 0);
+    let mut place = 0;
     std::iter::from_fn(move || {
         while place < end {
             let rest = &segment[place..];
-            let body = FrameHeader::decode(rest).and_then(|header| header.body(rest)).map(|(body, _)| body);
-            place += body.map_or(ALIGNMENT, |body| frame_bytes(body.len()));
-            if body.is_some() {
-                return body;
+            if let Some((body, _)) = FrameHeader::decode(rest).and_then(|header| header.body(rest)) {
+                place += frame_bytes(body.len());
+                return Some(body);
             }
+            // No intact frame begins here. Try the next place where one could.
+            place += ALIGNMENT;
         }
         None
     })

@@ -11,7 +11,7 @@ use super::super::{Disk, DiskFile, StorageError, read_all};
 use super::format::{FRAME_BYTES_MIN, SegmentHeader, written_end};
 use crate::services::raft::{Index, NodeId};
 
-/// How to deal with a damaged folder.
+/// How to deal with a damaged directory.
 const ADVICE: &str = "If the cluster has other nodes, start this one while they have a leader: it then fetches their \
     data. Otherwise restore a backup, or keep the log up to the damage with `debug recover --truncate-log`. An older \
     copy of the directory may break what this node has promised. The command `debug wal` shows what is there";
@@ -38,13 +38,15 @@ pub(super) fn file_name(number: u64) -> String {
 /// The number of the segment with this name.
 pub(crate) fn number(name: &str) -> Option<u64> {
     let number = name.strip_prefix("wal-")?.strip_suffix(".log")?.parse().ok()?;
+    // `parse` also accepts other spellings, such as `+7`.
     (file_name(number) == name).then_some(number)
 }
 
 /// The numbers of the existing segments in a range, in order.
 pub(super) fn numbers(disk: &dyn Disk, range: impl RangeBounds<u64>) -> Result<Vec<u64>, StorageError> {
     let names = disk.list().map_err(StorageError::io(disk, ""))?;
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| number(name)).filter(|it| range.contains(it)).collect();
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| number(name)).collect();
+    numbers.retain(|number| range.contains(number));
     numbers.sort_unstable();
     Ok(numbers)
 }
@@ -70,18 +72,23 @@ impl SegmentIndex {
         self.0.lock().push_back(IndexedSegment { number, before: last_index });
     }
 
-    /// The oldest segment, if it and at least `others` more are obsolete: they contain only entries up to `base`.
-    pub(super) fn spare(&self, base: Index, others: usize) -> Option<u64> {
+    /// The oldest segment, if more than `kept` segments are obsolete: they contain only entries up to `base`.
+    pub(super) fn oldest_obsolete(&self, base: Index, kept: usize) -> Option<u64> {
         let segments = self.0.lock();
-        let spares = segments.iter().skip(1).take_while(|next| next.before <= base).take(others + 1).count();
-        (spares > others).then(|| segments[0].number)
+        // A segment ends where its successor begins, so the last segment is never obsolete.
+        let successors = segments.iter().skip(1);
+        let obsolete = successors.take_while(|next| next.before <= base).take(kept + 1).count();
+        (obsolete > kept).then(|| segments[0].number)
     }
 
     /// The segments that may contain the entry at `index`: the last one that begins before it, and all later ones.
     pub(super) fn candidates(&self, index: Index) -> Range<u64> {
         let segments = self.0.lock();
         let end = segments.back().map_or(0, |last| last.number + 1);
-        segments.iter().rfind(|segment| segment.before < index).map_or(end, |first| first.number)..end
+        match segments.iter().rfind(|segment| segment.before < index) {
+            Some(first) => first.number..end,
+            None => end..end,
+        }
     }
 
     /// Removes the oldest segment from the index.
@@ -109,6 +116,11 @@ impl ActiveSegment {
         Self { number, file, offset: 0, capacity: prepared, header: Some(header.encode()) }
     }
 
+    /// Whether the header and a first frame have been written.
+    pub(super) fn is_begun(&self) -> bool {
+        self.header.is_none()
+    }
+
     /// Brings the file back if another process has removed it. The open handle still has all its bytes.
     pub(super) fn restore_if_removed(&mut self, disk: &dyn Disk) -> std::io::Result<()> {
         if !self.file.is_removed() {
@@ -118,10 +130,12 @@ impl ActiveSegment {
         tracing::error!("{} was removed, and is written again", disk.path(&name).display());
         let mut bytes = vec![0; self.capacity.max(self.offset) as usize];
         self.file.read_at(&mut bytes, 0)?;
-        // Files are often removed because the disk is full.
+        // Files are often removed because the disk is full, so the copy goes into the reserve if there is one.
         let reserve = disk.rename(RESERVE_NAME, TEMPORARY_SEGMENT_NAME).and_then(|()| disk.sync_names());
-        let copy =
-            if reserve.is_ok() { disk.open(TEMPORARY_SEGMENT_NAME) } else { disk.create(TEMPORARY_SEGMENT_NAME) }?;
+        let copy = match reserve {
+            Ok(()) => disk.open(TEMPORARY_SEGMENT_NAME)?,
+            Err(_) => disk.create(TEMPORARY_SEGMENT_NAME)?,
+        };
         copy.write_at(&bytes, 0)?;
         copy.sync()?;
         disk.rename(TEMPORARY_SEGMENT_NAME, &name)?;
@@ -154,9 +168,12 @@ pub(super) struct SegmentAllocator {
 
 impl SegmentAllocator {
     /// How many bytes earlier than others a node takes each step. All nodes write the same entries, and would otherwise
-    /// pause at the same moment, which delays the majority.
+    /// pause at the same moment, which delays the quorum. With 8 MiB segments a step is 1 MiB, and nodes 1 to 5 are
+    /// each a fifth of that ahead of the one before.
     pub(super) fn head_start(&self, node: NodeId) -> u64 {
-        node.saturating_sub(1) % PHASES * (self.segment_bytes / STEPS / PHASES)
+        let phase = node.saturating_sub(1) % PHASES;
+        let step_bytes = self.segment_bytes / STEPS;
+        phase * (step_bytes / PHASES)
     }
 
     /// Creates the file, and makes its name durable.
@@ -193,7 +210,7 @@ impl SegmentAllocator {
         let bytes = read_all(&*self.disk, &name)?;
         let reuse = || {
             let file = self.disk.open(&name)?;
-            scrub(&*file, &bytes, 0)?;
+            zero_from(&*file, &bytes, 0)?;
             file.sync()?;
             Ok(file)
         };
@@ -233,8 +250,8 @@ impl SegmentAllocator {
     }
 }
 
-/// Overwrites everything after `from` with zeros.
-pub(super) fn scrub(file: &dyn DiskFile, bytes: &[u8], from: usize) -> std::io::Result<()> {
+/// Overwrites everything after `from` with zeros. `bytes` is the present content of the file.
+pub(super) fn zero_from(file: &dyn DiskFile, bytes: &[u8], from: usize) -> std::io::Result<()> {
     let end = written_end(bytes, from);
     if end > from { file.write_at(&vec![0; end - from], from as u64) } else { Ok(()) }
 }

@@ -7,6 +7,7 @@ use traitwire::sync::Mutex;
 use super::segments::{SegmentIndex, file_name};
 use crate::services::raft::Index;
 
+/// Lets the node tell the log about damage and short space, and ask it which segments it needs.
 #[derive(Default)]
 pub(crate) struct Signals {
     /// Segments before this one may be damaged. The log leaves them, and keeps none as a spare.
@@ -27,11 +28,12 @@ impl Signals {
         self.trusted_from.store(self.segments.lock().candidates(Index::MAX).end, Ordering::Relaxed);
     }
 
-    /// Whether a start from a snapshot with this index needs none of those.
+    /// Whether a start from a snapshot with this index needs none of the distrusted segments.
     pub(crate) fn are_replaced_by(&self, snapshot: Index) -> bool {
         self.segments.lock().candidates(snapshot).next().is_some_and(|first| !self.distrusts(first))
     }
 
+    /// Whether a segment was given up by [`Signals::distrust_segments`].
     pub(super) fn distrusts(&self, segment: u64) -> bool {
         segment < self.trusted_from.load(Ordering::Relaxed)
     }

@@ -20,7 +20,8 @@ impl Wal {
         if self.space == Space::Free { self.prepare(bytes) } else { Ok(()) }
     }
 
-    /// Allocates this many bytes of the next segment. A full disk is not an error here, but noted.
+    /// Allocates this many bytes of the next segment. On a full disk the reserve becomes the next segment. Without a
+    /// reserve, the log notes that space has run out, which is not an error.
     pub(super) fn prepare(&mut self, bytes: u64) -> Result<(), StorageError> {
         match self.try_to_prepare(bytes) {
             Err(error) if error.is_full() => {
@@ -36,17 +37,20 @@ impl Wal {
     /// Makes a file the next segment. False if there is no such file.
     fn recycle(&mut self, name: &str) -> Result<bool, StorageError> {
         match self.allocator.recycle(name, self.active.number + 1) {
-            Err(StorageError::Io { error, .. }) if error.kind() == NotFound => return Ok(false),
-            recycled => self.next_segment = Some(recycled?),
+            Ok(recycled) => {
+                self.next_segment = Some(recycled);
+                Ok(true)
+            }
+            Err(StorageError::Io { error, .. }) if error.kind() == NotFound => Ok(false),
+            Err(error) => Err(error),
         }
-        Ok(true)
     }
 
+    /// Like [`Wal::prepare`], but a full disk is an error.
     fn try_to_prepare(&mut self, bytes: u64) -> Result<(), StorageError> {
+        let is_allocated = self.next_segment.as_ref().is_some_and(|next| next.prepared >= self.allocator.segment_bytes);
         // Recycling takes neither time nor space. It helps even if a new file was begun and the disk is now full.
-        if self.next_segment.as_ref().is_none_or(|next_segment| next_segment.prepared < self.allocator.segment_bytes)
-            && let Some(spare) = self.segments.spare(self.head.base_index, 0)
-        {
+        if !is_allocated && let Some(spare) = self.segments.oldest_obsolete(self.head.base_index, 0) {
             self.recycle(&file_name(spare))?;
             self.segments.forget_oldest();
         }
@@ -60,20 +64,38 @@ impl Wal {
         self.allocator.prepare(next_segment, bytes)
     }
 
-    pub(super) fn keeps_no_spares(&self) -> bool {
-        let is_suspect = || self.segments.spare(self.head.base_index, 0).is_some_and(|it| self.signals.distrusts(it));
-        self.signals.is_short.load(Ordering::Relaxed) || is_suspect()
+    /// Whether obsolete segments must go, because space is short or the oldest one may be damaged.
+    fn keeps_no_spares(&self) -> bool {
+        if self.signals.is_short.load(Ordering::Relaxed) {
+            return true;
+        }
+        let oldest = self.segments.oldest_obsolete(self.head.base_index, 0);
+        oldest.is_some_and(|number| self.signals.distrusts(number))
+    }
+
+    /// How many obsolete segments the log keeps for recycling while the disk has space.
+    pub(super) fn spares_kept(&self) -> usize {
+        if self.keeps_no_spares() { 0 } else { IDLE_SPARES }
+    }
+
+    /// Whether a sync should delete an obsolete segment, instead of leaving that until the log is idle.
+    pub(super) fn deletes_while_busy(&self) -> bool {
+        if self.space != Space::Free || self.keeps_no_spares() {
+            return true;
+        }
+        // A busy log recycles what its last compaction freed. It has no use for segments that were obsolete before.
+        self.segments.oldest_obsolete(self.previous_base, 0).is_some()
     }
 
     /// Deletes up to `count` obsolete segments, and keeps some to recycle. On a full disk it deletes all but one,
     /// because others need the space.
     pub(super) fn delete_obsolete_segments(&mut self, count: usize) -> Result<(), StorageError> {
         let (count, kept) = match self.space {
-            Space::Free => (count, if self.keeps_no_spares() { 0 } else { IDLE_SPARES }),
+            Space::Free => (count, self.spares_kept()),
             Space::RanOut | Space::Full => (usize::MAX, 1),
         };
         for _ in 0..count {
-            let Some(number) = self.segments.spare(self.head.base_index, kept) else { break };
+            let Some(number) = self.segments.oldest_obsolete(self.head.base_index, kept) else { break };
             remove(&*self.disk, &file_name(number))?;
             self.segments.forget_oldest();
         }

@@ -6,30 +6,34 @@ use std::path::PathBuf;
 use super::super::{Disk, StorageError, Unfinished, lock, read_all, remove};
 use super::read::walk;
 use super::recovery::{Recovery, damaged_segment, recover};
-use super::segments::{file_name, numbers, scrub};
+use super::segments::{file_name, numbers, zero_from};
 
 /// Drops the log from the first damage that matters, and returns that file and offset. `None` if there is no need.
 /// `keep` gets the name of each file before it is changed or removed.
 ///
-/// The node forgets votes and entries that it has promised to keep. So the folder is marked first, and opens again only
-/// after a recovery has made it a new cluster.
+/// The node forgets votes and entries that it has promised to keep. So the directory is marked first, and opens again
+/// only after a recovery has made it a new cluster.
 pub(crate) fn truncate_at_damage(
     disk: &dyn Disk,
     mut keep: impl FnMut(&str) -> io::Result<()>,
 ) -> Result<Option<(PathBuf, u64)>, StorageError> {
     let _lock = lock(disk)?;
+    // An interrupted recovery may be repeated, but half of a restore is not a log to recover.
     if Unfinished::read(disk)? == Some(Unfinished::Restore) {
         Unfinished::refuse(disk)?;
     }
     let mut end = None;
-    // A missing segment is reported before damage in earlier ones.
+    // This may take several rounds, because a missing segment is reported before damage in earlier ones.
     while walk(disk, None, 0, &mut Recovery::default()).is_err()
         && let Err(damage) = recover(disk, None, 0)
     {
         let segment = damaged_segment(&damage).unwrap_or(0);
         let StorageError::Damaged { path, offset, what, .. } = damage else { return Err(damage) };
-        let is_repeated = end.replace((path.clone(), offset)) == end;
-        if is_repeated || offset == 0 && numbers(disk, ..segment)?.is_empty() {
+        let place = Some((path.clone(), offset));
+        let is_repeated = place == end;
+        end = place;
+        // Give up if the last truncation has not helped, or if this one would leave nothing of the log.
+        if is_repeated || (offset == 0 && numbers(disk, ..segment)?.is_empty()) {
             let advice = "The log cannot be truncated here: restore a backup";
             return Err(StorageError::Damaged { path, offset, what, advice });
         }
@@ -41,14 +45,22 @@ pub(crate) fn truncate_at_damage(
     Ok(end)
 }
 
+/// Marks the directory, removes the later segments, and zeroes this one from `offset` on. At offset 0 it goes too.
 fn truncate(disk: &dyn Disk, segment: u64, offset: usize) -> Result<(), StorageError> {
     let name = file_name(segment);
-    let kept = (offset > 0).then(|| read_all(disk, &name)).transpose()?;
+    let kept = if offset > 0 { Some(read_all(disk, &name)?) } else { None };
     Unfinished::Recovery.mark(disk)?;
-    let dropped = numbers(disk, segment + u64::from(kept.is_some())..)?;
-    dropped.into_iter().rev().try_for_each(|number| remove(disk, &file_name(number)))?;
+    let first_dropped = if kept.is_some() { segment + 1 } else { segment };
+    // The newest goes first, so that a crash leaves no gap.
+    for number in numbers(disk, first_dropped..)?.into_iter().rev() {
+        remove(disk, &file_name(number))?;
+    }
     disk.sync_names().map_err(StorageError::io(disk, ""))?;
     let Some(bytes) = kept else { return Ok(()) };
-    let scrubbed = disk.open(&name).and_then(|file| scrub(&*file, &bytes, offset).and_then(|()| file.sync()));
-    scrubbed.map_err(StorageError::io(disk, &name))
+    let zero_the_rest = || {
+        let file = disk.open(&name)?;
+        zero_from(&*file, &bytes, offset)?;
+        file.sync()
+    };
+    zero_the_rest().map_err(StorageError::io(disk, &name))
 }
