@@ -3,6 +3,10 @@
 //!
 //! `disk` is the thread that writes, `peers` calls the other nodes, `changes` follows the membership, and
 //! `committed` feeds the state machine.
+//!
+//! The task works in *rounds*. It waits until something happens, steps the core with all messages that have arrived,
+//! and then hands the writes of all those steps to the disk as one batch. Requests and replies leave after each step:
+//! the core itself holds back those that depend on the disk, until `Input::Durable` confirms their writes.
 
 mod alarm;
 mod changes;
@@ -27,7 +31,7 @@ use tokio::time::Instant;
 use self::alarm::Alarm;
 use self::changes::MembershipWatch;
 use self::clock::Clock;
-use self::disk::Disk;
+use self::disk::{Disk, Report};
 use self::inbox::{Consumer, Receivers};
 use self::peers::{Bounds, Peers};
 use self::proposals::Proposals;
@@ -60,10 +64,12 @@ pub(super) struct Driver {
     clock: Clock,
     inbox: mpsc::Receiver<Inbound>,
     remote_calls: RemoteCalls,
+    /// For the results of background work. It is weak, so that the node stops when the last [`Inbox`] is dropped.
     own_inbox: mpsc::WeakSender<Inbound>,
     disk: Disk,
     entries: EntryAccess,
     disk_space: DiskSpace,
+    /// The highest commit index that a leader has sent to this node.
     leader_commit_index: Index,
     state_log: StateLog,
     metrics: Arc<RaftMetrics>,
@@ -77,9 +83,11 @@ pub(super) struct Driver {
     handed_out: Index,
     /// Whether the entries after it are being loaded.
     loads_committed: bool,
-    /// Names the next request or read.
-    next_token: Token,
+    /// The last token that was given to a request, a read or a change. The core returns it with the result.
+    last_token: Token,
+    /// The requests of other nodes that wait for a reply.
     answers: BTreeMap<Token, oneshot::Sender<Reply>>,
+    /// The callers that wait for a read index. Those of one token share it.
     reads: BTreeMap<Token, Vec<Answer<ReadResult>>>,
     /// The callers that wait until this node does not lead.
     transfers: Vec<oneshot::Sender<()>>,
@@ -103,6 +111,7 @@ pub(super) struct Parts {
     pub(super) transport: Arc<dyn PeerTransport>,
     pub(super) inbox: Receivers,
     pub(super) apply_stream: mpsc::Sender<Committed>,
+    /// The instant of the core's time 0.
     pub(super) origin: Instant,
     pub(super) contacts: Arc<Contacts>,
     pub(super) metrics: Arc<RaftMetrics>,
@@ -139,7 +148,7 @@ impl Driver {
             apply_stream: parts.apply_stream,
             handed_out: 0,
             loads_committed: false,
-            next_token: 0,
+            last_token: 0,
             answers: BTreeMap::new(),
             reads: BTreeMap::new(),
             transfers: Vec::new(),
@@ -173,46 +182,60 @@ impl Driver {
             self.step_backlog();
             self.carry_out();
             let apply_stream = self.apply_stream.clone();
-            let has_room = self.disk.has_room();
+            // While the disk is behind, the driver takes no messages. That is the backpressure on callers and leaders.
+            let disk_has_room = self.disk.has_room();
             let awaits_followers = self.core.awaits_followers();
-            let follows_disk = self.disk.has_changed() || !has_room || !awaits_followers;
-            if !has_room || (!awaits_followers && self.reads.is_empty()) {
+            // A leader that waits for its followers cannot commit by its own sync, so the report need not wake it. It
+            // takes the report when it wakes for another reason.
+            let wakes_for_disk = self.disk.has_changed() || !disk_has_room || !awaits_followers;
+            // Remote calls gather only while a reply is expected that will begin the next round.
+            let expects_reply = awaits_followers || !self.reads.is_empty();
+            if !disk_has_room || !expects_reply {
                 self.remote_calls.stop_gathering();
             }
-            // If there is room although entries are left, a snapshot must reach the disk first, and waiting for room
-            // would not end.
+            // Wait for the state machine only if its queue lacks slots. If it has them although entries are left, a
+            // snapshot must reach the disk first, and this loop would spin.
             let awaited_slots = self.slots_needed().filter(|slots| *slots > apply_stream.capacity());
-            let latest = self.remote_calls.due_by(self.clock.begin_wait(self.core.next_deadline()));
-            let mut received = None;
+            let deadline = self.clock.begin_wait(self.core.next_deadline());
+            let wake_at = self.remote_calls.due_by(deadline);
+            let mut inbox_is_closed = false;
             tokio::select! {
                 // In this order: the disk reports at most once a batch, and each round checks the deadline.
                 biased;
-                report = self.disk.changed(), if follows_disk => {
-                    if let Some(error) = report.failed {
-                        return Err(error);
-                    }
-                    self.backlog.push_back(Input::Durable(report.durable));
-                    if std::mem::replace(&mut self.disk_space, report.space) != report.space {
-                        log_space(report.space);
-                        self.backlog.push_back(Input::Disk(report.space));
-                    }
+                report = self.disk.changed(), if wakes_for_disk => self.on_disk_report(report)?,
+                count = self.inbox.recv_many(&mut round, MESSAGES_PER_ROUND), if disk_has_room => {
+                    inbox_is_closed = count == 0;
                 }
-                count = self.inbox.recv_many(&mut round, MESSAGES_PER_ROUND), if has_room => received = Some(count),
-                () = self.remote_calls.arrived(), if has_room => {}
+                () = self.remote_calls.arrived(), if disk_has_room => {}
                 _ = apply_stream.reserve_many(awaited_slots.unwrap_or(1)), if awaited_slots.is_some() => {}
-                () = alarm.by(latest) => {}
+                () = alarm.by(wake_at) => {}
             }
             proposals::gather(&mut self.inbox, &mut round).await;
-            if has_room {
+            if disk_has_room {
                 self.remote_calls.join(&mut round);
             }
             self.clock.end_wait();
-            let flow = if received == Some(0) { Break(Ok(())) } else { self.take(&mut round) };
+            let flow = if inbox_is_closed { Break(Ok(())) } else { self.handle_round(&mut round) };
             if let Break(result) = flow {
                 self.carry_out();
-                return self.disk.close().await.and(result.map_err(Arc::new));
+                self.disk.close().await?;
+                return result.map_err(Arc::new);
             }
         }
+    }
+
+    /// Queues what the disk has reported for the core. Fails if the disk has failed.
+    fn on_disk_report(&mut self, report: Report) -> Result<(), Arc<StorageError>> {
+        if let Some(error) = report.failed {
+            return Err(error);
+        }
+        self.backlog.push_back(Input::Durable(report.durable));
+        if self.disk_space != report.space {
+            self.disk_space = report.space;
+            log_space(report.space);
+            self.backlog.push_back(Input::Disk(report.space));
+        }
+        Ok(())
     }
 
     fn step_backlog(&mut self) {
@@ -222,15 +245,16 @@ impl Driver {
     }
 
     /// Handles a round of messages. Breaks with the result of the node if it must stop.
-    fn take(&mut self, round: &mut Vec<Inbound>) -> ControlFlow<Result<(), StorageError>> {
+    fn handle_round(&mut self, round: &mut Vec<Inbound>) -> ControlFlow<Result<(), StorageError>> {
         let mut messages = round.drain(..).peekable();
         while let Some(message) = messages.next() {
             match message {
                 Inbound::Request { from, request, answer } => {
-                    let token = self.token();
+                    let token = self.new_token();
                     self.answers.insert(token, answer);
                     let committed = committed_by(&request);
                     self.step(Input::Request { from, token, request });
+                    // The step has decided whether the sender is the leader.
                     if self.core.leader() == Some(from) {
                         self.leader_commit_index = self.leader_commit_index.max(committed);
                     }
@@ -267,7 +291,7 @@ impl Driver {
                     {
                         answers.push(answer);
                     }
-                    let token = self.token();
+                    let token = self.new_token();
                     self.reads.insert(token, answers);
                     self.step(Input::Read(token));
                 }
@@ -282,7 +306,7 @@ impl Driver {
                     self.step(Input::Transfer(to));
                 }
                 Inbound::Change { change, answer } => self.change(change, answer),
-                Inbound::Found { membership, answer } => self.found(membership, answer),
+                Inbound::Bootstrap { membership, answer } => self.bootstrap(membership, answer),
                 Inbound::Inspect(look) => look(&self.core),
                 Inbound::Stop => return Break(Ok(())),
             }
@@ -290,6 +314,7 @@ impl Driver {
         Continue(())
     }
 
+    /// Passes a measured round trip to the metrics and the core, and warns if the peer is far away.
     fn note_round_trip(&mut self, with: NodeId, took: Duration) {
         // The reply may be that of a node that has just left.
         if self.peers.has(with) {
@@ -301,9 +326,9 @@ impl Driver {
         self.peers.note_round_trip(with, round_trip, self.core.config().election_timeout);
     }
 
-    fn token(&mut self) -> Token {
-        self.next_token += 1;
-        self.next_token
+    fn new_token(&mut self) -> Token {
+        self.last_token += 1;
+        self.last_token
     }
 
     fn step(&mut self, input: Input) {
@@ -341,7 +366,8 @@ impl Driver {
         }
         for (token, reply) in replies {
             if let Some(answer) = self.answers.remove(&token) {
-                let _gone = answer.send(reply);
+                // The peer may have stopped waiting.
+                let _ = answer.send(reply);
             }
         }
         self.answer_reads(reads);
@@ -349,7 +375,8 @@ impl Driver {
         for event in events {
             match event {
                 Event::State { role, term, leader } => {
-                    if leader.is_some() && std::mem::replace(&mut self.last_leader, leader) != leader {
+                    if leader.is_some() && leader != self.last_leader {
+                        self.last_leader = leader;
                         self.metrics.leader_changed();
                     }
                     self.state_log.note(role, term, leader);
@@ -372,15 +399,21 @@ impl Driver {
         // A term that a crash may undo is not reported.
         if self.core.term_is_durable() {
             let status = status_of(&self.core, self.disk_space, self.leader_commit_index);
-            self.status.send_if_modified(|old| std::mem::replace(old, status) != status);
+            self.status.send_if_modified(|published| {
+                let has_changed = *published != status;
+                *published = status;
+                has_changed
+            });
         }
-        let sends_snapshot = self.core.sends_snapshot();
-        if std::mem::replace(&mut self.sends_snapshot, sends_snapshot) && !sends_snapshot {
+        let was_sending = self.sends_snapshot;
+        self.sends_snapshot = self.core.sends_snapshot();
+        if was_sending && !self.sends_snapshot {
             self.peers.release_snapshots();
         }
         if self.core.role() != RaftRole::Leader {
             for waiting in self.transfers.drain(..) {
-                let _gone = waiting.send(());
+                // The caller may have stopped waiting.
+                let _ = waiting.send(());
             }
         }
     }

@@ -48,6 +48,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct RaftHandle {
     pub(crate) inbox: Inbox,
     pub(crate) status: watch::Receiver<Status>,
+    /// The result of the driver. `None` while it runs.
     ended: watch::Receiver<Option<Result<(), FatalError>>>,
     /// The reason if the node stops by itself.
     end_reason: Arc<OnceLock<FatalError>>,
@@ -109,16 +110,18 @@ impl RaftHandle {
         let profile: Arc<Profile> = Arc::new(profile.into());
         let snapshots = SnapshotAccess::new(&*storage);
         let entries = EntryAccess::new(&*storage);
+        // Evicted entries could not be read back, so all stay in memory.
         if !entries.can_read() {
             config.log_cache_bytes = usize::MAX;
         }
         let core = Core::new(config, restored, Time(0));
-        let (id, election_timeout) = (core.id(), core.config().election_timeout);
+        let id = core.id();
+        let election_timeout = core.config().election_timeout;
         let contacts = Arc::new(Contacts::default());
         let (inbox, driver_end) = Inbox::new();
         let (apply_stream, applied) = mpsc::channel(APPLY_BATCHES_MAX);
-        let reporter = Arc::new(Reporter::new());
-        let (problems, metrics) = (Arc::new(Problems::default()), Arc::new(RaftMetrics::default()));
+        let problems = Arc::new(Problems::default());
+        let metrics = Arc::new(RaftMetrics::default());
         let (driver, status, membership) = Driver::new(Parts {
             core,
             problems: problems.clone(),
@@ -134,7 +137,9 @@ impl RaftHandle {
         let disk_watch = driver.disk_watch();
         let end_reason = Arc::new(OnceLock::new());
         let ended = spawn_driver(driver, end_reason.clone());
-        let (snapshot_check, loading) = (Arc::new(OwnedCheck::new()), Loading::default());
+        let reporter = Arc::new(Reporter::new());
+        let snapshot_check = Arc::new(OwnedCheck::new());
+        let loading = Loading::default();
         let service = RaftService::new(ServiceParts {
             profile: profile.clone(),
             id,
@@ -196,7 +201,7 @@ impl RaftHandle {
         &self.problems
     }
 
-    /// What this node counts.
+    /// The metrics of this node.
     pub fn metrics(&self) -> &RaftMetrics {
         &self.metrics
     }
@@ -218,12 +223,8 @@ impl RaftHandle {
     /// # Errors
     /// If this node does not lead.
     pub async fn read_index(&self) -> Result<Index, RaftError> {
-        match self
-            .inbox
-            .request(|answer| Inbound::Read { answer: Answer::new(answer) })
-            .await
-            .ok_or(RaftError::Stopped)?
-        {
+        let read = |answer| Inbound::Read { answer: Answer::new(answer) };
+        match self.inbox.request(read).await.ok_or(RaftError::Stopped)? {
             ReadResult::Ready(index) => Ok(index),
             ReadResult::Refused(refusal) => Err(RaftError::Refused(refusal)),
         }
@@ -234,11 +235,18 @@ impl RaftHandle {
     /// evicted entry reads a whole segment of the log.
     pub async fn get_committed(&self, index: Index) -> Option<Command> {
         let find = move |core: &Core| {
-            (index <= core.commit_index()).then(|| (core.entry(index).cloned(), core.evicted(index)))
+            if index > core.commit_index() {
+                return None;
+            }
+            Some((core.entry(index).cloned(), core.evicted(index)))
         };
-        let entry = match self.inspect(find).await?? {
-            (_, Some(span)) => self.entries.read(EntrySpan { last: index, ..span }).await.ok()?.pop()?,
-            (entry, None) => entry?,
+        let (in_memory, evicted) = self.inspect(find).await.flatten()?;
+        let entry = match evicted {
+            Some(span) => {
+                let mut entries = self.entries.read(EntrySpan { last: index, ..span }).await.ok()?;
+                entries.pop()?
+            }
+            None => in_memory?,
         };
         match entry.payload {
             Payload::Command(command) => Some(command),
@@ -281,7 +289,8 @@ impl RaftHandle {
     pub async fn inspect<T: Send + 'static>(&self, look: impl FnOnce(&Core) -> T + Send + 'static) -> Option<T> {
         let look = |answer: oneshot::Sender<T>| {
             Inbound::Inspect(Box::new(move |core: &Core| {
-                let _gone = answer.send(look(core));
+                // The caller may have stopped waiting.
+                let _ = answer.send(look(core));
             }))
         };
         self.inbox.request(look).await
@@ -304,8 +313,9 @@ impl RaftHandle {
 
     /// Stops the node after it has handled all earlier requests.
     pub async fn stop(&self) {
-        let _stopped_before = self.inbox.send(Inbound::Stop).await;
-        let _result = self.join().await;
+        // The node may have stopped already. A caller that wants to know why calls `join`.
+        let _ = self.inbox.send(Inbound::Stop).await;
+        let _ = self.join().await;
     }
 
     /// Changes the membership if this node leads, and waits until the change is committed; see [`ChangeResult::Done`].
@@ -321,10 +331,10 @@ impl RaftHandle {
         }
     }
 
-    /// Founds a cluster with this membership, which must name this node as a voter. Returns `false` and changes nothing
-    /// if this node already has a log, a term or a membership, or has stopped.
+    /// Bootstraps a cluster with this membership, which must name this node as a voter. Returns `false` and changes
+    /// nothing if this node already has a log, a term or a membership, or has stopped.
     pub async fn found(&self, membership: Membership) -> bool {
-        self.inbox.request(|answer| Inbound::Found { membership, answer }).await.unwrap_or(false)
+        self.inbox.request(|answer| Inbound::Bootstrap { membership, answer }).await.unwrap_or(false)
     }
 
     /// The members of the cluster, to read and to watch for changes.
@@ -335,14 +345,14 @@ impl RaftHandle {
     /// Stops the node for a reason that forbids it to continue.
     pub(crate) async fn end(&self, reason: FatalError) {
         // Only the first reason counts.
-        let _ended_before = self.end_reason.set(reason);
+        let _ = self.end_reason.set(reason);
         self.stop().await;
     }
 
-    /// Waits until the node has ended.
+    /// Waits until the node has stopped.
     ///
     /// # Errors
-    /// If it has ended by itself; see [`FatalError`].
+    /// If it has stopped by itself; see [`FatalError`].
     pub async fn join(&self) -> Result<(), FatalError> {
         let mut ended = self.ended.clone();
         match ended.wait_for(Option::is_some).await {
@@ -357,8 +367,13 @@ impl RaftHandle {
 fn spawn_driver(driver: Driver, reason: Arc<OnceLock<FatalError>>) -> watch::Receiver<Option<Result<(), FatalError>>> {
     let (ended_in, ended) = watch::channel(None);
     tokio::spawn(async move {
-        let result = driver.run().await.map_err(FatalError::Disk);
-        let result = result.and_then(|()| reason.get().cloned().map_or(Ok(()), Err));
+        let result = match driver.run().await {
+            Err(error) => Err(FatalError::Disk(error)),
+            Ok(()) => match reason.get() {
+                Some(reason) => Err(reason.clone()),
+                None => Ok(()),
+            },
+        };
         if let Err(error) = &result {
             tracing::error!("the node has stopped: {error}");
         }

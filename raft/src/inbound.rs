@@ -1,4 +1,7 @@
 //! The `raft` methods of a node. They check each message before it reaches the core.
+//!
+//! The core trusts its messages. So a message is refused here if its sender does not belong to this cluster
+//! (`sender_check`), or if it has a term, an index or an entry that no correct node can have sent.
 
 pub(crate) mod sender_check;
 
@@ -31,7 +34,7 @@ use crate::services::rsm::LoadStep;
 use crate::shared::loading::Loading;
 use crate::shared::problems::{MachineProblem, Problems};
 
-/// The greatest credible index. A log with a new entry each nanosecond would take ages to reach it.
+/// The credible indices. A log with a new entry each nanosecond would take 292 years to leave this range.
 const INDICES: RangeInclusive<Index> = 1..=u64::MAX >> 1;
 
 /// A snapshot may be ahead of the log by this much. The log of a restored cluster begins anywhere below it.
@@ -75,19 +78,20 @@ pub(super) struct ServiceParts {
     pub(super) reporter: Arc<Reporter>,
 }
 
-/// The peers whose services differ from those of this program, with their fingerprints.
+/// The peers whose services differ from those of this binary, with their fingerprints.
 #[derive(Default)]
 struct SchemaMismatches(Mutex<BTreeMap<NodeId, HeaderValue>>);
 
 impl SchemaMismatches {
-    /// Compares the fingerprint of a peer with that of this program. Returns the number of peers that differ, if it has
+    /// Compares the fingerprint of a peer with that of this binary. Returns the number of peers that differ, if it has
     /// changed.
     fn compare(&self, from: NodeId, own: &HeaderValue, theirs: &HeaderValue) -> Option<usize> {
         let mut mismatches = self.0.lock();
         let has_changed = if theirs == own {
             mismatches.remove(&from).is_some()
         } else {
-            mismatches.insert(from, theirs.clone()).as_ref() != Some(theirs)
+            let previous = mismatches.insert(from, theirs.clone());
+            previous.as_ref() != Some(theirs)
         };
         has_changed.then_some(mismatches.len())
     }
@@ -111,7 +115,7 @@ impl RaftService {
         self.senders.claim()
     }
 
-    /// Notes whether a peer has the same services as this program. Earlier versions do not send the header.
+    /// Notes whether a peer has the same services as this binary. Earlier releases do not send the header.
     fn compare_schemas(&self, from: NodeId) {
         let context = CallContext::current();
         let theirs = context.as_ref().and_then(|context| context.headers.get(&SCHEMA));
@@ -130,6 +134,7 @@ impl RaftService {
         }
     }
 
+    /// Checks a request, passes it to the core, and returns the reply once it is safe to send.
     async fn ask(&self, sender: &Sender, request: Request) -> RpcResult<Reply> {
         self.senders.admit(sender).await?;
         self.check(sender, &request)?;
@@ -141,11 +146,14 @@ impl RaftService {
     /// Refuses a message that must not reach the core.
     fn check(&self, sender: &Sender, request: &Request) -> RpcResult<()> {
         self.compare_schemas(sender.from);
-        self.contradiction(request).map_or(Ok(()), |what| Err(RpcError::invalid_argument(what)))
+        match self.bad_request(request) {
+            Some(mistake) => Err(RpcError::invalid_argument(mistake)),
+            None => Ok(()),
+        }
     }
 
-    /// The mistake in a message that no correct node sends. The core trusts its messages, and so do its invariants.
-    fn contradiction(&self, request: &Request) -> Option<String> {
+    /// The mistake in a request that no correct node sends. `None` if there is none.
+    fn bad_request(&self, request: &Request) -> Option<String> {
         let term = match request {
             Request::PreVote(args) | Request::Vote(args) => args.term,
             Request::Append(args) => args.term,
@@ -155,47 +163,23 @@ impl RaftService {
         if !TERMS.contains(&term) {
             return Some(format!("`term` {term} is out of range: terms are from 1 to {}", TERMS.end()));
         }
-        let (own, last_index) = {
-            let status = self.parts.status.borrow();
-            (status.term, status.last_index)
-        };
+        let Status { term: own, last_index, .. } = *self.parts.status.borrow();
         if term > own.saturating_add(TERM_JUMP_MAX) {
             return Some(format!(
                 "`term` {term} is more than {TERM_JUMP_MAX} ahead of this node's term, {own}: the message is refused"
             ));
         }
         match request {
-            Request::PreVote(args) | Request::Vote(args) => (args.last_term >= args.term)
-                .then(|| format!("`last_term` {} is not below `term` {term}", args.last_term)),
+            Request::PreVote(args) | Request::Vote(args) => bad_vote(args),
             Request::TimeoutNow(_) => None,
-            Request::Append(args) => {
-                let entries = args.entries.iter().map(|entry| entry.term);
-                let terms = std::iter::once(args.prev_term).chain(entries).chain([args.term]);
-                if !terms.is_sorted() {
-                    return Some("the terms of `entries` decrease, or exceed `term`".to_owned());
-                }
-                let mut numbered = args.entries.iter().enumerate();
-                numbered.find_map(|(at, entry)| Some(format!("`entries[{at}]`: {}", bad_entry(entry)?)))
-            }
-            Request::Snapshot(InstallSnapshotArgs { snapshot, .. }) => {
-                let index = snapshot.last_index;
-                if snapshot.last_term > term {
-                    Some(format!("the `last_term` of `snapshot`, {}, comes after `term`", snapshot.last_term))
-                } else if !INDICES.contains(&index) || index > last_index.saturating_add(INDEX_JUMP_MAX) {
-                    Some(format!(
-                        "the `last_index` of `snapshot`, {index}, is out of range: this node's log ends at {last_index}"
-                    ))
-                } else {
-                    let what = snapshot.membership.problem()?;
-                    Some(format!("the `membership` of `snapshot` {what}"))
-                }
-            }
+            Request::Append(args) => bad_append(args),
+            Request::Snapshot(args) => bad_snapshot(args, last_index),
         }
     }
 
     /// Writes the last piece of a snapshot to the disk and checks the state. This happens before the core hears that
-    /// the snapshot is complete, because it then replaces everything before it. Returns the answer if there is nothing
-    /// to complete.
+    /// the snapshot is complete, because it then replaces everything before it. Returns `None` once the snapshot is
+    /// complete, or the reply for the leader if the core does not expect this piece or the disk is full.
     async fn complete_snapshot(
         &self,
         sender: &Sender,
@@ -212,11 +196,16 @@ impl RaftService {
         if reply.progress != SnapshotProgress::Next(args.offset) || is_full {
             return Ok(Some(reply));
         }
-        let (snapshot, offset, data) = (args.snapshot.clone(), args.offset, args.data.clone());
+        let snapshot = args.snapshot.clone();
+        let offset = args.offset;
+        let data = args.data.clone();
         self.parts.loading.note(snapshot.last_index, LoadStep::Receiving, offset + data.0.len() as u64);
         let check = self.parts.snapshot_check.clone();
         let completed = self.parts.snapshots.run(move |snapshots| {
-            let check = |state: &mut dyn Read| check.get().map_or(Ok(()), |check| check(state));
+            let check = |state: &mut dyn Read| match check.get() {
+                Some(check) => check(state),
+                None => Ok(()),
+            };
             snapshots.complete(&snapshot, offset, &data.0, &check)
         });
         let completed = match completed.await {
@@ -224,7 +213,8 @@ impl RaftService {
             Err(error) if error.is_panic() => Err(StorageError::Panicked),
             Err(_) => return Err(RpcError::unavailable("this node is stopping")),
         };
-        let (index, from) = (args.snapshot.last_index, sender.from);
+        let index = args.snapshot.last_index;
+        let from = sender.from;
         let error = match completed {
             Ok(Completed::Published) => return Ok(None),
             Ok(Completed::Busy) => {
@@ -252,13 +242,53 @@ impl RaftService {
     }
 }
 
+/// The mistake in a request for a vote. A candidate begins a new term, so its log has only earlier ones.
+fn bad_vote(args: &VoteArgs) -> Option<String> {
+    if args.last_term >= args.term {
+        return Some(format!("`last_term` {} is not below `term` {}", args.last_term, args.term));
+    }
+    None
+}
+
+/// The mistake in a request to append. The terms in a log never decrease, and never exceed that of its leader.
+fn bad_append(args: &AppendEntriesArgs) -> Option<String> {
+    let entry_terms = args.entries.iter().map(|entry| entry.term);
+    let terms = std::iter::once(args.prev_term).chain(entry_terms).chain([args.term]);
+    if !terms.is_sorted() {
+        return Some("the terms of `entries` decrease, or exceed `term`".to_owned());
+    }
+    for (at, entry) in args.entries.iter().enumerate() {
+        if let Some(mistake) = bad_entry(entry) {
+            return Some(format!("`entries[{at}]`: {mistake}"));
+        }
+    }
+    None
+}
+
+/// The mistake in a piece of a snapshot, for a node whose log ends at `last_index`.
+fn bad_snapshot(args: &InstallSnapshotArgs, last_index: Index) -> Option<String> {
+    let snapshot = &args.snapshot;
+    if snapshot.last_term > args.term {
+        return Some(format!("the `last_term` of `snapshot`, {}, comes after `term`", snapshot.last_term));
+    }
+    let index = snapshot.last_index;
+    if !INDICES.contains(&index) || index > last_index.saturating_add(INDEX_JUMP_MAX) {
+        return Some(format!(
+            "the `last_index` of `snapshot`, {index}, is out of range: this node's log ends at {last_index}"
+        ));
+    }
+    let what = snapshot.membership.problem()?;
+    Some(format!("the `membership` of `snapshot` {what}"))
+}
+
 /// The mistake in an entry from another node.
 fn bad_entry(entry: &Entry) -> Option<String> {
     match &entry.payload {
-        Payload::Blank => None,
         // A longer entry could not be sent to other nodes.
-        Payload::Command(command) => (command.bytes() > COMMAND_BYTES_MAX)
-            .then(|| format!("a command may have {COMMAND_BYTES_MAX} bytes, not {}", command.bytes())),
+        Payload::Command(command) if command.bytes() > COMMAND_BYTES_MAX => {
+            Some(format!("a command may have {COMMAND_BYTES_MAX} bytes, not {}", command.bytes()))
+        }
+        Payload::Blank | Payload::Command(_) => None,
         Payload::Membership(membership) => {
             let what = membership.problem()?;
             Some(format!("its `membership` {what}"))

@@ -33,8 +33,8 @@ pub const COMMAND_BYTES_MAX: usize = 3 << 20;
 /// The header with [`Profile::schema`]. It is not a field of `Sender`, since nothing depends on it.
 pub(super) static SCHEMA: HeaderName = HeaderName::from_static("x-traitwire-schema");
 
-/// The greatest credible term. A cluster with a new term each nanosecond would take ages to reach it. Later terms are
-/// refused, because no term could follow the last one.
+/// The credible terms. A cluster with a new term each nanosecond would take 292 years to leave this range. Later terms
+/// are refused, because no term could follow the last one.
 pub(super) const TERMS: RangeInclusive<Term> = 1..=u64::MAX >> 1;
 
 /// Carries messages to the other nodes.
@@ -113,11 +113,12 @@ impl RpcTransport {
     /// have identities.
     pub fn new(profile: impl Into<Profile>, from: NodeId, urls: &BTreeMap<NodeId, String>) -> Self {
         let profile = profile.into();
-        let peers = urls.iter().map(|(id, url)| (*id, Arc::new(Peer::connect(&profile, (from, *id), url)))).collect();
+        let peers = urls.iter().map(|(id, url)| (*id, Arc::new(Peer::connect(&profile, from, *id, url)))).collect();
         let own_urls = Mutex::new(OwnUrls::new(urls));
         Self { profile, from, own_urls, ids: RwLock::default(), peers: RwLock::new(peers) }
     }
 
+    /// The envelope of a message to a peer. A node without an identity file names no cluster id and no incarnations.
     fn sender(&self, to: NodeId, peer: &Peer) -> Sender {
         let sender = Sender {
             cluster: self.profile.cluster.clone(),
@@ -148,8 +149,8 @@ impl RpcTransport {
     ) -> Self {
         let peer = |client: RpcClient| Peer::new(None, client.clone(), client);
         let peers = clients.into_iter().map(|(id, client)| (id, Arc::new(peer(client)))).collect();
-        let (ids, peers) = (RwLock::default(), RwLock::new(peers));
-        Self { profile: profile.into(), from, own_urls: Mutex::default(), ids, peers }
+        let peers = RwLock::new(peers);
+        Self { profile: profile.into(), from, own_urls: Mutex::default(), ids: RwLock::default(), peers }
     }
 
     fn peer(&self, node: NodeId) -> RpcResult<Arc<Peer>> {
@@ -173,16 +174,19 @@ pub(crate) fn node_client(http: Option<&HttpClientSource>, from: NodeId, url: &s
 /// HTTP clients that reach only the node `to`: they refuse a server whose certificate names another caller.
 pub(crate) fn only_to(http: Option<&HttpClientSource>, cluster: &str, to: NodeId) -> Option<HttpClientSource> {
     let wanted = Caller::Node(to).uri(cluster);
-    Some(http?.checking_servers(move |uris| match uris.iter().find(|uri| Caller::from_uri(uri).is_some()) {
-        Some(other) if !uris.contains(&wanted) => {
-            Err(format!("its certificate is that of {}, not {wanted}; check the URLs of the peers", Excerpt(other)))
+    let http = http?;
+    Some(http.checking_servers(move |uris| {
+        // A certificate that names no caller at all is accepted.
+        let Some(named) = uris.iter().find(|uri| Caller::from_uri(uri).is_some()) else { return Ok(()) };
+        if uris.contains(&wanted) {
+            return Ok(());
         }
-        Some(_) | None => Ok(()),
+        Err(format!("its certificate is that of {}, not {wanted}; check the URLs of the peers", Excerpt(named)))
     }))
 }
 
 impl Peer {
-    fn connect(profile: &Profile, (from, to): (NodeId, NodeId), url: &str) -> Self {
+    fn connect(profile: &Profile, from: NodeId, to: NodeId, url: &str) -> Self {
         let http = only_to(profile.http.as_ref(), &profile.cluster, to);
         let builder = || {
             let client = node_client(http.as_ref(), from, url);
@@ -210,6 +214,7 @@ impl Peer {
             Request::Vote(args) => Reply::Vote(peer.request_vote(sender, args).await?),
             Request::Append(args) => {
                 let json = args.encode(&sender).map_err(|error| RpcError::internal(error.to_string()))?;
+                // The JSON has all the entries, so they need not stay in memory during the call.
                 drop(args);
                 Reply::Append(peer.client().invoke_json(RaftStub::APPEND_ENTRIES, json).await?)
             }
@@ -225,7 +230,7 @@ impl PeerTransport for RpcTransport {
         let peer = self.peer(to)?;
         let reply = peer.spoken.note(peer.call(self.sender(to, &peer), request).await)?;
         let term = term_of(&reply);
-        // A node may be in term 0 until it has answered something.
+        // Only the upper bound applies, because a node may still be in term 0.
         if term > *TERMS.end() {
             return Err(RpcError::internal(format!("node {to} is in term {term}, which no cluster can reach")));
         }
@@ -253,11 +258,10 @@ impl PeerTransport for RpcTransport {
         let mut peers = self.peers.write();
         for member in members.filter(|member| member.id != self.from) {
             let url = own_urls.url(member);
-            match peers.get(&member.id) {
-                Some(peer) if peer.url.as_ref().is_none_or(|known| *known == *url) => {}
-                Some(_) | None => {
-                    peers.insert(member.id, Arc::new(Peer::connect(&self.profile, (self.from, member.id), url)));
-                }
+            // A client that the caller has made has no URL, and is never replaced.
+            let is_current = peers.get(&member.id).is_some_and(|peer| peer.url.as_ref().is_none_or(|old| *old == *url));
+            if !is_current {
+                peers.insert(member.id, Arc::new(Peer::connect(&self.profile, self.from, member.id, url)));
             }
         }
         // A membership from an earlier version has no URLs.
@@ -267,10 +271,12 @@ impl PeerTransport for RpcTransport {
     }
 }
 
+/// Whether a request goes over the connection for large messages.
 fn is_large(request: &Request) -> bool {
     match request {
         Request::Append(args) => {
-            let large = if args.delay.is_none() { FAST_LINK_LARGE_BYTES } else { LARGE_BYTES };
+            let is_fast_link = args.delay.is_none();
+            let large = if is_fast_link { FAST_LINK_LARGE_BYTES } else { LARGE_BYTES };
             args.entries.iter().map(Entry::command_bytes).sum::<usize>() >= large
         }
         Request::Snapshot(_) => true,

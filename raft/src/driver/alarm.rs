@@ -16,7 +16,7 @@ impl Alarm {
         Self { timer: Box::pin(tokio::time::sleep(Duration::ZERO)) }
     }
 
-    /// Waits for an instant.
+    /// Waits until `instant` at the latest. A timer that is set for an earlier instant stays as it is.
     pub(super) async fn by(&mut self, instant: Instant) {
         if instant < self.timer.deadline() || self.timer.is_elapsed() {
             self.timer.as_mut().reset(instant);

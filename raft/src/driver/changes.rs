@@ -14,21 +14,24 @@ pub(super) type MembershipWatch = watch::Receiver<Arc<KnownMembership>>;
 
 impl Driver {
     pub(super) fn change(&mut self, change: MembershipChange, answer: oneshot::Sender<ChangeResult>) {
-        let token = self.token();
+        let token = self.new_token();
         self.changes.insert(token, answer);
         self.step(Input::Change { token, change });
     }
 
-    pub(super) fn found(&mut self, membership: Membership, answer: oneshot::Sender<bool>) {
+    /// Bootstraps a cluster, and answers whether the core has accepted that.
+    pub(super) fn bootstrap(&mut self, membership: Membership, answer: oneshot::Sender<bool>) {
         let was_empty = self.core.log_is_empty();
         self.step(Input::Found(membership));
-        let _gone = answer.send(was_empty && !self.core.log_is_empty());
+        // The caller may have stopped waiting.
+        let _ = answer.send(was_empty && !self.core.log_is_empty());
     }
 
     pub(super) fn answer_changes(&mut self, changes: Vec<(Token, ChangeResult)>) {
         for (token, changed) in changes {
             if let Some(answer) = self.changes.remove(&token) {
-                let _gone = answer.send(changed);
+                // The caller may have stopped waiting.
+                let _ = answer.send(changed);
             }
         }
     }
@@ -36,7 +39,8 @@ impl Driver {
     /// Passes the newest membership to the transport and to everything that watches it.
     pub(super) fn follow_membership(&mut self) {
         let known = KnownMembership::new(&self.core);
-        for node in self.peers.follow(&self.core.peers(), &known) {
+        let removed = self.peers.follow(&self.core.peers(), &known);
+        for node in removed {
             self.metrics.forget(node);
         }
         for node in known.membership.nodes().into_iter().filter(|node| !known.membership.is_voter(*node)) {
@@ -44,11 +48,11 @@ impl Driver {
             self.problems.resolve(ProblemKind::LostData(node));
         }
         self.membership.send_if_modified(|old| {
-            let is_news = **old != known;
-            if is_news {
+            let has_changed = **old != known;
+            if has_changed {
                 *old = Arc::new(known);
             }
-            is_news
+            has_changed
         });
     }
 
@@ -61,8 +65,10 @@ impl Driver {
     }
 
     pub(super) fn report_contradiction(&self, index: Index) {
-        let leader =
-            self.core.leader().map_or_else(|| "its leader".to_owned(), |leader| format!("its leader, node {leader}"));
+        let leader = match self.core.leader() {
+            Some(leader) => format!("its leader, node {leader}"),
+            None => "its leader".to_owned(),
+        };
         let text = format!(
             "this node has committed another entry at index {index} than {leader}: one of them has lost data, and this \
              node cannot follow. Stop it, keep a copy of its directory, and start it with an empty one to let it rejoin"

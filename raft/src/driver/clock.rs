@@ -32,9 +32,13 @@ impl Clock {
         self.waits_since = Instant::now();
         let latest = self.waits_since + self.heartbeat;
         // A deadline can be too far off to be an `Instant`.
-        self.origin.checked_add(Duration::from_micros(deadline.0)).map_or(latest, |deadline| deadline.min(latest))
+        match self.origin.checked_add(Duration::from_micros(deadline.0)) {
+            Some(deadline) => deadline.min(latest),
+            None => latest,
+        }
     }
 
+    /// Ends a wait. The part of it that exceeds one heartbeat interval does not count as time.
     pub(super) fn end_wait(&mut self) {
         self.origin += self.waits_since.elapsed().saturating_sub(self.heartbeat);
     }

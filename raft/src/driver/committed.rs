@@ -1,4 +1,7 @@
 //! Hands committed entries to the state machine, and loads evicted ones for it and for other nodes.
+//!
+//! An entry from the disk is used only if it has the index and the term that the core expects. A node that cannot read
+//! the entries that it must apply stops.
 
 use std::time::Duration;
 
@@ -25,8 +28,11 @@ impl Driver {
     /// Batches from the disk are large, so one is loaded only while at most one other waits.
     pub(super) fn slots_needed(&self) -> Option<usize> {
         let is_due = self.handed_out < self.core.commit_index() && !self.loads_committed;
-        let slots = || if self.core.evicted(self.handed_out + 1).is_some() { APPLY_BATCHES_MAX - 1 } else { 1 };
-        (is_due && !self.apply_stream.is_closed()).then(slots)
+        if !is_due || self.apply_stream.is_closed() {
+            return None;
+        }
+        let is_evicted = self.core.evicted(self.handed_out + 1).is_some();
+        Some(if is_evicted { APPLY_BATCHES_MAX - 1 } else { 1 })
     }
 
     /// Hands out as much as the state machine has room for.
@@ -48,7 +54,8 @@ impl Driver {
             Committed::Entries { first, entries } => first + entries.len() as u64 - 1,
             Committed::Snapshot(snapshot) => snapshot.last_index,
         };
-        let _closed = self.apply_stream.try_send(committed);
+        // This fails only if the state machine has dropped its stream.
+        let _ = self.apply_stream.try_send(committed);
     }
 
     /// Reads evicted entries in the background. The result arrives in the inbox.
@@ -57,27 +64,30 @@ impl Driver {
     }
 
     fn load_after(&self, pause: Duration, consumer: Consumer, span: EntrySpan) {
-        let (reader, inbox) = (self.entries.clone(), self.own_inbox.clone());
+        let reader = self.entries.clone();
+        let inbox = self.own_inbox.clone();
         tokio::spawn(async move {
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
             let entries = match consumer {
-                // The node could not go on without them. The next check of its files finds the damage.
+                // The node cannot go on without these entries, so damage to others in their segment must not stop it.
+                // The next scrub of its files finds that damage.
                 Consumer::StateMachine => reader.read_past_damage(span).await,
                 Consumer::Node(_) => reader.read(span).await,
             };
             // The driver may have stopped.
             if let Some(inbox) = inbox.upgrade() {
-                let _ended = inbox.send(Inbound::Loaded { consumer, span, entries }).await;
+                let _ = inbox.send(Inbound::Loaded { consumer, span, entries }).await;
             }
         });
     }
 
-    /// The snapshot that another node needs cannot be read.
+    /// Reports that the snapshot for another node cannot be read. To the core, the request has failed.
     pub(super) fn on_unreadable_snapshot(&mut self, to: NodeId, sent: Sent, error: &StorageError) {
         static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(10));
-        if !self.problems.note_damage(self.core.id(), error) && THROTTLE.permit().is_some() {
+        let is_noted = self.problems.note_damage(self.core.id(), error);
+        if !is_noted && THROTTLE.permit().is_some() {
             tracing::error!(peer = to, "cannot read the snapshot that another node needs: {error}");
         }
         self.step(Input::Failed { to, sent });
@@ -95,13 +105,21 @@ impl Driver {
     ) -> Result<(), StorageError> {
         // The segment of entries that were compacted meanwhile may be gone.
         let is_in_log = self.core.evicted(span.first).is_some_and(|now| now.term == span.term);
-        let entries = match (entries, consumer) {
+        let entries = match entries {
             _ if !is_in_log => Vec::new(),
-            (Err(error), Consumer::Node(_)) if self.problems.note_damage(self.core.id(), &error) => {
+            Ok(entries) => entries,
+            Err(error) => {
+                // Another node can wait until a snapshot has replaced the damaged entries. The state machine cannot.
+                if matches!(consumer, Consumer::StateMachine) {
+                    return Err(error);
+                }
+                let is_noted = self.problems.note_damage(self.core.id(), &error);
+                if !is_noted {
+                    return Err(error);
+                }
                 self.load_after(DAMAGE_PAUSE, consumer, span);
                 return Ok(());
             }
-            (entries, _) => entries?,
         };
         match consumer {
             Consumer::Node(to) => self.step(Input::Loaded { to, span, entries }),

@@ -1,6 +1,8 @@
 //! The thread that writes to the disk. It drains its queue, writes once, syncs once and confirms everything. The next
 //! batch gathers while a sync runs, so the sync itself is the batching window.
 //!
+//! The thread reports a sync before the storage allocates its next segment, so an allocation delays no commit.
+//!
 //! A storage that never blocks needs no thread: handing over a batch would take longer than writing it.
 
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use crate::storage::{Storage, StorageError};
 /// The greatest number of waiting batches. With more, the driver accepts no more work.
 const BATCHES_MAX: u64 = 64;
 
-/// The disk is idle this long after the last batch. Then the batch is proven, and the space checked again.
+/// The disk counts as idle this long after the last batch. Then [`Storage::idle`] runs, and the space is checked again.
 const IDLE_AFTER: Duration = Duration::from_millis(100);
 
 /// A report of the disk. Only the newest one matters.
@@ -70,10 +72,12 @@ impl DiskWatch {
 /// The driver's handle to the disk.
 pub(super) struct Disk {
     mode: WriterMode,
+    /// The number of batches that were handed to the writer.
     sent: u64,
     reports: watch::Receiver<Report>,
     watch: DiskWatch,
-    /// When the last batch was written, or the writer has rested, if the driver does that in place of a thread.
+    /// When an inline writer last wrote a batch or did its idle work. `None` outside the simulator, where an inline
+    /// writer does its idle work only when it is closed.
     worked_at: Option<tokio::time::Instant>,
 }
 
@@ -115,12 +119,14 @@ impl Disk {
         match &mut self.mode {
             WriterMode::Thread { jobs, .. } => {
                 // A thread that has ended has reported the reason.
-                let _ended = jobs.send(batch);
+                let _ = jobs.send(batch);
             }
             WriterMode::Inline(writer) => {
                 let written = writer.write(batch, std::iter::empty());
                 writer.report_failure(written);
-                self.worked_at = self.worked_at.map(|_| tokio::time::Instant::now());
+                if let Some(worked_at) = &mut self.worked_at {
+                    *worked_at = tokio::time::Instant::now();
+                }
             }
         }
     }
@@ -137,13 +143,15 @@ impl Disk {
 
     /// Waits for a new report.
     pub(super) async fn changed(&mut self) -> Report {
-        while let (WriterMode::Inline(writer), Some(worked_at)) = (&mut self.mode, &mut self.worked_at)
+        // An inline writer has no thread to do its idle work, so that happens here while there is nothing to report.
+        while let WriterMode::Inline(writer) = &mut self.mode
+            && let Some(worked_at) = &mut self.worked_at
             && !self.reports.has_changed().unwrap_or(true)
-            && let Some(idle_at) = worked_at.checked_add(writer.patience())
+            && let Some(idle_at) = worked_at.checked_add(writer.idle_after())
         {
             tokio::time::sleep_until(idle_at).await;
-            let rested = writer.rest();
-            writer.report_failure(rested);
+            let result = writer.idle();
+            writer.report_failure(result);
             *worked_at = tokio::time::Instant::now();
         }
         let has_ended = self.reports.changed().await.is_err();
@@ -172,8 +180,8 @@ impl Disk {
                 matches!(joined, Ok(Err(_)))
             }
             WriterMode::Inline(mut writer) => {
-                let rested = writer.rest();
-                writer.report_failure(rested);
+                let result = writer.idle();
+                writer.report_failure(result);
                 false
             }
         };
@@ -197,7 +205,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// The thread.
+    /// The body of the thread. It ends when the queue is closed or the disk fails.
     fn run(mut self, queue: &Receiver<Persist>) {
         let written = self.write_all(queue);
         self.report_failure(written);
@@ -212,30 +220,38 @@ impl Writer {
 
     fn write_all(&mut self, queue: &Receiver<Persist>) -> Result<(), StorageError> {
         loop {
-            let next = queue.recv_timeout(self.patience());
+            let next = queue.recv_timeout(self.idle_after());
             self.watch.begin();
             match next {
                 Ok(batch) => self.write(batch, queue.try_iter())?,
-                Err(RecvTimeoutError::Timeout) => self.rest()?,
-                Err(RecvTimeoutError::Disconnected) => return self.rest(),
+                Err(RecvTimeoutError::Timeout) => self.idle()?,
+                Err(RecvTimeoutError::Disconnected) => return self.idle(),
             }
             self.watch.end();
         }
     }
 
-    /// The time until the disk counts as idle.
-    fn patience(&self) -> Duration {
+    /// How long to wait for a batch before [`Writer::idle`]. Without idle work there is no limit.
+    fn idle_after(&self) -> Duration {
+        if self.needs_idle() { IDLE_AFTER } else { Duration::MAX }
+    }
+
+    /// Whether [`Storage::idle`] is due. It always is on a full disk: a node that waits for space must notice if its
+    /// disk fails.
+    fn needs_idle(&self) -> bool {
         let is_full = self.reports.borrow().space == DiskSpace::Full;
-        if self.has_idle_work || is_full { IDLE_AFTER } else { Duration::MAX }
+        self.has_idle_work || is_full
     }
 
     /// Writes a batch together with all that wait after it.
     fn write(&mut self, first: Persist, waiting: impl Iterator<Item = Persist>) -> Result<(), StorageError> {
-        let (mut durable, mut batches) = (0, 0);
+        let mut durable = 0;
+        let mut batches = 0;
         for batch in std::iter::once(first).chain(waiting) {
             self.storage.append(&batch.ops)?;
             self.metrics.logged_bytes.inc_by(batch.ops.iter().map(command_bytes).sum::<usize>() as u64);
-            (durable, batches) = (batch.position, batches + 1);
+            durable = batch.position;
+            batches += 1;
         }
         let began = Instant::now();
         self.storage.sync_then(&mut || {
@@ -252,13 +268,16 @@ impl Writer {
 
     fn report_space(&mut self) {
         let space = self.storage.space();
-        self.reports.send_if_modified(|report| std::mem::replace(&mut report.space, space) != space);
+        self.reports.send_if_modified(|report| {
+            let has_changed = report.space != space;
+            report.space = space;
+            has_changed
+        });
     }
 
-    fn rest(&mut self) -> Result<(), StorageError> {
-        // A full disk is still written to: a node that waits for space must notice if its disk fails.
-        let is_full = self.reports.borrow().space == DiskSpace::Full;
-        if self.has_idle_work || is_full {
+    /// Lets the storage do its idle work, and checks the space.
+    fn idle(&mut self) -> Result<(), StorageError> {
+        if self.needs_idle() {
             self.storage.idle()?;
             self.has_idle_work = self.storage.has_idle_work();
         }

@@ -37,7 +37,7 @@ pub(crate) enum Inbound {
     Failed { to: NodeId, sent: Sent },
     /// The snapshot of which a piece should have been sent no longer exists.
     SnapshotGone { to: NodeId, sent: Sent },
-    /// The same if the disk cannot read that snapshot.
+    /// The disk cannot read the snapshot of which a piece should have been sent.
     SnapshotUnreadable { to: NodeId, sent: Sent, error: StorageError },
     /// Evicted entries were read from the disk.
     Loaded { consumer: Consumer, span: EntrySpan, entries: Result<Vec<Entry>, StorageError> },
@@ -53,8 +53,8 @@ pub(crate) enum Inbound {
     Transfer { to: Option<NodeId>, handed_over: oneshot::Sender<()> },
     /// A caller changes the membership.
     Change { change: MembershipChange, answer: oneshot::Sender<ChangeResult> },
-    /// Founds a cluster. The answer says whether the log was empty, as it must be.
-    Found { membership: Membership, answer: oneshot::Sender<bool> },
+    /// Bootstraps a cluster. The answer says whether the log was empty, as it must be.
+    Bootstrap { membership: Membership, answer: oneshot::Sender<bool> },
     /// Runs a function on the core.
     Inspect(Box<dyn FnOnce(&Core) + Send>),
     /// Stops the node after all earlier messages.
@@ -82,9 +82,11 @@ pub(crate) struct Receivers {
 impl Inbox {
     /// Creates an inbox for a driver on the current runtime. The node stops when the last inbox is dropped.
     pub(crate) fn new() -> (Self, Receivers) {
-        let (messages, remote_calls) = (mpsc::channel(INBOX_MAX), mpsc::channel(INBOX_MAX));
-        let receivers = Receivers { own: messages.0.downgrade(), messages: messages.1, remote_calls: remote_calls.1 };
-        (Self { messages: messages.0, remote_calls: remote_calls.0, runtime: Handle::current() }, receivers)
+        let (messages, message_receiver) = mpsc::channel(INBOX_MAX);
+        let (remote_calls, call_receiver) = mpsc::channel(INBOX_MAX);
+        let receivers =
+            Receivers { own: messages.downgrade(), messages: message_receiver, remote_calls: call_receiver };
+        (Self { messages, remote_calls, runtime: Handle::current() }, receivers)
     }
 
     /// Passes on the request of another node and waits for the reply.
@@ -105,9 +107,10 @@ impl Inbox {
     /// An `async fn` would make every waiting put and get keep room for several copies of a message, which only a
     /// full inbox needs.
     pub(crate) fn send(&self, message: Inbound) -> impl Future<Output = bool> {
-        let is_remote = matches!(message, Inbound::Propose { .. } | Inbound::Read { .. })
-            && Handle::try_current().is_ok_and(|runtime| runtime.id() != self.runtime.id());
+        let is_call = matches!(message, Inbound::Propose { .. } | Inbound::Read { .. });
+        let is_remote = is_call && Handle::try_current().is_ok_and(|runtime| runtime.id() != self.runtime.id());
         let queue = if is_remote { &self.remote_calls } else { &self.messages };
+        // If the queue is full or closed, the error is a boxed future that waits for room.
         let sent = queue.try_send(message).map_err(|refused| Box::pin(queue.send(refused.into_inner())));
         async move {
             match sent {

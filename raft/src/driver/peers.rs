@@ -40,7 +40,9 @@ pub(super) struct Peers {
 
 /// One other node.
 struct Peer {
+    /// One permit for each call in flight.
     calls: Arc<Semaphore>,
+    /// Limits the warnings that the node is far away.
     far: LogThrottle,
 }
 
@@ -58,7 +60,7 @@ enum RequestError {
     Failed(RpcError),
     /// A newer snapshot has replaced the one that should have been sent, or should replace it.
     SnapshotGone,
-    /// This node cannot read it.
+    /// This node cannot read the snapshot.
     Unreadable(StorageError),
 }
 
@@ -99,18 +101,19 @@ impl Peers {
     /// Sends a request. The result arrives in the inbox. Fails at once if too many calls are in flight.
     pub(super) fn send(&self, to: NodeId, request: Request, bounds: Bounds) -> Result<(), Sent> {
         let sent = request.sent();
-        let permit = self.peers.get(&to).and_then(|peer| peer.calls.clone().try_acquire_owned().ok());
-        let permit = permit.ok_or(sent)?;
+        let Some(peer) = self.peers.get(&to) else { return Err(sent) };
+        let Ok(permit) = peer.calls.clone().try_acquire_owned() else { return Err(sent) };
         let transport = self.transport.clone();
         let snapshots = self.snapshots.clone();
         let inbox = self.inbox.clone();
         let contacts = self.contacts.clone();
-        // The time for entries and pieces of snapshots depends on their length and on the other node's disk.
-        let small_since = (!request.is_bulk()).then(Instant::now);
-        let snapshot = if let Request::Snapshot(args) = &request { Some(args.snapshot.last_index) } else { None };
+        // Only small requests measure the round trip. The time for entries and pieces of snapshots depends on their
+        // length and on the other node's disk.
+        let timed_since = if request.is_bulk() { None } else { Some(Instant::now()) };
+        let snapshot_index = if let Request::Snapshot(args) = &request { Some(args.snapshot.last_index) } else { None };
         tokio::spawn(async move {
             let call = async {
-                let request = complete(to, request, snapshots, bounds.piece_bytes).await?;
+                let request = fill_snapshot_piece(to, request, snapshots, bounds.piece_bytes).await?;
                 Ok(transport.send(to, request).await?)
             };
             let outcome = match tokio::time::timeout(bounds.time, call).await {
@@ -125,7 +128,8 @@ impl Peers {
                 Err(RequestError::SnapshotGone | RequestError::Unreadable(_)) => {}
             }
             log_snapshot_sent(to, &outcome);
-            let outcome = match (outcome, snapshot) {
+            // A node answers `invalid_argument` to a snapshot that it cannot restore. A newer one must replace it.
+            let outcome = match (outcome, snapshot_index) {
                 (Err(RequestError::Failed(error)), Some(index)) if error.code() == Code::InvalidArgument => {
                     pause_after_refusal(to, index, &error, &contacts).await;
                     Err(RequestError::SnapshotGone)
@@ -134,7 +138,7 @@ impl Peers {
             };
             // The driver may have stopped.
             if let Some(inbox) = inbox.upgrade() {
-                let _ended = inbox.send(inbound(to, sent, outcome, small_since)).await;
+                let _ = inbox.send(inbound(to, sent, outcome, timed_since)).await;
             }
         });
         Ok(())
@@ -143,7 +147,9 @@ impl Peers {
     /// Lets go of the snapshots that were kept for sending.
     pub(super) fn release_snapshots(&self) {
         self.snapshots.snapshots.release();
-        self.snapshots.sender.get().iter().for_each(|sender| sender.release());
+        if let Some(sender) = self.snapshots.sender.get() {
+            sender.release();
+        }
     }
 
     /// Warns about a node whose round trip makes elections take longer than configured.
@@ -152,7 +158,8 @@ impl Peers {
             && let Some(peer) = self.peers.get(&to)
             && peer.far.permit().is_some()
         {
-            let (round_trip_ms, timeout_ms) = (round_trip.as_millis(), election_timeout.as_millis());
+            let round_trip_ms = round_trip.as_millis();
+            let timeout_ms = election_timeout.as_millis();
             tracing::warn!(
                 peer = to,
                 "a round trip to node {to} takes {round_trip_ms} ms, more than a fifth of the election timeout \
@@ -183,6 +190,7 @@ fn log_snapshot_sent(to: NodeId, outcome: &Result<Reply, RequestError>) {
     }
 }
 
+/// The message that tells the driver how a request has ended. `since` is when it was sent, if it measures a round trip.
 fn inbound(from: NodeId, sent: Sent, outcome: Result<Reply, RequestError>, since: Option<Instant>) -> Inbound {
     match outcome {
         Ok(reply) => Inbound::Reply { from, reply, round_trip: since.map(|since| since.elapsed()) },
@@ -195,15 +203,17 @@ fn inbound(from: NodeId, sent: Sent, outcome: Result<Reply, RequestError>, since
     }
 }
 
-/// Adds the bytes to a request for a piece of a snapshot.
-async fn complete(
+/// Reads the bytes of a piece of a snapshot into its request, because the core names only the offset. Other requests
+/// pass unchanged.
+async fn fill_snapshot_piece(
     to: NodeId,
     request: Request,
     snapshots: SnapshotAccess,
     piece_bytes: usize,
 ) -> Result<Request, RequestError> {
     let Request::Snapshot(args) = request else { return Ok(request) };
-    let (snapshot, offset) = (args.snapshot.clone(), args.offset);
+    let snapshot = args.snapshot.clone();
+    let offset = args.offset;
     let sender = snapshots.sender.clone();
     let read = snapshots.run(move |files| match sender.get() {
         Some(sender) => sender.read(to, &snapshot, offset, piece_bytes),

@@ -39,18 +39,24 @@ pub(super) async fn gather(inbox: &mut mpsc::Receiver<Inbound>, round: &mut Vec<
 }
 
 impl Driver {
+    /// Sends the result of each read to all callers that share its token.
     pub(super) fn answer_reads(&mut self, reads: Vec<(Token, ReadResult)>) {
-        if !reads.is_empty() {
-            Answer::send_all(reads.into_iter().flat_map(|(token, result)| {
-                self.reads.remove(&token).into_iter().flatten().map(move |answer| (answer, result))
-            }));
+        if reads.is_empty() {
+            return;
         }
+        let answers = reads.into_iter().flat_map(|(token, result)| {
+            let callers = self.reads.remove(&token).unwrap_or_default();
+            callers.into_iter().map(move |answer| (answer, result))
+        });
+        Answer::send_all(answers);
     }
 
+    /// Proposes all commands in one step, and tells each caller the index of its own first command.
     pub(super) fn propose(&mut self, proposals: Proposals) {
         let now = self.clock.now();
         let effects = self.core.step(now, Input::Propose(proposals.commands));
         let proposed = effects.proposed.unwrap_or(ProposalResult::Refused(ClientRefusal::NotLeader(None)));
+        // The number of commands of earlier callers.
         let mut before = 0;
         for (callback, count) in proposals.callbacks {
             let own = match proposed {

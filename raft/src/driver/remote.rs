@@ -16,10 +16,12 @@ const GATHER_TIME: Duration = Duration::from_millis(1);
 /// The most calls that join one round.
 const CALLS_PER_ROUND: usize = 512;
 
+/// The queue of calls from other threads.
 pub(super) struct RemoteCalls {
     queue: mpsc::Receiver<Inbound>,
+    /// The calls that have left the queue and not yet joined a round.
     taken: Vec<Inbound>,
-    /// Whether calls do not wake the driver.
+    /// Whether new calls wait for the next round instead of waking the driver.
     gathers: bool,
 }
 
@@ -38,19 +40,24 @@ impl RemoteCalls {
         if self.gathers { latest.min(Instant::now() + GATHER_TIME) } else { latest }
     }
 
-    /// Waits for a call, unless they gather.
+    /// Waits for a call. Never returns while calls gather, or once the queue is closed.
     pub(super) async fn arrived(&mut self) {
-        if self.gathers || self.queue.recv_many(&mut self.taken, CALLS_PER_ROUND).await == 0 {
-            std::future::pending::<()>().await;
+        if !self.gathers {
+            let count = self.queue.recv_many(&mut self.taken, CALLS_PER_ROUND).await;
+            if count > 0 {
+                return;
+            }
         }
+        std::future::pending::<()>().await;
     }
 
     /// Puts the waiting calls before the other messages of a round, which their callers may have sent later.
     pub(super) fn join(&mut self, round: &mut Vec<Inbound>) {
         let room = CALLS_PER_ROUND - self.taken.len();
         self.taken.extend(std::iter::from_fn(|| self.queue.try_recv().ok()).take(room));
-        self.gathers = (1..CALLS_PER_ROUND).contains(&self.taken.len());
-        // Only neighbours of one kind are combined.
+        // A round without calls brings no reply for the next ones to join, and after a full one more may be waiting.
+        self.gathers = !self.taken.is_empty() && self.taken.len() < CALLS_PER_ROUND;
+        // The driver combines only neighbours of one kind, so put all proposals before all reads.
         self.taken.sort_by_key(|call| matches!(call, Inbound::Read { .. }));
         round.splice(..0, self.taken.drain(..));
     }

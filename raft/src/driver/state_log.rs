@@ -18,8 +18,11 @@ pub(super) struct StateLog {
     id: NodeId,
     role: RaftRole,
     leader: Option<NodeId>,
+    /// When the current window began.
     window: Option<Instant>,
+    /// The lines that were written in that window.
     lines: u32,
+    /// The lines that were left out since the last one that was written.
     suppressed: u64,
 }
 
@@ -30,9 +33,10 @@ impl StateLog {
 
     /// Logs a change.
     pub(super) fn note(&mut self, role: RaftRole, term: Term, leader: Option<NodeId>) {
-        let (was, followed) = (self.role, self.leader);
-        (self.role, self.leader) = (role, leader);
+        let was = std::mem::replace(&mut self.role, role);
+        let followed = std::mem::replace(&mut self.leader, leader);
         let Some(suppressed) = self.permit() else { return };
+        // `None` leaves the field out of the line.
         let suppressed = (suppressed > 0).then_some(suppressed);
         let id = self.id;
         match (role, leader) {
@@ -57,7 +61,8 @@ impl StateLog {
     fn permit(&mut self) -> Option<u64> {
         let now = Instant::now();
         if self.window.is_none_or(|began| now.saturating_duration_since(began) >= WINDOW) {
-            (self.window, self.lines) = (Some(now), 0);
+            self.window = Some(now);
+            self.lines = 0;
         }
         if self.lines == LINES_MAX {
             self.suppressed += 1;

@@ -26,7 +26,7 @@ impl RaftHandle {
         let (answer, answered) = oneshot::channel();
         let callback = |proposed| {
             // The caller may have left.
-            let _gone = answer.send(proposed);
+            let _ = answer.send(proposed);
         };
         self.propose_then(commands, callback).await?;
         match answered.await.map_err(|_| RaftError::Stopped)? {
@@ -74,9 +74,10 @@ impl RaftHandle {
         callback: impl FnOnce(ProposalResult) + Send + 'static,
     ) -> Result<(), RaftError> {
         let callback = Box::new(callback);
-        if let Some(bytes) = commands.iter().map(|it| it.bytes()).find(|it| *it > COMMAND_BYTES_MAX) {
+        if let Some(bytes) = commands.iter().map(|command| command.bytes()).find(|bytes| *bytes > COMMAND_BYTES_MAX) {
             return Err(RaftError::TooLarge { bytes });
         }
-        if self.inbox.send(Inbound::Propose { commands, callback }).await { Ok(()) } else { Err(RaftError::Stopped) }
+        let is_sent = self.inbox.send(Inbound::Propose { commands, callback }).await;
+        if is_sent { Ok(()) } else { Err(RaftError::Stopped) }
     }
 }

@@ -17,8 +17,11 @@ const SNAPSHOT_READ_BYTES: usize = 1 << 20;
 pub struct SnapshotReader {
     snapshots: Arc<dyn Snapshots>,
     meta: SnapshotMeta,
+    /// The offset of the next piece.
     offset: u64,
+    /// What is left of the current piece.
     piece: bytes::Bytes,
+    /// Whether the current piece is the last one.
     is_last: bool,
     superseded: Superseded,
 }
@@ -43,8 +46,14 @@ impl Superseded {
 
 impl SnapshotReader {
     pub(crate) fn new(snapshots: Arc<dyn Snapshots>, meta: SnapshotMeta) -> Self {
-        let (piece, superseded) = (bytes::Bytes::new(), Superseded::default());
-        Self { snapshots, meta, offset: 0, piece, is_last: false, superseded }
+        Self {
+            snapshots,
+            meta,
+            offset: 0,
+            piece: bytes::Bytes::new(),
+            is_last: false,
+            superseded: Superseded::default(),
+        }
     }
 
     /// Returns a flag that outlives the reader: whether a newer snapshot has replaced this one.
@@ -62,7 +71,8 @@ impl Read for SnapshotReader {
                 return Err(io::Error::other("there is a newer snapshot"));
             };
             self.offset += piece.0.len() as u64;
-            (self.piece, self.is_last) = (piece.0, is_last);
+            self.piece = piece.0;
+            self.is_last = is_last;
         }
         let count = self.piece.len().min(buffer.len());
         buffer[..count].copy_from_slice(&self.piece.split_to(count));
@@ -74,7 +84,7 @@ impl RaftHandle {
     /// Sets the check for snapshots from a leader. A state that `check` cannot read is refused and removed, and does
     /// not replace the state of this node. Only the first call has an effect.
     pub fn check_snapshots(&self, check: impl Fn(&mut dyn Read) -> io::Result<()> + Send + Sync + 'static) {
-        let _set_before = self.snapshot_check.set(Box::new(check));
+        let _ = self.snapshot_check.set(Box::new(check));
     }
 
     /// Saves the state after the entry at `index` as a snapshot, and compacts the log up to there.
@@ -85,8 +95,8 @@ impl RaftHandle {
         self.save_as(index, state, Saving { check: None, is_paced: true, kept_log_bytes: 0 }, 0).await
     }
 
-    /// The same with a choice of how it is saved. Entries up to `obsolete` leave the log, even if nodes that are behind
-    /// lack them.
+    /// Like [`RaftHandle::save_snapshot`], with a choice of how it is saved. Entries up to `obsolete` leave the log,
+    /// even if nodes that are behind lack them.
     pub(crate) async fn save_as(
         &self,
         index: Index,
@@ -96,7 +106,8 @@ impl RaftHandle {
     ) -> Result<(), StorageError> {
         // Other nodes may have committed entries that are not on the disk of this one yet.
         let mut status = self.status.clone();
-        let _stopped = status.wait_for(|status| status.durable_index >= index).await.is_err();
+        // The wait fails if the node has stopped, which `inspect` reports too.
+        let _ = status.wait_for(|status| status.durable_index >= index).await;
         let meta = self.inspect(move |core| core.snapshot_meta(index)).await.flatten();
         // A newer snapshot was installed meanwhile, or the node has stopped.
         let Some(meta) = meta else { return Ok(()) };
@@ -106,7 +117,8 @@ impl RaftHandle {
             Ok(saved) => {
                 let saved =
                     Inbound::SnapshotSaved { snapshot: saved?, obsolete, kept_log_bytes: saving.kept_log_bytes };
-                let _stopped = self.inbox.send(saved).await;
+                // A node that has stopped finds the snapshot at its next start.
+                let _ = self.inbox.send(saved).await;
             }
             Err(panic) if panic.is_panic() => std::panic::resume_unwind(panic.into_panic()),
             // The runtime is shutting down.

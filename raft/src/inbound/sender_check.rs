@@ -1,5 +1,9 @@
 //! Decides which messages of other nodes may reach the core, and writes down what must be durable before they are
 //! answered.
+//!
+//! The id of a cluster is on a node's disk before the node answers one of its messages, and messages of other clusters
+//! never reach the core. A cluster from the first release has no id, and so lacks this check until all its nodes are
+//! upgraded.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,10 +35,11 @@ pub(super) struct SenderCheck {
     profile: Arc<Profile>,
     membership: watch::Receiver<Arc<KnownMembership>>,
     status: watch::Receiver<Status>,
-    /// The identity file of this node.
+    /// Runs the blocking writes of the identity file.
     disk: SnapshotAccess,
     /// Whether the identity file already says that this node has promised something.
     is_member: AtomicBool,
+    /// The senders and kinds of refusal that have occurred.
     refused: Mutex<BTreeSet<(NodeId, &'static str)>>,
     refused_log: LogThrottle,
     claim: Mutex<Option<Claim>>,
@@ -45,7 +50,9 @@ pub(super) struct SenderCheck {
 pub(crate) struct Claim {
     pub(crate) at: Instant,
     pub(crate) from: NodeId,
+    /// The id that the sender takes this node to have.
     pub(crate) meant: NodeId,
+    /// The id of the sender's cluster.
     pub(crate) cluster_id: Option<ClusterId>,
 }
 
@@ -110,6 +117,7 @@ impl SenderCheck {
         Err(RpcError::new(Code::PermissionDenied, message).not_executed())
     }
 
+    /// Applies the core's rules for senders to what this node knows now.
     fn decide(&self, sender: &Sender) -> Admission {
         let (incarnation, cluster_id) = self.profile.ids();
         let log_is_empty = self.status.borrow().last_index == 0;
@@ -128,13 +136,15 @@ impl SenderCheck {
         receiver.admit(sender)
     }
 
+    /// Records durably that this node belongs to a cluster, unless it belongs to one already.
     async fn adopt(&self, from: NodeId, cluster_id: ClusterId) -> RpcResult<()> {
         let Some(file) = &self.profile.identity else { return Ok(()) };
         let adopt = move |identity: &mut NodeIdentity| {
             identity.cluster_id.get_or_insert(cluster_id);
         };
         self.write(file, adopt).await?;
-        if file.ids().1 == Some(cluster_id) {
+        let (_, adopted_by) = file.ids();
+        if adopted_by == Some(cluster_id) {
             tracing::info!(id = self.id, from, %cluster_id, "this node belongs to a cluster now");
         }
         Ok(())
@@ -156,6 +166,7 @@ impl SenderCheck {
         Ok(())
     }
 
+    /// Changes the identity file, and waits until the change is durable.
     async fn write(
         &self,
         file: &Arc<IdentityFile>,
@@ -174,19 +185,21 @@ impl SenderCheck {
         }
     }
 
+    /// Returns the error for a refused sender, and logs it the first time. Remembers a [`Claim`] if this node has no
+    /// cluster id yet, or the sender's cluster has the same name and another id.
     fn refuse(&self, sender: &Sender, refusal: &SenderRefusal) -> RpcError {
-        let (from, kind) = (sender.from, refusal.kind());
-        let own = self.profile.ids().1;
-        let is_other = sender.cluster_id.is_some_and(|theirs| Some(theirs) != own);
-        if own.is_none() || (is_other && sender.cluster == self.profile.cluster) {
+        let from = sender.from;
+        let kind = refusal.kind();
+        let (_, own_cluster_id) = self.profile.ids();
+        let has_other_id = sender.cluster_id.is_some() && sender.cluster_id != own_cluster_id;
+        let has_same_name = sender.cluster == self.profile.cluster;
+        if own_cluster_id.is_none() || (has_other_id && has_same_name) {
             let claim = Claim { at: Instant::now(), from, meant: sender.to, cluster_id: sender.cluster_id };
             *self.claim.lock() = Some(claim);
         }
         let mut refused = self.refused.lock();
-        if refused.len() < REFUSED_MAX
-            && refused.insert((from, kind))
-            && let Some(suppressed) = self.refused_log.permit()
-        {
+        let is_first = if refused.len() < REFUSED_MAX { refused.insert((from, kind)) } else { false };
+        if is_first && let Some(suppressed) = self.refused_log.permit() {
             tracing::warn!(id = self.id, from, suppressed, "refused a message: {refusal}");
         }
         drop(refused);

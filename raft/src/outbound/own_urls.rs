@@ -27,10 +27,14 @@ impl OwnUrls {
         for member in &membership.members {
             let is_outdated = match self.seen.get(&member.id) {
                 Some(seen) => {
-                    let has_left =
-                        seen.incarnation != member.incarnation || self.urls.get(&member.id) == Some(&seen.url);
-                    seen.incarnation.is_some() && seen.url != member.url && has_left
+                    let has_new_url = seen.incarnation.is_some() && seen.url != member.url;
+                    let is_replaced = seen.incarnation != member.incarnation;
+                    // If the command line has a different URL than the old record, it is an address of its own for the
+                    // node, such as a proxy, and may still be right.
+                    let has_left_own_url = self.urls.get(&member.id) == Some(&seen.url);
+                    has_new_url && (is_replaced || has_left_own_url)
                 }
+                // A member that was added after the first membership is newer than the command line.
                 None => !is_first,
             };
             if is_outdated {

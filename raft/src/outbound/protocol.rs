@@ -32,6 +32,7 @@ impl Protocols {
         self.nearest(version) == version
     }
 
+    /// The one of these versions that is closest to `version`.
     pub(crate) fn nearest(self, version: u32) -> u32 {
         version.clamp(self.oldest, self.newest)
     }
@@ -44,8 +45,14 @@ impl Protocols {
     /// The versions of a node that has refused a message for its version. One that does not name them has only 1.
     fn named_in(error: &RpcError) -> Option<Self> {
         let detail = |key| error.details().iter().find_map(|detail| detail.get(key));
-        detail(REFUSED_SENDER).filter(|kind| *kind == "protocol")?;
-        detail(DETAIL).map_or(Some(Self { oldest: 1, newest: 1 }), |named| Self::deserialize(named).ok())
+        let refusal = detail(REFUSED_SENDER)?;
+        if refusal != "protocol" {
+            return None;
+        }
+        match detail(DETAIL) {
+            Some(named) => Self::deserialize(named).ok(),
+            None => Some(Self { oldest: 1, newest: 1 }),
+        }
     }
 }
 
@@ -67,7 +74,11 @@ impl Spoken {
     /// Learns from the outcome of a message which version the next one needs.
     pub(super) fn note<T>(&self, outcome: RpcResult<T>) -> RpcResult<T> {
         if let Err(error) = &outcome {
-            let version = Protocols::named_in(error).map_or(self.own.newest, |theirs| self.own.nearest(theirs.newest));
+            let version = match Protocols::named_in(error) {
+                Some(theirs) => self.own.nearest(theirs.newest),
+                // The peer may be restarting with a newer release.
+                None => self.own.newest,
+            };
             self.version.store(version, Ordering::Relaxed);
         }
         outcome
