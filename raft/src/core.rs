@@ -17,6 +17,14 @@
 //! | `membership`, `identity` | majorities, and whose messages a node accepts | |
 //! | `link`, `timeouts` | what a node measures, and how long it waits | 5.6 |
 //! | `view` | what a host may ask | |
+//!
+//! # Invariants
+//!
+//! - The core is deterministic: the same inputs at the same times give the same effects.
+//! - A vote, an acknowledgement and the leader's own count of itself leave the core only after the disk has confirmed
+//!   what they depend on (`node`).
+//! - Compaction never pauses a node for a time that grows with its log (`log/entries`).
+//! - Entries that the host has loaded from the disk are used only if the log still has their index and term.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types, clippy::wildcard_enum_match_arm)]
 
 mod bugs;
@@ -160,7 +168,8 @@ impl Core {
         self.node.evict();
         // Events are derived from the difference that a step makes, so that no transition can forget to
         // report itself.
-        let before = (self.state_event(), self.node.commit);
+        let state_before = self.state_event();
+        let commit_before = self.node.commit;
         match input {
             Input::Timeout => self.on_timeout(),
             Input::Request { from, token, request } => self.on_request(from, token, request),
@@ -177,18 +186,18 @@ impl Core {
             Input::Disk(space) => self.on_disk(space),
             Input::Transfer(to) => self.on_transfer(to),
             Input::Change { token, change } => self.on_change(token, &change),
-            Input::Found(membership) => self.on_found(membership),
+            Input::Found(membership) => self.on_bootstrap(membership),
         }
         // A leader cannot step down while it processes an input, so it only notes that it must.
         if matches!(&self.state, State::Leader(leadership) if leadership.reconfiguration.has_left) {
             self.step_down();
         }
-        if self.state_event() != before.0 {
+        if self.state_event() != state_before {
             self.node.effects.events.push(self.state_event());
         }
-        assert!(self.node.commit >= before.1, "the commit index fell");
-        if self.node.commit != before.1 {
-            self.node.note_commit_after(before.1);
+        assert!(self.node.commit >= commit_before, "the commit index fell");
+        if self.node.commit != commit_before {
+            self.node.note_commit_after(commit_before);
         }
         let effects = self.node.take_effects();
         self.check();
@@ -232,19 +241,20 @@ impl Core {
     /// A reply of another node. It may be late, repeated or out of order, and this node may have changed its
     /// role or term since it sent the request. So the term decides first whether it still matters.
     fn on_reply(&mut self, from: NodeId, reply: Reply) {
-        // A granted pre-vote names the term that it is for, which no node has entered yet.
-        let (term, is_promise) = match &reply {
-            Reply::PreVote(reply) => (reply.term, reply.granted),
-            Reply::Vote(reply) => (reply.term, false),
-            Reply::Append(reply) => (reply.term, false),
-            Reply::Snapshot(reply) => (reply.term, false),
-            Reply::TimeoutNow(reply) => (reply.term, false),
+        let term = match &reply {
+            Reply::PreVote(reply) | Reply::Vote(reply) => reply.term,
+            Reply::Append(reply) => reply.term,
+            Reply::Snapshot(reply) => reply.term,
+            Reply::TimeoutNow(reply) => reply.term,
         };
+        // A granted pre-vote names the term that it is for, which no node has entered yet.
+        let is_granted_pre_vote = matches!(&reply, Reply::PreVote(reply) if reply.granted);
+        // No correct node is this far ahead.
         if term > self.node.term.saturating_add(TERM_JUMP_MAX) {
             return;
         }
         // A later term means that this node has missed an election: it becomes a follower (Raft, 5.1).
-        if term > self.node.term && !is_promise {
+        if term > self.node.term && !is_granted_pre_vote {
             self.follow(term);
             return;
         }
@@ -312,9 +322,13 @@ impl Core {
     /// The state machine has been saved, so the log can be compacted (Raft, 7). Each node does this by
     /// itself, without the leader.
     fn on_snapshot_saved(&mut self, snapshot: SnapshotMeta) {
-        let leadership = if let State::Leader(leadership) = &self.state { Some(leadership) } else { None };
-        let sent = leadership.and_then(|it| it.oldest_sent_snapshot());
-        let behind = leadership.and_then(|it| it.furthest_behind(&self.node, snapshot.last_index));
+        let State::Leader(leadership) = &self.state else {
+            self.node.compact(snapshot, None, None);
+            return;
+        };
+        // A leader keeps entries that other nodes still need.
+        let sent = leadership.oldest_sent_snapshot();
+        let behind = leadership.furthest_behind(&self.node, snapshot.last_index);
         self.node.compact(snapshot, sent, behind);
     }
 
@@ -364,7 +378,9 @@ impl Core {
             State::Leader(mut leadership) => {
                 leadership.refuse_reads(&mut self.node);
                 leadership.give_up_changes(&mut self.node);
-                self.node.leader = self.node.leader.filter(|leader| *leader != self.node.id());
+                if self.node.leader == Some(self.node.id()) {
+                    self.node.leader = None;
+                }
                 self.restart_election_timer();
             }
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => {}

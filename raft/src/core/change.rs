@@ -117,8 +117,11 @@ impl Membership {
         next.learners.retain(|learner| *learner != node);
         next.members.retain(|member| member.id != node);
         // Its id may soon belong to another node, which nobody replaces.
-        let replaces = |member: &&mut Member| member.goal == Goal::Replace(node);
-        next.members.iter_mut().filter(replaces).for_each(|member| member.goal = Goal::Vote);
+        for member in &mut next.members {
+            if member.goal == Goal::Replace(node) {
+                member.goal = Goal::Vote;
+            }
+        }
         Ok(Step::next(next))
     }
 
@@ -130,6 +133,7 @@ impl Membership {
             return Err(ChangeRefusal::NoMember(id));
         }
         let known = self.member(id).and_then(|known| known.incarnation);
+        // This incarnation has been admitted already, so at most its URL is new.
         if known.is_some() && known == member.incarnation {
             let mut next = self.clone();
             next.describe(member)?;
@@ -186,11 +190,10 @@ impl Membership {
         next.members.retain(|member| nodes.contains(&member.id));
         for member in &mut next.members {
             // A goal that has been reached, or has become pointless, is replaced by a plain one.
-            match member.goal {
-                Goal::Replace(old) if next.voters.contains(&member.id) || !nodes.contains(&old) => {
-                    member.goal = Goal::Vote;
-                }
-                Goal::Learn | Goal::Vote | Goal::Replace(_) => {}
+            if let Goal::Replace(old) = member.goal
+                && (next.voters.contains(&member.id) || !nodes.contains(&old))
+            {
+                member.goal = Goal::Vote;
             }
         }
         next
@@ -239,14 +242,17 @@ impl Membership {
         next
     }
 
-    /// No two members have the same incarnation or URL.
+    /// Refuses a record that has the incarnation or the URL of another member.
     fn check_record(&self, member: &Member) -> Result<(), ChangeRefusal> {
         let clashes = |known: &&Member| {
             let same_incarnation = known.incarnation.is_some() && known.incarnation == member.incarnation;
             let same_url = !member.url.is_empty() && known.url == member.url;
             known.id != member.id && (same_incarnation || same_url)
         };
-        self.members.iter().find(clashes).map_or(Ok(()), |known| Err(ChangeRefusal::Exists(known.id)))
+        match self.members.iter().find(clashes) {
+            Some(known) => Err(ChangeRefusal::Exists(known.id)),
+            None => Ok(()),
+        }
     }
 
     /// Updates the description of a member. Its goal stays, and so does its incarnation once that is known.
@@ -266,10 +272,12 @@ impl Membership {
     }
 }
 
+/// The record of a member that the membership names only by its id.
 fn unknown(id: NodeId) -> Member {
     Member { id, incarnation: None, url: String::new(), goal: Goal::Learn }
 }
 
+/// Adds a node to a sorted list, unless it is there already.
 fn insert(nodes: &mut Vec<NodeId>, node: NodeId) {
     if let Err(place) = nodes.binary_search(&node) {
         nodes.insert(place, node);

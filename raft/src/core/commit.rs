@@ -79,7 +79,9 @@ impl Leadership {
             node.commit = reached;
             // The followers learn of it with the next message, which comes soon even if there are no new entries.
             let flush_at = node.now.after_us(node.config.commit_delay_us());
-            self.progress.values_mut().for_each(|progress| progress.flush_by(flush_at));
+            for progress in self.progress.values_mut() {
+                progress.flush_by(flush_at);
+            }
         }
         // Both may have waited for this commit: reads, for the first entry of the leader's term; changes of
         // the membership, for the entry that decides them.

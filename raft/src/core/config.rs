@@ -37,7 +37,7 @@ pub struct RaftConfig {
     /// See [`RaftConfig::incarnation`].
     pub incarnation: Option<Incarnation>,
     /// The members of the cluster until the log says otherwise: the same on all nodes, and never changed. A node of a
-    /// cluster that was founded with [`Input::Found`](super::Input::Found) starts with an empty membership.
+    /// cluster that was bootstrapped with [`Input::Found`](super::Input::Found) starts with an empty membership.
     pub membership: Membership,
     /// Seeds the random part of election timeouts. It must differ between nodes.
     pub seed: u64,

@@ -95,7 +95,8 @@ impl Core {
         if !self.node.membership().is_voter(to) {
             return;
         }
-        let (last_index, last_term) = (self.node.log.last_index(), self.node.log.last_term());
+        let last_index = self.node.log.last_index();
+        let last_term = self.node.log.last_term();
         let args = |term, transfer| VoteArgs { term, last_index, last_term, transfer };
         let request = match &self.state {
             State::PreCandidate(_) => Request::PreVote(args(self.node.term + 1, false)),
@@ -147,6 +148,7 @@ impl Core {
     /// point, however slow the disk is.
     pub(super) fn on_vote_durable(&mut self) {
         let is_candidate = self.role() == RaftRole::Candidate;
+        // A candidate's voters have yet to write their votes, and its own write is the estimate of how long that takes.
         let write_us = if is_candidate { self.node.vote_took_us() } else { 0 };
         let enough_us = self.node.election_timeout_us() + write_us;
         if self.node.voted_for.is_some() && self.election_at < self.node.now.after_us(enough_us) {
@@ -216,7 +218,8 @@ impl Core {
     fn hasten_election(&mut self) {
         // Only the first campaign after a leader's failure is hastened. Later ones need all their randomness, and a
         // node that has voted must give its candidate time to win.
-        if self.node.leader.is_some() && self.leader_heard_at.take().is_some() {
+        if self.node.leader.is_some() && self.leader_heard_at.is_some() {
+            self.leader_heard_at = None;
             let left_us = self.election_at.0.saturating_sub(self.node.now.0);
             self.election_at = self.election_at.min(self.node.now.after_us(left_us / HASTE));
         }
@@ -246,6 +249,8 @@ impl Core {
         self.node.reply(token, Reply::Vote(VoteReply { term: self.node.term, granted }));
     }
 
+    /// The hook of a seeded bug. A request for a vote must not restart the timer by itself, or a candidate that cannot
+    /// win would keep the others from campaigning.
     fn note_vote_request(&mut self) {
         if self.node.rules().any_vote_request_restarts_timer() {
             self.restart_election_timer();

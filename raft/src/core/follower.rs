@@ -31,12 +31,20 @@ pub(super) struct ReorderBuffer {
     /// The term in which a message of its leader has matched the log. Until then, one that does not match is how the
     /// leader searches for the last shared entry.
     matched_in: Term,
-    waiting: Vec<(NodeId, Token, AppendEntriesArgs)>,
+    waiting: Vec<EarlyAppend>,
+}
+
+/// A message in the [`ReorderBuffer`], with what is needed to reply to it.
+#[derive(Clone, Debug)]
+struct EarlyAppend {
+    from: NodeId,
+    token: Token,
+    args: AppendEntriesArgs,
 }
 
 impl ReorderBuffer {
     fn bytes(&self) -> usize {
-        self.waiting.iter().flat_map(|(_, _, args)| &args.entries).map(entry_bytes).sum()
+        self.waiting.iter().flat_map(|early| &early.args.entries).map(entry_bytes).sum()
     }
 }
 
@@ -68,7 +76,7 @@ impl Core {
                 self.node.effects.events.push(Event::Contradicted { index: conflict.prev_index });
             }
             if self.is_early(&args, &conflict) {
-                self.early.waiting.push((from, token, args));
+                self.early.waiting.push(EarlyAppend { from, token, args });
             } else {
                 self.reply_to_append(token, args.round, AppendOutcome::Conflict(conflict));
             }
@@ -78,10 +86,14 @@ impl Core {
         self.early.matched_in = self.node.term;
         // A node with a full disk takes no entries. The leader learns that from what the reply acknowledges.
         let takes_entries = !args.entries.is_empty() && self.node.disk == DiskSpace::Free;
+        // Up to this index, the message shows that this log equals the leader's.
         let vouched_for = if takes_entries { args.prev_index + args.entries.len() as u64 } else { args.prev_index };
-        if takes_entries && !self.take_entries(args.prev_index, args.entries) {
-            self.reply_to_append(token, args.round, AppendOutcome::OldTerm);
-            return;
+        if takes_entries {
+            let is_accepted = self.take_entries(args.prev_index, args.entries);
+            if !is_accepted {
+                self.reply_to_append(token, args.round, AppendOutcome::OldTerm);
+                return;
+            }
         }
         let rules = self.node.rules();
         let committable = rules.committable(&self.node.log, vouched_for);
@@ -104,24 +116,25 @@ impl Core {
         let bytes: usize = args.entries.iter().map(entry_bytes).sum();
         // As many may wait as a leader with these settings pipelines.
         let waiting_max = self.node.config.inflight_appends_max.max(NEAR_WINDOW_APPENDS);
-        is_beyond_the_log
-            && self.early.matched_in == self.node.term
-            && self.early.waiting.len() < waiting_max
-            && self.early.bytes() + bytes <= EARLY_BYTES_MAX
+        let has_matched = self.early.matched_in == self.node.term;
+        let has_room = || self.early.waiting.len() < waiting_max && self.early.bytes() + bytes <= EARLY_BYTES_MAX;
+        is_beyond_the_log && has_matched && has_room()
     }
 
     /// Processes the messages that were waiting for entries which have arrived now.
     fn take_early(&mut self) {
-        let fits = |last: Index| move |(_, _, args): &(NodeId, Token, AppendEntriesArgs)| args.prev_index <= last;
-        while let Some(place) = self.early.waiting.iter().position(fits(self.node.log.last_index())) {
-            let (from, token, args) = self.early.waiting.remove(place);
+        loop {
+            let last_index = self.node.log.last_index();
+            let next = self.early.waiting.iter().position(|early| early.args.prev_index <= last_index);
+            let Some(place) = next else { return };
+            let EarlyAppend { from, token, args } = self.early.waiting.remove(place);
             self.take_append(from, token, args);
         }
     }
 
     /// The term has changed, so the messages of its former leader are outdated.
     pub(super) fn refuse_early(&mut self) {
-        for (_, token, args) in std::mem::take(&mut self.early.waiting) {
+        for EarlyAppend { token, args, .. } in std::mem::take(&mut self.early.waiting) {
             self.reply_to_append(token, args.round, AppendOutcome::OldTerm);
         }
     }
@@ -158,7 +171,8 @@ impl Core {
 
     /// Where the log differs from the leader's, if it does not contain the entry before those of the message.
     fn conflict_with(&self, args: &AppendEntriesArgs) -> Option<Conflict> {
-        let (log, prev_index) = (&self.node.log, args.prev_index);
+        let log = &self.node.log;
+        let prev_index = args.prev_index;
         // Compacted entries are committed, so the leader has them, too.
         if prev_index < log.base_index() || self.node.rules().contains_previous(log, args) {
             return None;
@@ -179,7 +193,7 @@ impl Core {
             |(index, entry): &(Index, &Entry)| *index <= log.base_index() || log.term_at(*index) == Some(entry.term);
         let known = (prev_index + 1..).zip(&entries).take_while(is_known).count();
         entries.drain(..known);
-        let first_new = (!entries.is_empty()).then_some(prev_index + 1 + known as u64);
+        let first_new = if entries.is_empty() { None } else { Some(prev_index + 1 + known as u64) };
         let Some(first) = self.node.rules().replace_from(log, prev_index, first_new) else { return true };
         // Terms never fall in a log, but a message that begins before the base could claim so.
         let falls = |entry: &Entry| log.term_at(first - 1).is_none_or(|before| before > entry.term);

@@ -1,6 +1,6 @@
 //! Whose messages a node accepts.
 //!
-//! A voter is an id together with an incarnation. A node whose data folder was wiped has another incarnation, so it
+//! A voter is an id together with an incarnation. A node whose data directory was wiped has another incarnation, so it
 //! cannot vote, or acknowledge anything, on behalf of the node that it was.
 //!
 //! The check is a pure function of the [`Sender`] of a message and of its [`Receiver`]. The host applies it before a
@@ -24,9 +24,9 @@ pub struct Receiver<'a> {
     pub id: NodeId,
     /// Its incarnation, if its directory has one.
     pub incarnation: Option<Incarnation>,
-    /// The id of its cluster, once that is certain: because the node founded the cluster, was admitted to it or started
-    /// to join it, or because a committed entry names it. An uncommitted entry may be removed, so its id does not
-    /// belong here.
+    /// The id of its cluster, once that is certain: because the node bootstrapped the cluster, was admitted to it or
+    /// started to join it, or because a committed entry names it. An uncommitted entry may be removed, so its id does
+    /// not belong here.
     pub cluster_id: Option<ClusterId>,
     /// The newest membership in its log or snapshot, committed or not.
     pub membership: &'a Membership,
@@ -176,20 +176,35 @@ impl Receiver<'_> {
     }
 
     fn admit_by(&self, sender: &Sender, rules: Rules) -> Admission {
-        let refused = self
-            .wrong_address(sender)
-            // The cluster comes first: if it differs, everything else does, too, and the cluster is what an operator
-            // needs to know.
-            .or_else(|| self.wrong_cluster(sender).filter(|_| rules.separate_clusters()))
-            .or_else(|| self.wrong_incarnation(sender).filter(|_| rules.separate_incarnations()))
-            .or_else(|| self.wrong_sender(sender).filter(|_| rules.separate_incarnations()));
-        match (refused, sender.cluster_id) {
-            (Some(refusal), _) => Admission::Refused(refusal),
-            // The first cluster that reaches an empty node gets it. From then on, no other cluster can use it
-            // by mistake.
-            (None, Some(theirs)) if self.cluster_id.is_none() && self.log_is_empty => Admission::Adopt(theirs),
-            (None, _) => Admission::Accepted,
+        if let Some(refusal) = self.refusal(sender, rules) {
+            return Admission::Refused(refusal);
         }
+        // The first cluster that reaches an empty node gets it. From then on, no other cluster can use it by mistake.
+        let is_unclaimed = self.cluster_id.is_none() && self.log_is_empty;
+        match sender.cluster_id {
+            Some(theirs) if is_unclaimed => Admission::Adopt(theirs),
+            Some(_) | None => Admission::Accepted,
+        }
+    }
+
+    /// The first reason to refuse a message, if there is one.
+    fn refusal(&self, sender: &Sender, rules: Rules) -> Option<SenderRefusal> {
+        if let Some(refusal) = self.wrong_address(sender) {
+            return Some(refusal);
+        }
+        // The cluster comes first: if it differs, everything else does, too, and the cluster is what an operator needs
+        // to know.
+        if let Some(refusal) = self.wrong_cluster(sender)
+            && rules.separate_clusters()
+        {
+            return Some(refusal);
+        }
+        if let Some(refusal) = self.wrong_incarnation(sender).or_else(|| self.wrong_sender(sender))
+            && rules.separate_incarnations()
+        {
+            return Some(refusal);
+        }
+        None
     }
 
     /// Whether the message was sent to the wrong process, as happens after a mistake in a list of URLs.
@@ -204,7 +219,10 @@ impl Receiver<'_> {
         if sender.to != self.id {
             return Some(SenderRefusal::Receiver { own: self.id, meant: sender.to });
         }
-        (sender.from == self.id).then_some(SenderRefusal::OwnId { id: self.id })
+        if sender.from == self.id {
+            return Some(SenderRefusal::OwnId { id: self.id });
+        }
+        None
     }
 
     /// Whether the message is for a node that had this id before. That node may have voted, or acknowledged
@@ -212,18 +230,22 @@ impl Receiver<'_> {
     fn wrong_incarnation(&self, sender: &Sender) -> Option<SenderRefusal> {
         let id = self.id;
         match sender.to_incarnation {
-            Some(meant) => (self.incarnation != Some(meant)).then_some(SenderRefusal::OtherIncarnation { id, meant }),
+            Some(meant) if self.incarnation != Some(meant) => Some(SenderRefusal::OtherIncarnation { id, meant }),
             // Earlier versions do not name incarnations and mean any node with this id. A node that may have been wiped
             // must not answer them on behalf of the node that it was.
-            None => (sender.cluster_id.is_some() || self.is_new()).then_some(SenderRefusal::NoIncarnation { id }),
+            None if sender.cluster_id.is_some() || self.is_new() => Some(SenderRefusal::NoIncarnation { id }),
+            Some(_) | None => None,
         }
     }
 
     /// Whether the sender belongs to another cluster. Two clusters may well have the same name and the same
     /// ids, if their operators kept the defaults.
     fn wrong_cluster(&self, sender: &Sender) -> Option<SenderRefusal> {
-        let (own, theirs) = (self.cluster_id?, sender.cluster_id);
-        (theirs != Some(own)).then_some(SenderRefusal::OtherCluster { own, from: sender.from, theirs })
+        let own = self.cluster_id?;
+        if sender.cluster_id == Some(own) {
+            return None;
+        }
+        Some(SenderRefusal::OtherCluster { own, from: sender.from, theirs: sender.cluster_id })
     }
 
     /// Whether the sender is not a member, or no longer. A removed node that does not know it would otherwise
@@ -234,13 +256,16 @@ impl Receiver<'_> {
         // still replicates that membership until it is committed. In both cases the sender's membership is at least as
         // new.
         let is_behind = sender.membership_index.is_some_and(|theirs| theirs >= self.membership_index);
-        let is_known = |membership: &Membership| is_member(membership, sender);
-        if self.is_new() || is_behind || is_known(self.membership) || is_known(self.committed) {
+        if self.is_new() || is_behind {
             return None;
         }
-        Some(match self.membership.has(from) {
-            true => SenderRefusal::Replaced { from },
-            false => SenderRefusal::NotMember { from },
+        if is_member(self.membership, sender) || is_member(self.committed, sender) {
+            return None;
+        }
+        Some(if self.membership.has(from) {
+            SenderRefusal::Replaced { from }
+        } else {
+            SenderRefusal::NotMember { from }
         })
     }
 
@@ -254,7 +279,7 @@ impl Receiver<'_> {
 fn is_member(membership: &Membership, sender: &Sender) -> bool {
     let known = membership.member(sender.from).and_then(|member| member.incarnation);
     // In a cluster without an id, the members may come from a version without incarnations.
-    let is_same = known == sender.from_incarnation || known.is_none() && membership.cluster_id.is_none();
+    let is_same = known == sender.from_incarnation || (known.is_none() && membership.cluster_id.is_none());
     membership.has(sender.from) && is_same
 }
 

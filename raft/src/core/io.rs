@@ -174,8 +174,8 @@ pub enum Input {
         /// The change.
         change: MembershipChange,
     },
-    /// Creates a cluster with this membership, which must name this node as a voter. A node that has a log, a term or a
-    /// membership ignores it.
+    /// Bootstraps a cluster with this membership, which must name this node as a voter. A node that has a log, a term
+    /// or a membership ignores it.
     Found(Membership),
     /// Makes a leader hand over, to this node or to the one with the longest matching log.
     Transfer(Option<NodeId>),

@@ -92,7 +92,7 @@ impl Leadership {
             }
         }
         // A transfer that takes too long ends, so that clients are served again.
-        self.transfer = self.transfer.take().filter(|transfer| transfer.ends_at() > node.now);
+        self.transfer.take_if(|transfer| transfer.ends_at() <= node.now);
         let ids: Vec<_> = self.progress.keys().copied().collect();
         for id in ids {
             // A heartbeat of one node is due independently of the others: distant nodes need fewer of them.
@@ -109,15 +109,17 @@ impl Leadership {
     fn has_quorum(&self, node: &Node) -> bool {
         let timeout_us = quorum_timeout_us(node);
         let unreachable_at = |id| {
-            let unreachable_at = |it: &Progress| it.unreachable_at(timeout_us).0;
-            if id == node.id() { u64::MAX } else { self.progress.get(&id).map_or(0, unreachable_at) }
+            if id == node.id() {
+                return Time::NEVER.0;
+            }
+            self.progress.get(&id).map_or(0, |progress| progress.unreachable_at(timeout_us).0)
         };
         Time(node.quorum_value(unreachable_at)) > node.now
     }
 
     /// Whether a node has answered this leader recently.
     pub(super) fn is_active(&self, node: &Node, id: NodeId) -> bool {
-        self.progress.get(&id).is_some_and(|it| it.is_active(quorum_timeout_us(node), node.now))
+        self.progress.get(&id).is_some_and(|progress| progress.is_active(quorum_timeout_us(node), node.now))
     }
 
     pub(super) fn progress_mut(&mut self, node: NodeId) -> &mut Progress {
@@ -132,7 +134,9 @@ impl Leadership {
     /// Checks the invariants of a leader.
     pub(super) fn check(&self, node: &Node) {
         assert_eq!(node.leader, Some(node.id()), "a leader follows another node");
-        self.progress.values().for_each(|progress| progress.check(self.round));
+        for progress in self.progress.values() {
+            progress.check(self.round);
+        }
         if node.rules().enforce_invariants() {
             assert!(
                 node.log.last_index() > node.commit || self.uncommitted_bytes == 0,
@@ -173,8 +177,9 @@ impl Leadership {
         }
         let rules = node.rules();
         let answered = |id| {
-            let answered = |it: &Progress| it.answered();
-            let answered = if id == node.id() { Round::MAX } else { self.progress.get(&id).map_or(0, answered) };
+            // The leader confirms every round itself.
+            let answered =
+                if id == node.id() { Round::MAX } else { self.progress.get(&id).map_or(0, Progress::answered) };
             rules.confirming_round(answered)
         };
         let confirmed = rules.confirmed_before(node.quorum_value(answered));
@@ -221,16 +226,20 @@ impl Leadership {
 
     /// A node has more of the log. A successor that has all of it is asked to campaign.
     pub(super) fn continue_transfer(&mut self, node: &mut Node, with: NodeId) {
-        let has_all = self.progress.get(&with).is_some_and(|it| it.matched() == node.log.last_index());
-        if has_all && self.transfer.as_mut().is_some_and(|transfer| transfer.on_complete_log(with)) {
+        let has_all = self.progress.get(&with).is_some_and(|progress| progress.matched() == node.log.last_index());
+        if !has_all {
+            return;
+        }
+        let Some(transfer) = &mut self.transfer else { return };
+        if transfer.on_complete_log(with) {
             node.request(with, Request::TimeoutNow(TimeoutNowArgs { term: node.term }));
         }
     }
 
     /// The successor has not answered the request to campaign.
     pub(super) fn on_transfer_failed(&mut self, node: &mut Node, to: NodeId) {
-        let retries_max = node.config.retries_max;
-        if self.transfer.as_mut().is_some_and(|transfer| transfer.on_failed(to, retries_max)) {
+        let Some(transfer) = &mut self.transfer else { return };
+        if transfer.on_failed(to, node.config.retries_max) {
             node.request(to, Request::TimeoutNow(TimeoutNowArgs { term: node.term }));
         }
     }

@@ -38,7 +38,7 @@ const WINDOW_MIN: usize = 16 << 10;
 const WINDOW_MAX: usize = 64 << 20;
 const WINDOW_UNKNOWN: usize = 256 << 10;
 /// Fewer bytes reveal nothing about a link, because buffers absorb them.
-const TELLING_BYTES: usize = 32 << 10;
+const MEASURABLE_BYTES: usize = 32 << 10;
 
 /// With bytes in flight, silence only matters once it exceeds their expected transfer time by this factor.
 const BUSY_FACTOR: u64 = 4;
@@ -53,11 +53,12 @@ const BUSY_MAX_US: u64 = 10_000_000;
 /// - `round_trip_us <= slowest_us`.
 #[derive(Clone, Debug)]
 pub(super) struct Link {
+    /// How many round trips were measured.
     samples: u64,
     /// The round trip of messages without entries. It falls at once and rises slowly, so that neither a burst of slow
     /// replies nor a full disk slows elections.
     round_trip_us: u64,
-    /// The same for time limits, which should err on the long side: it rises at once and falls slowly.
+    /// The round trip for time limits, which should err on the long side: it rises at once and falls slowly.
     slowest_us: u64,
     measured_at: Time,
     /// How many messages in a row got no reply.
@@ -90,14 +91,22 @@ impl Link {
         self.round_trip_us = match self.samples {
             // The first message has opened a connection, which takes a round trip of its own.
             0 => us / 2,
+            // That was a guess, so the second sample replaces it, unless it is longer than the whole first one.
             1 => us.min(2 * before),
             _ if us < before => us,
+            // A longer one counts for an eighth: after 10 ms, a sample of 90 ms gives 20 ms.
             _ => before + (us - before) / 8,
         };
-        self.slowest_us = us.max(self.slowest_us - self.slowest_us.saturating_sub(us) / 8);
+        if us >= self.slowest_us {
+            self.slowest_us = us;
+        } else {
+            self.slowest_us -= (self.slowest_us - us) / 8;
+        }
         self.samples += 1;
         self.measured_at = now;
-        self.window_bytes = self.window_bytes.max(self.window_after_outage.take().unwrap_or(0));
+        if let Some(bytes) = self.window_after_outage.take() {
+            self.window_bytes = self.window_bytes.max(bytes);
+        }
         self.unanswered = 0;
     }
 
@@ -110,23 +119,27 @@ impl Link {
     pub(super) fn on_bulk(&mut self, bytes: usize, took_us: u64) {
         self.unanswered = 0;
         self.window_after_outage = None;
-        let carries = |us: u64| {
-            let carries = bytes as u64 * WINDOW_US / us.max(1);
-            usize::try_from(carries).unwrap_or(usize::MAX).clamp(WINDOW_MIN, WINDOW_MAX)
+        // The window of a link that takes this long for `bytes`: 100 KiB in 50 ms give 1,000 KiB in half a second.
+        let window_at = |us: u64| {
+            let window = bytes as u64 * WINDOW_US / us.max(1);
+            usize::try_from(window).unwrap_or(usize::MAX).clamp(WINDOW_MIN, WINDOW_MAX)
         };
         // Few bytes can show that the link is faster than assumed. Only as many as fill the window can show that it is
         // slower.
-        let fills = 2 * bytes >= self.window_bytes;
-        let on_the_link_us = took_us.saturating_sub(self.round_trip_us);
-        if bytes >= TELLING_BYTES.min(self.window_bytes / 2) {
-            let at_least = if fills { carries(on_the_link_us) } else { carries(took_us) };
+        let fills_window = 2 * bytes >= self.window_bytes;
+        let measured = window_at(took_us.saturating_sub(self.round_trip_us));
+        if bytes >= MEASURABLE_BYTES.min(self.window_bytes / 2) {
+            // For few bytes the round trip counts as time on the link, which gives a lower bound.
+            let at_least = if fills_window { measured } else { window_at(took_us) };
             // The window at most doubles per message, because a single fast reply may be an exception.
             if at_least > self.window_bytes {
                 self.window_bytes = at_least.min(2 * self.window_bytes);
             }
         }
-        if (fills || took_us >= WINDOW_US) && carries(on_the_link_us) < self.window_bytes {
-            self.window_bytes = (self.window_bytes + carries(on_the_link_us)).div_ceil(2);
+        // The window shrinks halfway to what was measured.
+        let can_show_slowness = fills_window || took_us >= WINDOW_US;
+        if can_show_slowness && measured < self.window_bytes {
+            self.window_bytes = (self.window_bytes + measured).div_ceil(2);
         }
     }
 
@@ -160,6 +173,7 @@ impl Link {
     /// The limit doubles with each message that got no reply, in case the link has become slower.
     fn small_limit_us(&self) -> u64 {
         let known = if self.samples == 0 { SMALL_LIMIT_UNKNOWN_US } else { LIMIT_FACTOR * self.slowest_us };
+        // Five doublings take even the shortest limit, 200 ms, beyond the longest, 5 s.
         let backed_off = known.max(SMALL_LIMIT_MIN_US) << self.unanswered.min(5);
         backed_off.min(SMALL_LIMIT_MAX_US)
     }
@@ -181,8 +195,8 @@ impl Link {
     }
 
     /// Whether this many bytes are enough for a silence to be worth announcing.
-    pub(super) fn is_telling(&self, bytes: usize) -> bool {
-        bytes >= TELLING_BYTES.min(self.window_bytes / 4)
+    pub(super) fn is_worth_announcing(&self, bytes: usize) -> bool {
+        bytes >= MEASURABLE_BYTES.min(self.window_bytes / 4)
     }
 
     /// The bytes that the link carries in half a second.
@@ -214,7 +228,7 @@ impl Links {
         self.links.get(&node).unwrap_or(&self.unmeasured)
     }
 
-    /// The same, to add a measurement.
+    /// The link to a node, to add a measurement.
     pub(super) fn get_mut(&mut self, node: NodeId) -> &mut Link {
         self.links.entry(node).or_default()
     }

@@ -43,7 +43,9 @@ impl Log {
     /// A log as it was found on the disk.
     pub(super) fn restored(base_index: Index, base_term: Term, evicted: Evicted, found: Vec<Entry>) -> Self {
         let mut entries = Entries::default();
-        found.into_iter().for_each(|entry| entries.push(entry));
+        for entry in found {
+            entries.push(entry);
+        }
         let mut log = Self { base_index, base_term, evicted, entries, durable: 0, unconfirmed: VecDeque::new() };
         // What was found on the disk is durable.
         log.durable = log.last_index();
@@ -80,7 +82,10 @@ impl Log {
         if index == self.base_index {
             return Some(self.base_term);
         }
-        self.get(index).map(|entry| entry.term).or_else(|| Some(self.evicted.span_from(index)?.term))
+        match self.get(index) {
+            Some(entry) => Some(entry.term),
+            None => self.evicted.span_from(index).map(|span| span.term),
+        }
     }
 
     /// The entry at `index`, if it is in memory.
@@ -95,7 +100,8 @@ impl Log {
     /// the evicted ones would never catch up with a busy log.
     pub(super) fn evicted(&self, index: Index) -> Option<EntrySpan> {
         let span = self.evicted.span_from(index)?;
-        Some(EntrySpan { last: self.last_index_up_to_term(span.term)?.min(self.durable), ..span })
+        let last_of_term = self.last_index_up_to_term(span.term)?;
+        Some(EntrySpan { last: last_of_term.min(self.durable), ..span })
     }
 
     /// The entries from `first` on that fit into both limits, see [`fitting`]. Empty if `first` is not in memory.
@@ -115,10 +121,14 @@ impl Log {
     /// The last entry that has at most this term; `None` if it is below the base.
     pub(super) fn last_index_up_to_term(&self, term: Term) -> Option<Index> {
         // Terms never fall, so a binary search finds it.
-        match self.entries.partition_point(|entry| entry.term <= term) {
-            0 => self.evicted.last_index_up_to_term(term).or((self.base_term <= term).then_some(self.base_index)),
-            count => Some(self.before_memory() + count as u64),
+        let count = self.entries.partition_point(|entry| entry.term <= term);
+        if count > 0 {
+            return Some(self.before_memory() + count as u64);
         }
+        if let Some(index) = self.evicted.last_index_up_to_term(term) {
+            return Some(index);
+        }
+        (self.base_term <= term).then_some(self.base_index)
     }
 
     /// Adds entries at the end, which the disk receives at `position`.
@@ -150,7 +160,8 @@ impl Log {
         let Some(term) = self.term_at(index) else { return };
         self.entries.compact(self.count_in_memory(index));
         self.evicted.compact(index);
-        (self.base_index, self.base_term) = (index, term);
+        self.base_index = index;
+        self.base_term = term;
     }
 
     /// Evicts durable entries up to `last`, as long as more than `bytes_max` are in memory.
@@ -167,7 +178,10 @@ impl Log {
         self.entries.compact(self.entries.len());
         self.evicted = Evicted::default();
         self.unconfirmed.clear();
-        (self.base_index, self.base_term, self.durable) = (index, term, 0);
+        self.base_index = index;
+        self.base_term = term;
+        // Nothing of the new log is durable before the disk has confirmed the snapshot.
+        self.durable = 0;
         self.unconfirmed.push_back((position, index));
     }
 
@@ -180,7 +194,8 @@ impl Log {
 
     /// The index before the last entries up to `last` that fit into both limits.
     pub(super) fn before_trailing(&self, last: Index, entries_max: u64, bytes_max: usize) -> Index {
-        let (mut index, mut bytes) = (last, 0);
+        let mut index = last;
+        let mut bytes = 0;
         while last - index < entries_max && index > self.base_index {
             bytes += self.get(index).map_or_else(|| self.estimate_evicted_bytes(1), entry_bytes);
             if bytes > bytes_max {

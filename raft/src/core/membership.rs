@@ -63,8 +63,10 @@ impl Membership {
         // A voter that is listed twice would count twice towards a majority.
         for list in [voters, outgoing, learners] {
             let mut seen = BTreeSet::new();
-            if let Some(twice) = list.iter().find(|node| !seen.insert(**node)) {
-                return Some(format!("names node {twice} twice"));
+            for node in list {
+                if !seen.insert(node) {
+                    return Some(format!("names node {node} twice"));
+                }
             }
         }
         if let Some(node) = learners.iter().find(|node| self.is_voter(**node)) {

@@ -58,7 +58,7 @@ pub(super) struct Node {
     voted_at: Time,
     /// The position of the newest installed snapshot.
     install_position: Position,
-    /// Entries up to here do not trail a snapshot, because some programs can no longer apply them.
+    /// Entries up to here do not trail a snapshot, because some releases can no longer apply them.
     pub(super) obsolete: Index,
     /// How much of the later entries a leader keeps for nodes that lack them.
     pub(super) kept_log_bytes: usize,
@@ -93,7 +93,8 @@ impl Node {
         };
         // A membership applies from when it is in the log, so those of uncommitted entries count, too.
         let later = restored.memberships().filter(|(index, _)| *index > commit);
-        let memberships = std::iter::once(initial).chain(later.map(|(index, it)| (index, it.clone()))).collect();
+        let memberships =
+            std::iter::once(initial).chain(later.map(|(index, membership)| (index, membership.clone()))).collect();
         let Restored { term, voted_for, snapshot, base_index, base_term, evicted, entries } = restored;
         let node = Self {
             random: fastrand::Rng::with_seed(config.seed),
@@ -196,7 +197,8 @@ impl Node {
 
     /// Installs a complete snapshot, which replaces the entries that it covers (Raft, 7).
     pub(super) fn install(&mut self, snapshot: SnapshotMeta) {
-        let (index, term) = (snapshot.last_index, snapshot.last_term);
+        let index = snapshot.last_index;
+        let term = snapshot.last_term;
         let before = self.membership().clone();
         let was_committed = self.committed_memberships().len() == self.memberships.len();
         let keep_suffix = self.rules().keep_entries_after(&self.log, &snapshot);
@@ -222,9 +224,10 @@ impl Node {
         self.snapshot = Some(snapshot);
     }
 
-    /// Removes entries that a saved snapshot covers. Some stay: the last ones, for followers that are a little behind,
-    /// and those after `sent`, the last index of an older snapshot that is being sent. Its receiver needs them next.
-    /// The last ones count back from `behind`, if the log is kept for a node there.
+    /// Removes entries that a saved snapshot covers. Some stay:
+    /// - The trailing entries, for followers that are a little behind. They count back from the snapshot's last index,
+    ///   or from `behind`, the last entry of a node for which the log is kept.
+    /// - Those after `sent`, the last index of an older snapshot that is being sent. Its receiver needs them next.
     pub(super) fn compact(&mut self, snapshot: SnapshotMeta, sent: Option<Index>, behind: Option<Index>) {
         let newest = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.last_index);
         // Snapshots are saved in the background, so this one may be outdated by one that a leader has sent.
@@ -232,12 +235,14 @@ impl Node {
             return;
         }
         let RaftConfig { trailing_entries, trailing_bytes_max, .. } = self.config;
-        let mut index =
-            self.log.before_trailing(behind.unwrap_or(snapshot.last_index), trailing_entries, trailing_bytes_max);
+        let last_trailing = behind.unwrap_or(snapshot.last_index);
+        // The last entry to remove.
+        let mut index = self.log.before_trailing(last_trailing, trailing_entries, trailing_bytes_max);
         index = index.max(self.obsolete.min(snapshot.last_index));
         // A transfer may take minutes. If the entries after it were removed meanwhile, its receiver would
         // need yet another snapshot, and might never catch up.
-        if let Some(sent) = sent.filter(|sent| *sent < index)
+        if let Some(sent) = sent
+            && sent < index
             && self.log.estimate_bytes_after(sent) <= self.config.transfer_bytes_max
         {
             index = sent;

@@ -62,7 +62,7 @@ pub(super) enum ConflictOutcome {
     Outdated,
     /// The search for the shared entries goes on from another index.
     Probing,
-    /// The same, and the node no longer has entries that it had acknowledged.
+    /// The search goes on, and the node no longer has entries that it had acknowledged.
     LostData,
 }
 
@@ -248,6 +248,7 @@ impl Progress {
         self.failures = 0;
         let carried = self.inflight.on_match(round, self.matched, at.now);
         if let Some(Carried { took_us, .. }) = carried {
+            // A moving average, in which the new sample counts for an eighth.
             self.rtt_us = if self.rtt_us == 0 { took_us } else { (7 * self.rtt_us + took_us) / 8 };
         }
         // A node that has what follows the base needs no snapshot any more. It may have received the entries

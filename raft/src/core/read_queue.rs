@@ -56,7 +56,7 @@ impl ReadQueue {
     /// A confirmed read may still be waiting, for an entry of this term to be committed. Asking again would not help
     /// it. And if this node alone is the majority, each answer would cause another question to all others.
     pub(super) fn on_confirmed(&mut self, confirmed: Round) -> bool {
-        self.asked_after = self.asked_after.filter(|round| *round >= confirmed);
+        self.asked_after.take_if(|round| *round < confirmed);
         self.waiting.back().is_some_and(|(_, round)| *round >= confirmed)
     }
 

@@ -34,6 +34,7 @@ pub(super) struct Reconfiguration {
 /// than an election timeout, the learner can become a voter without holding up the others.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CatchUp {
+    /// The last entry of the log when the current round began.
     target: Index,
     began_at: Time,
     is_done: bool,

@@ -29,11 +29,11 @@ impl Core {
         }
     }
 
-    /// Founds a cluster. Its first entry has term 1, in which no other node can lead, because no other node has a
+    /// Bootstraps a cluster. Its first entry has term 1, in which no other node can lead, because no other node has a
     /// membership yet.
-    pub(super) fn on_found(&mut self, membership: Membership) {
+    pub(super) fn on_bootstrap(&mut self, membership: Membership) {
         let id = self.node.id();
-        // A node that has ever taken part in a cluster must not found another one: it may have voted, or hold
+        // A node that has ever taken part in a cluster must not bootstrap another one: it may have voted, or hold
         // committed entries.
         let is_new =
             self.node.log.last_index() == 0 && self.node.term == 0 && self.node.membership().nodes().is_empty();
@@ -44,7 +44,7 @@ impl Core {
         self.node.vote_for(id);
         let payload = Payload::Membership(Box::new(membership));
         self.node.append(vec![Entry { term: 1, payload }]);
-        // The founder campaigns at once. It is the only node with a log, so there is nothing to wait for.
+        // This node campaigns at once. It is the only node with a log, so there is nothing to wait for.
         self.restart_election_timer();
         self.seek_leadership();
     }
@@ -100,14 +100,14 @@ impl Leadership {
     }
 
     /// Checks that enough nodes are active to commit a joint configuration and to go on after it: a majority of the old
-    /// voters and one of the new voters.
+    /// voters and one of the new voters. The node `dead` does not count, even if it answers.
     pub(super) fn check_majority(
         &self,
         node: &Node,
         joint: &Membership,
         dead: Option<NodeId>,
     ) -> Result<(), ChangeRefusal> {
-        let is_reachable = |id| id == node.id() || Some(id) != dead && self.is_active(node, id);
+        let is_reachable = |id| id == node.id() || (Some(id) != dead && self.is_active(node, id));
         if joint.has_quorum(is_reachable) {
             return Ok(());
         }
@@ -158,17 +158,18 @@ fn check_no_other_change(node: &Node, change: &MembershipChange) -> Result<(), C
 
 /// The node that the change in progress is about, if it is about one.
 fn changing_node(node: &Node) -> Option<NodeId> {
-    let (newest, before) = (node.membership(), node.membership_before());
+    let newest = node.membership();
     if newest.is_joint() {
         return newest.changing_voter();
     }
-    let before = before?;
+    let before = node.membership_before()?;
     if before.is_joint() {
         return before.changing_voter();
     }
-    let is_unchanged = |id: &NodeId| {
-        let standing = |it: &Membership| (it.is_voter(*id), it.learners.contains(id));
-        standing(newest) == standing(before) && newest.member(*id) == before.member(*id)
+    let has_changed = |id: &NodeId| {
+        newest.is_voter(*id) != before.is_voter(*id)
+            || newest.learners.contains(id) != before.learners.contains(id)
+            || newest.member(*id) != before.member(*id)
     };
-    newest.nodes().into_iter().chain(before.nodes()).find(|id| !is_unchanged(id))
+    newest.nodes().into_iter().chain(before.nodes()).find(has_changed)
 }

@@ -28,6 +28,18 @@ const PIECE_WRITE_US: u64 = 500_000;
 /// not wait for a whole round trip.
 const APPEND_INTERVAL_US: u64 = 1_000;
 
+/// The entries of one message, and the index of the entry before them.
+struct Append {
+    prev_index: Index,
+    entries: Vec<Entry>,
+}
+
+impl Append {
+    fn empty(prev_index: Index) -> Self {
+        Self { prev_index, entries: Vec::new() }
+    }
+}
+
 /// Sending.
 impl Leadership {
     /// Sends new entries: at once to a quorum, fastest nodes first. Small appends to the others are delayed, so that a
@@ -49,7 +61,7 @@ impl Leadership {
             let progress = &self.progress[&id];
             if *progress.state() != ProgressState::Replicate {
                 self.maybe_send_append(node, id);
-            } else if node.has_quorum(|it| quorum.contains(&it)) && is_small(progress, node) {
+            } else if node.has_quorum(|voter| quorum.contains(&voter)) && is_small(progress, node) {
                 let flush_at = node.now.after_us(delay_us);
                 self.progress_mut(id).flush_by(flush_at);
             } else {
@@ -76,7 +88,11 @@ impl Leadership {
                 ProgressState::Probe | ProgressState::Snapshot { .. } => progress.is_ready(),
                 ProgressState::Replicate => can_pipeline(progress, node, to),
             };
-            if !is_ready || !self.send(node, to) {
+            if !is_ready {
+                return;
+            }
+            let is_sent = self.send(node, to);
+            if !is_sent {
                 return;
             }
         }
@@ -90,7 +106,9 @@ impl Leadership {
             // Entries that may still be in flight are not sent again: either their reply comes, or the news that they
             // failed.
             ProgressState::Probe if progress.awaits_reply() && progress.next() > node.log.base_index() => {}
-            ProgressState::Probe => _ = self.send(node, to),
+            ProgressState::Probe => {
+                self.send(node, to);
+            }
             ProgressState::Replicate => self.maybe_send_append(node, to),
             ProgressState::Snapshot { .. } => {
                 let awaits_reply = progress.awaits_reply();
@@ -107,6 +125,7 @@ impl Leadership {
                 }
             }
         }
+        // Each message takes a round, so an unchanged one means that nothing was sent above.
         if self.round == round {
             self.send_heartbeat(node, to);
         }
@@ -145,7 +164,8 @@ impl Leadership {
         let Some(progress) = self.progress.get_mut(&to) else { return };
         // An earlier leadership may have asked for them. If the last one is still in the log, so are those before it
         // (Raft, 5.3).
-        if node.log.term_at(span.first + entries.len() as u64 - 1) != Some(span.term) {
+        let last = span.first + entries.len() as u64 - 1;
+        if node.log.term_at(last) != Some(span.term) {
             entries.clear();
         }
         progress.on_loaded(span, entries);
@@ -168,7 +188,7 @@ impl Leadership {
         // Every log contains index 0.
         let prev_index = if known < node.log.base_index() { 0 } else { known };
         let bytes = progress.inflight().bytes();
-        self.send_append(node, to, (prev_index, Vec::new()), bytes);
+        self.send_append(node, to, Append::empty(prev_index), bytes);
     }
 
     /// Sends the entries after `prev_index`; none if the node has them all.
@@ -180,9 +200,9 @@ impl Leadership {
         let bytes_ahead = self.progress_mut(to).inflight().bytes() + bytes;
         if node.busy_us(to, bytes) > 0 {
             // A message that takes long is announced, or the node would mistake the silence for a failed leader.
-            self.send_append(node, to, (prev_index, Vec::new()), bytes_ahead);
+            self.send_append(node, to, Append::empty(prev_index), bytes_ahead);
         }
-        self.send_append(node, to, (prev_index, entries), bytes_ahead);
+        self.send_append(node, to, Append { prev_index, entries }, bytes_ahead);
         let progress = self.progress_mut(to);
         progress.on_sent_entries(last, bytes, node.now);
         if bytes > 0 {
@@ -191,20 +211,15 @@ impl Leadership {
     }
 
     /// Sends one `append_entries`, which also says how long the link will be busy with `bytes_ahead`.
-    fn send_append(
-        &mut self,
-        node: &mut Node,
-        to: NodeId,
-        (prev_index, entries): (Index, Vec<Entry>),
-        bytes_ahead: usize,
-    ) {
+    fn send_append(&mut self, node: &mut Node, to: NodeId, append: Append, bytes_ahead: usize) {
+        let Append { prev_index, entries } = append;
         let delay = node.link_delay(to, bytes_ahead);
         let round = self.next_round(node, to);
         self.progress_mut(to).on_flushed();
         // The term is known for the base, too, and index 0 has term 0.
         let prev_term = node.log.term_at(prev_index).unwrap_or(0);
-        let (term, commit) = (node.term, node.commit);
-        let args = AppendEntriesArgs { term, round, prev_index, prev_term, entries, commit, delay };
+        let args =
+            AppendEntriesArgs { term: node.term, round, prev_index, prev_term, entries, commit: node.commit, delay };
         node.request(to, Request::Append(args));
     }
 
@@ -327,6 +342,7 @@ pub(super) fn excuse_while_busy(progress: &mut Progress, node: &Node, to: NodeId
 /// per term and not one per entry (Raft, 5.3, end).
 fn next_after_conflict(node: &Node, conflict: &Conflict) -> Index {
     let Conflict { prev_index, term, first_index } = *conflict;
+    // Term 0 means that the follower's log ends before `prev_index`.
     if term == 0 {
         return first_index.min(prev_index);
     }
@@ -349,7 +365,8 @@ fn is_arriving(progress: &Progress, node: &Node, to: NodeId) -> bool {
 
 /// Whether the entries that a node misses are not worth a message of their own.
 fn is_small(progress: &Progress, node: &Node) -> bool {
-    let (sent, last) = (progress.next() - 1, node.log.last_index());
+    let sent = progress.next() - 1;
+    let last = node.log.last_index();
     let config = &node.config;
     last - sent < config.eager_append_entries && node.log.bytes(sent, last) < config.eager_append_bytes
 }

@@ -29,7 +29,8 @@ impl Leadership {
         // it.
         let peers = replicated_to(node);
         self.progress.retain(|id, _| peers.contains(id));
-        let (next, moment) = (node.log.last_index() + 1, self.moment(node));
+        let next = node.log.last_index() + 1;
+        let moment = self.moment(node);
         for id in &peers {
             let incarnation = node.membership().member(*id).and_then(|member| member.incarnation);
             let progress = self.progress.entry(*id);
@@ -84,8 +85,7 @@ impl Leadership {
 
     /// Appends the configuration that follows a joint one: the new voters alone.
     fn leave_joint(&mut self, node: &mut Node) {
-        let may_append = self.transfer.is_none() && node.disk == DiskSpace::Free;
-        if !may_append || !node.rules().leave_joint() {
+        if !self.may_append(node) || !node.rules().leave_joint() {
             return;
         }
         // The successor of a joint configuration depends only on that configuration, so it does not matter which leader
@@ -93,12 +93,11 @@ impl Leadership {
         let joint = node.membership();
         let next = joint.left();
         // What the old incarnation has acknowledged, known or not, says nothing about the new one.
-        let replaced = joint
-            .incoming
-            .as_deref()
-            .filter(|incoming| joint.member(incoming.id).and_then(|old| old.incarnation) != incoming.incarnation);
-        if let Some(replaced) = replaced {
-            self.progress.remove(&replaced.id);
+        if let Some(incoming) = joint.incoming.as_deref() {
+            let old_incarnation = joint.member(incoming.id).and_then(|old| old.incarnation);
+            if old_incarnation != incoming.incarnation {
+                self.progress.remove(&incoming.id);
+            }
         }
         self.append_membership(node, next);
     }
@@ -145,18 +144,27 @@ impl Leadership {
     /// Whether the leader may begin a change that nobody has requested.
     fn may_begin_own_change(&mut self, node: &mut Node) -> bool {
         let is_settled = !node.membership().is_joint() && node.membership_index() <= node.commit;
-        is_settled && self.transfer.is_none() && node.disk == DiskSpace::Free && self.may_begin_change(node)
+        if !is_settled || !self.may_append(node) {
+            return false;
+        }
+        // This comes last, because it may append a blank entry.
+        self.may_begin_change(node)
+    }
+
+    /// Whether the log may grow: not during a transfer, whose successor must catch up, and not on a full disk.
+    fn may_append(&self, node: &Node) -> bool {
+        self.transfer.is_none() && node.disk == DiskSpace::Free
     }
 
     /// Whether a learner has caught up, and is still there.
     fn has_caught_up(&mut self, node: &Node, id: NodeId) -> bool {
         let Some(matched) = self.progress.get(&id).map(Progress::matched) else { return false };
         let is_active = self.is_active(node, id);
-        let catch_up = self.reconfiguration.catch_ups.get_mut(&id);
-        catch_up.is_some_and(|catch_up| catch_up.advance(node, matched, is_active))
+        let Some(catch_up) = self.reconfiguration.catch_ups.get_mut(&id) else { return false };
+        catch_up.advance(node, matched, is_active)
     }
 
-    /// A voter that has lost data is treated like one whose folder was wiped: it does not vote until it has caught up.
+    /// Demotes a voter that has lost data. Like one whose directory was wiped, it does not vote until it has caught up.
     fn demote_lost(&mut self, node: &mut Node) {
         let lost: Vec<_> = self.reconfiguration.lost.iter().copied().collect();
         for id in lost {

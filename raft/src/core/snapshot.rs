@@ -48,7 +48,8 @@ impl Leadership {
 
     /// The host no longer has the snapshot that it should have sent.
     pub(super) fn on_snapshot_gone(&mut self, node: &mut Node, to: NodeId, round: Round) {
-        let (moment, newest) = (self.moment(node), node.snapshot.clone());
+        let moment = self.moment(node);
+        let newest = node.snapshot.clone();
         let Some(progress) = self.progress.get_mut(&to) else { return };
         if progress.on_snapshot_gone(round, newest, moment) {
             self.maybe_send_append(node, to);
@@ -62,11 +63,20 @@ impl Leadership {
 
     /// The last entry of the node that is furthest behind an index, among those for which the log is kept.
     pub(super) fn furthest_behind(&self, node: &Node, index: Index) -> Option<Index> {
-        let last =
-            |it: &Progress| it.snapshot_index().unwrap_or(if it.matched() > 0 { it.matched() } else { it.next() - 1 });
-        let behind = self.progress.values().filter(|_| node.kept_log_bytes > 0).map(last);
-        let behind = behind.filter(|last| (node.log.base_index()..index).contains(last));
-        behind.filter(|last| node.log.estimate_bytes_after(*last) <= node.kept_log_bytes).min()
+        if node.kept_log_bytes == 0 {
+            return None;
+        }
+        let last_entry = |progress: &Progress| match progress.snapshot_index() {
+            Some(snapshot_index) => snapshot_index,
+            None if progress.matched() > 0 => progress.matched(),
+            // The node has acknowledged nothing yet, so the place of the search is all that is known.
+            None => progress.next() - 1,
+        };
+        let is_kept_for = |last: &Index| {
+            let is_in_log = (node.log.base_index()..index).contains(last);
+            is_in_log && node.log.estimate_bytes_after(*last) <= node.kept_log_bytes
+        };
+        self.progress.values().map(last_entry).filter(is_kept_for).min()
     }
 
     /// A node has answered a piece of a snapshot: it names the offset that it needs next, or has installed

@@ -34,8 +34,11 @@ impl Node {
         // `quorum_value` finds the highest number that a majority reaches, so short round trips become high numbers. A
         // node that has never answered counts as the slowest one.
         let reached = |node| {
-            let round_trip = self.links.get(node).round_trip(self.now);
-            u64::MAX - if node == self.id() { 0 } else { round_trip.unwrap_or(slowest) }
+            if node == self.id() {
+                return u64::MAX;
+            }
+            let round_trip = self.links.get(node).round_trip(self.now).unwrap_or(slowest);
+            u64::MAX - round_trip
         };
         announced.max(u64::MAX - self.quorum_value(reached))
     }
@@ -74,7 +77,10 @@ impl Node {
         // Followers measure no links to each other, so they learn about distant nodes only from their leader.
         let is_far = ROUND_TRIPS_OF_SPREAD * round_trip_us > self.config.election_timeout_us();
         let round_trip_ms = if is_far { round_trip_us.div_ceil(1_000) } else { 0 };
-        (is_far || busy_us > 0).then(|| LinkDelay { round_trip_ms, busy_ms: busy_us.div_ceil(1_000) })
+        if !is_far && busy_us == 0 {
+            return None;
+        }
+        Some(LinkDelay { round_trip_ms, busy_ms: busy_us.div_ceil(1_000) })
     }
 
     /// How much longer than usual a node may be silent, with this many bytes in flight to it; 0 if they take less time
@@ -82,7 +88,7 @@ impl Node {
     pub(super) fn busy_us(&self, to: NodeId, bytes_in_flight: usize) -> u64 {
         let link = self.links.get(to);
         let busy_us = link.busy_us(bytes_in_flight);
-        let matters = link.is_telling(bytes_in_flight) && busy_us > self.config.election_timeout_us() / 2;
+        let matters = link.is_worth_announcing(bytes_in_flight) && busy_us > self.config.election_timeout_us() / 2;
         if matters { busy_us } else { 0 }
     }
 

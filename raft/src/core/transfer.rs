@@ -29,14 +29,18 @@ impl Transfer {
     pub(super) fn on_complete_log(&mut self, node: NodeId) -> bool {
         // It may have acknowledged the last entry several times.
         let asks = self.to == node && self.requests == 0;
-        self.requests += u32::from(asks);
+        if asks {
+            self.requests += 1;
+        }
         asks
     }
 
     /// A node has not answered the request to campaign. Returns whether to ask again.
     pub(super) fn on_failed(&mut self, node: NodeId, retries_max: u32) -> bool {
         let asks = self.to == node && self.requests <= retries_max;
-        self.requests += u32::from(asks);
+        if asks {
+            self.requests += 1;
+        }
         asks
     }
 }

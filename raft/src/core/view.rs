@@ -17,12 +17,18 @@ impl Core {
     /// [evicted](Self::evicted).
     pub fn committed(&self, after: Index, bytes_max: usize) -> Option<Committed> {
         if after < self.node.log.base_index() {
-            let snapshot = self.node.snapshot.as_ref().filter(|_| self.node.snapshot_is_durable());
-            return snapshot.cloned().map(Committed::Snapshot);
+            // The state machine reads the snapshot from the disk.
+            if !self.node.snapshot_is_durable() {
+                return None;
+            }
+            return self.node.snapshot.clone().map(Committed::Snapshot);
         }
         let count = usize::try_from(self.node.commit.saturating_sub(after)).unwrap_or(usize::MAX);
         let entries = self.node.log.slice(after + 1, count, bytes_max);
-        (!entries.is_empty()).then(|| Committed::Entries { first: after + 1, entries })
+        if entries.is_empty() {
+            return None;
+        }
+        Some(Committed::Entries { first: after + 1, entries })
     }
 
     /// Describes a snapshot of the state after the entry at `index`. `None` if that entry is compacted, not committed,
@@ -30,7 +36,10 @@ impl Core {
     pub fn snapshot_meta(&self, index: Index) -> Option<SnapshotMeta> {
         let rules = self.node.rules();
         let is_safe = index > 0 && index <= self.node.commit.min(rules.last_in_snapshot(&self.node.log));
-        let last_term = self.node.log.term_at(index).filter(|_| is_safe)?;
+        if !is_safe {
+            return None;
+        }
+        let last_term = self.node.log.term_at(index)?;
         let membership = Box::new(self.node.membership_at(rules.membership_in_snapshot(index)).clone());
         Some(SnapshotMeta { last_index: index, last_term, membership })
     }
@@ -104,7 +113,8 @@ impl Core {
     /// then put off [`Input::Durable`](super::Input::Durable) until the next message or deadline, and save a wake-up.
     pub fn awaits_followers(&self) -> bool {
         let State::Leader(leadership) = &self.state else { return false };
-        let (commit, last) = (self.node.commit, self.node.log.last_index());
+        let commit = self.node.commit;
+        let last = self.node.log.last_index();
         commit < last && leadership.quorum_match(&self.node, last) <= commit
     }
 
@@ -159,7 +169,8 @@ impl Core {
     /// newest one that is known to be committed. The next leader may lack an uncommitted one, and then the node has to
     /// ask to be added again.
     pub fn is_member(&self) -> bool {
-        self.node.is_named_by(self.membership()) && self.node.is_named_by(self.committed_membership().1)
+        let (_, committed) = self.committed_membership();
+        self.node.is_named_by(self.membership()) && self.node.is_named_by(committed)
     }
 
     /// Whether this node may campaign: as a voter, and one that a committed membership names.
@@ -177,15 +188,16 @@ impl Core {
 
     /// The members that the newest membership has removed.
     pub fn leaving_members(&self) -> Vec<Member> {
-        let is_gone = |member: &&Member| !self.membership().has(member.id);
-        let before = self.node.membership_before();
-        before.map_or_else(Vec::new, |before| before.members.iter().filter(is_gone).cloned().collect())
+        let Some(before) = self.node.membership_before() else { return Vec::new() };
+        before.members.iter().filter(|member| !self.membership().has(member.id)).cloned().collect()
     }
 
     /// The other nodes that may be sent messages: the members, and those that are leaving.
     pub fn peers(&self) -> Vec<NodeId> {
         let mut peers = self.node.membership().nodes();
-        peers.extend(self.node.membership_before().map_or_else(Vec::new, Membership::nodes));
+        if let Some(before) = self.node.membership_before() {
+            peers.extend(before.nodes());
+        }
         peers.sort_unstable();
         peers.dedup();
         peers.retain(|node| *node != self.id());

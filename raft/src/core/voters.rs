@@ -31,14 +31,14 @@ impl Node {
     }
 
     /// The memberships that are known to be committed, oldest first. A change begins only after the one before it is
-    /// committed, so all but the newest are. The first membership of a founded cluster follows an empty one, so nothing
-    /// could replace it.
+    /// committed, so all but the newest are. The first membership of a bootstrapped cluster follows an empty one, so
+    /// nothing could replace it.
     pub(super) fn committed_memberships(&self) -> &[(Index, Membership)] {
         let is_committed = match &self.memberships[..] {
             [.., (_, before), (newest, _)] => *newest <= self.commit || before.nodes().is_empty(),
             _ => true,
         };
-        &self.memberships[..self.memberships.len() - usize::from(!is_committed)]
+        if is_committed { &self.memberships } else { &self.memberships[..self.memberships.len() - 1] }
     }
 
     /// The membership before the newest one, if it is still known.
@@ -88,10 +88,12 @@ impl Node {
         let committed = self.committed_memberships();
         let is_committed = committed.len() == self.memberships.len();
         let was_voter = |before: &Membership| {
-            !is_committed && before.is_joint() && before.is_voter(self.id()) && self.is_named_by(before)
+            let is_leaving_joint = !is_committed && before.is_joint();
+            is_leaving_joint && before.is_voter(self.id()) && self.is_named_by(before)
         };
-        let is_electable = (self.is_voter() || self.membership_before().is_some_and(was_voter))
-            && committed.iter().any(|(_, membership)| self.is_named_by(membership));
+        let votes = self.is_voter() || self.membership_before().is_some_and(was_voter);
+        let is_committed_member = committed.iter().any(|(_, membership)| self.is_named_by(membership));
+        let is_electable = votes && is_committed_member;
         self.rules().may_campaign(is_electable, self.membership().is_voter(self.id()))
     }
 

@@ -16,7 +16,7 @@ pub enum MembershipChange {
     /// voting and receives the log as a learner. It becomes a voter again once it has caught up.
     Rejoin(Member),
     /// Updates what is known about members, such as their URLs, but not who votes. It also gives an id to a cluster
-    /// that was founded by an earlier version.
+    /// that was bootstrapped by an earlier release.
     Describe {
         /// The id for a cluster that does not have one yet.
         cluster_id: Option<ClusterId>,

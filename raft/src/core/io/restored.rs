@@ -107,7 +107,9 @@ impl Evicted {
 
     /// The number of entries.
     pub(crate) fn count(&self) -> u64 {
-        self.spans.front().zip(self.spans.back()).map_or(0, |(oldest, newest)| newest.last + 1 - oldest.first)
+        let Some(oldest) = self.spans.front() else { return 0 };
+        let Some(newest) = self.spans.back() else { return 0 };
+        newest.last + 1 - oldest.first
     }
 
     /// The mean size of an entry.
@@ -125,10 +127,12 @@ impl Evicted {
         self.retain(index + 1, Index::MAX);
     }
 
+    /// Keeps the entries from `first` to `last`. Their sizes are not known, so each counts with the mean size.
     fn retain(&mut self, first: Index, last: Index) {
         let mean_bytes = self.mean_bytes();
         self.spans.retain_mut(|span| {
-            (span.first, span.last) = (span.first.max(first), span.last.min(last));
+            span.first = span.first.max(first);
+            span.last = span.last.min(last);
             span.first <= span.last
         });
         self.memberships.retain(|(index, _)| (first..=last).contains(index));

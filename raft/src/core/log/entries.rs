@@ -42,7 +42,7 @@ impl Entries {
     }
 
     pub(super) fn get(&self, offset: usize) -> Option<&Entry> {
-        (offset < self.len()).then(|| self.at(offset))
+        if offset < self.len() { Some(self.at(offset)) } else { None }
     }
 
     /// The entries at these offsets, as far as they exist.
@@ -52,7 +52,8 @@ impl Entries {
 
     /// The number of entries at the front for which `is_before` holds. It must not hold for any later one.
     pub(super) fn partition_point(&self, is_before: impl Fn(&Entry) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low + (high - low) / 2;
             if is_before(self.at(middle)) {
@@ -93,10 +94,11 @@ impl Entries {
     /// Takes the first entry if more than `bytes_max` are held. Returns `None` while compacted entries remain to be
     /// freed, because the queue does not grow then.
     pub(super) fn evict(&mut self, bytes_max: usize) -> Option<Entry> {
-        (self.held_bytes > bytes_max && self.freed == self.start).then(|| {
-            self.start += 1;
-            self.take_oldest()
-        })
+        if self.held_bytes <= bytes_max || self.freed != self.start {
+            return None;
+        }
+        self.start += 1;
+        Some(self.take_oldest())
     }
 
     fn at(&self, offset: usize) -> &Entry {
@@ -108,8 +110,12 @@ impl Entries {
     fn free(&mut self, bytes: usize) {
         self.credit_bytes += bytes;
         while self.freed < self.start {
-            let Some(left) = self.credit_bytes.checked_sub(entry_bytes(&self.chunks[0][self.freed])) else { return };
-            self.credit_bytes = left;
+            let oldest_bytes = entry_bytes(&self.chunks[0][self.freed]);
+            if oldest_bytes > self.credit_bytes {
+                // The credit adds up until it covers this entry.
+                return;
+            }
+            self.credit_bytes -= oldest_bytes;
             self.take_oldest();
         }
         self.credit_bytes = 0;
@@ -122,7 +128,9 @@ impl Entries {
         self.freed += 1;
         if self.freed == CHUNK_ENTRIES {
             self.chunks.pop_front();
-            (self.freed, self.start, self.end) = (0, self.start - CHUNK_ENTRIES, self.end - CHUNK_ENTRIES);
+            self.freed = 0;
+            self.start -= CHUNK_ENTRIES;
+            self.end -= CHUNK_ENTRIES;
         }
         oldest
     }

@@ -21,13 +21,21 @@ impl Progress {
     /// The loaded entries for the next message, if there are any.
     pub(in super::super) fn loaded(&self, entries_max: usize, bytes_max: usize) -> Option<Vec<Entry>> {
         let Backfill::Loaded { first, entries } = &self.backfill else { return None };
-        let rest = entries.get(usize::try_from(self.next.checked_sub(*first)?).ok()?..)?;
-        (!rest.is_empty()).then(|| fitting(rest.iter().take(entries_max), bytes_max))
+        let already_sent = usize::try_from(self.next.checked_sub(*first)?).ok()?;
+        let rest = entries.get(already_sent..)?;
+        if rest.is_empty() {
+            return None;
+        }
+        Some(fitting(rest.iter().take(entries_max), bytes_max))
     }
 
     /// Marks a load as begun. Returns false if an earlier one is still in progress.
     pub(in super::super) fn begin_load(&mut self) -> bool {
-        !matches!(std::mem::replace(&mut self.backfill, Backfill::Loading), Backfill::Loading)
+        if matches!(self.backfill, Backfill::Loading) {
+            return false;
+        }
+        self.backfill = Backfill::Loading;
+        true
     }
 
     /// The host has loaded the first entries of a span.

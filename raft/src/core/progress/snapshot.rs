@@ -7,7 +7,8 @@ use crate::services::raft::{Index, Round, SnapshotMeta};
 /// A transfer of a snapshot that makes no progress for this long gives way to the newest snapshot.
 const SNAPSHOT_STALL_US: u64 = 10_000_000;
 
-/// It waits a second more for each of these that has arrived, because the receiver checks all of it at the end.
+/// The receiver checks the whole snapshot at the end. So a transfer may stall a second longer for each 8 MiB that have
+/// arrived: 138 s in all after 1 GiB.
 const CHECKED_BYTES_PER_S: u64 = 8 << 20;
 
 /// What a node has done with a piece of a snapshot.
@@ -35,11 +36,12 @@ impl Progress {
     /// A newer snapshot does not replace one that is arriving: where snapshots are saved faster than they are sent,
     /// none would ever arrive.
     pub(in super::super) fn next_piece(&mut self, newest: SnapshotMeta, at: Moment) -> (SnapshotMeta, u64) {
-        if let ProgressState::Snapshot { snapshot, offset } = &self.state
-            && (*snapshot == newest
-                || self.piece_at.after_us(SNAPSHOT_STALL_US + offset / CHECKED_BYTES_PER_S * 1_000_000) > at.now)
-        {
-            return (snapshot.clone(), *offset);
+        if let ProgressState::Snapshot { snapshot, offset } = &self.state {
+            let check_us = offset / CHECKED_BYTES_PER_S * 1_000_000;
+            let has_stalled = self.piece_at.after_us(SNAPSHOT_STALL_US + check_us) <= at.now;
+            if *snapshot == newest || !has_stalled {
+                return (snapshot.clone(), *offset);
+            }
         }
         self.become_snapshot(newest.clone(), at);
         (newest, 0)
@@ -73,7 +75,9 @@ impl Progress {
         *offset = wanted;
         self.waits_for = Wait::Nothing;
         self.failures = 0;
-        PieceOutcome::Taken(self.end_piece(taken, now).filter(|_| is_awaited))
+        let carried = self.end_piece(taken, now);
+        // The time was taken for the piece in flight, so a reply to an earlier one says nothing about the link.
+        PieceOutcome::Taken(if is_awaited { carried } else { None })
     }
 
     /// The host no longer has the snapshot that this round should have carried. Returns whether to send `newest`
