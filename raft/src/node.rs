@@ -4,9 +4,19 @@
 //! cluster, [`services::member`](crate::services::member) and [`services::backup`](crate::services::backup) for
 //! operators.
 
+// - `service`, `members` and `backup_service` implement those contracts. `overview` relays the status of other members,
+//   for operators who reach only one URL.
+// - `leader` forwards calls to the leader, through the clients in `others`.
+// - `server` adds the health checks and `metrics`. `monitor` watches the node in the background, and `freshness` says
+//   when its streams must close.
+//
+// The node is compiled once, in this crate, and not again for each state machine: `Node` and `LeaderClient` are generic
+// shells around `DynNode` and `DynLeaderClient`. Keep logic out of the shells, because every user compiles them after
+// each edit.
+
 mod backup_service;
 mod backups;
-mod currency;
+mod freshness;
 mod leader;
 mod members;
 mod metrics;
@@ -26,7 +36,7 @@ use futures_util::future::BoxFuture;
 use tokio::task::AbortHandle;
 use traitwire::{HttpServer, Listener, RpcClient, Services};
 
-use self::currency::Currency;
+use self::freshness::Freshness;
 use self::members::MemberService;
 use self::monitor::Monitor;
 use self::others::Others;
@@ -80,8 +90,8 @@ const NOTE_WAIT_MAX: Duration = Duration::from_millis(200);
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let folder = tempfile::tempdir()?;
-/// # let data = folder.path();
+/// # let directory = tempfile::tempdir()?;
+/// # let data = directory.path();
 /// let node = Node::open(&NodeConfig::new("sum", 1, data), Sum::default())?;
 /// let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
 /// tokio::spawn(node.serve(node.server(node.services()), listener, std::future::pending()));
@@ -136,7 +146,7 @@ impl<M: RawStateMachine> Node<M> {
         self.mount_on(Services::new())
     }
 
-    /// Adds the services of the node to others, which come first in documents.
+    /// Adds the services of the node to others, which come first in API descriptions.
     #[must_use]
     pub fn mount_on(&self, services: Services) -> Services {
         self.inner.mount_on(services)
@@ -199,7 +209,7 @@ impl<M: RawStateMachine> Node<M> {
 pub(crate) struct DynNode {
     rsm: Arc<DynRsm>,
     others: Arc<Others>,
-    currency: Arc<Currency>,
+    freshness: Arc<Freshness>,
     leader: DynLeaderClient,
     monitor: AbortHandle,
 }
@@ -213,18 +223,18 @@ impl Drop for DynNode {
 impl DynNode {
     fn new(rsm: Arc<DynRsm>, others: Others) -> Arc<Self> {
         let others = Arc::new(others.in_cluster(rsm.raft().profile().identity.clone()));
-        let currency = Arc::new(Currency::new());
-        let monitor = Monitor::new(rsm.clone(), others.clone(), currency.clone());
+        let freshness = Arc::new(Freshness::new());
+        let monitor = Monitor::new(rsm.clone(), others.clone(), freshness.clone());
         let monitor = tokio::spawn(monitor.run()).abort_handle();
-        let leader = DynLeaderClient::new(rsm.clone(), others.clone(), currency.clone());
-        Arc::new(Self { rsm, others, currency, leader, monitor })
+        let leader = DynLeaderClient::new(rsm.clone(), others.clone(), freshness.clone());
+        Arc::new(Self { rsm, others, freshness, leader, monitor })
     }
 
     fn mount_on(&self, services: Services) -> Services {
         self.mount_with(services, |rsm| rsm)
     }
 
-    /// Like `mount_on`, with something around the `rsm` methods.
+    /// Like `mount_on`, but `around` wraps the implementation of the `rsm` methods.
     pub(crate) fn mount_with<S: Rsm + 'static>(
         &self,
         services: Services,
@@ -256,10 +266,11 @@ impl DynNode {
     /// The future is boxed, because the body of an `async fn` is compiled in the crate that awaits it.
     pub(crate) fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            self.currency.begin_to_stop();
+            self.freshness.begin_to_stop();
             self.monitor.abort();
             if self.rsm.time_since_last_entry().is_some_and(|time| time >= NOTED_TIME_MIN) {
-                let _lost_with_the_majority = tokio::time::timeout(NOTE_WAIT_MAX, self.rsm.note_time()).await;
+                // This fails without a quorum, which must not keep the node from stopping.
+                let _ = tokio::time::timeout(NOTE_WAIT_MAX, self.rsm.note_time()).await;
             }
             if !self.others.is_empty() {
                 self.rsm.hand_over().await;
@@ -271,6 +282,7 @@ impl DynNode {
     pub(crate) async fn failed(&self) -> FatalError {
         match self.rsm.join().await {
             Err(error) => error,
+            // The node was asked to stop, so it will never fail.
             Ok(()) => std::future::pending().await,
         }
     }

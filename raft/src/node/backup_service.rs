@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
 use traitwire::{RpcResult, RpcStream};
 
-use super::backups::log;
+use super::backups::log_throttled;
 use super::service::NodeService;
 use crate::access::caller::WatchPermit;
 use crate::backup::{ReadBack, send_chunks};
@@ -21,7 +21,7 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 #[traitwire::async_trait]
 impl Backup for NodeService {
     async fn begin(&self) -> RpcResult<BackupReply> {
-        let place = self.backups.reserve()?;
+        let slot = self.backups.reserve()?;
         // The leader knows what is acknowledged. This node waits until it has that, and can then serve the backup
         // alone.
         let index = self.leader.read_index().await?;
@@ -35,9 +35,10 @@ impl Backup for NodeService {
             node: self.rsm.raft().id(),
             time_ms: u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX),
         };
-        let backup = self.backups.insert(place, Box::new(ReadBack::new(state, self.rsm.machine_type().check_state)));
+        let checked_state = ReadBack::new(state, self.rsm.machine_type().check_state);
+        let backup = self.backups.insert(slot, Box::new(checked_state));
         let revision = header.revision;
-        log(|| tracing::info!(backup, revision, "began a backup"));
+        log_throttled(|| tracing::info!(backup, revision, "began a backup"));
         let state_check = self.rsm.state_check();
         Ok(BackupReply { backup, header, state_bytes_estimate: bytes_estimate, state_check })
     }
@@ -59,14 +60,15 @@ impl Backup for NodeService {
 }
 
 impl NodeService {
+    /// Ends a backup, unless it has ended already.
     fn forget(&self, backup: u64) {
         if self.backups.end(backup) {
-            log(|| tracing::info!(backup, "ended a backup"));
+            log_throttled(|| tracing::info!(backup, "ended a backup"));
         }
     }
 }
 
-/// Ends a backup with its stream.
+/// Ends a backup when its stream is dropped, whether or not the caller has read all of it.
 struct Download {
     node: NodeService,
     backup: u64,

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Read;
-use std::sync::{Arc, MutexGuard};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -39,7 +39,8 @@ static LOG: LogThrottle = LogThrottle::new(Duration::from_secs(1));
 
 /// The backups of one node.
 pub(super) struct Backups {
-    places: Arc<Semaphore>,
+    /// A permit for each backup that may still begin.
+    slots: Arc<Semaphore>,
     running: Mutex<BTreeMap<u64, Arc<Running>>>,
 }
 
@@ -48,18 +49,18 @@ struct Running {
     began: Instant,
     read_at: Mutex<Instant>,
     stream: Arc<tokio::sync::Mutex<Stream>>,
-    _place: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
 }
 
 impl Default for Backups {
     fn default() -> Self {
-        Self { places: Arc::new(Semaphore::new(BACKUPS_MAX)), running: Mutex::default() }
+        Self { slots: Arc::new(Semaphore::new(BACKUPS_MAX)), running: Mutex::default() }
     }
 }
 
 impl Backups {
     fn running(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Running>>> {
-        locked(&self.running)
+        self.running.lock()
     }
 
     /// Ends a backup. Returns whether it was still there.
@@ -69,7 +70,7 @@ impl Backups {
 
     /// Reserves room for a backup.
     pub(super) fn reserve(&self) -> RpcResult<OwnedSemaphorePermit> {
-        self.places.clone().try_acquire_owned().map_err(|_| {
+        self.slots.clone().try_acquire_owned().map_err(|_| {
             RpcError::resource_exhausted(format!(
                 "this node already serves {BACKUPS_MAX} backups: wait until one ends, or ask another node"
             ))
@@ -78,13 +79,13 @@ impl Backups {
     }
 
     /// Keeps a backup while a client reads it, and returns its id.
-    pub(super) fn insert(self: &Arc<Self>, place: OwnedSemaphorePermit, state: Box<dyn Read + Send>) -> u64 {
+    pub(super) fn insert(self: &Arc<Self>, slot: OwnedSemaphorePermit, state: Box<dyn Read + Send>) -> u64 {
         let now = Instant::now();
         let running = Arc::new(Running {
             began: now,
             read_at: Mutex::new(now),
             stream: Arc::new(tokio::sync::Mutex::new(Stream::new(state))),
-            _place: place,
+            _slot: slot,
         });
         let backup = {
             let mut all = self.running();
@@ -94,16 +95,7 @@ impl Backups {
             backup
         };
         // Weak references: the task must keep neither a backup that has ended nor the node alive.
-        let (backups, running) = (Arc::downgrade(self), Arc::downgrade(&running));
-        tokio::spawn(async move {
-            while let Some(end) = running.upgrade().map(|running| running.end()) {
-                sleep_until(end).await;
-                let Some((backups, running)) = backups.upgrade().zip(running.upgrade()) else { return };
-                if Instant::now() >= running.end() && backups.running().remove(&backup).is_some() {
-                    log(|| tracing::warn!(backup, "ended an abandoned backup"));
-                }
-            }
-        });
+        tokio::spawn(end_when_abandoned(Arc::downgrade(self), backup, Arc::downgrade(&running)));
         backup
     }
 
@@ -136,24 +128,44 @@ impl Backups {
     }
 }
 
+/// Ends a backup once it has expired. Returns when the backup has ended, for whatever reason.
+async fn end_when_abandoned(backups: Weak<Backups>, backup: u64, running: Weak<Running>) {
+    while let Some(expires_at) = running.upgrade().map(|running| running.expires_at()) {
+        sleep_until(expires_at).await;
+        let Some(backups) = backups.upgrade() else { return };
+        let Some(running) = running.upgrade() else { return };
+        if Instant::now() < running.expires_at() {
+            // A piece was read in the meantime.
+            continue;
+        }
+        let was_running = backups.end(backup);
+        if was_running {
+            log_throttled(|| tracing::warn!(backup, "ended an abandoned backup"));
+        }
+    }
+}
+
 impl Running {
+    /// Notes that a client is reading the backup, which postpones its expiry.
     fn touch(&self) {
-        *locked(&self.read_at) = Instant::now();
+        *self.read_at.lock() = Instant::now();
     }
 
     /// When the backup ends if nobody reads it before.
-    fn end(&self) -> Instant {
-        (*locked(&self.read_at) + IDLE_MAX).min(self.began + KEPT_MAX)
+    fn expires_at(&self) -> Instant {
+        let idle_until = *self.read_at.lock() + IDLE_MAX;
+        idle_until.min(self.began + KEPT_MAX)
     }
 }
 
 /// A state that is read piece by piece.
 struct Stream {
-    /// The rest of the state; nothing at its end.
+    /// The rest of the state. `None` once the last piece was read, which frees the frozen state.
     state: Option<Box<dyn Read + Send>>,
     /// The offset of the last piece, which is kept in case its reply was lost.
     last_offset: u64,
     last: Option<BackupPiece>,
+    /// The checksum of all pieces so far.
     crc: crc32fast::Hasher,
 }
 
@@ -169,9 +181,12 @@ impl Stream {
             Some(piece) => self.last_offset + piece.data.0.len() as u64,
             None => 0,
         };
-        let Some(state) = self.state.as_mut().filter(|_| offset == next_offset) else {
-            let message = format!("`offset` must be {next_offset} or {}, not {offset}", self.last_offset);
-            return Err(RpcError::new(Code::OutOfRange, message).not_executed());
+        let state = match &mut self.state {
+            Some(state) if offset == next_offset => state,
+            Some(_) | None => {
+                let message = format!("`offset` must be {next_offset} or {}, not {offset}", self.last_offset);
+                return Err(RpcError::new(Code::OutOfRange, message).not_executed());
+            }
         };
         let mut data = Vec::with_capacity(PIECE_BYTES);
         if let Err(error) = state.take(PIECE_BYTES as u64).read_to_end(&mut data) {
@@ -183,20 +198,17 @@ impl Stream {
         }
         self.crc.update(&data);
         let piece = BackupPiece { data: SnapshotBytes(data.into()), crc: self.crc.clone().finalize(), last };
-        (self.last_offset, self.last) = (offset, Some(piece.clone()));
+        self.last_offset = offset;
+        self.last = Some(piece.clone());
         Ok(piece)
     }
 }
 
-pub(super) fn log(write: impl FnOnce()) {
+/// Calls `write`, which logs a line about backups, unless another such line was logged less than a second ago.
+pub(super) fn log_throttled(write: impl FnOnce()) {
     if LOG.permit().is_some() {
         write();
     }
-}
-
-/// Locks a mutex. A panic under these locks leaves nothing half done, so poisoning is ignored.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 #[cfg(test)]
@@ -263,7 +275,7 @@ mod tests {
         }
         sleep(Duration::from_millis(1)).await;
         assert!(backups.running().is_empty());
-        assert_eq!(backups.places.available_permits(), BACKUPS_MAX);
+        assert_eq!(backups.slots.available_permits(), BACKUPS_MAX);
     }
 
     /// A node that has ended leaves no task behind.
@@ -271,8 +283,8 @@ mod tests {
     async fn backups_end_with_their_node() {
         let backups = Arc::new(Backups::default());
         insert(&backups);
-        let places = backups.places.clone();
+        let slots = backups.slots.clone();
         drop(backups);
-        assert_eq!(places.available_permits(), BACKUPS_MAX);
+        assert_eq!(slots.available_permits(), BACKUPS_MAX);
     }
 }

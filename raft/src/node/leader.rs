@@ -16,7 +16,7 @@ use traitwire::{Call, CallOptions, RpcError};
 use self::commands::Forwarder;
 pub(crate) use self::commands::Request;
 use self::reads::SharedReads;
-use super::currency::Currency;
+use super::freshness::Freshness;
 use super::others::Others;
 use crate::access::caller_name;
 use crate::bugs::RsmBug;
@@ -109,9 +109,9 @@ impl<M: RawStateMachine> LeaderClient<M> {
         self.inner.catch_up().await
     }
 
-    /// Completes once this node cannot vouch for its state: it is stopping, has left its cluster, has known no leader
-    /// for five election timeouts, or is 5 s behind. End streams of the state with the returned `unavailable`, so that
-    /// their callers continue at another node.
+    /// Completes once the state of this node may be stale: the node is stopping, has left its cluster, has known no
+    /// leader for five election timeouts, or is 5 s behind. Close streams of the state with the returned `unavailable`,
+    /// so that their callers continue at another node.
     pub async fn outdated(&self) -> RpcError {
         self.inner.outdated().await
     }
@@ -144,7 +144,7 @@ impl<M: StateMachine> LeaderClient<M> {
 pub(crate) struct DynLeaderClient {
     rsm: Arc<DynRsm>,
     others: Arc<Others>,
-    currency: Arc<Currency>,
+    freshness: Arc<Freshness>,
     forwarder: Arc<Forwarder>,
     reads: Arc<SharedReads>,
 }
@@ -158,8 +158,8 @@ pub(crate) enum Route<Stub> {
 }
 
 impl DynLeaderClient {
-    pub(super) fn new(rsm: Arc<DynRsm>, others: Arc<Others>, currency: Arc<Currency>) -> Self {
-        Self { rsm, others, currency, forwarder: Arc::new(Forwarder::new()), reads: Arc::default() }
+    pub(super) fn new(rsm: Arc<DynRsm>, others: Arc<Others>, freshness: Arc<Freshness>) -> Self {
+        Self { rsm, others, freshness, forwarder: Arc::new(Forwarder::new()), reads: Arc::default() }
     }
 
     pub(crate) async fn call<T, F: Future<Output = Result<T, ReplyErr>>>(
@@ -168,17 +168,20 @@ impl DynLeaderClient {
         call: impl Fn(Route<RsmStub>) -> F,
     ) -> Result<T, ReplyErr> {
         let end = deadline(command_bytes);
-        let mut last = ReplyErr::WrongLeader { leader: None, submitted: false };
+        let mut last_error = ReplyErr::WrongLeader { leader: None, submitted: false };
         loop {
-            if let Some(leader) = self.leader() {
-                let late = |_| ReplyErr::NoAnswer { message: "no answer in time".into(), submitted: true, cause: None };
-                last = match tokio::time::timeout_at(end, call(leader)).await.map_err(late).flatten() {
-                    Err(error) if is_worth_another(&error) => error.for_cluster(),
-                    outcome => return outcome.map_err(ReplyErr::for_cluster),
+            if let Some(route) = self.route_for_caller() {
+                last_error = match tokio::time::timeout_at(end, call(route)).await {
+                    Ok(Ok(reply)) => return Ok(reply),
+                    Ok(Err(error)) => error.for_cluster(),
+                    Err(_) => no_answer_in_time(),
                 };
+                if !is_safe_to_retry(&last_error) {
+                    return Err(last_error);
+                }
             }
             if Instant::now() + LEADER_PAUSE >= end {
-                return Err(self.explained(last));
+                return Err(self.explained(last_error));
             }
             tokio::time::sleep(LEADER_PAUSE).await;
         }
@@ -218,26 +221,32 @@ impl DynLeaderClient {
     }
 
     pub(crate) async fn outdated(&self) -> RpcError {
-        RpcError::unavailable(self.currency.outdated(&self.rsm).await).not_executed()
+        RpcError::unavailable(self.freshness.outdated(&self.rsm).await).not_executed()
     }
 
     /// The leader, as far as this node knows, for a call on behalf of the current caller.
-    fn leader(&self) -> Option<Route<RsmStub>> {
-        Some(match self.route()? {
-            Route::Local => Route::Local,
-            Route::Remote(stub) => Route::Remote(self.for_caller(stub)),
-        })
-    }
-
-    fn route(&self) -> Option<Route<RsmStub>> {
-        let raft = self.rsm.raft();
-        match raft.status().leader {
-            Some(leader) if leader == raft.id() => Some(Route::Local),
-            leader if raft.problems().misplaced(leader).is_some() => None,
-            leader => self.others.rsm(leader?).map(Route::Remote),
+    fn route_for_caller(&self) -> Option<Route<RsmStub>> {
+        match self.route()? {
+            Route::Local => Some(Route::Local),
+            Route::Remote(stub) => Some(Route::Remote(self.for_caller(stub))),
         }
     }
 
+    /// The way to the leader. `None` if this node knows no leader, or has no usable URL for it.
+    fn route(&self) -> Option<Route<RsmStub>> {
+        let raft = self.rsm.raft();
+        let leader = raft.status().leader?;
+        if leader == raft.id() {
+            return Some(Route::Local);
+        }
+        let is_url_of_other_cluster = raft.problems().misplaced(Some(leader)).is_some();
+        if is_url_of_other_cluster {
+            return None;
+        }
+        self.others.rsm(leader).map(Route::Remote)
+    }
+
+    /// Whether the nodes use mutual TLS, by which the leader can tell a node from a client.
     fn has_certificates(&self) -> bool {
         self.rsm.raft().profile().http.is_some()
     }
@@ -246,41 +255,54 @@ impl DynLeaderClient {
     fn for_caller(&self, stub: RsmStub) -> RsmStub {
         let cluster = self.rsm.raft().cluster();
         let options = if self.has_certificates() { caller_name::pass_on(cluster) } else { headers_for_layers() };
-        options.map(|options| stub.with(options)).unwrap_or(stub)
+        match options {
+            Some(options) => stub.with(options),
+            None => stub,
+        }
     }
 
-    /// Adds to "no leader" the reason, if this node has one.
+    /// Replaces the error "no leader is known" with the problem of this node that causes it, if there is one.
     fn explained(&self, error: ReplyErr) -> ReplyErr {
-        let (leader, problems) = (self.rsm.raft().status().leader, self.rsm.raft().problems());
-        match (&error, problems.own().or_else(|| problems.misplaced(leader))) {
-            (ReplyErr::WrongLeader { leader: None, submitted }, Some(message)) => {
-                ReplyErr::NoAnswer { message, submitted: *submitted, cause: None }
-            }
-            _ => error,
+        let ReplyErr::WrongLeader { leader: None, submitted } = error else { return error };
+        let leader = self.rsm.raft().status().leader;
+        let problems = self.rsm.raft().problems();
+        match problems.own().or_else(|| problems.misplaced(leader)) {
+            Some(message) => ReplyErr::NoAnswer { message, submitted, cause: None },
+            None => error,
         }
     }
 }
 
-/// The headers of the current call, if layers will judge it again at the leader. Without certificates, the leader
+/// The error of a call that this node has stopped waiting for. The leader may still run it.
+fn no_answer_in_time() -> ReplyErr {
+    ReplyErr::NoAnswer { message: "no answer in time".into(), submitted: true, cause: None }
+}
+
+/// The headers of the current call, if layers will check it again at the leader. Without certificates, the leader
 /// cannot tell a node from a client.
 fn headers_for_layers() -> Option<CallOptions> {
-    let is_ours = |name: &HeaderName| {
+    // These describe the caller's own request. The forwarded call has its own.
+    let is_protocol_header = |name: &HeaderName| {
         let prefixes = ["accept", "connect-", "content-", "idempotency-", "sec-", "user-agent", "x-traitwire-"];
         prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
     };
     let layers = WrappedLayers::current()?;
-    let theirs = layers.headers().iter().filter(|(name, _)| !is_ours(name));
+    let forwarded = layers.headers().iter().filter(|(name, _)| !is_protocol_header(name));
+    // The call is never sent. It only turns the headers into options.
     let mut call = Call::new("", "");
-    call.headers = Arc::new(theirs.map(|(name, value)| (name.clone(), value.clone())).collect());
+    call.headers = Arc::new(forwarded.map(|(name, value)| (name.clone(), value.clone())).collect());
     CallOptions::from_call(&call)
 }
 
 /// Whether the same call may succeed elsewhere or later, and cannot take effect twice.
-fn is_worth_another(error: &ReplyErr) -> bool {
+fn is_safe_to_retry(error: &ReplyErr) -> bool {
     match error {
         ReplyErr::WrongLeader { submitted, .. } | ReplyErr::NoAnswer { submitted, .. } => {
-            // A node repeats a call that may have been executed only with a ticket or a key.
-            !submitted || RsmBug::PassOnAgain.is_seeded()
+            // A call that may have run would run twice if it were repeated without a request id or an idempotency key.
+            if RsmBug::PassOnAgain.is_seeded() {
+                return true;
+            }
+            !submitted
         }
         ReplyErr::NoSession
         | ReplyErr::TooManyUnanswered

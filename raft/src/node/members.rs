@@ -42,7 +42,8 @@ pub(super) struct MemberService {
 }
 
 impl MemberService {
-    /// Calls the leader. Repeats the call for a while if it had no effect and may soon succeed.
+    /// Calls `local` if this node leads, and otherwise `remote` with a stub of the leader. Repeats the call for a while
+    /// if it had no effect and may soon succeed. All of this takes at most `time`.
     async fn at_leader<T, F, G>(
         &self,
         time: Duration,
@@ -53,8 +54,12 @@ impl MemberService {
         F: Future<Output = Result<T, MemberErr>>,
         G: Future<Output = Result<T, MemberErr>>,
     {
-        let (end, last_try) = (deadline_within(time), Instant::now() + RETRY_TIME);
+        let end = deadline_within(time);
+        let retry_until = end.min(Instant::now() + RETRY_TIME);
         loop {
+            if let Some(message) = self.reason_for_no_leader() {
+                return Err(MemberErr::NoAnswer { message, submitted: false, cause: None });
+            }
             let call = async {
                 match self.leader() {
                     Some(Route::Local) => local().await,
@@ -62,15 +67,14 @@ impl MemberService {
                     None => Err(MemberErr::NotLeader { leader: None }),
                 }
             };
-            if let Some(message) = self.reason_for_no_leader() {
-                return Err(MemberErr::NoAnswer { message, submitted: false, cause: None });
-            }
-            let late =
-                |_| Err(MemberErr::NoAnswer { message: "no answer in time".to_owned(), submitted: true, cause: None });
+            let error = match timeout_at(end, call).await {
+                Ok(Ok(reply)) => return Ok(reply),
+                Ok(Err(error)) => error,
+                Err(_) => MemberErr::NoAnswer { message: "no answer in time".to_owned(), submitted: true, cause: None },
+            };
             // A new leader is ready once it has committed an entry of its own term, which takes a round trip.
-            match timeout_at(end, call).await.unwrap_or_else(late) {
-                Err(error) if error.is_transient() && Instant::now() + RETRY_PAUSE < end.min(last_try) => {}
-                outcome => return outcome,
+            if !error.is_transient() || Instant::now() + RETRY_PAUSE >= retry_until {
+                return Err(error);
             }
             sleep(RETRY_PAUSE).await;
         }
@@ -97,7 +101,8 @@ impl MemberService {
         let raft = self.rsm.raft();
         let cluster = raft.cluster().to_owned();
         let urls = self.others.urls();
-        raft.inspect(move |core| list(cluster, core, |node| urls.get(&node).cloned())).await.ok_or_else(stopping)
+        let listed = raft.inspect(move |core| list(cluster, core, |node| urls.get(&node).cloned())).await;
+        listed.ok_or_else(stopping)
     }
 }
 

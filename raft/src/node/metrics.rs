@@ -41,7 +41,7 @@ pub(super) fn register(node: &Arc<DynNode>, registry: &mut Registry) {
     gauge("timers_pending", "Timers that have not run yet", |node| count(node.rsm.effects().timer_count() as u64));
     gauge("timers_failed", "Timers that have panicked", |node| count(node.rsm.effects().failed_count() as u64));
     gauge("behind_seconds", "For how long the node has lacked entries that its leader had committed", |node| {
-        node.currency.lag.behind(Instant::now(), node.rsm.applied_index()).as_secs_f64()
+        node.freshness.lag.behind(Instant::now(), node.rsm.applied_index()).as_secs_f64()
     });
     gauge("disk_full", "Whether writes are refused because the disk is full", |node| {
         truth(node.status().disk == DiskSpace::Full)
@@ -120,8 +120,8 @@ impl Collector for Versions {
                 ConstGauge::new(i64::from(version(service))).encode(family.encode_family(&labels)?)
             })
         };
-        family("service_version", "The version by which the commands of a service run.", |it| it.version)?;
-        family("program_version", "The newest version of a service that this binary has.", |it| it.newest)
+        family("service_version", "The version by which the commands of a service run.", |info| info.version)?;
+        family("program_version", "The newest version of a service that this binary has.", |info| info.newest)
     }
 }
 

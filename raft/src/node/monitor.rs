@@ -1,5 +1,6 @@
 //! Watches a node and logs what an operator should know: peers that become unreachable or return, and a cluster without
-//! a leader.
+//! a leader. The same task does the leader's periodic chores: it records the time, and the commands that all members
+//! understand.
 
 mod commands;
 
@@ -11,8 +12,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use traitwire::RpcError;
 use traitwire::log::Excerpt;
 
-use super::currency::Currency;
-use super::observations::{ContactChange, PeerContact, Quorum, QuorumChange};
+use super::freshness::Freshness;
+use super::observations::{ContactChange, LeaderChange, LeaderWatch, PeerContact};
 use super::others::Others;
 use crate::core::DiskSpace;
 use crate::rsm::DynRsm;
@@ -50,8 +51,8 @@ pub(super) struct Monitor {
     voters: usize,
     /// The index of the membership that was logged last.
     logged_index: Index,
-    quorum: Quorum,
-    currency: Arc<Currency>,
+    leader_watch: LeaderWatch,
+    freshness: Arc<Freshness>,
     /// When this node asks for the commands of the voters, if it leads.
     asks_at: Instant,
     /// When this node may note the time again, if it leads.
@@ -61,9 +62,8 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn new(rsm: Arc<DynRsm>, others: Arc<Others>, currency: Arc<Currency>) -> Self {
+    pub(super) fn new(rsm: Arc<DynRsm>, others: Arc<Others>, freshness: Arc<Freshness>) -> Self {
         let now = Instant::now();
-        let quorum = Quorum::new(now);
         Self {
             id: rsm.raft().id(),
             rsm,
@@ -71,8 +71,8 @@ impl Monitor {
             peers: BTreeMap::new(),
             voters: 0,
             logged_index: 0,
-            quorum,
-            currency,
+            leader_watch: LeaderWatch::new(now),
+            freshness,
             asks_at: now,
             notes_at: now,
             hands_over_at: now,
@@ -89,57 +89,79 @@ impl Monitor {
         loop {
             tokio::select! {
                 biased;
-                _ = ticks.tick() => {}
+                _ = ticks.tick() => self.on_tick(),
                 Ok(()) = membership.changed() => {
                     let known = membership.borrow_and_update().clone();
                     self.log_membership(&known);
                     self.follow(&known.membership);
-                    continue;
                 }
             }
-            let now = Instant::now();
-            let status = self.rsm.raft().status();
-            let applied = self.rsm.applied_index();
-            self.currency.lag.note(now, status.leader_commit_index, applied);
-            // The start must end even if nobody asks whether the node is ready.
-            self.currency.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
-            self.observe_peers(now);
-            self.observe_disk();
-            self.observe_time();
-            if status.leader.is_some() {
-                self.rsm.raft().problems().resolve(ProblemKind::Refused);
-            }
-            if status.leader == Some(self.id) && now >= self.asks_at {
-                self.asks_at = now + ASK_FOR_COMMANDS_EVERY;
-                let names = (self.rsm.machine_type().command_names)();
-                if !names.is_empty() && !self.rsm.has_known_commands(&names) {
-                    tokio::spawn(commands::add_known(self.rsm.clone(), self.others.clone()));
-                }
-            }
-            let is_silent = self.rsm.time_since_last_entry().is_some_and(|time| time >= NOTE_TIME_EVERY);
-            if is_silent && now >= self.notes_at {
-                self.notes_at = now + NOTE_TIME_EVERY;
-                let rsm = self.rsm.clone();
-                // If that fails, this node does not lead any more.
-                tokio::spawn(async move { drop(rsm.note_time().await) });
-            }
-            // A node that belongs to no cluster reports elsewhere what it waits for.
-            let is_led = status.leader.is_some() || self.voters == 0;
-            if let Some(change) = self.quorum.observe(now, is_led) {
-                self.log_quorum(change, status.term, status.leader);
-            }
-            self.currency.observe(&self.rsm, self.quorum.missing_for(now));
         }
+    }
+
+    /// Checks everything once.
+    fn on_tick(&mut self) {
+        let now = Instant::now();
+        let status = self.rsm.raft().status();
+        let applied = self.rsm.applied_index();
+        self.freshness.lag.note(now, status.leader_commit_index, applied);
+        // This call fixes the index at which the start ends. That must happen even if nobody asks for `/readyz`.
+        self.freshness.lag.entries_left_to_start(status.newest_index(), applied, status.leader.is_some());
+        self.observe_peers(now);
+        self.observe_disk();
+        self.observe_time();
+        if status.leader.is_some() {
+            self.rsm.raft().problems().resolve(ProblemKind::Refused);
+        }
+        if status.leader == Some(self.id) {
+            self.ask_for_commands_if_due(now);
+        }
+        self.note_time_if_due(now);
+        // A node that belongs to no cluster misses no leader. It reports elsewhere what it waits for.
+        let is_led = status.leader.is_some() || self.voters == 0;
+        if let Some(change) = self.leader_watch.observe(now, is_led) {
+            self.log_leader_change(change, status.term, status.leader);
+        }
+        self.freshness.observe(&self.rsm, self.leader_watch.missing_for(now));
+    }
+
+    /// Asks the members which commands they understand, as long as the log does not name all of this leader's.
+    fn ask_for_commands_if_due(&mut self, now: Instant) {
+        if now < self.asks_at {
+            return;
+        }
+        self.asks_at = now + ASK_FOR_COMMANDS_EVERY;
+        let names = (self.rsm.machine_type().command_names)();
+        if !names.is_empty() && !self.rsm.has_known_commands(&names) {
+            tokio::spawn(commands::add_known(self.rsm.clone(), self.others.clone()));
+        }
+    }
+
+    /// Records the time in the log, if this node leads and the log has had no entry for a while.
+    fn note_time_if_due(&mut self, now: Instant) {
+        let is_idle = self.rsm.time_since_last_entry().is_some_and(|time| time >= NOTE_TIME_EVERY);
+        if !is_idle || now < self.notes_at {
+            return;
+        }
+        self.notes_at = now + NOTE_TIME_EVERY;
+        let rsm = self.rsm.clone();
+        tokio::spawn(async move {
+            // If this fails, the node does not lead any more.
+            let _ = rsm.note_time().await;
+        });
     }
 
     /// Reports a disk that is full or stalled. A leader with a stalled disk hands over.
     fn observe_disk(&mut self) {
         let raft = self.rsm.raft();
-        let full = || "the disk is full, and the log takes no entries: add space".to_owned();
-        raft.problems().set(self.id, MachineProblem::Disk, (raft.status().disk == DiskSpace::Full).then(full));
+        let is_full = raft.status().disk == DiskSpace::Full;
+        let problem = is_full.then(|| "the disk is full, and the log takes no entries: add space".to_owned());
+        raft.problems().set(self.id, MachineProblem::Disk, problem);
+
         let stalled = raft.disk_busy_for().filter(|busy| *busy >= DISK_STALLS_AFTER);
-        let text = |busy: Duration| format!("the disk has not finished a write in {} s: check it", busy.as_secs());
-        raft.problems().set(self.id, MachineProblem::Stalled, stalled.map(text));
+        let problem =
+            stalled.map(|busy| format!("the disk has not finished a write in {} s: check it", busy.as_secs()));
+        raft.problems().set(self.id, MachineProblem::Stalled, problem);
         if stalled.is_some() && raft.is_leader() && Instant::now() >= self.hands_over_at {
             self.hands_over_at = Instant::now() + DISK_STALLS_AFTER;
             let rsm = self.rsm.clone();
@@ -149,8 +171,9 @@ impl Monitor {
 
     /// Reports timers that have failed, and a date that stands still.
     fn observe_time(&self) {
-        let (problems, failed, ahead) =
-            (self.rsm.raft().problems(), self.rsm.effects().failed_count(), self.rsm.date_ahead());
+        let problems = self.rsm.raft().problems();
+        let failed = self.rsm.effects().failed_count();
+        let ahead = self.rsm.date_ahead();
         let text = || format!("timers have panicked ({failed}): release a new version, or run `debug retry-timers`");
         problems.set(self.id, MachineProblem::FailedTimers, (failed > 0).then(text));
         let text = || {
@@ -167,7 +190,9 @@ impl Monitor {
     fn follow(&mut self, membership: &Membership) {
         self.others.follow(membership);
         self.voters = membership.voters.len();
-        let (now, urls, nodes) = (Instant::now(), self.others.urls(), membership.nodes());
+        let now = Instant::now();
+        let urls = self.others.urls();
+        let nodes = membership.nodes();
         self.peers.retain(|peer, state| nodes.contains(peer) && urls.get(peer) == Some(&state.url));
         for peer in nodes.into_iter().filter(|peer| *peer != self.id) {
             if let Some(url) = urls.get(&peer) {
@@ -185,9 +210,12 @@ impl Monitor {
         }
         self.logged_index = *index;
         let ids = |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        let outgoing = Some(ids(&membership.outgoing)).filter(|ids| !ids.is_empty());
-        let learners = Some(ids(&membership.learners)).filter(|ids| !ids.is_empty());
-        let (id, voters) = (self.id, ids(&membership.voters));
+        // The line leaves out a field that is `None`.
+        let ids_if_any = |nodes: &[NodeId]| if nodes.is_empty() { None } else { Some(ids(nodes)) };
+        let id = self.id;
+        let voters = ids(&membership.voters);
+        let outgoing = ids_if_any(&membership.outgoing);
+        let learners = ids_if_any(&membership.learners);
         tracing::info!(id, index, voters, outgoing, learners, "membership changed");
     }
 
@@ -197,14 +225,15 @@ impl Monitor {
         for (peer, state) in &mut self.peers {
             let contacted = self.rsm.raft().contacts().take(*peer);
             let url = state.url.as_str();
-            note_verdict(self.rsm.raft(), (*peer, url), &contacted);
+            note_rejection(self.rsm.raft(), *peer, url, &contacted);
             match state.contact.observe(now, contacted) {
                 Some(ContactChange::Reachable(after)) => {
                     let after_ms = after.map(millis);
                     tracing::info!(id, peer, url, after_ms, "peer reachable");
                 }
                 Some(ContactChange::Unreachable(error)) => {
-                    let (code, error) = (error.code(), reason(error.message()).to_owned());
+                    let code = error.code();
+                    let error = reason(error.message()).to_owned();
                     tracing::warn!(id, peer, url, %code, error = %Excerpt(&error), "peer unreachable");
                 }
                 None => {}
@@ -213,7 +242,8 @@ impl Monitor {
                 && let Some(probe) = self.others.probe(*peer)
             {
                 // In a task, so that a peer that hangs does not delay the others.
-                let (peer, rsm) = (*peer, self.rsm.clone());
+                let peer = *peer;
+                let rsm = self.rsm.clone();
                 tokio::spawn(async move {
                     let late = |_| Err(RpcError::deadline_exceeded("no answer in time"));
                     let answer = timeout(PROBE_TIMEOUT, probe).await.unwrap_or_else(late);
@@ -224,10 +254,10 @@ impl Monitor {
     }
 
     /// Logs that the leader is missing, or that there is one again.
-    fn log_quorum(&self, change: QuorumChange, term: u64, leader: Option<NodeId>) {
+    fn log_leader_change(&self, change: LeaderChange, term: u64, leader: Option<NodeId>) {
         let id = self.id;
         match change {
-            QuorumChange::Missing(duration) => {
+            LeaderChange::Missing(duration) => {
                 let unreachable: Vec<_> = self
                     .peers
                     .iter()
@@ -245,15 +275,15 @@ impl Monitor {
                     "no leader: reads and writes fail until a quorum of the voters can reach each other"
                 );
             }
-            QuorumChange::Back(after) => {
+            LeaderChange::Back(after) => {
                 tracing::info!(id, term, leader, after_ms = millis(after), "there is a leader again");
             }
         }
     }
 }
 
-/// Reports a problem of this node if a peer has refused it for that reason.
-fn note_verdict(raft: &RaftHandle, (peer, url): (NodeId, &str), contacted: &Contacted) {
+/// Reports a problem if a peer has rejected this node as expelled, or as a node of another cluster.
+fn note_rejection(raft: &RaftHandle, peer: NodeId, url: &str, contacted: &Contacted) {
     let problems = raft.problems();
     match contacted {
         Contacted::Not => {}

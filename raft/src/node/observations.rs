@@ -14,7 +14,7 @@ use crate::shared::contacts::reason;
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
 /// The same for a peer that was unreachable recently, so that an unstable link does not fill the log.
 const UNREACHABLE_AGAIN_AFTER: Duration = Duration::from_secs(10);
-/// How recently.
+/// How long an outage counts as recent.
 const RECENTLY: Duration = Duration::from_secs(60);
 /// How many different reasons are reported during one outage. A peer that was down may return with a wrong setup.
 const REASONS_MAX: usize = 8;
@@ -30,10 +30,10 @@ const NO_LEADER_AFTER: Duration = Duration::from_secs(3);
 const NO_LEADER_REPEAT: Duration = Duration::from_secs(60);
 
 /// How long the node has been behind its leader.
-pub(super) struct Lag(Mutex<Mark>);
+pub(super) struct Lag(Mutex<Target>);
 
-/// A position that was committed when it was noted.
-struct Mark {
+/// The index that the node has to apply next to count as caught up. It was the leader's commit index at the time `at`.
+struct Target {
     index: Index,
     at: Instant,
     /// The newest entry when the node first knew a leader. Its start is finished once it has applied that.
@@ -42,35 +42,40 @@ struct Mark {
 
 impl Lag {
     pub(super) fn new() -> Self {
-        Self(Mutex::new(Mark { index: 0, at: Instant::now(), start_end: None }))
+        Self(Mutex::new(Target { index: 0, at: Instant::now(), start_end: None }))
     }
 
-    /// Notes what the leader has committed and this node has applied. The mark stays until the node has reached it:
-    /// under load a node never has the newest entry, and is not behind.
+    /// Notes what the leader has committed and this node has applied. The target stays until the node has reached it.
+    /// A target that moved with each call would be out of reach under load, even for a node that keeps up.
     pub(super) fn note(&self, now: Instant, committed: Index, applied: Index) {
-        let mut mark = self.0.lock();
-        if applied >= mark.index {
-            (mark.index, mark.at) = (committed, now);
+        let mut target = self.0.lock();
+        if applied >= target.index {
+            target.index = committed;
+            target.at = now;
         }
     }
 
     /// How many entries the node has yet to apply before its start is finished; 0 ever after. `newest` is the last
-    /// entry that it has or knows of. Without a leader, it cannot know of all.
-    pub(super) fn left_of_start(&self, newest: Index, applied: Index, knows_leader: bool) -> u64 {
-        let mut mark = self.0.lock();
-        // A leader may remove entries that the node had.
-        let end = mark.start_end.unwrap_or(newest).min(newest);
-        mark.start_end = (knows_leader || mark.start_end.is_some()).then_some(end);
+    /// entry that it has or knows of. The first call with a leader fixes the end of the start, because without one the
+    /// node cannot know of all entries.
+    pub(super) fn entries_left_to_start(&self, newest: Index, applied: Index, knows_leader: bool) -> u64 {
+        let mut target = self.0.lock();
+        // A leader may remove entries that the node had, so the end can still move down.
+        let end = target.start_end.unwrap_or(newest).min(newest);
+        if knows_leader || target.start_end.is_some() {
+            target.start_end = Some(end);
+        }
         end.saturating_sub(applied)
     }
 
-    /// How long ago the marked position was committed, if the node has yet to apply it.
+    /// How long ago the target was noted, or zero if the node has applied it.
     pub(super) fn behind(&self, now: Instant, applied: Index) -> Duration {
-        let mark = self.0.lock();
-        if applied < mark.index { now.saturating_duration_since(mark.at) } else { Duration::ZERO }
+        let target = self.0.lock();
+        if applied < target.index { now.saturating_duration_since(target.at) } else { Duration::ZERO }
     }
 }
 
+/// What was last reported about a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
     Unknown,
@@ -81,6 +86,7 @@ enum Reach {
 /// Whether a peer is reachable.
 pub(super) struct PeerContact {
     reach: Reach,
+    /// When `reach` last changed.
     changed: Instant,
     /// When the peer last became unreachable.
     down: Option<Instant>,
@@ -111,47 +117,52 @@ impl PeerContact {
         self.failing.is_some()
     }
 
-    /// Takes in what has happened since the last look. Returns the change that this makes, if any.
+    /// Notes the outcome of the requests since the last call. Returns the change to report, if any.
     pub(super) fn observe(&mut self, now: Instant, contacted: Contacted) -> Option<ContactChange> {
         match contacted {
             Contacted::Not => None,
-            Contacted::Answered => {
-                (self.failing, self.contacted) = (None, now);
-                self.reasons.clear();
-                let was_down = self.reach == Reach::Unreachable;
-                let after = was_down.then(|| now.saturating_duration_since(self.changed));
-                self.enter(Reach::Reachable, now).then_some(ContactChange::Reachable(after))
-            }
-            Contacted::Failed(error) => {
-                self.contacted = now;
-                let since = *self.failing.get_or_insert(now);
-                let was_recently = self.down.is_some_and(|at| now.saturating_duration_since(at) < RECENTLY);
-                let patience = if was_recently { UNREACHABLE_AGAIN_AFTER } else { UNREACHABLE_AFTER };
-                let is_down = now.saturating_duration_since(since) >= patience;
-                if is_down && self.enter(Reach::Unreachable, now) {
-                    self.down = Some(now);
-                }
-                let reason = reason(error.message()).to_owned();
-                let is_news = self.reasons.len() < REASONS_MAX && !self.reasons.contains(&reason);
-                if self.reach != Reach::Unreachable || !is_news {
-                    return None;
-                }
-                self.reasons.push(reason);
-                Some(ContactChange::Unreachable(error))
-            }
+            Contacted::Answered => self.on_answer(now),
+            Contacted::Failed(error) => self.on_failure(now, error),
         }
     }
 
-    /// Enters a state. Returns whether that is a change.
-    fn enter(&mut self, reach: Reach, now: Instant) -> bool {
-        let is_change = self.reach != reach;
-        if is_change {
-            (self.reach, self.changed) = (reach, now);
-        }
-        is_change
+    fn on_answer(&mut self, now: Instant) -> Option<ContactChange> {
+        self.contacted = now;
+        self.failing = None;
+        self.reasons.clear();
+        let outage = match self.reach {
+            Reach::Reachable => return None,
+            Reach::Unreachable => Some(now.saturating_duration_since(self.changed)),
+            Reach::Unknown => None,
+        };
+        self.reach = Reach::Reachable;
+        self.changed = now;
+        Some(ContactChange::Reachable(outage))
     }
 
-    /// Whether the caller must send a probe now, because nothing was sent for a while.
+    fn on_failure(&mut self, now: Instant, error: RpcError) -> Option<ContactChange> {
+        self.contacted = now;
+        let failing_since = *self.failing.get_or_insert(now);
+        if self.reach != Reach::Unreachable {
+            let was_down_recently = self.down.is_some_and(|at| now.saturating_duration_since(at) < RECENTLY);
+            let grace = if was_down_recently { UNREACHABLE_AGAIN_AFTER } else { UNREACHABLE_AFTER };
+            if now.saturating_duration_since(failing_since) < grace {
+                return None;
+            }
+            self.reach = Reach::Unreachable;
+            self.changed = now;
+            self.down = Some(now);
+        }
+        // Each reason is reported once in an outage.
+        let reason = reason(error.message()).to_owned();
+        if self.reasons.len() >= REASONS_MAX || self.reasons.contains(&reason) {
+            return None;
+        }
+        self.reasons.push(reason);
+        Some(ContactChange::Unreachable(error))
+    }
+
+    /// Whether the caller must send a probe now, because nothing was sent for a while. `true` restarts the wait.
     pub(super) fn is_probe_due(&mut self, now: Instant) -> bool {
         let pause = if self.reach == Reach::Reachable { PROBE_AFTER } else { PROBE_UNREACHABLE_AFTER };
         let is_due = now.saturating_duration_since(self.contacted) >= pause;
@@ -163,7 +174,7 @@ impl PeerContact {
 }
 
 /// Whether the cluster has a leader.
-pub(super) struct Quorum {
+pub(super) struct LeaderWatch {
     /// When the leader was lost.
     missing: Option<Instant>,
     /// When the loss was last reported.
@@ -172,14 +183,14 @@ pub(super) struct Quorum {
 
 /// A change to report.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum QuorumChange {
+pub(super) enum LeaderChange {
     /// There has been no leader for this long.
     Missing(Duration),
     /// There is a leader again, after this long.
     Back(Duration),
 }
 
-impl Quorum {
+impl LeaderWatch {
     pub(super) fn new(now: Instant) -> Self {
         Self { missing: Some(now), logged: None }
     }
@@ -189,12 +200,13 @@ impl Quorum {
         self.missing.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
-    /// Takes in whether there is a leader. Returns what is to be reported, if anything.
-    pub(super) fn observe(&mut self, now: Instant, has_leader: bool) -> Option<QuorumChange> {
+    /// Notes whether there is a leader. Returns what is to be reported, if anything.
+    pub(super) fn observe(&mut self, now: Instant, has_leader: bool) -> Option<LeaderChange> {
         if has_leader {
-            let missing = self.missing.take();
-            let logged = self.logged.take();
-            return logged.and(missing).map(|since| QuorumChange::Back(now.saturating_duration_since(since)));
+            let missing_since = self.missing.take()?;
+            // A return is only worth a line if the loss had one.
+            let was_logged = self.logged.take().is_some();
+            return was_logged.then(|| LeaderChange::Back(now.saturating_duration_since(missing_since)));
         }
         let missing = now.saturating_duration_since(*self.missing.get_or_insert(now));
         let is_due = self.logged.is_none_or(|at| now.saturating_duration_since(at) >= NO_LEADER_REPEAT);
@@ -202,7 +214,7 @@ impl Quorum {
             return None;
         }
         self.logged = Some(now);
-        Some(QuorumChange::Missing(missing))
+        Some(LeaderChange::Missing(missing))
     }
 }
 
@@ -284,25 +296,25 @@ mod tests {
     #[test]
     fn a_missing_leader_is_reported_after_a_while_and_then_rarely() {
         let start = Instant::now();
-        let mut quorum = Quorum::new(start);
-        assert_eq!(quorum.observe(start + secs(2), false), None);
-        assert_eq!(quorum.observe(start + secs(2), true), None, "an election is not an outage");
-        let lines: Vec<_> = (10..140).filter_map(|at| quorum.observe(start + secs(at), false)).collect();
-        assert_eq!(lines, [3, 63, 123].map(|at| QuorumChange::Missing(secs(at))));
-        assert_eq!(quorum.observe(start + secs(140), true), Some(QuorumChange::Back(secs(130))));
-        assert_eq!(quorum.observe(start + secs(141), true), None);
+        let mut watch = LeaderWatch::new(start);
+        assert_eq!(watch.observe(start + secs(2), false), None);
+        assert_eq!(watch.observe(start + secs(2), true), None, "an election is not an outage");
+        let lines: Vec<_> = (10..140).filter_map(|at| watch.observe(start + secs(at), false)).collect();
+        assert_eq!(lines, [3, 63, 123].map(|at| LeaderChange::Missing(secs(at))));
+        assert_eq!(watch.observe(start + secs(140), true), Some(LeaderChange::Back(secs(130))));
+        assert_eq!(watch.observe(start + secs(141), true), None);
     }
 
     #[test]
     fn a_start_is_finished_once_the_node_has_what_its_first_leader_had() {
         let lag = Lag::new();
-        assert_eq!(lag.left_of_start(9_000, 0, false), 9_000);
-        assert_eq!(lag.left_of_start(9_000, 9_000, false), 0);
-        assert_eq!(lag.left_of_start(50_000, 9_000, true), 41_000);
-        assert_eq!(lag.left_of_start(51_000, 49_500, true), 500);
-        assert_eq!(lag.left_of_start(51_000, 50_000, true), 0);
+        assert_eq!(lag.entries_left_to_start(9_000, 0, false), 9_000);
+        assert_eq!(lag.entries_left_to_start(9_000, 9_000, false), 0);
+        assert_eq!(lag.entries_left_to_start(50_000, 9_000, true), 41_000);
+        assert_eq!(lag.entries_left_to_start(51_000, 49_500, true), 500);
+        assert_eq!(lag.entries_left_to_start(51_000, 50_000, true), 0);
         // A later burst is a matter of time, not of entries.
-        assert_eq!(lag.left_of_start(90_000, 50_000, true), 0);
+        assert_eq!(lag.entries_left_to_start(90_000, 50_000, true), 0);
     }
 
     #[test]

@@ -44,6 +44,7 @@ impl Other {
         Self { url: url.map(str::to_owned), client, bound: OnceLock::new() }
     }
 
+    /// A client whose calls name this cluster. The one for the first id is cached.
     fn in_cluster(&self, id: ClusterId) -> RpcClient {
         let bind = || self.client.with(cluster_header::options(id));
         match self.bound.get_or_init(|| (id, bind())) {
@@ -58,8 +59,12 @@ impl Others {
     pub(super) fn with_config(NodeConfig { id, cluster, peers, http, .. }: &NodeConfig) -> Self {
         let own_urls = Mutex::new(OwnUrls::new(peers));
         let others = Self { cluster: cluster.clone(), http: http.clone(), own_urls, ..Self::with_clients(*id, []) };
-        let urls = peers.iter().filter(|(peer, _)| *peer != id);
-        others.nodes.write().extend(urls.map(|(peer, url)| (*peer, others.connect(*peer, url))));
+        for (peer, url) in peers {
+            if peer != id {
+                let other = others.connect(*peer, url);
+                others.nodes.write().insert(*peer, other);
+            }
+        }
         others
     }
 
@@ -95,11 +100,10 @@ impl Others {
         nodes.retain(|node, _| membership.has(*node) || membership.members.is_empty());
         for member in membership.members.iter().filter(|member| member.id != self.id) {
             let url = own_urls.url(member);
-            match nodes.get(&member.id) {
-                Some(other) if other.url.as_ref().is_none_or(|known| *known == *url) => {}
-                Some(_) | None => {
-                    nodes.insert(member.id, self.connect(member.id, url));
-                }
+            // A client that the caller has made has no URL, and is never replaced.
+            let is_up_to_date = |other: &Other| other.url.as_ref().is_none_or(|known| *known == *url);
+            if !nodes.get(&member.id).is_some_and(is_up_to_date) {
+                nodes.insert(member.id, self.connect(member.id, url));
             }
         }
     }
@@ -109,13 +113,20 @@ impl Others {
     }
 
     fn cluster_id(&self) -> Option<ClusterId> {
-        self.identity.as_ref()?.ids().1
+        let (_, cluster_id) = self.identity.as_ref()?.ids();
+        cluster_id
     }
 
     /// A client whose calls only a node of this cluster accepts.
     fn client(&self, node: NodeId) -> Option<RpcClient> {
-        let id = self.cluster_id();
-        self.nodes.read().get(&node).map(|other| id.map_or_else(|| other.client.clone(), |id| other.in_cluster(id)))
+        let cluster_id = self.cluster_id();
+        let nodes = self.nodes.read();
+        let other = nodes.get(&node)?;
+        match cluster_id {
+            Some(cluster_id) => Some(other.in_cluster(cluster_id)),
+            // A cluster from the first release has no id until all its nodes are upgraded.
+            None => Some(other.client.clone()),
+        }
     }
 
     /// Asks a node for its status, and fails if another node answers. `None` if the node is unknown.
@@ -157,14 +168,16 @@ impl Others {
     }
 }
 
+/// Asks for the status, and fails unless it is that of `node` in the cluster `own`.
 async fn probe(stub: RsmStub, node: NodeId, own: Option<ClusterId>) -> RpcResult<()> {
     let status = stub.status().await?;
-    match own.zip(status.cluster_id) {
-        Some((own, other)) if own != other => {
-            Err(SenderRejection::other_cluster(format!("it has the id {other}, and this one {own}")))
-        }
-        Some(_) | None => check_id(node, &status),
+    if let Some(own) = own
+        && let Some(other) = status.cluster_id
+        && own != other
+    {
+        return Err(SenderRejection::other_cluster(format!("it has the id {other}, and this one {own}")));
     }
+    check_id(node, &status)
 }
 
 /// Fails if a status is not that of `node`.

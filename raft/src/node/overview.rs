@@ -17,30 +17,47 @@ use crate::shared::contacts::reason;
 const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl NodeService {
+    /// Describes the member `id`, or by default this node.
     pub(super) async fn overview_of(&self, OverviewArgs { id, probe_ms }: OverviewArgs) -> RpcResult<OverviewReply> {
-        if let Some(id) = id.filter(|id| *id != self.rsm.raft().id()) {
+        if let Some(id) = id
+            && id != self.rsm.raft().id()
+        {
             return self.relay(id, probe_ms).await;
         }
-        let probes = self.others.urls().into_iter().filter_map(|(id, url)| {
-            let time = Duration::from_millis(probe_ms?.into()).min(PROBE_TIME_MAX);
-            Some(failure(id, url, time, self.others.probe(id)?))
-        });
-        let unreachable = join_all(probes).await.into_iter().flatten().collect();
-        let (versions, space) = (Some(self.rsm.versions()), Some(self.rsm.space()));
+        let unreachable = match probe_ms {
+            Some(probe_ms) => self.probe_peers(Duration::from_millis(probe_ms.into()).min(PROBE_TIME_MAX)).await,
+            None => Vec::new(),
+        };
+        let versions = Some(self.rsm.versions());
+        let space = Some(self.rsm.space());
         let snapshot = self.rsm.raft().loading.beyond(self.rsm.applied_index());
         Ok(OverviewReply { status: status(&self.rsm), versions, space, unreachable, snapshot })
     }
 
-    async fn relay(&self, id: NodeId, probe_ms: Option<u32>) -> RpcResult<OverviewReply> {
-        let own = self.rsm.raft().id();
-        let unknown = || RpcError::unavailable(format!("node {own} knows no node {id}"));
-        let answer = OverviewReply::fetch(&self.others.unbound(id).ok_or_else(unknown)?, probe_ms).await;
-        answer.and_then(|overview| check_id(id, &overview.status).map(|()| overview)).map_err(|error| {
-            RpcError::new(Code::FailedPrecondition, format!("node {own} cannot reach node {id}: {}", cause(&error)))
-        })
+    /// Calls all peers at once, and returns those that have not answered within `time`.
+    async fn probe_peers(&self, time: Duration) -> Vec<UnreachablePeer> {
+        let probes = self.others.urls().into_iter().filter_map(|(id, url)| {
+            let probe = self.others.probe(id)?;
+            Some(failure(id, url, time, probe))
+        });
+        join_all(probes).await.into_iter().flatten().collect()
     }
 
-    /// Calls the members of the cluster that is about to add this node.
+    /// Asks another member for its overview, for an operator who reaches only this node.
+    async fn relay(&self, id: NodeId, probe_ms: Option<u32>) -> RpcResult<OverviewReply> {
+        let own = self.rsm.raft().id();
+        let Some(stub) = self.others.unbound(id) else {
+            return Err(RpcError::unavailable(format!("node {own} knows no node {id}")));
+        };
+        let cannot_reach = |error: RpcError| {
+            RpcError::new(Code::FailedPrecondition, format!("node {own} cannot reach node {id}: {}", cause(&error)))
+        };
+        let overview = OverviewReply::fetch(&stub, probe_ms).await.map_err(cannot_reach)?;
+        check_id(id, &overview.status).map_err(cannot_reach)?;
+        Ok(overview)
+    }
+
+    /// Calls the members of the cluster that is about to add this node, and returns those that do not answer.
     pub(super) async fn probe_members(&self, members: Vec<Member>) -> RpcResult<Vec<UnreachablePeer>> {
         if self.rsm.raft().status().last_index > 0 {
             return Err(RpcError::new(Code::FailedPrecondition, "this node belongs to a cluster already"));
@@ -50,6 +67,7 @@ impl NodeService {
         }
         let mut own_urls = self.others.urls();
         let probes = members.into_iter().map(|Member { id, url, .. }| {
+            // A URL that this node was started with takes precedence, as it will once the node is a member.
             let url = own_urls.remove(&id).unwrap_or(url);
             let probe = self.others.probe_at(id, &url);
             failure(id, url, PROBE_TIME_MAX, probe)
@@ -71,7 +89,8 @@ async fn failure(
     probe: impl Future<Output = RpcResult<()>>,
 ) -> Option<UnreachablePeer> {
     let reason = match timeout(time, probe).await {
-        Ok(answer) => cause(&answer.err()?).to_owned(),
+        Ok(Ok(())) => return None,
+        Ok(Err(error)) => cause(&error).to_owned(),
         Err(_) => format!("no answer within {time:?}"),
     };
     Some(UnreachablePeer { id, url, reason })

@@ -14,13 +14,15 @@ use crate::{Caller, RequireCaller};
 /// A disk that takes this long for one batch hangs: `/livez` fails.
 const DISK_HANGS_AFTER: Duration = Duration::from_secs(10);
 
-/// A node serves one stream for this much of its memory, up to the default limit.
+/// A node serves one stream for this much of its memory: 2,048 streams with 512 MiB.
 const MEMORY_PER_STREAM: u64 = 256 << 10;
+/// The default limit of a server, which a node reaches with 1 GiB.
 const STREAMS_MAX: u64 = 4_096;
 
 impl DynNode {
     pub(crate) fn server(self: &Arc<Self>, services: Services) -> HttpServer {
-        let [status, hosts] = [(); 2].map(|()| self.clone());
+        let node_for_status = self.clone();
+        let node_for_hosts = self.clone();
         let check = |check: fn(&Self) -> Result<(), String>| {
             let node = self.clone();
             move || check(&node)
@@ -28,19 +30,26 @@ impl DynNode {
         let streams = memory_limit().map_or(STREAMS_MAX, |memory| STREAMS_MAX.min(memory / MEMORY_PER_STREAM));
         let mut server = HttpServer::new(services).limits(Limits::default().streams(streams as usize));
         let profile = self.rsm.raft().profile();
-        if profile.http.is_some() {
+        let has_certificates = profile.http.is_some();
+        if has_certificates {
             let cluster = profile.cluster.clone();
-            server =
-                server.layer(RequireCaller::new(&cluster)).recognize_peers(move |it| Caller::is_node(it, &cluster));
+            server = server.layer(RequireCaller::new(&cluster));
+            server = server.recognize_peers(move |extensions| Caller::is_node(extensions, &cluster));
         }
         if let Some(identity) = profile.identity.clone() {
-            server = server.check_requests(move |headers| cluster_header::check(headers, || identity.ids().1));
+            let own_cluster_id = move || {
+                let (_, cluster_id) = identity.ids();
+                cluster_id
+            };
+            server = server.check_requests(move |headers| cluster_header::check(headers, &own_cluster_id));
         }
         server
             .metrics(|registry| metrics::register(self, registry))
+            // Peers have limits of their own, so that clients cannot depose a leader. With mutual TLS, only nodes get
+            // those limits. Without it, anybody can claim to be a peer.
             .reserve_for_peers("raft.")
-            .allow_dynamic_hosts(move || hosts.urls().iter().filter_map(|url| host(url)).collect())
-            .json_endpoint("status", move || service::status_page(&status.rsm))
+            .allow_dynamic_hosts(move || node_for_hosts.urls().iter().filter_map(|url| host(url)).collect())
+            .json_endpoint("status", move || service::status_page(&node_for_status.rsm))
             .health_check(Probe::Live, "disk", check(Self::check_disk))
             .health_check(Probe::Ready, "leader", check(Self::check_leader))
             .health_check(Probe::Ready, "log", check(Self::check_log))
@@ -72,6 +81,7 @@ impl DynNode {
         members.chain(self.others.urls().into_values()).collect()
     }
 
+    /// Checks that the disk does not hang.
     fn check_disk(&self) -> Result<(), String> {
         match self.rsm.raft().disk_busy_for() {
             Some(busy) if busy >= DISK_HANGS_AFTER => {
@@ -81,32 +91,41 @@ impl DynNode {
         }
     }
 
+    /// Checks that the node knows a leader, and finds no other cluster at its URL.
     fn check_leader(&self) -> Result<(), String> {
-        match self.rsm.raft().status().leader {
-            Some(leader) => self.rsm.raft().problems().misplaced(Some(leader)).map_or(Ok(()), Err),
-            None => Err("no leader known".to_owned()),
+        let Some(leader) = self.rsm.raft().status().leader else {
+            return Err("no leader known".to_owned());
+        };
+        match self.rsm.raft().problems().misplaced(Some(leader)) {
+            Some(problem) => Err(problem),
+            None => Ok(()),
         }
     }
 
     /// Checks that the node has replayed its log, and has applied everything that was committed a while ago.
     fn check_log(&self) -> Result<(), String> {
-        let (status, applied) = (self.rsm.raft().status(), self.rsm.applied_index());
-        let left = self.currency.lag.left_of_start(status.newest_index(), applied, status.leader.is_some());
+        let status = self.rsm.raft().status();
+        let applied = self.rsm.applied_index();
+        let left = self.freshness.lag.entries_left_to_start(status.newest_index(), applied, status.leader.is_some());
         if left > 0 && applied < status.snapshot_index {
             return Err("the node is starting, and loads its snapshot".to_owned());
         }
         if left > 0 {
             return Err(format!("the node is starting, and has {left} entries left to apply"));
         }
-        self.currency.check_lag(&self.rsm)
+        self.freshness.check_lag(&self.rsm)
     }
 
+    /// Checks that nothing keeps the node from taking part in its cluster.
     fn check_member(&self) -> Result<(), String> {
-        self.rsm.raft().problems().own().map_or(Ok(()), Err)
+        match self.rsm.raft().problems().own() {
+            Some(problem) => Err(problem),
+            None => Ok(()),
+        }
     }
 
     fn check_shutdown(&self) -> Result<(), String> {
-        self.currency.check_running()
+        self.freshness.check_running()
     }
 }
 

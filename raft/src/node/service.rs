@@ -40,7 +40,8 @@ pub(super) struct StatusPage {
 }
 
 pub(super) fn status_page(rsm: &DynRsm) -> StatusPage {
-    let (pending_timers, next_timer_ms) = (rsm.effects().timer_count(), rsm.next_timer_in().map(|it| it.as_millis()));
+    let pending_timers = rsm.effects().timer_count();
+    let next_timer_ms = rsm.next_timer_in().map(|wait| wait.as_millis());
     StatusPage { status: status(rsm), versions: rsm.versions(), space: rsm.space(), pending_timers, next_timer_ms }
 }
 

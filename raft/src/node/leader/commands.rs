@@ -1,7 +1,10 @@
 //! Brings a command to the leader, and to the next one if that fails.
 //!
-//! A follower gives each command a ticket from a session of its own. So it can repeat the command until it knows the
-//! outcome, and forwarding adds no doubt.
+//! A follower gives each command a request id from a session of its own, and sends concurrent commands in batches. So
+//! it can repeat a command until it knows the outcome, and forwarding adds no uncertainty.
+//!
+//! Invariant: a node repeats a command that may have run only with a request id or an idempotency key, and its error
+//! covers all copies of the command.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,7 +14,7 @@ use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout_at};
 use traitwire::{CallContext, RpcError};
 
-use super::{DynLeaderClient, LEADER_PAUSE, Route, headers_for_layers, is_worth_another};
+use super::{DynLeaderClient, LEADER_PAUSE, Route, headers_for_layers, is_safe_to_retry, no_answer_in_time};
 use crate::access::caller_name;
 use crate::bugs::RsmBug;
 use crate::client::batch::{Attempt, Batcher};
@@ -21,8 +24,9 @@ use crate::rsm::{Submission, WAIT_MAX, deadline, deadline_within, time_for};
 use crate::services::replicated::key_header;
 use crate::services::rsm::{CommandKey, CommandOrigin, ReplyErr, Rsm as _, RsmStub, SubmitArgs, Ticket};
 
-/// How long a node tries to learn an unknown outcome: for a caller without a deadline, and at most.
+/// How long a node tries to learn an unknown outcome for a caller without a deadline.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
+/// The same for a caller with a deadline, unless that comes earlier.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// How often a forwarded command checks whether its leader has been replaced.
@@ -45,6 +49,7 @@ pub(crate) struct Request<'a> {
     pub(crate) command: &'a RawValue,
     /// The method of a replicated service, whose arguments were checked.
     pub(crate) method: Option<&'static str>,
+    /// The request id, if the caller has sent one.
     pub(crate) ticket: Option<Ticket>,
     pub(crate) key: Option<CommandKey>,
     /// A call whose response headers must leave before the command can take effect.
@@ -56,20 +61,30 @@ struct Pending<'a> {
     command: &'a RawValue,
     method: Option<&'static str>,
     origin: CommandOrigin,
+    /// The request id of all copies: the caller's, or else the one in `own`.
     ticket: Option<Ticket>,
-    /// Set if the ticket is this node's.
-    own: Option<(Arc<Session>, OpenTicket)>,
+    /// Set if this node has issued the request id.
+    own: Option<OwnRequestId>,
     /// Whether an earlier copy may have taken effect.
     is_uncertain: bool,
 }
 
+/// A request id from the session of this node. It counts as unanswered until it is dropped.
+struct OwnRequestId {
+    session: Arc<Session>,
+    ticket: OpenTicket,
+}
+
 impl DynLeaderClient {
+    /// Runs a command at the leader. Repeats it while that is safe and there is time.
     pub(crate) async fn submit(&self, request: Request<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let Request { command, method, ticket, key, mut announce } = request;
-        let (end, settled_by) = (deadline(command.get().len()), settled_by(command, key.as_ref()));
+        let end = deadline(command.get().len());
+        // Once a copy may have run, this deadline replaces `end`, so that the caller learns the outcome.
+        let settled_by = settled_by(command, key.as_ref());
         let origin = CommandOrigin { caller: caller_name::current(self.rsm.raft().cluster()), key };
         let mut pending = Pending { command, method, origin, ticket, own: None, is_uncertain: false };
-        let mut last = ReplyErr::WrongLeader { leader: None, submitted: false };
+        let mut last_error = ReplyErr::WrongLeader { leader: None, submitted: false };
         loop {
             if let Some(route) = self.route() {
                 if let Some(context) = announce.take() {
@@ -77,29 +92,30 @@ impl DynLeaderClient {
                 }
                 let until = if pending.is_uncertain { settled_by } else { end };
                 let replied = match route {
-                    // Each of its waits has a time limit.
+                    // This needs no deadline, because each of its waits has a time limit.
                     Route::Local => self.rsm.submit(pending.submission()).await,
                     Route::Remote(stub) => Box::pin(self.forward(stub, &mut pending, until)).await,
                 };
-                last = match replied {
+                last_error = match replied {
                     Ok(reply) => return Ok(reply),
                     Err(error) => error.for_cluster(),
                 };
-                if !Box::pin(self.may_repeat(&mut pending, &last)).await {
+                if !Box::pin(self.may_repeat(&mut pending, &last_error)).await {
                     break;
                 }
             }
-            let until = if pending.is_uncertain && self.currency.check_running().is_ok() { settled_by } else { end };
+            // A node that is stopping does not take the extra time to learn the outcome.
+            let until = if pending.is_uncertain && self.freshness.check_running().is_ok() { settled_by } else { end };
             if Instant::now() + LEADER_PAUSE >= until {
                 break;
             }
             Box::pin(sleep(LEADER_PAUSE)).await;
         }
-        if matches!(last, ReplyErr::NoAnswer { .. }) && self.rsm.raft().status().leader.is_none() {
-            // That says more than the broken connection to the last one.
-            last = ReplyErr::WrongLeader { leader: None, submitted: false };
+        if matches!(last_error, ReplyErr::NoAnswer { .. }) && self.rsm.raft().status().leader.is_none() {
+            // "No leader is known" says more than a broken connection to the previous leader.
+            last_error = ReplyErr::WrongLeader { leader: None, submitted: false };
         }
-        Err(pending.after_all_copies(self.explained(last)))
+        Err(pending.after_all_copies(self.explained(last_error)))
     }
 
     /// Notes a failed attempt. Returns whether another one may succeed, and cannot take effect twice.
@@ -108,34 +124,47 @@ impl DynLeaderClient {
         let has_key = pending.origin.key.is_some();
         match error {
             ReplyErr::NoSession => {
-                let Some((session, _)) = pending.own.take() else { return false };
+                // Only the caller can replace a session of its own.
+                let Some(OwnRequestId { session, .. }) = pending.own.take() else { return false };
                 self.forwarder.sessions.end(&session).await;
                 pending.ticket = None;
+                // The next copy gets a new request id, so only a key can match it with a copy that has run.
                 has_key || !pending.is_uncertain
             }
             ReplyErr::WrongLeader { .. } | ReplyErr::NoAnswer { .. } if has_key || pending.ticket.is_some() => true,
+            // A refusal is a clear answer for the caller, unless an earlier copy may have run.
             ReplyErr::Exhausted(_) | ReplyErr::TooManyUnanswered => pending.is_uncertain,
-            other => is_worth_another(other),
+            other => is_safe_to_retry(other),
         }
     }
 
     /// One attempt at another node.
     async fn forward(&self, stub: RsmStub, pending: &mut Pending<'_>, end: Instant) -> Result<Box<RawValue>, ReplyErr> {
         let term = self.rsm.raft().status().term;
-        // A node repeats a call that may have been executed only with a ticket or a key.
-        if pending.ticket.is_none() && !RsmBug::PassOnAgain.is_seeded() {
-            pending.own = match self.forwarder.sessions.try_current().and_then(|it| it.try_ticket().zip(Some(it))) {
-                Some((ticket, session)) => Some((session, ticket)),
-                None => Box::pin(self.during(term, end, self.ticket(&stub))).await.map_err(ReplyErr::not_submitted)?,
-            };
-            pending.ticket = pending.own.as_ref().map(|(_, ticket)| **ticket);
+        // Every forwarded command gets a request id, by which the leader recognizes a second copy.
+        let omits_request_id = RsmBug::PassOnAgain.is_seeded();
+        if pending.ticket.is_none() && !omits_request_id {
+            pending.own = self.try_request_id();
+            if pending.own.is_none() {
+                let issued = Box::pin(self.while_leader_lasts(term, end, self.request_id(&stub))).await;
+                pending.own = issued.map_err(ReplyErr::not_submitted)?;
+            }
+            pending.ticket = pending.own.as_ref().map(|own| *own.ticket);
         }
         let end = end.min(Instant::now() + WAIT_MAX + time_for(pending.command.get().len()));
-        self.during(term, end, pin!(self.send(stub, pending))).await
+        self.while_leader_lasts(term, end, pin!(self.send(stub, pending))).await
     }
 
-    /// The next ticket of this node. `None` if the leader refuses it a session, as a layer may.
-    async fn ticket(&self, stub: &RsmStub) -> Result<Option<(Arc<Session>, OpenTicket)>, ReplyErr> {
+    /// The next request id of this node, if one is available without a wait.
+    fn try_request_id(&self) -> Option<OwnRequestId> {
+        let session = self.forwarder.sessions.try_current()?;
+        let ticket = session.try_ticket()?;
+        Some(OwnRequestId { session, ticket })
+    }
+
+    /// Waits for the next request id of this node, and opens a session first if there is none. `None` if the leader
+    /// refuses a session, as a layer may.
+    async fn request_id(&self, stub: &RsmStub) -> Result<Option<OwnRequestId>, ReplyErr> {
         let mut current = self.forwarder.sessions.current().await;
         let session = match &*current {
             Some(session) => session.clone(),
@@ -146,30 +175,48 @@ impl DynLeaderClient {
             },
         };
         drop(current);
-        Ok(Some((session.clone(), session.ticket().await)))
+        let ticket = session.ticket().await;
+        Ok(Some(OwnRequestId { session, ticket }))
     }
 
+    /// Sends the command of a replicated service in `rsm.forward`, and any other in `rsm.submit`.
     async fn send(&self, stub: RsmStub, pending: &mut Pending<'_>) -> Result<Box<RawValue>, ReplyErr> {
         let Pending { command, method, ref origin, ticket, ref own, ref mut is_uncertain } = *pending;
         if method.is_some() {
-            let attempt = match (!self.has_certificates()).then(headers_for_layers).flatten() {
-                Some(headers) => Attempt { stub: stub.with(headers), batcher: None },
-                None => Attempt { stub: stub.clone(), batcher: own.as_ref().map(|_| &self.forwarder.batcher) },
-            };
-            let known = (origin.caller.is_some() || origin.key.is_some()).then_some(origin);
-            match attempt.forward(ticket, known, command, is_uncertain).await {
+            let attempt = self.attempt(&stub, own.as_ref());
+            let has_origin = origin.caller.is_some() || origin.key.is_some();
+            match attempt.forward(ticket, has_origin.then_some(origin), command, is_uncertain).await {
+                Ok(outcome) => return outcome,
+                // `rsm.submit` has no field for a key.
                 Err(ReplyErr::Unimplemented(_)) if origin.key.is_some() => return Err(key_header::not_available()),
-                // An earlier release lacks the method, and a layer may refuse what it does not know.
-                Err(error @ (ReplyErr::Unimplemented(_) | ReplyErr::Failed(_)))
-                    if origin.key.is_none() && (ticket.is_some() || !error.may_be_submitted()) => {}
-                replied => return replied.flatten(),
+                // An earlier release lacks `rsm.forward`, and a layer may refuse a method that it does not know. Then
+                // `rsm.submit` is tried, unless the command could run twice.
+                Err(error @ (ReplyErr::Unimplemented(_) | ReplyErr::Failed(_))) if origin.key.is_none() => {
+                    if ticket.is_none() && error.may_be_submitted() {
+                        return Err(error);
+                    }
+                }
+                Err(error) => return Err(error),
             }
         }
         Ok(self.for_caller(stub).submit(SubmitArgs { ticket, command: command.to_owned() }).await?.reply)
     }
 
-    /// Waits for a call until `end`, or until a later term has a leader. The one that was called may be silent.
-    pub(super) async fn during<T>(
+    /// Decides how to call `rsm.forward`. A command shares a batch only if it needs no headers of its own, and has a
+    /// request id from this node's session.
+    fn attempt(&self, stub: &RsmStub, own: Option<&OwnRequestId>) -> Attempt<'_> {
+        if !self.has_certificates()
+            && let Some(headers) = headers_for_layers()
+        {
+            return Attempt { stub: stub.with(headers), batcher: None };
+        }
+        let batcher = if own.is_some() { Some(&self.forwarder.batcher) } else { None };
+        Attempt { stub: stub.clone(), batcher }
+    }
+
+    /// Waits for a call to the leader of `term` until `end`, or until a later term has a leader. A leader that was
+    /// replaced may never answer.
+    pub(super) async fn while_leader_lasts<T>(
         &self,
         term: u64,
         end: Instant,
@@ -177,25 +224,29 @@ impl DynLeaderClient {
     ) -> Result<T, ReplyErr> {
         let mut call = pin!(call);
         loop {
-            if let Ok(result) = timeout_at(end.min(Instant::now() + LEADER_CHECK_INTERVAL), &mut call).await {
+            let next_check = end.min(Instant::now() + LEADER_CHECK_INTERVAL);
+            if let Ok(result) = timeout_at(next_check, &mut call).await {
                 return result;
             }
             let status = self.rsm.raft().status();
-            if Instant::now() >= end || (status.term > term && status.leader.is_some()) {
-                return Err(ReplyErr::NoAnswer { message: "no answer in time".into(), submitted: true, cause: None });
+            let is_replaced = status.term > term && status.leader.is_some();
+            if Instant::now() >= end || is_replaced {
+                return Err(no_answer_in_time());
             }
         }
     }
 }
 
 impl Pending<'_> {
+    /// The command as this node proposes it, if it leads.
     fn submission(&self) -> Submission<'_> {
         let caller = self.origin.caller.as_deref();
         let key = self.origin.key.as_ref().map(|key| LoggedKey::new(caller, key));
         Submission { command: self.command, checked: self.method, ticket: self.ticket, caller, key }
     }
 
-    /// The refusal of the last copy says nothing about an earlier one.
+    /// Turns the error of the last copy into one for the whole command. If an earlier copy may have run, the outcome is
+    /// unknown even if the last one was refused.
     fn after_all_copies(&self, error: ReplyErr) -> ReplyErr {
         if error.may_be_submitted() || !self.is_uncertain {
             return error;
@@ -205,7 +256,8 @@ impl Pending<'_> {
     }
 }
 
-/// When a node gives up on an unknown outcome. A copy must not arrive after its key has expired.
+/// When a node gives up on an unknown outcome. With an idempotency key, it takes at most half of the key's lifetime,
+/// because a copy that arrived after the key has expired would run again.
 fn settled_by(command: &RawValue, key: Option<&CommandKey>) -> Instant {
     let time = if CallContext::current_deadline().is_some() { SETTLE_TIME_MAX } else { SETTLE_TIME };
     let lifetime = key.map_or(Duration::MAX, |key| Duration::from_secs(key.lifetime_s));

@@ -25,8 +25,10 @@ const APPLY_WAIT_MAX: Duration = Duration::from_millis(10);
 /// The most queries that wait for the next request.
 const WAITING_MAX: usize = 16_384;
 
+/// The queries of a follower that need the leader.
 #[derive(Default)]
 pub(super) struct SharedReads {
+    /// How many are under way.
     queries: AtomicUsize,
     /// The queries for the next request. `None` while no task makes requests.
     waiting: Mutex<Option<Vec<Answer<bool>>>>,
@@ -38,8 +40,8 @@ impl DynLeaderClient {
         Counted::new(&self.reads.queries)
     }
 
-    /// Whether the state of this node now contains every command acknowledged before this call. If not, the caller
-    /// asks the leader itself.
+    /// Waits, together with other queries, until the state of this node contains every command acknowledged before this
+    /// call. Returns `false` if that has failed or would not pay. The caller then asks the leader itself.
     pub(crate) async fn catches_up_with_others(&self) -> bool {
         if self.reads.queries.load(Ordering::Relaxed) < CONCURRENT_QUERIES_MIN {
             return false;
@@ -59,6 +61,7 @@ impl DynLeaderClient {
     /// Makes one request after another, until no query waits.
     async fn request_indices(self) {
         while let Some(queries) = self.reads.take() {
+            // Without an index, the queries are dropped here, which they take for `false`.
             let Some(index) = self.request_index().await else { continue };
             let rsm = self.rsm.clone();
             tokio::spawn(async move {
@@ -68,17 +71,24 @@ impl DynLeaderClient {
         }
     }
 
+    /// Asks the leader for its read index. `None` if that fails, or if no other node leads.
     async fn request_index(&self) -> Option<Index> {
         let term = self.rsm.raft().status().term;
         let Route::Remote(stub) = self.route()? else { return None };
-        Some(self.during(term, deadline(0), stub.read_index()).await.ok()?.index)
+        let reply = self.while_leader_lasts(term, deadline(0), stub.read_index()).await.ok()?;
+        Some(reply.index)
     }
 }
 
 impl SharedReads {
+    /// Takes the queries for the next request. After `None`, the task must end: the next query starts a new one.
     fn take(&self) -> Option<Vec<Answer<bool>>> {
         let mut waiting = self.waiting.lock();
-        waiting.take_if(|queries| queries.is_empty());
-        waiting.as_mut().map(std::mem::take)
+        let queries = std::mem::take(waiting.as_mut()?);
+        if queries.is_empty() {
+            *waiting = None;
+            return None;
+        }
+        Some(queries)
     }
 }

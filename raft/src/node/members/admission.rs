@@ -1,4 +1,4 @@
-//! Decides which nodes can become members, from the answer of the node alone. Pure.
+//! Decides which nodes can become members, from the answer of the node alone. It does no I/O.
 
 use traitwire::log::Excerpt;
 
@@ -12,7 +12,7 @@ use crate::url::ServerUrl;
 /// What the leader does to add a node.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// Nothing: the node is already a member, with this data folder and this URL.
+    /// Nothing: the node is already a member, with this data directory and this URL.
     IsMember(NodeId),
     /// Completes the record of a member that was unreachable until now.
     Returns(Member),
@@ -54,16 +54,17 @@ pub(super) fn admit(
     let Some(incarnation) = node.incarnation else {
         return Err(unsuitable(format!("it has no data directory; start it with `{} serve --join`", program_name())));
     };
-    // The incarnation names the data folder, and so the node itself, whatever its id and URL are.
+    // The incarnation identifies the data directory, and so the node itself, whatever its id and URL are.
     let members = &cluster.membership.members;
     if let Some(known) = members.iter().find(|member| member.incarnation == Some(incarnation)) {
-        return if known.url.parse().as_ref() == Ok(url) {
+        return if is_at(known, url) {
             Ok(Admission::IsMember(known.id))
         } else {
             Err(exists(known.id, format!("it is reached at {}", known.url)))
         };
     }
-    if let (Some(theirs), Some(ours)) = (node.cluster_id, cluster.membership.cluster_id)
+    if let Some(theirs) = node.cluster_id
+        && let Some(ours) = cluster.membership.cluster_id
         && theirs != ours
     {
         return Err(unsuitable(format!(
@@ -87,16 +88,22 @@ pub(super) fn admit(
             "it could not reach node {leader}, which has no URL; restart node {leader} with `--peers {leader}=URL`"
         )));
     }
-    place(cluster.membership, url, Member { id: node.id, incarnation: Some(incarnation), url: url.to_string(), goal })
+    let member = Member { id: node.id, incarnation: Some(incarnation), url: url.to_string(), goal };
+    check_id_and_url(cluster.membership, url, member)
 }
 
-/// Decides whether a new member has an id and a URL of its own.
-fn place(membership: &Membership, url: &ServerUrl, member: Member) -> Result<Admission, MemberErr> {
+/// Whether a member has this URL, however it is spelled.
+pub(super) fn is_at(member: &Member, url: &ServerUrl) -> bool {
+    member.url.parse::<ServerUrl>().is_ok_and(|own| own == *url)
+}
+
+/// Admits a node unless its id or its URL belongs to another member.
+fn check_id_and_url(membership: &Membership, url: &ServerUrl, member: Member) -> Result<Admission, MemberErr> {
     let exists = |id: NodeId, reason: String| MemberErr::Exists { id, reason };
     let members = &membership.members;
     if let Some(known) = members.iter().find(|known| known.id == member.id) {
-        let is_same_url = known.url.parse().as_ref() == Ok(url);
-        return if known.incarnation.is_none() && is_same_url {
+        // A member has no incarnation until it is reached for the first time.
+        return if known.incarnation.is_none() && is_at(known, url) {
             Ok(Admission::Returns(member))
         } else {
             Err(exists(member.id, format!("it has another data directory and runs at {}", known.url)))
@@ -106,9 +113,9 @@ fn place(membership: &Membership, url: &ServerUrl, member: Member) -> Result<Adm
     if membership.has(member.id) {
         return Err(exists(member.id, "start the new node with another `--id`".to_owned()));
     }
-    if let Some(known) = members.iter().find(|known| known.url.parse().as_ref() == Ok(url)) {
+    if let Some(known) = members.iter().find(|known| is_at(known, url)) {
         if member.goal == Goal::Replace(known.id) {
-            // The spelling is that of the node which it displaces there.
+            // The new member spells the URL like the one that it replaces.
             return Ok(Admission::New(Member { url: known.url.clone(), ..member }));
         }
         let id = known.id;

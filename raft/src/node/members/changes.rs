@@ -7,7 +7,7 @@ use traitwire::log::Excerpt;
 use traitwire::{Code, RpcError};
 
 use super::MemberService;
-use super::admission::{Admission, Cluster, admit};
+use super::admission::{Admission, Cluster, admit, is_at};
 use super::list::addresses;
 use crate::ChangeError;
 use crate::core::{ChangeRefusal, MEMBERS_MAX, MembershipChange, URL_BYTES_MAX};
@@ -55,11 +55,13 @@ impl MemberService {
 
     /// Refuses a node that cannot call a live member. The cluster would look healthy until its leader changes.
     async fn check_that_it_reaches_members(&self, new: &Member) -> Result<(), MemberErr> {
-        let (raft, list, mut members) = (self.rsm.raft(), self.local_list().await?, self.membership().members);
-        let is_alive = |id| list.members.iter().any(|it| it.id == id && it.reachable == Some(true));
+        let raft = self.rsm.raft();
+        let list = self.local_list().await?;
+        let is_alive = |id| list.members.iter().any(|listed| listed.id == id && listed.reachable == Some(true));
+        let mut members = self.membership().members;
         members.retain(|member| is_alive(member.id) && new.goal != Goal::Replace(member.id));
         let node = RsmStub::new(node_client(raft.profile().http.as_ref(), raft.id(), &new.url).build());
-        // A node of an earlier version cannot tell.
+        // A node of an earlier release lacks `rsm.probe`, and is admitted without this check.
         for UnreachablePeer { id, url, reason } in node.probe(members).await.unwrap_or_default() {
             // A member that has just died is still listed as reachable.
             if let Some(probe) = self.others.probe(id)
@@ -94,7 +96,8 @@ impl MemberService {
 
     /// Hands the leadership to a voter, and waits until this node knows its successor.
     pub(super) async fn transfer_as_leader(&self, to: Option<NodeId>) -> Result<TransferReply, MemberErr> {
-        let (raft, membership) = (self.rsm.raft(), self.membership());
+        let raft = self.rsm.raft();
+        let membership = self.membership();
         let reply = |leader, refusal: Option<&str>| Ok(TransferReply { leader, refusal: refusal.map(str::to_owned) });
         match to {
             Some(id) if id == raft.id() => return reply(id, None),
@@ -103,7 +106,10 @@ impl MemberService {
                 return reply(raft.id(), Some("a learner cannot lead: promote it first"));
             }
             None if membership.voters.len() == 1 => return reply(raft.id(), Some("there is no other voter")),
-            Some(_) => drop(raft.transfer(to).await),
+            Some(_) => {
+                // The wait below shows whether the transfer has worked.
+                let _ = raft.transfer(to).await;
+            }
             None => self.rsm.hand_over().await,
         }
         let successor = async {
@@ -115,7 +121,8 @@ impl MemberService {
             }
         };
         match tokio::time::timeout(SUCCESSOR_TIME, successor).await {
-            Ok(leader) => reply(leader, to.filter(|to| *to != leader).map(|_| "it has won the election instead")),
+            Ok(leader) if to.is_some_and(|to| to != leader) => reply(leader, Some("it has won the election instead")),
+            Ok(leader) => reply(leader, None),
             Err(_) if raft.status().leader == Some(raft.id()) => {
                 reply(raft.id(), Some("the other node has not taken over: it may be down"))
             }
@@ -138,14 +145,12 @@ impl MemberService {
     /// Adds the node at a URL, which takes over the vote of node `id` once it has caught up.
     pub(super) async fn replace_as_leader(&self, id: NodeId, url: &str) -> Result<MemberReply, MemberErr> {
         let membership = self.membership();
-        let is_new = |member: &&Member| {
-            let is_at_url = url.parse::<ServerUrl>().ok().is_some_and(|url| member.url.parse() == Ok(url));
-            is_at_url && member.id != id
-        };
+        let new_url = url.parse::<ServerUrl>();
+        let is_new = |member: &Member| member.id != id && new_url.as_ref().is_ok_and(|url| is_at(member, url));
         // The same call may have succeeded before, and its answer was lost. Then the old node has left, or leaves with
         // the joint configuration.
         let leaves = !membership.voters.contains(&id) && !membership.learners.contains(&id);
-        if leaves && membership.members.iter().any(|member| is_new(&member)) {
+        if leaves && membership.members.iter().any(is_new) {
             return self.add_as_leader(url, Goal::Vote).await;
         }
         check_member(&membership, id)?;
@@ -157,6 +162,7 @@ impl MemberService {
             return Err(MemberErr::Unsuitable { url: url.to_owned(), reason });
         }
         let reply = self.add_as_leader(url, Goal::Replace(id)).await?;
+        // That also succeeds for a node that is a member already, whose goal it does not change.
         let membership = self.membership();
         if membership.voters.contains(&id) && goal(&membership, reply.id) != Goal::Replace(id) {
             let reason = format!(
@@ -169,13 +175,13 @@ impl MemberService {
         Ok(reply)
     }
 
-    /// Takes back a member that has a new data folder or a new URL.
+    /// Takes back a member that has a new data directory or a new URL.
     pub(super) async fn rejoin_as_leader(&self, member: Member) -> Result<MemberReply, MemberErr> {
         let url: ServerUrl = member.url.parse().map_err(|error| MemberErr::InvalidUrl(format!("{error}")))?;
         let membership = self.membership();
         check_member(&membership, member.id)?;
         let known = membership.member(member.id);
-        let is_same = |it: &Member| it.incarnation == member.incarnation && it.url == member.url;
+        let is_same = |other: &Member| other.incarnation == member.incarnation && other.url == member.url;
         // The member that a joint configuration brings back becomes a learner by itself.
         if known.is_some_and(is_same) || membership.incoming.as_deref().is_some_and(is_same) {
             return Ok(unchanged(member.id));
@@ -186,25 +192,35 @@ impl MemberService {
             Err(error) => self.identify_where_it_is_reached(member.id, &url).await.ok_or(error)?,
         };
         let unsuitable = |reason: String| MemberErr::Unsuitable { url: url.to_string(), reason };
-        if (node.id, node.incarnation) != (member.id, member.incarnation) || node.incarnation.is_none() {
+        let is_confirmed = node.id == member.id && node.incarnation.is_some() && node.incarnation == member.incarnation;
+        if !is_confirmed {
             return Err(unsuitable(format!("it is not node {} with that data directory", member.id)));
         }
-        if node.cluster != self.rsm.raft().cluster()
-            || node.cluster_id.is_some_and(|theirs| Some(theirs) != membership.cluster_id)
-        {
+        let has_other_cluster_id = node.cluster_id.is_some() && node.cluster_id != membership.cluster_id;
+        if node.cluster != self.rsm.raft().cluster() || has_other_cluster_id {
             return Err(unsuitable("it belongs to another cluster".to_owned()));
         }
         match known {
-            // The same data folder at another URL: the node has moved, and keeps its vote.
+            // The same data directory at another URL: the node has moved, and keeps its vote.
             Some(known) if known.incarnation == member.incarnation => {
                 self.check_that_it_runs_once(known, &node).await?;
                 let members = vec![Member { url: member.url, ..known.clone() }];
                 self.change(member.id, MembershipChange::Describe { cluster_id: None, members }).await
             }
-            // A new data folder: the node has forgotten its votes, and so must not vote before it has caught up.
+            // A new data directory: the node has forgotten its votes, and so must not vote before it has caught up.
             known => {
-                let was_removed = node.has_data && membership.voters.contains(&member.id);
-                self.check_that_old_node_is_gone(known, &member, was_removed).await?;
+                if let Some(known) = known
+                    && known.incarnation.is_some()
+                    && known.url != member.url
+                {
+                    // The caller was removed, and its id belongs to a new node since, which may just be restarting.
+                    let was_removed = node.has_data && membership.voters.contains(&member.id);
+                    if was_removed {
+                        let reason = format!("it has another data directory, and its URL is {}", known.url);
+                        return Err(MemberErr::Exists { id: known.id, reason });
+                    }
+                    self.check_that_old_node_is_gone(known).await?;
+                }
                 self.change(member.id, MembershipChange::Rejoin(member)).await
             }
         }
@@ -220,21 +236,8 @@ impl MemberService {
         identify(self.rsm.raft(), &url).await.ok()
     }
 
-    /// Refuses to replace a member by another node with the same id while that member may be alive.
-    async fn check_that_old_node_is_gone(
-        &self,
-        known: Option<&Member>,
-        member: &Member,
-        was_removed: bool,
-    ) -> Result<(), MemberErr> {
-        let Some(known) = known.filter(|known| known.incarnation.is_some() && known.url != member.url) else {
-            return Ok(());
-        };
-        // A node that was removed, and whose id belongs to a new one since. The new one may just be restarting.
-        if was_removed {
-            let reason = format!("it has another data directory, and its URL is {}", known.url);
-            return Err(MemberErr::Exists { id: known.id, reason });
-        }
+    /// Refuses to replace a member by another node with the same id while that member answers.
+    async fn check_that_old_node_is_gone(&self, known: &Member) -> Result<(), MemberErr> {
         let Ok(old) = known.url.parse() else { return Ok(()) };
         // A missing answer does not prove that the node is gone. Waiting for one would block the replacement of a dead
         // machine.
@@ -247,7 +250,7 @@ impl MemberService {
         }
     }
 
-    /// Refuses a new URL for a node that also runs at its old one. One of the two uses a copy of the data folder.
+    /// Refuses a new URL for a node that also runs at its old one. One of the two uses a copy of the data directory.
     async fn check_that_it_runs_once(&self, known: &Member, node: &IdentifyReply) -> Result<(), MemberErr> {
         let Ok(old) = known.url.parse() else { return Ok(()) };
         match identify(self.rsm.raft(), &old).await {
@@ -264,6 +267,7 @@ impl MemberService {
         self.rsm.raft().membership().borrow().membership.clone()
     }
 
+    /// Makes a change that concerns the member `id`, and waits until it is committed.
     async fn change(&self, id: NodeId, change: MembershipChange) -> Result<MemberReply, MemberErr> {
         match self.rsm.raft().change(change).await {
             Ok(index) => Ok(MemberReply { id, index }),
@@ -326,6 +330,7 @@ fn refused(id: NodeId, refusal: ChangeRefusal, list: &MemberList) -> MemberErr {
         }
         ChangeRefusal::NotReady | ChangeRefusal::Transferring => MemberErr::NotReady,
         ChangeRefusal::InProgress { node } => {
+            // The list adds details, unless it shows a change of another node than the core has named.
             let known = list.in_progress.filter(|change| node.is_none() || change.id == node);
             let step = known.map_or(ChangeStep::Committing, |change| change.step);
             MemberErr::InProgress(MemberChange { id: node.or(known.and_then(|change| change.id)), step })

@@ -16,14 +16,16 @@ pub(super) fn list(cluster: String, core: &Core, url: impl Fn(NodeId) -> Option<
     let info = |id: NodeId| {
         let member = membership.member(id);
         let is_learner = membership.learners.contains(&id) && !membership.is_voter(id);
-        let (behind, reachable) = match core.progress(id) {
-            _ if leads && id == core.id() => (Some(0), Some(true)),
-            Some((matched, _)) => (
-                Some(entries_behind(core, matched)),
-                core.silent_us(id).map(|us| Duration::from_micros(us) < REACHABLE_WITHIN),
-            ),
-            None => (None, None),
-        };
+        // Only a leader knows how far the members have come.
+        let mut behind = None;
+        let mut reachable = None;
+        if leads && id == core.id() {
+            behind = Some(0);
+            reachable = Some(true);
+        } else if let Some((matched, _)) = core.progress(id) {
+            behind = Some(entries_behind(core, matched));
+            reachable = core.silent_us(id).map(|silent_us| Duration::from_micros(silent_us) < REACHABLE_WITHIN);
+        }
         MemberInfo {
             id,
             incarnation: member.and_then(|member| member.incarnation),
@@ -46,7 +48,8 @@ pub(super) fn list(cluster: String, core: &Core, url: impl Fn(NodeId) -> Option<
     }
 }
 
-/// For a member without entries, the snapshot counts as one: a restore skips trillions of indexes.
+/// How many entries a member lacks whose log matches the leader's up to `matched`. For a member without entries, the
+/// snapshot counts as one, because a restore skips trillions of indexes.
 fn entries_behind(core: &Core, matched: Index) -> u64 {
     let from = if matched == 0 { core.base_index().saturating_sub(1) } else { matched };
     core.last_index().saturating_sub(from)
@@ -79,9 +82,12 @@ fn in_progress(membership: &Membership) -> Option<MemberChange> {
 /// The member that a joint configuration adds, removes or brings back.
 fn changing(membership: &Membership) -> Option<NodeId> {
     let Membership { voters, outgoing, incoming, .. } = membership;
+    if let Some(returning) = incoming {
+        return Some(returning.id);
+    }
     let joins = voters.iter().find(|voter| !outgoing.contains(voter));
     let leaves = outgoing.iter().find(|voter| !voters.contains(voter));
-    incoming.as_ref().map(|member| member.id).or_else(|| joins.or(leaves).copied())
+    joins.or(leaves).copied()
 }
 
 /// These members with their URLs.

@@ -31,7 +31,12 @@ pub(super) async fn add_known(rsm: Arc<DynRsm>, others: Arc<Others>) {
         let Some(stub) = others.rsm(member) else { return };
         let asked = timeout(ANSWER_TIME, async { tokio::join!(stub.status(), stub.versions()) });
         let Ok((Ok(status), versions)) = asked.await else { return };
-        if versions.map_or_else(|error| error.code() != Code::Unimplemented, |it| it.holds_version) {
+        let may_hold_version = match versions {
+            Ok(versions) => versions.holds_version,
+            // A release without `rsm.versions` has no version to hold.
+            Err(error) => error.code() != Code::Unimplemented,
+        };
+        if may_hold_version {
             return;
         }
         names.retain(|name| status.commands.iter().any(|known| known == name));

@@ -1,0 +1,104 @@
+//! Whether the state of a node is fresh enough to be streamed.
+//!
+//! A node closes a stream of its state rather than let it go stale, because the heartbeats of the stream would tell
+//! the caller that nothing has changed. The state is *outdated* if the node is stopping, cannot take part in its
+//! cluster, has long known no leader, or is far behind.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::observations::Lag;
+use crate::bugs::health::HealthBug;
+use crate::rsm::DynRsm;
+
+/// A node that lacks what the leader had committed this long ago is too far behind.
+const BEHIND_MAX: Duration = Duration::from_secs(5);
+
+/// Without a leader, the state counts as fresh for this many election timeouts, so that an election closes no streams.
+const LEADERLESS_TIMEOUTS_MAX: u32 = 5;
+
+/// What the monitor has found out about the state, for streams and health checks.
+pub(super) struct Freshness {
+    pub(super) lag: Lag,
+    is_stopping: AtomicBool,
+    /// Whether the node had been without a leader for too long when the monitor last checked.
+    is_leaderless: AtomicBool,
+    /// Wakes the tasks that wait in [`Freshness::outdated`].
+    alarm: Notify,
+}
+
+impl Freshness {
+    pub(super) fn new() -> Self {
+        Self {
+            lag: Lag::new(),
+            is_stopping: AtomicBool::new(false),
+            is_leaderless: AtomicBool::new(false),
+            alarm: Notify::new(),
+        }
+    }
+
+    /// Notes for how long the node has known no leader, and wakes the streams if the state is outdated for any reason.
+    pub(super) fn observe(&self, rsm: &DynRsm, leaderless_for: Duration) {
+        let leaderless_max = LEADERLESS_TIMEOUTS_MAX * rsm.raft().election_timeout();
+        self.is_leaderless.store(leaderless_for >= leaderless_max, Ordering::Relaxed);
+        if self.check(rsm).is_err() {
+            self.alarm.notify_waiters();
+        }
+    }
+
+    pub(super) fn begin_to_stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+        self.alarm.notify_waiters();
+    }
+
+    /// Waits until the state is outdated, and returns the reason.
+    pub(super) async fn outdated(&self, rsm: &DynRsm) -> String {
+        loop {
+            // This comes before the check, or a wake-up in between would be lost.
+            let alarm = self.alarm.notified();
+            if let Err(reason) = self.check(rsm) {
+                return reason;
+            }
+            alarm.await;
+        }
+    }
+
+    /// Fails with the reason if the state is outdated.
+    fn check(&self, rsm: &DynRsm) -> Result<(), String> {
+        self.check_running()?;
+        // An outdated node closes its streams. Their callers would otherwise never move on to another node.
+        if HealthBug::OutdatedStreamsGoOn.is_seeded() {
+            return Ok(());
+        }
+        if let Some(problem) = rsm.raft().problems().own() {
+            return Err(problem);
+        }
+        // The flag is as old as the monitor's last check, and a leader may have been elected since.
+        if self.is_leaderless.load(Ordering::Relaxed) && rsm.raft().status().leader.is_none() {
+            return Err("the node knows no leader".to_owned());
+        }
+        self.check_lag(rsm)
+    }
+
+    /// Fails once the node has begun to stop.
+    pub(super) fn check_running(&self) -> Result<(), String> {
+        if self.is_stopping.load(Ordering::Relaxed) {
+            return Err("the node is stopping".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Checks that the node has applied everything that was committed a while ago.
+    pub(super) fn check_lag(&self, rsm: &DynRsm) -> Result<(), String> {
+        let applied = rsm.applied_index();
+        let behind = self.lag.behind(Instant::now(), applied);
+        if behind < BEHIND_MAX {
+            return Ok(());
+        }
+        let entries = rsm.raft().status().leader_commit_index.saturating_sub(applied);
+        Err(format!("{entries} entries behind the leader, for {} s", behind.as_secs()))
+    }
+}
