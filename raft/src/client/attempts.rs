@@ -16,7 +16,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// would turn that refusal into an unknown outcome.
 const REFUSAL_TIME: Duration = Duration::from_millis(100);
 
-/// The method itself may have returned `unavailable`, and then every copy gets that.
+/// How often a command with an idempotency key is repeated. It needs a limit, because the method itself may have
+/// returned `unavailable`, and then every copy gets that stored reply.
 const KEYED_REPEATS_MAX: usize = 16;
 
 /// How long a call is repeated while it gets no answer.
@@ -84,9 +85,10 @@ pub async fn within<T, E: From<RpcError>>(
 ) -> Result<T, E> {
     match end {
         None => call.await,
-        Some(end) => tokio::time::timeout_at(end, call)
-            .await
-            .unwrap_or_else(|_| Err(RpcError::deadline_exceeded("no answer in time").into())),
+        Some(end) => match tokio::time::timeout_at(end, call).await {
+            Ok(result) => result,
+            Err(_) => Err(RpcError::deadline_exceeded("no answer in time").into()),
+        },
     }
 }
 
@@ -99,8 +101,8 @@ pub struct Pause {
 }
 
 impl Pause {
-    /// Pauses between calls that retry internally, with pauses of their own. Such a call counts as timed out if too
-    /// little time was left for another pause.
+    /// Pauses between calls that are retried at a lower level too. That level gives up once its next pause would pass
+    /// the deadline. So this one also gives up if less than the longest pause is left.
     pub fn after_others() -> Self {
         Self { attempts: 0, least: PAUSE_MAX }
     }
@@ -111,21 +113,29 @@ impl Pause {
         error: RpcError,
         deadline: D,
     ) -> Result<(), GivenUp<D::Missed>> {
-        match error.code() {
-            Code::InvalidArgument
-            | Code::FailedPrecondition
-            | Code::NotFound
-            | Code::PermissionDenied
-            | Code::Unauthenticated => return Err(GivenUp::Invalid(error)),
-            _ => {}
+        if is_permanent(error.code()) {
+            return Err(GivenUp::Invalid(error));
         }
         let pause = BACKOFF.delay(self.attempts);
         self.attempts += 1;
-        let attempt = if error.code() == Code::ResourceExhausted { REFUSAL_TIME } else { Duration::ZERO };
-        deadline.check(Instant::now() + pause.max(self.least) + attempt, error).map_err(GivenUp::Missed)?;
+        let attempt_time = if error.code() == Code::ResourceExhausted { REFUSAL_TIME } else { Duration::ZERO };
+        let time_needed = pause.max(self.least) + attempt_time;
+        deadline.check(Instant::now() + time_needed, error).map_err(GivenUp::Missed)?;
         Box::pin(tokio::time::sleep(pause)).await;
         Ok(())
     }
+}
+
+/// Whether every node would refuse the call in the same way, so that another attempt cannot help.
+fn is_permanent(code: Code) -> bool {
+    matches!(
+        code,
+        Code::InvalidArgument
+            | Code::FailedPrecondition
+            | Code::NotFound
+            | Code::PermissionDenied
+            | Code::Unauthenticated
+    )
 }
 
 /// Repeats a command with an idempotency key while its outcome is unknown.
@@ -133,7 +143,8 @@ pub(super) async fn repeat_with_key<F: Future<Output = RpcResult<Bytes>>>(
     deadline: Option<Instant>,
     submit: impl Fn() -> F,
 ) -> RpcResult<Bytes> {
-    let (mut pause, mut result) = (Pause::after_others(), submit().await);
+    let mut pause = Pause::after_others();
+    let mut result = submit().await;
     for _ in 0..KEYED_REPEATS_MAX {
         match result {
             Err(error) if error.code() == Code::Unavailable && error.executed() == Executed::Unknown => {
@@ -141,13 +152,14 @@ pub(super) async fn repeat_with_key<F: Future<Output = RpcResult<Bytes>>>(
             }
             _ => break,
         }
+        // Whatever the error of this copy says, an earlier one may have taken effect.
         result = submit().await.map_err(RpcError::maybe_executed);
     }
     result
 }
 
 /// Separates a node's temporary failure (the outer error) from the result of the call.
-pub(super) fn judged(replied: RpcResult<Bytes>) -> Result<RpcResult<Bytes>, ReplyErr> {
+pub(super) fn split_node_failure(replied: RpcResult<Bytes>) -> Result<RpcResult<Bytes>, ReplyErr> {
     match replied {
         Err(error) if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted) => {
             Err(error.into())

@@ -2,6 +2,9 @@
 //!
 //! A batch is only a shortcut. A caller whose batch the node refuses, or whose outcome it omits, makes a call of its
 //! own. So an invalid or forbidden command does not fail its neighbours, and the client also works with older nodes.
+//!
+//! Each command of a batch has its own request id, entry and revision, and keeps the request id when it is sent again
+//! alone. As with a lost reply, its outcome is unknown if the session has expired by then.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -55,17 +58,27 @@ pub(crate) struct Attempt<'a> {
 /// The batches of one kind for one node.
 #[derive(Default)]
 pub(crate) struct Batcher {
-    /// Whether it belongs to a follower, and sends `rsm.forward`.
-    is_forwarding: bool,
+    method: BatchMethod,
     /// The number of calls under way, whether in a batch or alone.
     calls: AtomicUsize,
     state: Mutex<State>,
+}
+
+/// The method that carries the batches.
+#[derive(Clone, Copy, Default)]
+enum BatchMethod {
+    /// For a client: `rsm.submit_batch` if the items have request ids, and otherwise `rsm.query_batch`.
+    #[default]
+    SubmitOrQuery,
+    /// For a follower: `rsm.forward`.
+    Forward,
 }
 
 #[derive(Default)]
 struct State {
     /// The batch that still accepts items. Its task owns it, so that its callers notice if the task is dropped.
     open: Weak<Mutex<Batch>>,
+    /// Until then, all calls are sent alone: see [`PAUSE`].
     paused_until: Option<Instant>,
 }
 
@@ -77,7 +90,7 @@ struct Batch {
 }
 
 struct Item {
-    /// A query has none.
+    /// The request id of a command. A query has none.
     ticket: Option<Ticket>,
     text: Box<RawValue>,
     origin: Option<Box<CommandOrigin>>,
@@ -100,7 +113,8 @@ impl Attempt<'_> {
         command: &RawValue,
         maybe_executed: &mut bool,
     ) -> Result<Box<RawValue>, ReplyErr> {
-        let (_counted, ticket) = (self.batcher.map(Batcher::count), Some(ticket));
+        let _counted = self.batcher.map(Batcher::count);
+        let ticket = Some(ticket);
         if let Some(result) = self.in_batch(ticket, None, command, maybe_executed).await {
             return result;
         }
@@ -121,7 +135,10 @@ impl Attempt<'_> {
         }
         let command = ForwardedCommand { ticket, origin: origin.cloned().map(Box::new), command: command.to_owned() };
         let outcome = self.stub.forward(ForwardArgs { commands: vec![command] }).await?.outcomes.pop();
-        outcome.and_then(BatchOutcome::into_result).ok_or_else(|| RpcError::internal("no outcome has come").into())
+        match outcome.and_then(BatchOutcome::into_result) {
+            Some(result) => Ok(result),
+            None => Err(RpcError::internal("no outcome has come").into()),
+        }
     }
 
     /// Sends a query.
@@ -134,7 +151,8 @@ impl Attempt<'_> {
         answer_in(&self.stub.client().invoke_undecoded::<ReplyErr>(RsmStub::QUERY, arguments).await?)
     }
 
-    /// `None` if the item must be sent alone.
+    /// Sends an item in a batch, and returns its result. `None` if it must be sent alone. Sets `maybe_executed` if the
+    /// batch may have run it nevertheless.
     async fn in_batch(
         &self,
         ticket: Option<Ticket>,
@@ -157,8 +175,8 @@ impl Attempt<'_> {
     }
 }
 
-/// The answer in a [`QueryReply`]. Answers that go alone are often long, and the decoder of their type reads them
-/// anyway.
+/// The answer in the JSON of a [`QueryReply`]. In the usual form it is cut out without parsing: answers that go alone
+/// are often long, and the decoder of their type reads them anyway.
 fn answer_in(reply: &Bytes) -> Result<Bytes, ReplyErr> {
     if let Some(answer) = reply.strip_prefix(br#"{"answer":"#).and_then(|rest| rest.strip_suffix(b"}")) {
         return Ok(reply.slice_ref(answer));
@@ -170,8 +188,9 @@ fn answer_in(reply: &Bytes) -> Result<Bytes, ReplyErr> {
 }
 
 impl Batcher {
+    /// A batcher for the commands that a follower forwards.
     pub(crate) fn forwarding() -> Self {
-        Self { is_forwarding: true, ..Self::default() }
+        Self { method: BatchMethod::Forward, ..Self::default() }
     }
 
     fn count(&self) -> Counted<'_> {
@@ -198,10 +217,11 @@ impl Batcher {
         }
         let (caller, batched) = oneshot::channel();
         let item = Item { ticket, text: text.to_owned(), origin: origin.cloned().map(Box::new), caller };
+        // 200 calls under way go in batches of 100, and 40 calls in batches of up to 32.
         let items_max = calls.div_ceil(WAVES).clamp(BATCH_CALLS_MIN, BATCH_ITEMS_MAX);
         if let Some(open) = state.open.upgrade()
             && let mut open = open.lock()
-            && open.items.first().is_some_and(|first| first.session() == item.session())
+            && open.is_open_for(&item)
             && open.items.len() < items_max
             && open.bytes + bytes <= BATCH_BYTES_MAX
         {
@@ -214,15 +234,24 @@ impl Batcher {
         let batch = Arc::new(Mutex::new(Batch { items, bytes }));
         state.open = Arc::downgrade(&batch);
         drop(state);
-        let (stub, is_forwarding) = (stub.clone(), self.is_forwarding);
+        let stub = stub.clone();
+        let method = self.method;
         tokio::spawn(async move {
-            // A runtime with several threads runs a new task before the callers that are ready.
+            // Let the callers that are ready join first. A runtime with several threads would run this task before
+            // them.
             after_others().await;
             // This closes the batch, because nothing is added to an empty one.
             let items = std::mem::take(&mut batch.lock().items);
-            send(&stub, items, if is_forwarding { forward_all } else { submit_or_ask_all }).await;
+            send(&stub, items, method).await;
         });
         Some(batched)
+    }
+}
+
+impl Batch {
+    /// Whether the batch has not been sent yet, and belongs to the session of this item.
+    fn is_open_for(&self, item: &Item) -> bool {
+        self.items.first().is_some_and(|first| first.session() == item.session())
     }
 }
 
@@ -232,14 +261,9 @@ impl Item {
     }
 }
 
-type BatchCall<'a> = BoxFuture<'a, Result<BatchReply, ReplyErr>>;
-
-fn forward_all(stub: &RsmStub, commands: Vec<ForwardedCommand>) -> BatchCall<'_> {
-    stub.forward(ForwardArgs { commands })
-}
-
-fn submit_or_ask_all(stub: &RsmStub, items: Vec<ForwardedCommand>) -> BatchCall<'_> {
-    // `answered_below` only grows, so the greatest holds for all tickets.
+/// Sends the items as commands if they have request ids, and otherwise as queries.
+fn submit_or_query(stub: &RsmStub, items: Vec<ForwardedCommand>) -> BoxFuture<'_, Result<BatchReply, ReplyErr>> {
+    // `answered_below` only grows, so the greatest holds for all request ids.
     let newest = items.iter().filter_map(|item| item.ticket).max_by_key(|ticket| ticket.answered_below);
     let texts = items.into_iter().map(|ForwardedCommand { ticket, command, .. }| NumberedCommand {
         number: ticket.map_or(0, |ticket| ticket.number),
@@ -249,16 +273,19 @@ fn submit_or_ask_all(stub: &RsmStub, items: Vec<ForwardedCommand>) -> BatchCall<
         Some(Ticket { session, answered_below, .. }) => {
             stub.submit_batch(SubmitBatchArgs { session, answered_below, commands: texts.collect() })
         }
-        None => stub.query_batch(QueryBatchArgs { questions: texts.map(|it| it.command).collect() }),
+        None => stub.query_batch(QueryBatchArgs { questions: texts.map(|text| text.command).collect() }),
     }
 }
 
 /// Sends a batch, and passes each outcome to its caller. The call ends when the last caller gives up.
-async fn send(stub: &RsmStub, mut items: Vec<Item>, call: fn(&RsmStub, Vec<ForwardedCommand>) -> BatchCall<'_>) {
+async fn send(stub: &RsmStub, mut items: Vec<Item>, method: BatchMethod) {
     items.retain(|item| !item.caller.is_closed());
     let split = |Item { ticket, text, origin, caller }| (caller, ForwardedCommand { ticket, origin, command: text });
     let (mut callers, items): (Vec<_>, _) = items.into_iter().map(split).unzip();
-    let call = call(stub, items);
+    let call = match method {
+        BatchMethod::SubmitOrQuery => submit_or_query(stub, items),
+        BatchMethod::Forward => stub.forward(ForwardArgs { commands: items }),
+    };
     let abandoned = async {
         for caller in &mut callers {
             caller.closed().await;
@@ -269,25 +296,37 @@ async fn send(stub: &RsmStub, mut items: Vec<Item>, call: fn(&RsmStub, Vec<Forwa
         () = abandoned => return,
         replied = call => replied,
     };
-    let mut outcomes = replied.and_then(|BatchReply { outcomes }| {
-        if outcomes.len() == callers.len() {
-            return Ok(outcomes.into_iter());
+    let error = match replied {
+        Ok(BatchReply { outcomes }) if outcomes.len() == callers.len() => {
+            for (caller, outcome) in callers.into_iter().zip(outcomes) {
+                // The caller may have given up.
+                let _ = caller.send(Batched::Answered(outcome));
+            }
+            return;
         }
-        let message = format!("the node has sent {} outcomes for a batch of {}", outcomes.len(), callers.len());
-        Err(RpcError::internal(message).into())
-    });
+        Ok(BatchReply { outcomes }) => {
+            let message = format!("the node has sent {} outcomes for a batch of {}", outcomes.len(), callers.len());
+            ReplyErr::from(RpcError::internal(message))
+        }
+        Err(error) => error,
+    };
     for caller in callers {
-        let _gone = caller.send(match &mut outcomes {
-            Ok(outcomes) => Batched::Answered(outcomes.next().unwrap_or(BatchOutcome::Omitted)),
+        let _ = caller.send(Batched::after_failure(&error));
+    }
+}
+
+impl Batched {
+    /// What the failure of a whole batch means for one of its items.
+    fn after_failure(error: &ReplyErr) -> Self {
+        match error {
             // These are about the node or the session, and so about each item.
-            Err(
-                error @ (ReplyErr::WrongLeader { .. }
-                | ReplyErr::NoAnswer { submitted: true, .. }
-                | ReplyErr::NoSession),
-            ) => Batched::Answered(Err(error.clone()).into()),
-            Err(error) if error.may_be_submitted() => Batched::Answered(BatchOutcome::Omitted),
-            Err(_) => Batched::Refused,
-        });
+            ReplyErr::WrongLeader { .. } | ReplyErr::NoAnswer { submitted: true, .. } | ReplyErr::NoSession => {
+                Self::Answered(BatchOutcome::Error(Box::new(error.clone())))
+            }
+            // Another item may have caused any other error, so this one is sent again alone.
+            _ if error.may_be_submitted() => Self::Answered(BatchOutcome::Omitted),
+            _ => Self::Refused,
+        }
     }
 }
 

@@ -71,9 +71,11 @@ impl Schedule {
     /// Whether it is time to ask. Only one caller gets `true`; the next time comes [`ASK_EVERY`] later.
     fn begin(&self, now_ms: u64) -> bool {
         let due_ms = self.due_ms.load(Ordering::Relaxed);
+        if now_ms < due_ms {
+            return false;
+        }
         let next_ms = now_ms + millis(ASK_EVERY);
-        let order = Ordering::Relaxed;
-        now_ms >= due_ms && self.due_ms.compare_exchange(due_ms, next_ms, order, order).is_ok()
+        self.due_ms.compare_exchange(due_ms, next_ms, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 
     /// The list was lost. If something has called for another one meanwhile, that stays due at once.
@@ -90,18 +92,19 @@ impl Schedule {
 impl Discovery {
     /// Uses these clients, and no others.
     pub fn with_clients(clients: impl IntoIterator<Item = RpcClient>) -> Self {
-        Self::new(clients.into_iter().map(|client| Endpoint::new(client, None, true)), None)
+        Self::new(clients.into_iter().map(|client| Endpoint::given(client, None)), None)
     }
 
     /// Begins with these URLs, and learns the others from the nodes there.
     pub fn with_urls(urls: impl IntoIterator<Item = String>, connect: Connect) -> Self {
-        let given: Vec<_> = urls.into_iter().map(|url| Endpoint::new(connect(&url), url.parse().ok(), true)).collect();
+        let given: Vec<_> = urls.into_iter().map(|url| Endpoint::given(connect(&url), url.parse().ok())).collect();
         Self::new(given, Some(connect))
     }
 
     fn new(given: impl IntoIterator<Item = Endpoint>, connect: Option<Connect>) -> Self {
         let endpoints = Endpoints::new(given);
         Self {
+            // Clusters are compared only among several URLs.
             is_settled: AtomicBool::new(connect.is_none() || endpoints.all().len() == 1),
             endpoints: RwLock::new(endpoints),
             connect,
@@ -120,8 +123,8 @@ impl Discovery {
         self.endpoints.write()
     }
 
+    /// The milliseconds since the client was created. It is at least 1, because endpoints use 0 for "never".
     fn now_ms(&self) -> u64 {
-        // 0 means never.
         millis(self.created.elapsed()).max(1)
     }
 
@@ -140,6 +143,7 @@ impl Discovery {
         self.read().cluster_id()
     }
 
+    /// Whether calls can go ahead without [`Discovery::settle`].
     pub(super) fn is_settled(&self) -> bool {
         self.is_settled.load(Ordering::Relaxed)
     }
@@ -151,24 +155,32 @@ impl Discovery {
     pub(super) async fn settle(self: &Arc<Self>) -> RpcResult<()> {
         let mut settling = self.settling();
         let settled = settling.wait_for(Option::is_some).await;
-        // The runtime may be shutting down.
-        settled.map_or(Ok(()), |settled| settled.clone().unwrap_or(Ok(())))
+        match settled.as_deref() {
+            Ok(Some(result)) => result.clone(),
+            // The task was dropped, as when its runtime shuts down.
+            Ok(None) | Err(_) => Ok(()),
+        }
     }
 
     /// The result of the comparison that is under way, or else of a new one.
     fn settling(self: &Arc<Self>) -> watch::Receiver<Option<RpcResult<()>>> {
         let mut settling = self.settling.lock();
-        if let Some(running) =
-            settling.as_ref().filter(|running| running.borrow().is_none() && running.has_changed().is_ok())
-        {
-            return running.clone();
+        if let Some(running) = &*settling {
+            let has_result = running.borrow().is_some();
+            let is_task_alive = running.has_changed().is_ok();
+            if !has_result && is_task_alive {
+                return running.clone();
+            }
         }
         let (settled, running) = watch::channel(None);
         let discovery = self.clone();
         tokio::spawn(async move {
             let identified = discovery.identify(None, FIRST_ANSWER_TIME, Endpoint::is_confirmed).await;
-            discovery.is_settled.fetch_or(identified == Ok(true), Ordering::Relaxed);
-            settled.send_replace(Some(identified.map(drop)));
+            let has_answer = identified == Ok(true);
+            if has_answer {
+                discovery.is_settled.store(true, Ordering::Relaxed);
+            }
+            settled.send_replace(Some(identified.map(|_| ())));
         });
         settling.insert(running).clone()
     }
@@ -223,7 +235,8 @@ impl Discovery {
         }
     }
 
-    /// The endpoint of the node with this id, which the node at `from` has named as the leader.
+    /// The endpoint of the node with this id, which the node at `from` has named as the leader. If none is known, asks
+    /// the other endpoints for their ids until `until`.
     pub(super) async fn find(
         &self,
         id: NodeId,
@@ -235,22 +248,23 @@ impl Discovery {
         if let Some(found) = with_id() {
             return Some(found);
         }
-        // A node that hangs must leave time for the list.
+        // Each step gets half of the time that is left, so that a node that hangs leaves time for the next step.
         let time = || until.saturating_duration_since(Instant::now()) / 2;
         let look = async {
             let _finding = self.finding.lock().await;
             if with_id().is_none() {
-                self.identify(Some(id), time(), |it| it.is_given && !std::ptr::eq(it, from)).await?;
+                self.identify(Some(id), time(), |other| other.is_given && !std::ptr::eq(other, from)).await?;
             }
             if with_id().is_none() && search == Search::Members {
                 if let Some(list) = self.list(from).await {
                     self.follow(&list);
                 }
-                self.identify(Some(id), time(), |it| !it.is_given).await?;
+                self.identify(Some(id), time(), |other| !other.is_given).await?;
             }
             Ok::<_, RpcError>(())
         };
-        let _found = timeout_at(until, look).await;
+        // However the search ends, what it has found is in the endpoints.
+        let _ = timeout_at(until, look).await;
         with_id()
     }
 
@@ -266,41 +280,19 @@ impl Discovery {
         among: impl Fn(&Endpoint) -> bool,
     ) -> RpcResult<bool> {
         let mut asked = tokio::task::JoinSet::new();
-        let endpoints: Vec<_> = {
-            let known = self.read();
-            // All clusters are compared until the client has one.
-            let compares = wanted.is_none() && known.cluster_id().is_none();
-            let is_asked = |it: &&Arc<Endpoint>| {
-                among(it) && (compares || (!it.is_balancer() && (it.id().is_none() || it.id() == wanted)))
-            };
-            known.all().iter().filter(is_asked).cloned().collect()
-        };
-        for endpoint in endpoints {
+        for endpoint in self.endpoints_to_identify(wanted, among) {
             asked.spawn(async move {
-                let answer = async {
-                    for _ in 0..ASK_TIMES {
-                        match endpoint.rsm().status().await {
-                            Ok(status) => return Some(Some(Server::Node(Box::new(status)))),
-                            Err(error) => match error.code() {
-                                Code::Unimplemented => return Some(Some(Server::Alone)),
-                                // The node reveals its identity only to some callers.
-                                Code::Unauthenticated | Code::PermissionDenied => return Some(None),
-                                _ => {}
-                            },
-                        }
-                    }
-                    None
-                };
-                let server = timeout(time, answer).await.ok().flatten()?;
+                let answer = timeout(time, ask_identity(&endpoint)).await.ok().flatten()?;
                 endpoint.note_answer();
-                Some((endpoint, server))
+                Some((endpoint, answer))
             });
         }
-        let (mut has_answer, mut found) = (false, Vec::new());
-        while let Some(answer) = asked.join_next().await {
-            let Ok(Some((endpoint, server))) = answer else { continue };
+        let mut has_answer = false;
+        let mut found = Vec::new();
+        while let Some(joined) = asked.join_next().await {
+            let Ok(Some((endpoint, answer))) = joined else { continue };
             has_answer = true;
-            let Some(server) = server else { continue };
+            let IdentityAnswer::Revealed(server) = answer else { continue };
             let is_wanted = wanted.is_some() && wanted == server.id();
             found.push((endpoint, server));
             if is_wanted {
@@ -314,6 +306,19 @@ impl Discovery {
         Ok(has_answer)
     }
 
+    /// The endpoints that [`Discovery::identify`] asks, of those that `among` accepts.
+    fn endpoints_to_identify(&self, wanted: Option<NodeId>, among: impl Fn(&Endpoint) -> bool) -> Vec<Arc<Endpoint>> {
+        let known = self.read();
+        // Until the client has a cluster, it compares the clusters of all endpoints.
+        let compares_clusters = wanted.is_none() && known.cluster_id().is_none();
+        let needs_id = |endpoint: &Endpoint| {
+            let is_unknown_or_wanted = endpoint.id().is_none() || endpoint.id() == wanted;
+            is_unknown_or_wanted && !endpoint.is_balancer()
+        };
+        let is_asked = |endpoint: &&Arc<Endpoint>| among(endpoint) && (compares_clusters || needs_id(endpoint));
+        known.all().iter().filter(is_asked).cloned().collect()
+    }
+
     /// Probes lost endpoints and asks the node at `from` for the members, if that is due. Both run in the background,
     /// while the caller calls the same node.
     pub(super) fn keep_up(self: &Arc<Self>, from: &Arc<Endpoint>, now: Instant) {
@@ -325,13 +330,16 @@ impl Discovery {
         if self.connect.is_none() {
             return;
         }
-        let (discovery, from) = (self.clone(), from.clone());
+        let discovery = self.clone();
+        let from = from.clone();
         tokio::spawn(async move {
             // The list is fetched at once, because `from` may soon be gone. It is used last: by then the client knows
             // which of the members it can already reach at a URL of the caller.
             let (list, identified) =
                 tokio::join!(discovery.list(&from), discovery.identify(None, ANSWER_TIME, Endpoint::is_confirmed));
-            if let (Some(list), Ok(_)) = (list, identified) {
+            if identified.is_ok()
+                && let Some(list) = list
+            {
                 discovery.follow(&list);
                 discovery.probe(list.leader);
             }
@@ -340,20 +348,29 @@ impl Discovery {
 
     /// Probes the endpoints that calls avoid. Calls are no longer forwarded once `leader` has answered.
     fn probe(self: &Arc<Self>, leader: Option<NodeId>) {
-        for avoided in self.read().all().iter().filter(|endpoint| endpoint.begin_probe(self.now_ms())) {
-            let (discovery, avoided) = (self.clone(), avoided.clone());
+        for endpoint in self.read().all() {
+            let is_due = endpoint.begin_probe(self.now_ms());
+            if !is_due {
+                continue;
+            }
+            let discovery = self.clone();
+            let avoided = endpoint.clone();
             tokio::spawn(timeout(ANSWER_TIME, async move {
                 avoided.probe().await;
-                if leader.is_some() && avoided.id() == leader && avoided.is_reachable(discovery.now_ms()) {
+                let is_leader = leader.is_some() && avoided.id() == leader;
+                if is_leader && avoided.is_reachable(discovery.now_ms()) {
                     discovery.current().stop_forwarding();
                 }
             }));
         }
     }
 
-    /// Fetches the list of members.
+    /// Fetches the list of members. `None` if that fails, or if the client could not connect to new URLs anyway.
     async fn list(&self, from: &Endpoint) -> Option<MemberList> {
-        self.connect.as_ref()?;
+        let can_connect = self.connect.is_some();
+        if !can_connect {
+            return None;
+        }
         match timeout(ANSWER_TIME, MembersStub::new(from.client()).list()).await {
             Ok(Ok(list)) => Some(list),
             Ok(Err(MemberErr::NoAnswer { .. })) | Err(_) => {
@@ -370,6 +387,28 @@ impl Discovery {
             self.write().follow(list, connect, self.now_ms());
         }
     }
+}
+
+/// The answer of a server that was asked what it is.
+enum IdentityAnswer {
+    Revealed(Server),
+    /// The server is there, but reveals its identity only to other callers.
+    Denied,
+}
+
+/// Asks the server at an endpoint what it is. `None` if all [`ASK_TIMES`] calls fail.
+async fn ask_identity(endpoint: &Endpoint) -> Option<IdentityAnswer> {
+    for _ in 0..ASK_TIMES {
+        match endpoint.rsm().status().await {
+            Ok(status) => return Some(IdentityAnswer::Revealed(Server::Node(Box::new(status)))),
+            Err(error) => match error.code() {
+                Code::Unimplemented => return Some(IdentityAnswer::Revealed(Server::Alone)),
+                Code::Unauthenticated | Code::PermissionDenied => return Some(IdentityAnswer::Denied),
+                _ => {}
+            },
+        }
+    }
+    None
 }
 
 #[cfg(test)]

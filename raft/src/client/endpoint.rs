@@ -54,7 +54,9 @@ pub struct Endpoint {
     is_gone: AtomicBool,
     /// Until then, the node forwards calls to the leader.
     forwards_until_ms: AtomicU64,
+    /// Whether it does so as [`Forwarding::ByName`].
     forwards_by_name: AtomicBool,
+    /// The last change of the connections to a load balancer.
     reconnected_ms: AtomicU64,
     /// The first call without an answer since the last answer.
     silent_since_ms: AtomicU64,
@@ -79,8 +81,8 @@ impl Clients {
 /// How commands reach the leader through another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Forwarding {
-    /// In `rsm.submit`, so that they can be repeated.
-    WithTickets,
+    /// In `rsm.submit`, with their request ids, so that they can be repeated.
+    WithRequestIds,
     /// As calls of the service itself, for nodes of earlier releases and for servers without a cluster.
     ByName,
 }
@@ -92,15 +94,21 @@ impl fmt::Debug for Endpoint {
 }
 
 impl Endpoint {
-    pub(super) fn new(client: RpcClient, url: Option<ServerUrl>, is_given: bool) -> Self {
+    /// An endpoint from a list of members. Calls avoid it until it has answered a probe.
+    pub(super) fn learned(client: RpcClient, url: ServerUrl) -> Self {
+        Self { is_given: false, is_confirmed: AtomicBool::new(false), ..Self::given(client, Some(url)) }
+    }
+
+    /// An endpoint that the caller has named. Calls may go there at once.
+    pub(super) fn given(client: RpcClient, url: Option<ServerUrl>) -> Self {
         Self {
             url,
-            is_given,
+            is_given: true,
             clients: RwLock::new(Clients::new(client)),
             commands: Batcher::default(),
             queries: Batcher::default(),
             is_in_cluster: AtomicBool::new(false),
-            is_confirmed: AtomicBool::new(is_given),
+            is_confirmed: AtomicBool::new(true),
             is_listed: AtomicBool::new(false),
             is_balancer: AtomicBool::new(false),
             id: AtomicU64::new(0),
@@ -122,6 +130,7 @@ impl Endpoint {
         RsmStub::new(self.client())
     }
 
+    /// A client whose calls ask the node to forward them to the leader.
     pub(super) fn forwarding_client(&self) -> RpcClient {
         self.clients.read().forwarding.clone()
     }
@@ -143,7 +152,7 @@ impl Endpoint {
         self.url.is_some() && !self.is_listed.load(Ordering::Relaxed)
     }
 
-    /// Leaves the node that a load balancer has picked for the WebSockets.
+    /// Opens new WebSockets if the URL may be a load balancer, so that it can pick another node.
     pub(super) fn reconnect(&self, now_ms: u64) {
         if self.may_be_balancer() && begin_if_due(&self.reconnected_ms, RECONNECT_INTERVAL, now_ms) {
             self.replace_clients(CallOptions::new());
@@ -159,14 +168,17 @@ impl Endpoint {
     /// and the id of the cluster.
     pub(super) async fn forward(&self, mut call: Call) -> RpcResult<Bytes> {
         let client = self.client();
-        let own = std::mem::replace(Arc::make_mut(&mut call.headers), client.headers().clone());
-        Arc::make_mut(&mut call.headers).extend(own);
+        let headers = Arc::make_mut(&mut call.headers);
+        let of_call = std::mem::replace(headers, client.headers().clone());
+        // Where both have a header, that of the call replaces that of the endpoint.
+        headers.extend(of_call);
         client.forward(call).await
     }
 
     /// The id of the node, if it is known.
     pub(super) fn id(&self) -> Option<NodeId> {
-        Some(self.id.load(Ordering::Relaxed)).filter(|id| *id > 0 && !self.is_balancer())
+        let id = self.id.load(Ordering::Relaxed);
+        if id == 0 || self.is_balancer() { None } else { Some(id) }
     }
 
     pub(super) fn set_id(&self, id: NodeId) {
@@ -184,7 +196,8 @@ impl Endpoint {
         self.is_balancer.load(Ordering::Relaxed)
     }
 
-    /// Notes that the node which has answered is not the one with this id.
+    /// Notes that the node which has answered is not the one with this id. If that one has answered here before, the
+    /// URL leads to several nodes, unless it is a member's.
     pub(super) fn note_other_than(&self, id: NodeId) {
         if self.id() == Some(id) {
             self.set_id(0);
@@ -205,12 +218,18 @@ impl Endpoint {
         self.is_gone.store(is_gone, Ordering::Relaxed);
     }
 
-    /// How the node forwards commands to the leader, if it currently does.
+    /// How the node forwards commands to the leader, if it currently does. `now_ms` is a function, so that the usual
+    /// call reads no clock.
     pub(super) fn forwarding(&self, now_ms: impl FnOnce() -> u64) -> Option<Forwarding> {
         let until_ms = self.forwards_until_ms.load(Ordering::Relaxed);
-        let how =
-            || if self.forwards_by_name.load(Ordering::Relaxed) { Forwarding::ByName } else { Forwarding::WithTickets };
-        (until_ms > 0 && now_ms() < until_ms).then(how)
+        if until_ms == 0 || now_ms() >= until_ms {
+            return None;
+        }
+        if self.forwards_by_name.load(Ordering::Relaxed) {
+            Some(Forwarding::ByName)
+        } else {
+            Some(Forwarding::WithRequestIds)
+        }
     }
 
     /// Lets the node forward calls for a while.
@@ -246,12 +265,17 @@ impl Endpoint {
     /// Notes that a connection broke during a call, which also happens at nodes that are reachable. Returns whether the
     /// endpoint has become silent.
     pub(super) fn note_break(&self, now_ms: u64) -> bool {
-        self.broken.fetch_add(1, Ordering::Relaxed) + 1 >= BROKEN_MAX && self.note_silence(now_ms)
+        let broken_in_a_row = self.broken.fetch_add(1, Ordering::Relaxed) + 1;
+        if broken_in_a_row < BROKEN_MAX {
+            return false;
+        }
+        self.note_silence(now_ms)
     }
 
     /// Notes that the node has not answered a call. Returns whether the endpoint has become silent.
     pub(super) fn note_silence(&self, now_ms: u64) -> bool {
         let since_ms = self.silent_since_ms.load(Ordering::Relaxed);
+        // An endpoint that has got another chance starts a new silence, so that it can be lost again.
         let begins = since_ms == 0 || now_ms.saturating_sub(since_ms) > millis(LOST_AFTER + LOST_FOR);
         if begins {
             self.silent_since_ms.store(now_ms, Ordering::Relaxed);
@@ -259,11 +283,12 @@ impl Endpoint {
         begins
     }
 
+    /// Whether calls may go here now.
     pub(super) fn is_reachable(&self, now_ms: u64) -> bool {
         self.is_confirmed() && !self.is_lost(now_ms)
     }
 
-    /// Whether the node has answered nothing for a while.
+    /// Whether the node has been silent for [`LOST_AFTER`], and has not got another chance yet: from 1.5 s to 11.5 s.
     fn is_lost(&self, now_ms: u64) -> bool {
         let since_ms = self.silent_since_ms.load(Ordering::Relaxed);
         let silent_ms = now_ms.saturating_sub(since_ms);
@@ -272,7 +297,10 @@ impl Endpoint {
 
     /// Whether calls avoid the endpoint, and it is due for a probe. Only one caller gets `true`.
     pub(super) fn begin_probe(&self, now_ms: u64) -> bool {
-        !self.is_reachable(now_ms) && !self.is_gone() && begin_if_due(&self.probed_ms, PROBE_INTERVAL, now_ms)
+        if self.is_reachable(now_ms) || self.is_gone() {
+            return false;
+        }
+        begin_if_due(&self.probed_ms, PROBE_INTERVAL, now_ms)
     }
 
     /// Asks whether the node is back. Calls avoid a lost endpoint, so they would not notice. After a rolling restart, a
@@ -290,9 +318,12 @@ impl Endpoint {
     }
 }
 
-/// Whether `interval` has passed since `last_ms`, which then becomes `now_ms`.
+/// Whether `interval` has passed since `last_ms`, which then becomes `now_ms`. Of concurrent callers, one gets `true`.
 fn begin_if_due(last_ms: &AtomicU64, interval: Duration, now_ms: u64) -> bool {
-    let if_due = |last_ms| (last_ms == 0 || now_ms >= last_ms + millis(interval)).then_some(now_ms);
+    let if_due = |last_ms| {
+        let is_due = last_ms == 0 || now_ms >= last_ms + millis(interval);
+        is_due.then_some(now_ms)
+    };
     last_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, if_due).is_ok()
 }
 

@@ -23,7 +23,7 @@ const LEARNED_MAX: usize = 64;
 
 /// The endpoints.
 ///
-/// Invariant: there is at least one, and `current` is the place of one.
+/// Invariant: there is at least one, and `current` is the position of one.
 pub(super) struct Endpoints {
     all: Vec<Arc<Endpoint>>,
     /// The endpoint that is called first: that of the leader, as far as the client knows.
@@ -73,6 +73,7 @@ impl Endpoints {
     pub(super) fn new(given: impl IntoIterator<Item = Endpoint>) -> Self {
         let all: Vec<_> = given.into_iter().map(Arc::new).collect();
         assert!(!all.is_empty(), "a client needs at least one server to call");
+        // The leader is unknown yet, so any endpoint is as good as another.
         let current = fastrand::usize(..all.len());
         Self { all, current, cluster_id: None, seen: BTreeMap::new(), newest: None }
     }
@@ -80,7 +81,9 @@ impl Endpoints {
     /// Keeps the client to one cluster from now on: nodes of others refuse its calls.
     fn keep_to(&mut self, cluster_id: ClusterId) {
         self.cluster_id = Some(cluster_id);
-        self.all.iter().for_each(|endpoint| endpoint.keep_to(cluster_id));
+        for endpoint in &self.all {
+            endpoint.keep_to(cluster_id);
+        }
     }
 
     /// The cluster that the client uses, if it knows one.
@@ -98,11 +101,17 @@ impl Endpoints {
         }
         for (endpoint, server) in found {
             let Server::Node(status) = server else { continue };
-            let is_foreign =
-                self.cluster_id.is_some() && status.cluster_id.is_some_and(|it| Some(it) != self.cluster_id);
-            endpoint.set_id(if is_foreign { 0 } else { status.id });
+            let is_of_other_cluster = match (self.cluster_id, status.cluster_id) {
+                (Some(ours), Some(theirs)) => ours != theirs,
+                _ => false,
+            };
+            // An id means nothing outside its cluster, so the endpoint gets 0 for "unknown".
+            endpoint.set_id(if is_of_other_cluster { 0 } else { status.id });
         }
-        if let (None, Some(Some(cluster_id))) = (self.cluster_id, self.seen.values().next().copied()) {
+        // The comparison has passed, so all servers that were seen agree, and the first one speaks for all.
+        if self.cluster_id.is_none()
+            && let Some(&Some(cluster_id)) = self.seen.values().next()
+        {
             self.begin_with(found);
             self.keep_to(cluster_id);
         }
@@ -134,8 +143,8 @@ impl Endpoints {
     fn begin_with(&mut self, found: &[(Arc<Endpoint>, Server)]) {
         let nodes = || found.iter().filter_map(|(endpoint, server)| Some((endpoint, server.status()?)));
         let leader = nodes().find_map(|(_, status)| status.leader);
-        let leads = nodes().find(|(_, status)| Some(status.id) == leader);
-        if let Some((first, _)) = leads.or_else(|| nodes().next()) {
+        let leading_node = nodes().find(|(_, status)| Some(status.id) == leader);
+        if let Some((first, _)) = leading_node.or_else(|| nodes().next()) {
             self.prefer(first);
         }
     }
@@ -162,29 +171,35 @@ impl Endpoints {
             return false;
         }
         let count = self.all.len();
+        // All positions, from the one after the current one round to the current one itself.
         let following = || (1..=count).map(|step| (self.current + step) % count);
-        let usable = following().find(|place| self.is_usable(&self.all[*place], now_ms));
+        let usable = following().find(|position| self.is_usable(&self.all[*position], now_ms));
         // Without a usable endpoint, try them all: another node may have taken over the URL of one that has left.
-        self.current =
-            usable.or_else(|| following().find(|place| self.all[*place].is_confirmed())).unwrap_or(self.current);
+        let confirmed = || following().find(|position| self.all[*position].is_confirmed());
+        if let Some(next) = usable.or_else(confirmed) {
+            self.current = next;
+        }
         true
     }
 
     /// Calls this endpoint first. Returns whether the client still has it.
     pub(super) fn prefer(&mut self, endpoint: &Arc<Endpoint>) -> bool {
-        let place = self.all.iter().position(|known| Arc::ptr_eq(known, endpoint));
-        self.current = place.unwrap_or(self.current);
-        place.is_some()
+        let Some(position) = self.position_of(endpoint) else { return false };
+        self.current = position;
+        true
+    }
+
+    fn position_of(&self, endpoint: &Arc<Endpoint>) -> Option<usize> {
+        self.all.iter().position(|known| Arc::ptr_eq(known, endpoint))
     }
 
     /// The endpoint at which to call the node with this id, unless all of its endpoints are lost.
     pub(super) fn with_id(&self, id: NodeId, now_ms: u64) -> Option<&Arc<Endpoint>> {
-        let is_usable = |endpoint: &&Arc<Endpoint>| endpoint.id() == Some(id) && endpoint.is_reachable(now_ms);
-        let mut usable = self.all.iter().filter(is_usable);
-        // Those that the caller has named come first.
-        usable.next()
+        // Those that the caller has named come first in the list, and so are preferred.
+        self.all.iter().find(|endpoint| endpoint.id() == Some(id) && endpoint.is_reachable(now_ms))
     }
 
+    /// Whether an endpoint is worth a call: its node is a member and answers, and has no better endpoint.
     fn is_usable(&self, endpoint: &Arc<Endpoint>, now_ms: u64) -> bool {
         let is_first_choice = |id| self.with_id(id, now_ms).is_none_or(|first| Arc::ptr_eq(first, endpoint));
         !endpoint.is_gone() && endpoint.is_reachable(now_ms) && endpoint.id().is_none_or(is_first_choice)
@@ -198,17 +213,44 @@ impl Endpoints {
         }
         let ids = list.members.iter().map(|member| member.id).collect();
         self.newest = Some(Newest { cluster_id: list.cluster_id, index: list.index, ids });
-        let url = |member: &MemberInfo| member.url.as_deref()?.parse::<ServerUrl>().ok();
-        let members: Vec<_> = list.members.iter().filter_map(|it| Some((it, url(it)?))).collect();
         let current = self.current().clone();
+        self.replace_learned(list, connect);
+        self.mark_gone();
+        let leader = list.leader.and_then(|leader| self.with_id(leader, now_ms));
+        if leader.is_some() {
+            // Calls are forwarded only while the leader is out of reach.
+            current.stop_forwarding();
+        }
+        self.current = self.position_to_call(&current, leader);
+    }
+
+    /// Where calls go after the list has changed: to the endpoint that they went to before, or else to the leader, or
+    /// else to any member that has answered.
+    fn position_to_call(&self, previous: &Arc<Endpoint>, leader: Option<&Arc<Endpoint>>) -> usize {
+        if let Some(position) = self.position_of(previous)
+            && !previous.is_gone()
+        {
+            return position;
+        }
+        if let Some(position) = leader.and_then(|leader| self.position_of(leader)) {
+            return position;
+        }
+        self.all.iter().position(|endpoint| !endpoint.is_gone() && endpoint.is_confirmed()).unwrap_or(0)
+    }
+
+    /// Forgets the learned endpoints that are not on a list, and learns its new URLs. The caller must set `current`
+    /// afterwards, because positions change.
+    fn replace_learned(&mut self, list: &MemberList, connect: impl Fn(&str) -> RpcClient) {
+        let url = |member: &MemberInfo| member.url.as_deref()?.parse::<ServerUrl>().ok();
+        let members: Vec<_> = list.members.iter().filter_map(|member| Some((member, url(member)?))).collect();
         // Outdated endpoints go first, so that they take no room from new ones.
-        let is_listed = |it: &Endpoint| members.iter().any(|(_, url)| it.url.as_ref() == Some(url));
+        let is_listed = |endpoint: &Endpoint| members.iter().any(|(_, url)| endpoint.url.as_ref() == Some(url));
         self.all.retain(|endpoint| endpoint.is_given || is_listed(endpoint));
         for (member, url) in members {
             if let Some(known) = self.all.iter().find(|endpoint| endpoint.url.as_ref() == Some(&url)) {
                 known.set_member(member.id);
             } else if will_vote(member) && self.learned() < LEARNED_MAX {
-                let endpoint = Endpoint::new(connect(url.as_str()), Some(url), false);
+                let endpoint = Endpoint::learned(connect(url.as_str()), url);
                 endpoint.set_member(member.id);
                 if let Some(cluster_id) = self.cluster_id {
                     endpoint.keep_to(cluster_id);
@@ -216,17 +258,6 @@ impl Endpoints {
                 self.all.push(Arc::new(endpoint));
             }
         }
-        self.mark_gone();
-        let place = |wanted: &dyn Fn(&Arc<Endpoint>) -> bool| self.all.iter().position(wanted);
-        let leader = list.leader.and_then(|leader| self.with_id(leader, now_ms));
-        if leader.is_some() {
-            // Calls are forwarded only while the leader is out of reach.
-            current.stop_forwarding();
-        }
-        let stays = place(&|endpoint| Arc::ptr_eq(endpoint, &current) && !endpoint.is_gone());
-        let leads = || leader.and_then(|leader| place(&|endpoint| Arc::ptr_eq(endpoint, leader)));
-        let any = || place(&|endpoint| !endpoint.is_gone() && endpoint.is_confirmed());
-        self.current = stays.or_else(leads).or_else(any).unwrap_or(0);
     }
 
     /// Marks the endpoints of nodes that have left the cluster.
@@ -237,6 +268,7 @@ impl Endpoints {
         }
     }
 
+    /// The number of endpoints that come from lists of members.
     fn learned(&self) -> usize {
         self.all.iter().filter(|endpoint| !endpoint.is_given).count()
     }
@@ -282,7 +314,7 @@ mod tests {
 
     /// A client that was given the URLs of nodes 1 to 3.
     fn given() -> Endpoints {
-        let endpoint = |url: String| Endpoint::new(connect(&url), url.parse().ok(), true);
+        let endpoint = |url: String| Endpoint::given(connect(&url), url.parse().ok());
         Endpoints::new((1..=3).map(url).map(endpoint))
     }
 
@@ -420,9 +452,9 @@ mod tests {
         let mut endpoints = given();
         let mut with_learners = list(1, &[(1, &url(1)), (4, &url(4)), (5, &url(5)), (6, &url(6))]);
         let goals = [(1, Goal::Vote), (2, Goal::Replace(2)), (3, Goal::Learn)];
-        for (place, goal) in goals {
-            with_learners.members[place].role = MemberRole::Learner;
-            with_learners.members[place].goal = Some(goal);
+        for (position, goal) in goals {
+            with_learners.members[position].role = MemberRole::Learner;
+            with_learners.members[position].goal = Some(goal);
         }
         endpoints.follow(&with_learners, connect, 1);
         assert_eq!(urls(&endpoints), [1, 2, 3, 4, 5].map(url));

@@ -31,8 +31,9 @@ const TRIES_PER_NODE: usize = 3;
 /// gives it a single try. If they name it for longer, it is probably alive behind a network that loses calls.
 const SUSPECT_TIME: Duration = Duration::from_millis(400);
 
-/// How often a client sees several clusters before its call fails, and the pause between.
+/// How often a client sees several clusters before a call with a deadline fails.
 const REFUSALS_MAX: usize = 3;
+/// The pause before it compares the clusters again.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// The value of `Connection` that keeps a connection out of the pool.
@@ -53,7 +54,7 @@ pub struct Router {
 /// How a node is called.
 #[derive(Debug)]
 pub enum Route {
-    /// By the `rsm` methods, in which commands have tickets.
+    /// By the `rsm` methods, in which commands have request ids.
     Wrapped(RsmStub),
     /// By the methods of the service itself, which any node forwards.
     ByName(RpcClient),
@@ -77,7 +78,7 @@ pub struct Tries {
     refused: usize,
     /// Whether the next attempt goes to a node that is said to lead, and so needs no pause.
     has_hint: bool,
-    /// Whether the current attempt asks the node to forward a command with its ticket.
+    /// Whether the current attempt asks the node to forward a command with its request id.
     is_forwarded: bool,
     /// Whether this call has turned away from a node.
     has_moved_on: bool,
@@ -91,24 +92,27 @@ impl Tries {
         Self { more_time, ..Self::default() }
     }
 
-    /// How long the next attempt may take.
+    /// How long the next attempt may take: 1 s, 2 s, 4 s and so on up to 64 s, and the extra time for a large command.
     fn time(&self) -> Duration {
         TRY_TIME * (1 << self.doublings) + self.more_time
     }
 
     /// The stub for the next attempt. Once its time has grown, it replaces the timeouts of the methods.
-    fn patient(&self, stub: RsmStub) -> RsmStub {
+    fn with_timeout(&self, stub: RsmStub) -> RsmStub {
         if self.doublings > 0 { stub.with(CallOptions::new().timeout(self.time())) } else { stub }
     }
 
+    /// Notes that an attempt has used up its time. If the previous such attempt went to the same endpoint, the next
+    /// one gets twice the time.
     fn note_slow(&mut self, endpoint: &Arc<Endpoint>) {
-        if std::mem::replace(&mut self.slow, Arc::downgrade(endpoint)).ptr_eq(&self.slow) {
+        let previous = std::mem::replace(&mut self.slow, Arc::downgrade(endpoint));
+        if previous.ptr_eq(&self.slow) {
             self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
         }
     }
 
-    /// Another node is said to be the right one. Nodes may point at each other, so only one hint for each node is
-    /// believed.
+    /// Skips the pause before the next attempt, because a node has said where to go. Nodes may point at each other, so
+    /// a call skips at most as many pauses as there are `nodes`.
     pub fn go_on_at_once(&mut self, nodes: usize) {
         self.refused += 1;
         self.has_hint = self.refused <= nodes;
@@ -124,12 +128,15 @@ impl Tries {
         self.last.is_none()
     }
 
-    /// The reason to report if the call ends now.
+    /// Notes the error of an attempt, and returns the error to report if the call ends now.
     pub fn reason(&mut self, error: ReplyErr, end: Option<Instant>) -> ReplyErr {
         // A last attempt that the deadline has cut short says less than the one before it, unless that named a leader.
         let is_cut_short = matches!(error, ReplyErr::NoAnswer { .. }) && end.is_some_and(|end| Instant::now() >= end);
-        let last = self.last.take().filter(|last| !matches!(**last, ReplyErr::WrongLeader { leader: Some(_), .. }));
-        let error = last.filter(|_| is_cut_short).map_or(error, |last| *last).for_cluster();
+        let names_leader = |error: &ReplyErr| matches!(error, ReplyErr::WrongLeader { leader: Some(_), .. });
+        let error = match self.last.take() {
+            Some(previous) if is_cut_short && !names_leader(&previous) => previous.for_cluster(),
+            Some(_) | None => error.for_cluster(),
+        };
         self.last = Some(error.clone().into());
         error
     }
@@ -137,7 +144,8 @@ impl Tries {
     /// Waits before the next attempt, or ends the call with `error`.
     pub async fn pause<D: Deadline>(&mut self, error: RpcError, deadline: D) -> Result<(), GivenUp<D::Missed>> {
         let is_over = deadline.at().is_some_and(|end| Instant::now() >= end);
-        if std::mem::take(&mut self.has_hint) && !is_over {
+        let has_hint = std::mem::take(&mut self.has_hint);
+        if has_hint && !is_over {
             return Ok(());
         }
         self.pause.before_another(error, deadline).await
@@ -165,6 +173,7 @@ impl Router {
     pub async fn settle(&self, end: Option<Instant>) -> RpcResult<()> {
         let mut refusals = 0;
         while !self.discovery.is_settled() {
+            // The call itself needs the other half of the time.
             let left = end.map_or(Duration::MAX, |end| end.saturating_duration_since(Instant::now()) / 2);
             match Box::pin(timeout(left, self.discovery.settle())).await {
                 // A node that is just being taken back may still name another cluster. A call without a deadline waits
@@ -198,7 +207,7 @@ impl Router {
         // Without a descriptor, only the nodes know whether this is a command.
         let forwarding =
             if call.descriptor.is_some() { self.discovery.forwarding(&endpoint) } else { Some(Forwarding::ByName) };
-        tries.is_forwarded = forwarding == Some(Forwarding::WithTickets) && !call.is_read_only();
+        tries.is_forwarded = forwarding == Some(Forwarding::WithRequestIds) && !call.is_read_only();
         let mut client = if tries.is_forwarded { endpoint.forwarding_client() } else { endpoint.client() };
         if let Some(options) = options {
             client = client.with(options.clone());
@@ -207,7 +216,7 @@ impl Router {
             client = client.with(closing());
         }
         if forwarding.is_none() || tries.is_forwarded {
-            (endpoint, Route::Wrapped(tries.patient(RsmStub::new(client))))
+            (endpoint, Route::Wrapped(tries.with_timeout(RsmStub::new(client))))
         } else {
             (endpoint, Route::ByName(client))
         }
@@ -229,13 +238,14 @@ impl Router {
         call: Pin<&mut impl Future<Output = Result<T, ReplyErr>>>,
     ) -> Result<T, ReplyErr> {
         let began = Instant::now();
-        let soon = began + tries.time();
-        let until = end.map_or(soon, |end| end.min(soon));
+        let attempt_end = began + tries.time();
+        let until = end.map_or(attempt_end, |end| end.min(attempt_end));
         // At the same time as the call: after it, the node may be gone, and with it the only way to learn where the
         // others are.
         self.discovery.keep_up(endpoint, began);
         let result = within(Some(until), call).await;
         match &result {
+            // The call was sent and has failed before its time was up, so its connection broke.
             Err(ReplyErr::NoAnswer { submitted: true, .. }) if Instant::now() < until => {
                 self.discovery.note_break(endpoint);
             }
@@ -245,7 +255,7 @@ impl Router {
         match &result {
             Err(ReplyErr::WrongLeader { leader, submitted }) => {
                 // A node that has accepted the command may since have been elected again.
-                if let (Some(leader), false) = (leader, submitted) {
+                if !submitted && let Some(leader) = leader {
                     endpoint.note_other_than(*leader);
                 }
                 tries.unanswered = 0;
@@ -254,22 +264,7 @@ impl Router {
             // Another server has taken over the URL of a node.
             Err(ReplyErr::Unimplemented(_)) if endpoint.is_in_cluster() => self.move_on(tries, endpoint),
             Err(ReplyErr::Unimplemented(_)) => self.let_forward(tries, endpoint, Forwarding::ByName),
-            Err(ReplyErr::NoAnswer { .. }) => {
-                // A bad network also loses calls to the right node, which shows at once because the connection ends. A
-                // node that has used up all its time may hang.
-                tries.unanswered += 1;
-                let has_run_out = Instant::now() >= soon;
-                if has_run_out {
-                    tries.note_slow(endpoint);
-                }
-                let is_suspect =
-                    |(node, since): (NodeId, Instant)| endpoint.id() == Some(node) && since.elapsed() < SUSPECT_TIME;
-                if tries.given_up.is_some_and(is_suspect) || tries.unanswered >= TRIES_PER_NODE || has_run_out {
-                    tries.unanswered = 0;
-                    tries.given_up = tries.given_up.or(endpoint.id().map(|node| (node, Instant::now())));
-                    self.move_on(tries, endpoint);
-                }
-            }
+            Err(ReplyErr::NoAnswer { .. }) => self.on_no_answer(tries, endpoint, attempt_end),
             Ok(_) => {}
             Err(
                 ReplyErr::NoSession
@@ -283,6 +278,31 @@ impl Router {
         result
     }
 
+    /// Decides whether a node that has not answered gets another attempt.
+    ///
+    /// A bad network also loses calls to the right node, which shows at once because the connection ends. So a node
+    /// gets several attempts, unless it has used up all the time of one and may hang.
+    fn on_no_answer(&self, tries: &mut Tries, endpoint: &Arc<Endpoint>, attempt_end: Instant) {
+        tries.unanswered += 1;
+        let has_timed_out = Instant::now() >= attempt_end;
+        if has_timed_out {
+            tries.note_slow(endpoint);
+        }
+        let is_suspect =
+            tries.given_up.is_some_and(|(node, since)| endpoint.id() == Some(node) && since.elapsed() < SUSPECT_TIME);
+        let gives_up = is_suspect || has_timed_out || tries.unanswered >= TRIES_PER_NODE;
+        if !gives_up {
+            return;
+        }
+        tries.unanswered = 0;
+        if tries.given_up.is_none() {
+            tries.given_up = endpoint.id().map(|node| (node, Instant::now()));
+        }
+        self.move_on(tries, endpoint);
+    }
+
+    /// Directs the next attempt to the `leader` that the node at `endpoint` has named. If the client cannot reach that
+    /// leader, the node is asked to forward calls.
     async fn follow_hint(
         &self,
         tries: &mut Tries,
@@ -294,11 +314,12 @@ impl Router {
         // The call itself needs the rest of the time.
         let now = Instant::now();
         let left = end.map_or(TRY_TIME, |end| end.saturating_duration_since(now) / 2);
-        // Only a node of an earlier release refuses to forward. There, a ticket is worth the wait for the leader's URL.
+        // A node that was asked to forward and names the leader instead is of an earlier release. It forwards only by
+        // name, without the request id, so the wait for the leader's own URL is worthwhile.
         let (search, how) = if tries.is_forwarded {
             (Search::Members, Forwarding::ByName)
         } else {
-            (Search::Given, Forwarding::WithTickets)
+            (Search::Given, Forwarding::WithRequestIds)
         };
         match self.discovery.find(leader, endpoint, search, now + left.min(TRY_TIME)).await {
             Some(found) if !Arc::ptr_eq(&found, endpoint) => {
@@ -307,6 +328,7 @@ impl Router {
                 self.discovery.prefer(&found);
                 tries.go_on_at_once(self.len());
             }
+            // The hint leads back to the endpoint that has just refused.
             Some(_) => self.move_on(tries, endpoint),
             None => self.let_forward(tries, endpoint, how),
         }
@@ -323,7 +345,7 @@ impl Router {
         tries.go_on_at_once(self.len());
     }
 
-    /// The session of this client. The first put opens it.
+    /// The session of this client. The first command opens it.
     pub async fn session(
         &self,
         endpoint: &Arc<Endpoint>,

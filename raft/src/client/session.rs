@@ -12,7 +12,7 @@ use crate::bugs::RsmBug;
 use crate::services::rsm::Ticket;
 use crate::services::rsm::input::REPLIES_MAX;
 
-/// The session that puts currently use, if one is open.
+/// The session that commands currently use, if one is open.
 #[derive(Debug, Default)]
 pub struct Sessions {
     current: tokio::sync::Mutex<Option<Arc<Session>>>,
@@ -55,6 +55,7 @@ impl fmt::Debug for Session {
     }
 }
 
+/// The serial numbers of a session's commands.
 struct Numbers {
     next: u64,
     /// The numbers of the commands without a reply.
@@ -62,6 +63,7 @@ struct Numbers {
 }
 
 impl Numbers {
+    /// The lowest number whose reply the client may still need.
     fn answered_below(&self) -> u64 {
         self.unanswered.first().copied().unwrap_or(self.next)
     }
@@ -77,23 +79,24 @@ impl Session {
         self.numbers.lock()
     }
 
-    /// The ticket of the next command, unless that would be too far ahead.
+    /// The request id of the next command, unless that would be too far ahead.
     pub fn try_ticket(self: &Arc<Self>) -> Option<OpenTicket> {
         self.window.try_acquire().ok().map(|permit| self.issue(permit))
     }
 
-    /// Waits for the ticket of the next command.
+    /// Waits for the request id of the next command.
     pub async fn ticket(self: &Arc<Self>) -> OpenTicket {
         self.issue(self.window.acquire().await.expect("the semaphore is never closed"))
     }
 
     fn issue(self: &Arc<Self>, permit: SemaphorePermit<'_>) -> OpenTicket {
-        // It comes back once this command and all before it are answered.
+        // `OpenTicket::drop` returns the permit once this command and all before it are answered.
         permit.forget();
         let mut numbers = self.numbers();
         let number = numbers.next;
         // Each command gets a new number. Otherwise it would count as a copy of the previous one.
-        numbers.next += u64::from(!RsmBug::TicketUsedAgain.is_seeded());
+        let step = if RsmBug::TicketUsedAgain.is_seeded() { 0 } else { 1 };
+        numbers.next += step;
         numbers.unanswered.insert(number);
         let answered_below = numbers.answered_below();
         drop(numbers);
@@ -101,8 +104,8 @@ impl Session {
     }
 }
 
-/// The ticket of a command that is under way. Drop it once the reply has arrived or is no longer wanted, so that the
-/// servers can forget the reply.
+/// The request id of a command that is under way. Drop it once the reply has arrived or is no longer wanted, so that
+/// the servers can forget the reply.
 #[derive(Debug)]
 pub struct OpenTicket {
     ticket: Ticket,
@@ -122,7 +125,10 @@ impl Drop for OpenTicket {
         let mut numbers = self.session.numbers();
         let before = numbers.answered_below();
         numbers.unanswered.remove(&self.ticket.number);
-        self.session.window.add_permits((numbers.answered_below() - before) as usize);
+        // The window moves only with its oldest command. If 3 and 5 are unanswered, the reply to 5 frees nothing, and
+        // the reply to 3 frees 3 and 4.
+        let freed = numbers.answered_below() - before;
+        self.session.window.add_permits(freed as usize);
     }
 }
 

@@ -16,7 +16,7 @@ use traitwire::{
     Transport,
 };
 
-use super::attempts::{judged, repeat_with_key, within};
+use super::attempts::{repeat_with_key, split_node_failure, within};
 use super::batch::{Attempt, BATCH_CALLS_MIN};
 use super::discovery::Discovery;
 use super::endpoint::Endpoint;
@@ -81,11 +81,11 @@ pub struct ClusterTransport {
     retries: Semaphore,
 }
 
-/// A command with a ticket, which may have been sent.
-struct Ticketed {
+/// A command with a request id, which may have been sent.
+struct SentCommand {
     session: Arc<Session>,
     ticket: OpenTicket,
-    /// Whether a copy with this ticket may have taken effect.
+    /// Whether a copy with this request id may have taken effect.
     maybe_executed: bool,
 }
 
@@ -158,17 +158,19 @@ impl ClusterTransport {
         self.router.urls()
     }
 
+    /// Sends a query to the leader, and repeats it until there is an answer or the deadline has passed.
     async fn query(&self, call: &Call, options: Option<&CallOptions>, logged: &RawValue) -> RpcResult<Bytes> {
         let mut tries = Tries::default();
         loop {
             self.router.settle(call.deadline).await?;
-            let turn = self.turn(!tries.is_first(), call.deadline).await;
+            let permit = if tries.is_first() { None } else { self.retry_permit(call.deadline).await };
             let (endpoint, route) = self.router.route(call, options, &mut tries);
             let batcher = may_batch(options, &tries).then_some(&endpoint.queries);
             let asked = pin!(async {
                 match route {
                     Route::Wrapped(stub) => match (Attempt { stub, batcher }).ask(logged).await {
                         Ok(answer) => Ok(Ok(answer)),
+                        // This is the query's own error, which another attempt would get as well.
                         Err(ReplyErr::Failed(error)) => Ok(Err(error)),
                         Err(error) => Err(error),
                     },
@@ -178,7 +180,7 @@ impl ClusterTransport {
             match self.router.call(&endpoint, &mut tries, call.deadline, asked).await {
                 Ok(outcome) => return outcome,
                 Err(error) => {
-                    drop(turn);
+                    drop(permit);
                     let error = tries.reason(error, call.deadline);
                     tries.pause(error.into(), call.deadline).await?;
                 }
@@ -192,7 +194,7 @@ impl ClusterTransport {
         loop {
             self.router.settle(call.deadline).await?;
             let endpoint = self.router.any();
-            let asked = pin!(endpoint.forward(call.clone()).map(judged));
+            let asked = pin!(endpoint.forward(call.clone()).map(split_node_failure));
             match self.router.call(&endpoint, &mut tries, call.deadline, asked).await {
                 Ok(outcome) => return outcome,
                 Err(error) => tries.pause(error.for_cluster().into(), call.deadline).await?,
@@ -203,27 +205,30 @@ impl ClusterTransport {
         }
     }
 
+    /// Sends a command to the leader, and repeats it with the same request id until there is an answer. It gives up
+    /// at the deadline, or when another copy could take effect a second time.
     async fn submit(&self, call: &Call, options: Option<&CallOptions>, logged: &RawValue) -> RpcResult<Bytes> {
         let mut tries = Tries::with_more_time(time_for(logged.get().len()));
-        let mut ticketed: Option<Ticketed> = None;
+        let mut sent: Option<SentCommand> = None;
         loop {
-            if !may_be_executed(&ticketed) {
+            // The error of `settle` says "not executed", which is wrong once a copy may have taken effect.
+            if !may_be_executed(&sent) {
                 self.router.settle(call.deadline).await?;
             }
-            // A call without a ticket may have to wait for older ones, and must not keep their turn from them.
-            let turn = self.turn(ticketed.is_some(), call.deadline).await;
+            // A call without a request id takes no permit. It may have to wait for older commands, which need them.
+            let permit = if sent.is_some() { self.retry_permit(call.deadline).await } else { None };
             let (endpoint, route) = self.router.route(call, options, &mut tries);
             let replied = match route {
                 Route::Wrapped(stub) => {
                     let attempt = Attempt { stub, batcher: may_batch(options, &tries).then_some(&endpoint.commands) };
-                    self.submit_ticketed(&endpoint, attempt, logged, &mut ticketed, &mut tries, call.deadline).await
+                    self.submit_with_request_id(&endpoint, attempt, logged, &mut sent, &mut tries, call.deadline).await
                 }
-                // A node may forward a copy without its ticket, so it must be the only one that may take effect.
-                Route::ByName(_) if may_be_executed(&ticketed) => {
+                // A node may forward a copy without its request id, so it must be the only one that may take effect.
+                Route::ByName(_) if may_be_executed(&sent) => {
                     return Err(uncertain("its leader is out of reach"));
                 }
                 Route::ByName(mut client) => {
-                    if let Some(sent) = &ticketed {
+                    if let Some(sent) = &sent {
                         client = client.with(ticket_header::write(*sent.ticket));
                     }
                     let mut forwarded = Box::pin(forward(&client, call));
@@ -235,16 +240,17 @@ impl ClusterTransport {
                     }
                 }
             };
-            drop(turn);
+            drop(permit);
             let mut error = match replied {
                 Ok(outcome) => return outcome,
                 // A refusal of this copy says nothing about an earlier one.
-                Err(ReplyErr::Failed(error)) if may_be_executed(&ticketed) => return Err(error.maybe_executed()),
+                Err(ReplyErr::Failed(error)) if may_be_executed(&sent) => return Err(error.maybe_executed()),
                 Err(ReplyErr::Failed(error)) => return Err(error),
                 Err(error) => error,
             };
+            // The request id has ended with its session, so the next attempt needs a new one.
             if error == ReplyErr::NoSession
-                && let Some(ended) = ticketed.take()
+                && let Some(ended) = sent.take()
             {
                 // Another call may hold the session for longer than this one has time.
                 let forget = async {
@@ -262,15 +268,16 @@ impl ClusterTransport {
                 }
             }
             let error = RpcError::from(tries.reason(error, call.deadline));
-            let error = if may_be_executed(&ticketed) { error.maybe_executed() } else { error };
+            let error = if may_be_executed(&sent) { error.maybe_executed() } else { error };
             tries.pause(error, call.deadline).await?;
         }
     }
 
-    /// Waits until an attempt that is a repeated one may be made, or until the deadline, at which it fails by itself.
-    async fn turn(&self, is_repeated: bool, deadline: Option<Instant>) -> Option<SemaphorePermit<'_>> {
-        let turn = || async { Ok::<_, RpcError>(self.retries.acquire().await.ok()) };
-        if is_repeated { Box::pin(within(deadline, turn())).await.ok()? } else { None }
+    /// Waits until fewer than [`RETRIES_MAX`] repeated attempts are under way. Returns `None` at the deadline. The
+    /// attempt then goes ahead without a permit, and fails by itself.
+    async fn retry_permit(&self, deadline: Option<Instant>) -> Option<SemaphorePermit<'_>> {
+        let acquire = || async { Ok::<_, RpcError>(self.retries.acquire().await.ok()) };
+        Box::pin(within(deadline, acquire())).await.ok()?
     }
 
     /// Waits until the window has room for a large command.
@@ -282,17 +289,17 @@ impl ClusterTransport {
         })
     }
 
-    /// One attempt of a command with a ticket. Opens a session if there is none.
-    async fn submit_ticketed(
+    /// One attempt of a command with a request id. Opens a session if there is none.
+    async fn submit_with_request_id(
         &self,
         endpoint: &Arc<Endpoint>,
         attempt: Attempt<'_>,
         logged: &RawValue,
-        ticketed: &mut Option<Ticketed>,
+        sent: &mut Option<SentCommand>,
         tries: &mut Tries,
         deadline: Option<Instant>,
     ) -> Result<RpcResult<Bytes>, ReplyErr> {
-        let command = match ticketed {
+        let command = match sent {
             Some(command) => command,
             None => {
                 let session = match self.router.sessions.try_current() {
@@ -306,12 +313,15 @@ impl ClusterTransport {
                         Box::pin(within(deadline, ticket)).await.map_err(RpcError::not_executed)?
                     }
                 };
-                ticketed.insert(Ticketed { session, ticket, maybe_executed: false })
+                sent.insert(SentCommand { session, ticket, maybe_executed: false })
             }
         };
-        // All copies of a command have the same ticket, which is how nodes recognize them.
-        let again = (RsmBug::TicketPerTry.is_seeded()).then(|| command.session.try_ticket()).flatten();
-        let ticket = **again.as_ref().unwrap_or(&command.ticket);
+        // All copies of a command have the same request id, which is how nodes recognize them.
+        let new_ticket = if RsmBug::TicketPerTry.is_seeded() { command.session.try_ticket() } else { None };
+        let ticket = match &new_ticket {
+            Some(new_ticket) => **new_ticket,
+            None => *command.ticket,
+        };
         let replied = {
             let asked = pin!(attempt.submit(ticket, logged, &mut command.maybe_executed));
             self.router.call(endpoint, tries, deadline, asked).await.map(read_outcome)
@@ -323,13 +333,14 @@ impl ClusterTransport {
     }
 }
 
-/// A batch cannot carry per-call headers.
+/// Whether an attempt may share a batch. One with `options` may not, because a batch cannot carry its headers.
 fn may_batch(options: Option<&CallOptions>, tries: &Tries) -> bool {
     options.is_none() && tries.may_batch()
 }
 
-fn may_be_executed(ticketed: &Option<Ticketed>) -> bool {
-    ticketed.as_ref().is_some_and(|command| command.maybe_executed)
+/// Whether a copy of the command may have taken effect.
+fn may_be_executed(sent: &Option<SentCommand>) -> bool {
+    sent.as_ref().is_some_and(|command| command.maybe_executed)
 }
 
 /// The error of a command that may have taken effect and must not be sent again.
@@ -341,9 +352,9 @@ fn uncertain(why: &str) -> RpcError {
 async fn forward(client: &RpcClient, call: &Call) -> Result<RpcResult<Bytes>, ReplyErr> {
     let arguments: &RawValue = serde_json::from_slice(&call.arguments)
         .map_err(|error| ReplyErr::Invalid(format!("the arguments are not JSON: {error}")))?;
-    match judged(client.try_call::<_, Box<RawValue>>(&call.method, arguments).await.map(bytes_of)) {
+    match split_node_failure(client.try_call::<_, Box<RawValue>>(&call.method, arguments).await.map(bytes_of)) {
         Err(error) if ticket_header::is_refused(&error) => Err(ReplyErr::NoSession),
-        judged => judged,
+        replied => replied,
     }
 }
 
@@ -368,19 +379,16 @@ impl Transport for ClusterTransport {
             return Err(RpcError::invalid_argument(message));
         }
         if call.is_read_only() {
-            self.query(&call, options.as_deref(), &logged).await
-        } else {
-            let _room = if bytes >= LARGE_COMMAND_BYTES {
-                Some(Box::pin(self.room(bytes, call.deadline)).await?)
-            } else {
-                None
-            };
-            if options.is_some() && call.headers.contains_key(&IDEMPOTENCY_KEY) && call.descriptor.is_some() {
-                return Box::pin(repeat_with_key(call.deadline, || self.submit(&call, options.as_deref(), &logged)))
-                    .await;
-            }
-            self.submit(&call, options.as_deref(), &logged).await
+            return self.query(&call, options.as_deref(), &logged).await;
         }
+        let is_large = bytes >= LARGE_COMMAND_BYTES;
+        let _room = if is_large { Some(Box::pin(self.room(bytes, call.deadline)).await?) } else { None };
+        // Most calls have no options, and so need no look at their headers.
+        let has_key = options.is_some() && call.headers.contains_key(&IDEMPOTENCY_KEY);
+        if has_key && call.descriptor.is_some() {
+            return Box::pin(repeat_with_key(call.deadline, || self.submit(&call, options.as_deref(), &logged))).await;
+        }
+        self.submit(&call, options.as_deref(), &logged).await
     }
 
     fn keeps_deadlines(&self) -> bool {
