@@ -4,20 +4,20 @@ mod chunks;
 mod contents;
 mod error;
 mod file;
-mod folder;
 mod jump;
 mod read_back;
 mod reader;
 mod recover;
+mod restore;
 
 pub(crate) use chunks::send_chunks;
 pub use contents::{Contents, Kind};
 pub use error::BackupError;
 pub use file::{Summary, Writer};
-#[cfg(feature = "cli")]
-pub(crate) use folder::restore_dyn;
-pub use folder::{NewNode, RestoredNode, restore};
 pub use jump::REVISION_JUMP_MIN;
 pub(crate) use read_back::ReadBack;
 pub use reader::Reader;
 pub use recover::{Recovered, recover, skip_entry};
+#[cfg(feature = "cli")]
+pub(crate) use restore::restore_dyn;
+pub use restore::{NewNode, RestoredNode, restore};

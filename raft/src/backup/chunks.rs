@@ -17,10 +17,12 @@ pub(crate) async fn send_chunks(
 ) -> RpcResult<()> {
     let failed = |error: io::Error| RpcError::internal(error.to_string());
     let send = |head, data: Vec<u8>| chunks.send(BackupChunk { head, data: SnapshotBytes(data.into()) });
-    let (backup, mut writer) = (head.backup, Writer::new(Vec::new(), &head.header).map_err(failed)?);
+    let backup = head.backup;
+    let mut writer = Writer::new(Vec::new(), &head.header).map_err(failed)?;
     send(Some(head), Vec::new()).await?;
     loop {
-        let piece = node.read(ReadBackupArgs { backup, offset: writer.progress().0 }).await?;
+        let (offset, _) = writer.progress();
+        let piece = node.read(ReadBackupArgs { backup, offset }).await?;
         writer.write(&piece.data.0).map_err(failed)?;
         let (offset, crc) = writer.progress();
         if crc != piece.crc {
@@ -30,7 +32,8 @@ pub(crate) async fn send_chunks(
             ));
         }
         if piece.last {
-            return send(None, writer.finish().map_err(failed)?.0).await;
+            let (rest_of_file, _) = writer.finish().map_err(failed)?;
+            return send(None, rest_of_file).await;
         }
         send(None, std::mem::take(writer.output())).await?;
     }

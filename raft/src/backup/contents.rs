@@ -55,23 +55,35 @@ impl<T> Contents<T> {
         let mut magic = Vec::new();
         (&file).take(file::MAGIC.len() as u64).read_to_end(&mut magic).map_err(BackupError::Io)?;
         if magic.starts_with(b"TWSNAP") {
-            let mut view = SnapshotView::open(path)?;
-            let state = read_state(&mut view, inspect);
-            if let Some(error) = view.failure() {
-                return Err(BackupError::Storage(error));
-            }
-            let (kind, state) = (Kind::Snapshot(view.meta().clone()), state.map_err(BackupError::State)?);
-            return Ok(Self { kind, state_bytes: view.offset(), state });
+            return Self::read_snapshot(path, inspect);
         }
+        // A file that ends inside the signature is a backup that was cut off, which the reader reports.
         if magic.is_empty() || !file::MAGIC.starts_with(&magic) {
             return Err(BackupError::NeitherKind);
         }
         let whole = io::Cursor::new(magic).chain(io::BufReader::new(file));
-        let mut reader = Reader::open(whole)?;
+        Self::read_backup(whole, inspect)
+    }
+
+    fn read_snapshot(path: &Path, inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> Result<Self, BackupError> {
+        let mut view = SnapshotView::open(path)?;
+        let state = read_state(&mut view, inspect);
+        // Damage is reported first, because it also makes `inspect` fail.
+        if let Some(error) = view.failure() {
+            return Err(BackupError::Storage(error));
+        }
+        let state = state.map_err(BackupError::State)?;
+        Ok(Self { kind: Kind::Snapshot(view.meta().clone()), state_bytes: view.offset(), state })
+    }
+
+    fn read_backup(file: impl Read, inspect: impl FnOnce(&mut dyn Read) -> io::Result<T>) -> Result<Self, BackupError> {
+        let mut reader = Reader::open(file)?;
         let state = read_state(&mut reader, inspect);
         let kind = Kind::Backup(reader.header().clone());
+        // Damage is reported first, because it also makes `inspect` fail.
         let summary = reader.finish()?;
-        Ok(Self { kind, state_bytes: summary.state_bytes, state: state.map_err(BackupError::State)? })
+        let state = state.map_err(BackupError::State)?;
+        Ok(Self { kind, state_bytes: summary.state_bytes, state })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Why an operator's work on a backup or on a data folder has failed.
+//! Why an operator's work on a backup or on a data directory has failed.
 
 use std::io;
 use std::path::PathBuf;

@@ -35,6 +35,7 @@ use crate::services::backup::BackupHeader;
 /// The signature at the beginning of the file.
 pub(super) const MAGIC: [u8; 8] = *b"TWBKUP\r\n";
 pub(super) const VERSION: u32 = 1;
+/// The size of the header without its text.
 pub(super) const HEADER_FIXED: usize = 24;
 /// The greatest length of the header's text, which suffices for tens of thousands of nodes.
 pub(super) const HEADER_TEXT_MAX: usize = 1 << 20;
@@ -55,7 +56,8 @@ pub struct Summary {
     pub state_crc: u32,
 }
 
-/// The checksum of a block or of the trailer.
+/// The checksum of a block or of the trailer. It covers `seed`, the checksum of the header, and the `number` of the
+/// block, so that a block from another backup or from another position fails the check.
 pub(super) fn checksum(seed: u32, number: u64, length: [u8; 4], data: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     crc.update(&seed.to_le_bytes());
@@ -70,7 +72,9 @@ pub(super) fn checksum(seed: u32, number: u64, length: [u8; 4], data: &[u8]) -> 
 /// [`Reader`](super::Reader) shows how to use both.
 pub struct Writer<W> {
     out: W,
+    /// The checksum of the header, which all later checksums cover.
     seed: u32,
+    /// The data of the block that is not full yet.
     block: Vec<u8>,
     blocks: u64,
     file_bytes: u64,
@@ -122,12 +126,13 @@ impl<W: Write> Writer<W> {
         self.state_crc.update(data);
         self.state_bytes += data.len() as u64;
         while !data.is_empty() {
-            let (now, later) = data.split_at(data.len().min(BLOCK_BYTES - self.block.len()));
-            self.block.extend(now);
+            let room = BLOCK_BYTES - self.block.len();
+            let (fitting, rest) = data.split_at(data.len().min(room));
+            self.block.extend(fitting);
             if self.block.len() == BLOCK_BYTES {
                 self.write_block()?;
             }
-            data = later;
+            data = rest;
         }
         Ok(())
     }
@@ -162,6 +167,7 @@ impl<W: Write> Writer<W> {
             self.write_block()?;
         }
         let (state_bytes, state_crc) = self.progress();
+        // The trailer looks like a block of length 0, followed by the size and the checksum of the state.
         let mut sums = [0; 12];
         sums[..8].copy_from_slice(&state_bytes.to_le_bytes());
         sums[8..].copy_from_slice(&state_crc.to_le_bytes());

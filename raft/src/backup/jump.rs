@@ -3,6 +3,8 @@
 //! Revisions are indices of the log, and others remember them as fencing tokens, ids of leases and positions of
 //! watches. The old cluster may have gone on for any time, and the same backup may have been restored before. So the
 //! new log begins at a number taken from the clock, which runs faster than any log.
+//!
+//! Invariant: revisions only grow, also across restores.
 
 use std::time::{Duration, SystemTime};
 
@@ -18,7 +20,9 @@ const EXACT_INTEGERS_END: u64 = 1 << 53;
 
 /// The clock counts from the beginning of 2026. It reaches [`CLOCK_MAX`] after 69 years.
 const CLOCK_START: Duration = Duration::from_secs(1_767_225_600);
+/// The clock stays ahead of any log that grows by fewer than 4 million entries a second.
 const INDICES_PER_US: u64 = 4;
+/// This leaves 2^48 indices for a log before JavaScript would round them.
 const CLOCK_MAX: u64 = EXACT_INTEGERS_END - (1 << 48);
 
 /// The least jump if the clock is behind the data, as a wrong one is.
@@ -37,18 +41,24 @@ pub(super) fn claim_first_index(last: Index) -> Index {
     first
 }
 
+/// The first index of a new cluster whose data ends at `last`, and how long to wait until the clock has reached it.
 fn first_index(last: Index, now: SystemTime) -> (Index, Duration) {
-    // The revisions of a restored cluster begin far ahead. Others remember those of the old one as tokens.
+    // A restored cluster must not reuse revisions of the old one, which others remember as fencing tokens.
     if HealthBug::RevisionsGoOn.is_seeded() {
         return (last + 1, Duration::ZERO);
     }
     let passed = now.duration_since(SystemTime::UNIX_EPOCH + CLOCK_START).unwrap_or_default();
-    let clock = u64::try_from(passed.as_micros()).unwrap_or(u64::MAX).saturating_mul(INDICES_PER_US).min(CLOCK_MAX);
+    let passed_us = u64::try_from(passed.as_micros()).unwrap_or(u64::MAX);
+    let clock = passed_us.saturating_mul(INDICES_PER_US).min(CLOCK_MAX);
     let first = clock.max(last.saturating_add(REVISION_JUMP_MIN));
-    match Duration::from_micros((first - clock).div_ceil(INDICES_PER_US)) {
-        wait if clock > 0 && wait <= WAIT_MAX => (first, wait),
-        _ => (last.saturating_add(BLIND_JUMP + clock % BLIND_JUMP), Duration::ZERO),
+    // If the data is as new as the clock, this is 2^24 indices at 4 a microsecond, or 4.2 s.
+    let wait = Duration::from_micros((first - clock).div_ceil(INDICES_PER_US));
+    let is_clock_plausible = clock > 0 && wait <= WAIT_MAX;
+    if is_clock_plausible {
+        return (first, wait);
     }
+    // Even a wrong clock advances, so its remainder separates two restores of the same backup.
+    (last.saturating_add(BLIND_JUMP + clock % BLIND_JUMP), Duration::ZERO)
 }
 
 #[cfg(test)]

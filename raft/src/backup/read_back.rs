@@ -6,15 +6,33 @@ use std::thread::JoinHandle;
 
 use crate::storage::{Check, not_read_back};
 
-/// How many pieces wait for the check, and the size of each.
+/// How many pieces may wait for the check. Then the reader of the state waits.
 const PIECES_MAX: usize = 8;
+/// The size of a piece, so that at most 512 KiB wait.
 const PIECE_BYTES_MAX: usize = 64 << 10;
 
-/// Where the pieces go, and the thread that reads them.
-type Checking = (SyncSender<Vec<u8>>, JoinHandle<io::Result<()>>);
+/// A check that runs on a thread of its own, because it pulls its input from a reader.
+struct Checking {
+    pieces: SyncSender<Vec<u8>>,
+    thread: JoinHandle<io::Result<()>>,
+}
 
-/// A state that fails instead of ending if a check does not accept it. The check runs in a thread, since it reads for
-/// itself.
+impl Checking {
+    fn start(check: Check) -> io::Result<Self> {
+        let (pieces, received) = sync_channel(PIECES_MAX);
+        let run = move || check(&mut Received { received, piece: io::Cursor::default() });
+        let thread = std::thread::Builder::new().name("backup-check".to_owned()).spawn(run)?;
+        Ok(Self { pieces, thread })
+    }
+
+    /// Ends the input of the check, and waits for its result.
+    fn finish(self) -> io::Result<()> {
+        drop(self.pieces);
+        self.thread.join().unwrap_or_else(|_| Err(io::Error::other("its check has panicked")))
+    }
+}
+
+/// Reads a state, and passes a copy to a check. If the check fails, the last read fails instead of reporting the end.
 pub(crate) struct ReadBack<R> {
     state: R,
     check: Check,
@@ -34,28 +52,24 @@ impl<R: Read> Read for ReadBack<R> {
         if self.is_accepted || buffer.is_empty() {
             return Ok(0);
         }
-        let (pieces, checking) = match self.checking.take() {
+        let checking = match self.checking.take() {
             Some(checking) => checking,
-            None => {
-                let ((pieces, received), check) = (sync_channel(PIECES_MAX), self.check);
-                let check = move || check(&mut Received { received, piece: io::Cursor::default() });
-                (pieces, std::thread::Builder::new().name("backup-check".to_owned()).spawn(check)?)
-            }
+            None => Checking::start(self.check)?,
         };
         let count = self.state.by_ref().take(PIECE_BYTES_MAX as u64).read(buffer)?;
         if count > 0 {
-            // A check may read only a part.
-            let _has_ended = pieces.send(buffer[..count].to_vec());
-            self.checking = Some((pieces, checking));
+            // The check may have ended already, because it need not read everything.
+            let _ = checking.pieces.send(buffer[..count].to_vec());
+            self.checking = Some(checking);
             return Ok(count);
         }
-        drop(pieces);
-        checking.join().unwrap_or_else(|_| Err(io::Error::other("its check has panicked"))).map_err(not_read_back)?;
+        checking.finish().map_err(not_read_back)?;
         self.is_accepted = true;
         Ok(0)
     }
 }
 
+/// The pieces as the check reads them. The input ends when their sender is dropped.
 struct Received {
     received: Receiver<Vec<u8>>,
     piece: io::Cursor<Vec<u8>>,

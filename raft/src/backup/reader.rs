@@ -37,6 +37,7 @@ use crate::services::backup::BackupHeader;
 pub struct Reader<R> {
     file: R,
     header: BackupHeader,
+    /// The checksum of the header, which all later checksums cover.
     seed: u32,
     /// The position in the file.
     offset: u64,
@@ -67,6 +68,7 @@ impl<R: Read> Reader<R> {
         let mut fixed = [0; HEADER_FIXED];
         let read = read_up_to(&mut file, &mut fixed).map_err(BackupError::Io)?;
         let cut_off = |offset| BackupError::CutOff { offset, what: "the header is incomplete".into() };
+        // A file that ends inside the signature counts as a backup that was cut off.
         let common = read.min(MAGIC.len());
         if fixed[..common] != MAGIC[..common] || read == 0 {
             return Err(BackupError::NotABackup);
@@ -152,7 +154,8 @@ impl<R: Read> Reader<R> {
         let at = self.offset;
         let mut head = [0; BLOCK_HEAD];
         self.fill(&mut head, "the trailer is missing")?;
-        let (length, crc) = (u32_at(&head, 0) as usize, u32_at(&head, 4));
+        let length = u32_at(&head, 0) as usize;
+        let crc = u32_at(&head, 4);
         if length == 0 {
             return self.trailer(at, crc);
         }
@@ -160,6 +163,7 @@ impl<R: Read> Reader<R> {
         if length > BLOCK_BYTES {
             return damaged("the block is too long");
         }
+        // Only the last block may be shorter than a full one.
         if self.blocks > 0 && self.block.len() < BLOCK_BYTES {
             return damaged("a block follows the last one");
         }
@@ -177,6 +181,7 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
+    /// Reads and checks the rest of the trailer, which begins at byte `at` and has the checksum `crc`.
     fn trailer(&mut self, at: u64, crc: u32) -> Result<(), BackupError> {
         let mut sums = [0; TRAILER_BYTES - BLOCK_HEAD];
         self.fill(&mut sums, "the trailer is incomplete")?;
@@ -186,7 +191,7 @@ impl<R: Read> Reader<R> {
         if crc != checksum(self.seed, self.blocks, [0; 4], &sums) {
             return damaged(at, "the checksum of the trailer is wrong");
         }
-        if (state_bytes, u32_at(&sums, 8)) != (self.state_bytes, state_crc) {
+        if state_bytes != self.state_bytes || u32_at(&sums, 8) != state_crc {
             return damaged(at, "the state differs from the one that was saved");
         }
         let end = self.offset;
@@ -197,6 +202,7 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
+    /// Fills the buffer, or fails with the text `missing` if the file ends before.
     fn fill(&mut self, buffer: &mut [u8], missing: &str) -> Result<(), BackupError> {
         let read = read_up_to(&mut self.file, buffer).map_err(BackupError::Io)?;
         self.offset += read as u64;

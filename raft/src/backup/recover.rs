@@ -1,18 +1,18 @@
-//! Turns the folder of one node into a new cluster after a majority of the old one is lost forever.
+//! Turns the directory of one node into a new cluster after a quorum of the old one is lost forever.
 //!
-//! Everything in the folder becomes a snapshot whose membership contains only this node. Meanwhile, a mark in the
-//! folder says that it is unfinished. After a crash, the recovery can be run again from any intermediate state.
+//! Everything in the directory becomes a snapshot whose membership contains only this node. Meanwhile, a marker file
+//! says that the directory is unfinished. After a crash, the recovery can be run again from any intermediate state.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use super::error::BackupError;
-use super::folder::{begin, cluster_id, founder, membership};
 use super::jump::claim_first_index;
+use super::restore::{cluster_id, membership, new_cluster_identity, start_log};
 use crate::core::Op;
 use crate::platform;
 use crate::rsm::{DynMachine, RawStateMachine, replay, runs_command};
-use crate::services::raft::{ClusterId, Index, NodeId, Payload, SnapshotMeta, Term};
+use crate::services::raft::{ClusterId, Entry, Index, NodeId, Payload, SnapshotMeta, Term};
 use crate::storage::wal::{Wal, WalConfig, owner};
 use crate::storage::{Disk, Identity, IdentityFile, StorageError, Unfinished};
 
@@ -44,52 +44,54 @@ pub struct Recovered {
 ///
 /// # Errors
 /// If the directory is in use or damaged, or has no command at `index`.
-pub fn skip_entry(folder: &Path, index: Index) -> Result<String, BackupError> {
-    let (disk, owner) = open_folder(folder)?;
-    // The folder stays locked until the storage is dropped.
+pub fn skip_entry(directory: &Path, index: Index) -> Result<String, BackupError> {
+    let (disk, owner) = open_directory(directory)?;
+    // The directory stays locked until the storage is dropped.
     let opened = Wal::open(disk.clone(), owner, WalConfig::for_disk(&*disk))?;
-    let entry = opened.entries_from(index).next().transpose()?.filter(|(found, _)| *found == index);
-    let command = entry.and_then(|(_, entry)| match entry.payload {
-        Payload::Command(command) => Some(command).filter(runs_command),
-        Payload::Blank | Payload::Membership(_) => None,
-    });
-    let Some(command) = command else {
-        let (first, last) = (opened.restored.base_index + 1, opened.restored.last_index());
-        return Err(BackupError::NoCommand { path: folder.to_owned(), index, first, last });
+    let command = match opened.entries_from(index).next().transpose()? {
+        Some((found, Entry { payload: Payload::Command(command), .. })) if found == index => Some(command),
+        Some(_) | None => None,
     };
-    let mut identity = IdentityFile::read(&*disk)?.ok_or_else(|| BackupError::NoLog { path: folder.to_owned() })?;
+    let Some(command) = command.filter(runs_command) else {
+        let first = opened.restored.base_index + 1;
+        let last = opened.restored.last_index();
+        return Err(BackupError::NoCommand { path: directory.to_owned(), index, first, last });
+    };
+    let mut identity = IdentityFile::read(&*disk)?.ok_or_else(|| BackupError::NoLog { path: directory.to_owned() })?;
     identity.skipped.insert(index);
     IdentityFile::create(disk, identity)?;
     Ok(command.json().to_owned())
 }
 
 /// Turns a node's directory into a new cluster of one node. Keeps all entries, committed or not. `machine` is a state
-/// machine in its initial state. Revisions jump ahead as after [`restore`](super::restore).
+/// machine in its initial state. Revisions jump ahead as after [`restore`](super::restore()).
 ///
 /// # Errors
 /// If the directory is in use or damaged, has no log, or has a state that `machine` cannot rebuild.
-pub fn recover<M: RawStateMachine>(folder: &Path, machine: M) -> Result<Recovered, BackupError> {
-    recover_dyn(folder, Box::new(machine))
+pub fn recover<M: RawStateMachine>(directory: &Path, machine: M) -> Result<Recovered, BackupError> {
+    recover_dyn(directory, Box::new(machine))
 }
 
-fn recover_dyn(folder: &Path, machine: Box<dyn DynMachine>) -> Result<Recovered, BackupError> {
+fn recover_dyn(directory: &Path, machine: Box<dyn DynMachine>) -> Result<Recovered, BackupError> {
     let check_state = machine.machine_type().check_state;
-    let (disk, owner) = open_folder(folder)?;
+    let (disk, owner) = open_directory(directory)?;
     if Unfinished::read(&*disk)? == Some(Unfinished::Restore) {
-        return Err(BackupError::UnfinishedRestore { path: folder.to_owned() });
+        return Err(BackupError::UnfinishedRestore { path: directory.to_owned() });
     }
     let opened = Wal::open_with(disk.clone(), owner.clone(), WalConfig::for_disk(&*disk), Arc::default())?;
     let restored = &opened.restored;
     let snapshots = opened.storage.snapshots();
     let before = restored.snapshot.as_ref();
-    let (last_index, last_term) = (restored.last_index(), restored.last_term());
+    let last_index = restored.last_index();
+    let last_term = restored.last_term();
+    // The memberships of the log and then that of the snapshot, so the newest comes first.
     let memberships = restored.memberships().rev().map(|(_, membership)| membership);
     let memberships: Vec<_> = memberships.chain(before.map(|meta| &*meta.membership)).collect();
     let skipped = IdentityFile::read(&*disk)?.map(|identity| identity.skipped).unwrap_or_default();
     let mut state = replay(machine, skipped, &opened)?;
 
-    let identity = founder(owner.node, owner.cluster.clone());
-    // The folder has no snapshot of this index yet. The term need not be new, because the new cluster has no other
+    let identity = new_cluster_identity(owner.node, owner.cluster.clone());
+    // The directory has no snapshot of this index yet. The term need not be new, because the new cluster has no other
     // nodes.
     let snapshot = SnapshotMeta {
         last_index: claim_first_index(last_index),
@@ -107,29 +109,32 @@ fn recover_dyn(folder: &Path, machine: Box<dyn DynMachine>) -> Result<Recovered,
         cluster_id: cluster_id(&identity),
         snapshot: snapshot.clone(),
     };
-    let continues = Unfinished::read(&*disk)?.is_some();
+    let was_unfinished = Unfinished::read(&*disk)?.is_some();
     Unfinished::Recovery.mark(&*disk)?;
     if let Err(error) = snapshots.save_checked(&snapshot, &mut state, &check_state) {
-        if !continues && snapshots.newest().as_ref() == before {
-            // The folder is as it was, and its cluster may still come back.
-            let _left_marked_as_unfinished = Unfinished::done(&*disk);
+        if !was_unfinished && snapshots.newest().as_ref() == before {
+            // The directory is as it was, and its cluster may still come back. If the marker cannot be removed, the
+            // recovery has to be run again.
+            let _ = Unfinished::done(&*disk);
         }
         return Err(error.into());
     }
     let term = restored.term.max(1);
     let voted_for = restored.voted_for;
     let ops = [Op::Vote { term, voted_for }, Op::Install { snapshot, keep_suffix: false }];
-    begin(opened.storage, &ops, || {
+    start_log(opened.storage, &ops, || {
         IdentityFile::create(disk.clone(), identity)?;
         Unfinished::done(&*disk)
     })?;
     Ok(recovered)
 }
 
-/// Opens a folder that has a log, and returns the node that it belongs to.
-fn open_folder(folder: &Path) -> Result<(Arc<dyn Disk>, Identity), BackupError> {
-    let no_log = || BackupError::NoLog { path: folder.to_owned() };
-    let owner = owner(&*platform::view(folder).ok_or_else(no_log)?)?.ok_or_else(no_log)?;
-    let failed = |error| StorageError::Io { path: folder.to_owned(), error };
-    Ok((platform::disk(folder).map_err(failed)?, owner))
+/// Opens a directory that has a log, and returns the node that it belongs to.
+fn open_directory(directory: &Path) -> Result<(Arc<dyn Disk>, Identity), BackupError> {
+    let no_log = || BackupError::NoLog { path: directory.to_owned() };
+    // It is only viewed at first, because opening it would create it.
+    let view = platform::view(directory).ok_or_else(no_log)?;
+    let owner = owner(&*view)?.ok_or_else(no_log)?;
+    let failed = |error| StorageError::Io { path: directory.to_owned(), error };
+    Ok((platform::disk(directory).map_err(failed)?, owner))
 }

@@ -1,7 +1,7 @@
-//! Restores a backup to the data folder of a node, which then forms a new cluster.
+//! Restores a backup to the data directory of a node, which then forms a new cluster.
 //!
-//! A mark in the folder says that it is unfinished. It is written first and removed once everything is synced, so that
-//! a node does not start with what a crash has left.
+//! A marker file says that the directory is unfinished. It is written first and removed once everything is synced, so
+//! that a node does not start with what a crash has left.
 
 use std::fs;
 use std::io::{self, Read};
@@ -19,7 +19,7 @@ use crate::services::raft::{ClusterId, Goal, Member, Membership, NodeId, Snapsho
 use crate::storage::wal::{Wal, WalConfig};
 use crate::storage::{Disk, Identity, IdentityFile, NodeIdentity, RealDisk, Storage, StorageError, Unfinished, lock};
 
-/// A folder that some file systems create themselves.
+/// A directory that some file systems create themselves.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// The identity of a restored node.
@@ -46,42 +46,49 @@ pub struct RestoredNode {
 /// # Errors
 /// If the backup is not intact, or if the directory is not empty or cannot be written. The directory is unchanged then.
 pub fn restore<M: RawStateMachine>(
-    folder: &Path,
+    directory: &Path,
     backup: &mut Reader<impl Read>,
     node: &NewNode,
 ) -> Result<RestoredNode, BackupError> {
-    restore_dyn(folder, backup, node, MachineType::for_machine::<M>())
+    restore_dyn(directory, backup, node, MachineType::for_machine::<M>())
 }
 
-/// [`restore`] without the type of the state machine.
+/// [`restore()`] without the type of the state machine.
 pub(crate) fn restore_dyn(
-    folder: &Path,
+    directory: &Path,
     backup: &mut Reader<impl Read>,
     node: &NewNode,
     machine_type: &MachineType,
 ) -> Result<RestoredNode, BackupError> {
-    let failed = |error| StorageError::Io { path: folder.to_owned(), error };
-    let is_new = match fs::read_dir(folder) {
+    let failed = |error| StorageError::Io { path: directory.to_owned(), error };
+    let is_new = match fs::read_dir(directory) {
         Ok(entries) => {
-            check_empty(folder, entries).map_err(failed)??;
+            if let Some(entry) = foreign_entry(directory, entries).map_err(failed)? {
+                return Err(BackupError::NotEmpty { path: directory.to_owned(), entry });
+            }
             false
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => true,
         Err(error) => return Err(failed(error).into()),
     };
-    let disk = platform::disk(folder).map_err(failed)?;
+    let disk = platform::disk(directory).map_err(failed)?;
     let restored = restore_into(&disk, backup, node, machine_type);
-    if restored.is_err() && !matches!(restored, Err(BackupError::Storage(StorageError::InUse { .. }))) {
-        let _left_marked_as_unfinished = clear(&*disk);
+    // The files in a directory that is in use belong to another process.
+    let is_in_use = matches!(restored, Err(BackupError::Storage(StorageError::InUse { .. })));
+    if restored.is_err() && !is_in_use {
+        // If this fails, the marker keeps a node from starting with what is left.
+        let _ = clear(&*disk);
         if is_new {
-            let _not_ours_alone = fs::remove_dir(folder);
+            // This fails if the directory is not empty, and then it should stay.
+            let _ = fs::remove_dir(directory);
         }
     }
     restored
 }
 
-/// Checks that a folder contains nothing except the files of an unfinished restore.
-fn check_empty(folder: &Path, entries: fs::ReadDir) -> io::Result<Result<(), BackupError>> {
+/// The name of an entry that a restore must not remove. `None` if the directory contains nothing except the files of an
+/// unfinished restore.
+fn foreign_entry(directory: &Path, entries: fs::ReadDir) -> io::Result<Option<String>> {
     let mut names = Vec::new();
     for entry in entries {
         let name = entry?.file_name();
@@ -90,13 +97,16 @@ fn check_empty(folder: &Path, entries: fs::ReadDir) -> io::Result<Result<(), Bac
             names.push(name);
         }
     }
-    if names.is_empty() || matches!(Unfinished::read(&RealDisk::view(folder)), Ok(Some(Unfinished::Restore))) {
-        return Ok(Ok(()));
+    let Some(first) = names.first() else { return Ok(None) };
+    let is_unfinished_restore = matches!(Unfinished::read(&RealDisk::view(directory)), Ok(Some(Unfinished::Restore)));
+    if is_unfinished_restore {
+        return Ok(None);
     }
-    let entry = names[0].to_string_lossy().into_owned();
-    Ok(Err(BackupError::NotEmpty { path: folder.to_owned(), entry }))
+    Ok(Some(first.to_string_lossy().into_owned()))
 }
 
+/// Writes the backup as the first snapshot of a new log, checks that the state machine can read it, and gives the
+/// directory its identity.
 fn restore_into(
     disk: &Arc<dyn Disk>,
     backup: &mut Reader<impl Read>,
@@ -106,67 +116,71 @@ fn restore_into(
     {
         let _lock = lock(&**disk)?;
         Unfinished::Restore.mark(&**disk)?;
-        clear_but_mark(&**disk)?;
+        clear_except_marker(&**disk)?;
     }
-    let whose = Identity { cluster: node.cluster.clone(), node: node.id };
-    let opened = Wal::open_with(disk.clone(), whose, WalConfig::for_disk(&**disk), Arc::default())?;
-    let identity = founder(node.id, node.cluster.clone());
+    let owner = Identity { cluster: node.cluster.clone(), node: node.id };
+    let opened = Wal::open_with(disk.clone(), owner, WalConfig::for_disk(&**disk), Arc::default())?;
+    let identity = new_cluster_identity(node.id, node.cluster.clone());
     let header = backup.header();
+    let last_index = claim_first_index(header.revision);
     // The backup of a new cluster has no term.
-    let (last_index, last_term) = (claim_first_index(header.revision), header.term.max(1));
+    let last_term = header.term.max(1);
     let snapshot = SnapshotMeta { last_index, last_term, membership: membership(&identity).into() };
     let snapshots = opened.storage.snapshots();
     if let Err(error) = snapshots.save(&snapshot, backup) {
+        // If it was the backup that could not be read, the reader has the precise error.
         return Err(backup.failure().unwrap_or(BackupError::Storage(error)));
     }
     let mut state = SnapshotReader::new(snapshots, snapshot.clone());
     machine_type.check_for(Use::Restore, &mut state).map_err(BackupError::State)?;
-    let term = Op::Vote { term: last_term, voted_for: None };
-    begin(opened.storage, &[term, Op::Install { snapshot: snapshot.clone(), keep_suffix: false }], || {
+    let vote = Op::Vote { term: last_term, voted_for: None };
+    let install = Op::Install { snapshot: snapshot.clone(), keep_suffix: false };
+    start_log(opened.storage, &[vote, install], || {
         IdentityFile::create(disk.clone(), identity.clone())?;
         Unfinished::done(&**disk)
     })?;
     Ok(RestoredNode { cluster_id: cluster_id(&identity), snapshot })
 }
 
-/// Writes and syncs the beginning of a log, and then calls `last`, all while the folder is locked.
-pub(super) fn begin(
+/// Writes and syncs the beginning of a log, and then calls `finish`, all while the directory is locked.
+pub(super) fn start_log(
     mut storage: Box<dyn Storage>,
     ops: &[Op],
-    last: impl FnOnce() -> Result<(), StorageError>,
+    finish: impl FnOnce() -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     storage.append(ops)?;
     storage.sync()?;
     storage.idle()?;
-    last()
+    finish()
 }
 
-/// The identity of a node that has just founded a cluster.
-pub(super) fn founder(id: NodeId, cluster: String) -> NodeIdentity {
+/// The identity of a node that has just bootstrapped a cluster.
+pub(super) fn new_cluster_identity(id: NodeId, cluster: String) -> NodeIdentity {
     let mut identity = NodeIdentity::new(id, cluster);
     identity.cluster_id = Some(ClusterId::random());
     identity
 }
 
-pub(super) fn cluster_id(founder: &NodeIdentity) -> ClusterId {
-    founder.cluster_id.expect("a founder has a cluster id")
+/// The cluster id in an identity from [`new_cluster_identity`].
+pub(super) fn cluster_id(identity: &NodeIdentity) -> ClusterId {
+    identity.cluster_id.expect("a founder has a cluster id")
 }
 
-/// The membership of a cluster that consists only of its founder.
-pub(super) fn membership(founder: &NodeIdentity) -> Membership {
+/// The membership of a cluster that consists only of this node.
+pub(super) fn membership(identity: &NodeIdentity) -> Membership {
     let member = Member {
-        id: founder.node,
-        incarnation: Some(founder.incarnation),
+        id: identity.node,
+        incarnation: Some(identity.incarnation),
         // The node announces its URL when it starts.
         url: String::new(),
         goal: Goal::Vote,
     };
-    Membership { cluster_id: founder.cluster_id, members: vec![member], ..Membership::from_voters([founder.node]) }
+    Membership { cluster_id: identity.cluster_id, members: vec![member], ..Membership::from_voters([identity.node]) }
 }
 
-/// Removes everything, the mark last.
+/// Removes everything, the marker last.
 fn clear(disk: &dyn Disk) -> Result<(), StorageError> {
-    clear_but_mark(disk)?;
+    clear_except_marker(disk)?;
     Unfinished::done(disk)?;
     for name in disk.list().map_err(|error| io_error(disk, error))? {
         disk.remove(&name).map_err(|error| io_error(disk, error))?;
@@ -174,8 +188,8 @@ fn clear(disk: &dyn Disk) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Removes the files of an unfinished restore, except for the mark.
-fn clear_but_mark(disk: &dyn Disk) -> Result<(), StorageError> {
+/// Removes the files of an unfinished restore, except for the marker.
+fn clear_except_marker(disk: &dyn Disk) -> Result<(), StorageError> {
     let remove = || {
         for name in disk.list()? {
             if !Unfinished::is_needed(&name) {
