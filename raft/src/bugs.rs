@@ -87,7 +87,7 @@ pub mod versions {
     pub enum VersionBug {
         /// A leader raises a version that only it knows.
         RaiseWithoutAsking,
-        /// Commands run by the version of the program instead of that of the log.
+        /// Commands run by the version of the binary instead of that of the log.
         ProgramVersionApplies,
         /// The entry that raises a version does not run the upgrade.
         UpgradeLeftOut,
@@ -119,7 +119,7 @@ pub mod health {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     #[non_exhaustive]
     pub enum HealthBug {
-        /// A node that cannot vouch for its state keeps its streams open.
+        /// A node whose state is outdated keeps its streams open.
         OutdatedStreamsGoOn,
         /// A restored or recovered cluster continues with the next revision of its data.
         RevisionsGoOn,
@@ -176,7 +176,7 @@ pub mod tables {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     #[non_exhaustive]
     pub enum TableBug {
-        /// The base also gets the changes after the mark that a majority has confirmed.
+        /// The base also gets the changes after the last consistency check that a quorum has confirmed.
         UnconfirmedChangeInBase,
         /// A snapshot replaces the log before any file has the changed rows.
         LogCutBeforeCheckpoint,

@@ -1,4 +1,7 @@
-//! The errors that end a node, and those of single commands, reads and changes of the membership.
+//! The errors that stop a node, and those of single commands, reads and changes of the membership.
+//!
+//! Commands and membership changes have separate errors, because each reason for a refusal becomes a `ReplyErr` or a
+//! `MemberErr`, and most reasons apply to only one of the two.
 
 use std::sync::Arc;
 use std::{fmt, io};
@@ -43,7 +46,7 @@ pub enum FatalError {
         /// The nodes that agree.
         agreed: Vec<NodeId>,
     },
-    /// This program does not understand a command that others have accepted.
+    /// This binary does not understand a command that others have accepted.
     #[error(
         "the command at index {index} cannot be applied: {reason}. Start a version of this binary that understands \
          it: the cluster needs only a quorum of nodes"

@@ -53,6 +53,8 @@
 //! - `rsm/` runs a state machine on the log, and `node/` is a whole node of it, with its services and health checks.
 //! - `replicated` makes a node from an annotated trait, and `client/` finds the leader for its callers.
 //! - `table/`, with the feature `tables`, is state on disk, and `rows/` stores it.
+//! - `services/` has the contracts on the wire. `shared/` has what several parts know, such as the problems of a node,
+//!   and `access/` decides who may call it.
 //! - `backup/` writes and restores backups.
 //! - `cli/`, with the feature `cli`, is the command line of a node.
 //!

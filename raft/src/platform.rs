@@ -15,8 +15,8 @@ use crate::storage::{Disk, RealDisk};
 
 /// Simulated machines.
 pub trait Simulator {
-    /// The disk that stands for a folder.
-    fn disk(&self, folder: &Path) -> Arc<dyn Disk>;
+    /// The disk that stands for a directory.
+    fn disk(&self, directory: &Path) -> Arc<dyn Disk>;
 
     /// The link from a node to a URL.
     fn transport(&self, from: NodeId, url: &str) -> Arc<dyn Transport>;
@@ -33,7 +33,7 @@ thread_local! {
 
 /// Puts a simulator in the place of this thread's machine, or removes it.
 ///
-/// A simulated node cannot block, so it fails to open a damaged folder. The simulator then runs `rsm::rejoin_from_peers`.
+/// A simulated node cannot block, so it fails to open a damaged directory. The simulator then runs `rsm::rejoin_from_peers`.
 #[cfg(feature = "bugs")]
 pub fn simulate(simulator: Option<Arc<dyn Simulator>>) {
     crate::services::raft::draw_ids_from_seed(simulator.is_some());
@@ -54,31 +54,42 @@ pub(crate) fn is_simulated() -> bool {
     simulator().is_some()
 }
 
-/// Opens a folder, and creates it if it does not exist.
-pub(crate) fn disk(folder: &Path) -> io::Result<Arc<dyn Disk>> {
+/// Opens a directory, and creates it if it does not exist.
+pub(crate) fn disk(directory: &Path) -> io::Result<Arc<dyn Disk>> {
     match simulator() {
-        Some(simulator) => Ok(simulator.disk(folder)),
-        None => Ok(Arc::new(RealDisk::new(folder)?)),
+        Some(simulator) => Ok(simulator.disk(directory)),
+        None => Ok(Arc::new(RealDisk::new(directory)?)),
     }
 }
 
 /// The same for a running node; see [`RealDisk::fenced`].
-pub(crate) fn node_disk(folder: &Path) -> io::Result<Arc<dyn Disk>> {
-    if is_simulated() { disk(folder) } else { Ok(Arc::new(RealDisk::new(folder)?.fenced())) }
+pub(crate) fn node_disk(directory: &Path) -> io::Result<Arc<dyn Disk>> {
+    if is_simulated() { disk(directory) } else { Ok(Arc::new(RealDisk::new(directory)?.fenced())) }
 }
 
-/// Opens a folder for reading, if it exists.
-pub(crate) fn view(folder: &Path) -> Option<Arc<dyn Disk>> {
-    let real = || folder.is_dir().then(|| Arc::new(RealDisk::view(folder)) as Arc<dyn Disk>);
-    simulator().map(|simulator| simulator.disk(folder)).or_else(real)
+/// Opens a directory for reading, if it exists.
+pub(crate) fn view(directory: &Path) -> Option<Arc<dyn Disk>> {
+    match simulator() {
+        Some(simulator) => Some(simulator.disk(directory)),
+        None if directory.is_dir() => Some(Arc::new(RealDisk::view(directory))),
+        None => None,
+    }
 }
 
+/// Begins a client by which the node `from` calls a URL.
 pub(crate) fn client(from: NodeId, url: &str) -> RpcClientBuilder {
-    simulator().map_or_else(|| RpcClient::builder(url), |it| RpcClient::with_transport(it.transport(from, url)))
+    match simulator() {
+        Some(simulator) => RpcClient::with_transport(simulator.transport(from, url)),
+        None => RpcClient::builder(url),
+    }
 }
 
+/// The system time, as for backups. Entries get theirs from [`date`], which a test can replace by itself.
 pub(crate) fn now() -> SystemTime {
-    simulator().map_or_else(SystemTime::now, |simulator| simulator.now())
+    match simulator() {
+        Some(simulator) => simulator.now(),
+        None => SystemTime::now(),
+    }
 }
 
 /// Replaces the system time that the leaders of this thread write into their entries.

@@ -1,8 +1,8 @@
-//! The name of the program, for messages that name its commands, and its release.
+//! The name of the binary, for messages that name its commands, and its release.
 
 use std::sync::OnceLock;
 
-/// The name unless the program has said otherwise.
+/// The name unless the binary has said otherwise.
 pub(crate) const DEFAULT_NAME: &str = "traitwire";
 
 const TRAITWIRE_RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -14,12 +14,15 @@ pub(crate) fn program_name() -> &'static str {
     NAME.get().map_or(DEFAULT_NAME, String::as_str)
 }
 
-/// The release of the program, and that of Traitwire if it is another one.
+/// The release of the binary, and that of Traitwire if it is another one.
 pub(crate) fn release() -> String {
-    let own = RELEASE.get().filter(|own| **own != TRAITWIRE_RELEASE);
-    own.map_or_else(|| TRAITWIRE_RELEASE.to_owned(), |own| format!("{own} (Traitwire {TRAITWIRE_RELEASE})"))
+    match RELEASE.get() {
+        Some(own) if *own != TRAITWIRE_RELEASE => format!("{own} (Traitwire {TRAITWIRE_RELEASE})"),
+        Some(_) | None => TRAITWIRE_RELEASE.to_owned(),
+    }
 }
 
+/// Sets the name and the release of the binary. Only the first call counts.
 #[cfg(feature = "cli")]
 pub(crate) fn set(name: String, release: &'static str) {
     RELEASE.get_or_init(|| release);

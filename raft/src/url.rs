@@ -57,23 +57,23 @@ impl FromStr for ServerUrl {
     type Err = InvalidUrl;
 
     fn from_str(text: &str) -> Result<Self, InvalidUrl> {
-        match problem(text) {
+        match parse_strictly(text) {
             Ok(url) => Ok(Self { text: text.to_owned(), normalized: url.as_str().trim_end_matches('/').to_owned() }),
             Err(problem) => Err(InvalidUrl { url: text.to_owned(), problem }),
         }
     }
 }
 
-/// The parsed URL, or what is wrong with the text. The parser of the WHATWG repairs what is not quite a URL; an
-/// operator should hear about it instead.
-fn problem(text: &str) -> Result<Url, String> {
+/// The parsed URL, or what is wrong with the text. [`Url::parse`] alone would silently repair many mistakes, as the
+/// WHATWG standard demands. An operator should hear about them instead.
+fn parse_strictly(text: &str) -> Result<Url, String> {
     let Some((scheme, rest)) = text.split_once("://") else {
         return Err("it has no scheme: write http://HOST:PORT".to_owned());
     };
     if !["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known)) {
         return Err(format!("the scheme `{}` is not supported: write http://HOST:PORT", Excerpt(scheme)));
     }
-    if let Some(letter) = text.chars().find(|it| it.is_whitespace() || it.is_control() || *it == '\\') {
+    if let Some(letter) = text.chars().find(|letter| letter.is_whitespace() || letter.is_control() || *letter == '\\') {
         return Err(format!("it contains {letter:?}"));
     }
     let (authority, _) = rest.split_once(['/', '?', '#']).unwrap_or((rest, ""));

@@ -65,7 +65,7 @@ impl Caller {
         }
         let uris = extensions.get::<ClientCertificate>()?.uris();
         let mut callers = uris.iter().filter_map(|uri| Self::from_uri(uri));
-        callers.find(|(of, _)| *of == cluster).map(|(_, caller)| Cow::Owned(caller))
+        callers.find(|(its_cluster, _)| *its_cluster == cluster).map(|(_, caller)| Cow::Owned(caller))
     }
 
     /// Whether a connection with these extensions belongs to a node of the cluster.
@@ -82,23 +82,35 @@ impl Caller {
     /// Whether the current caller may act as this node. Nodes can share a certificate that names them all.
     pub(crate) fn is_current_node(cluster: &str, id: NodeId) -> bool {
         let Some(Self::Node(first)) = Self::current(cluster) else { return false };
-        let names_it = |certificate: &ClientCertificate| {
-            certificate.uris().iter().any(|uri| Self::from_uri(uri) == Some((cluster, Self::Node(id))))
-        };
-        first == id || CallContext::current().is_some_and(|context| context.extensions.get().is_some_and(names_it))
+        if first == id {
+            return true;
+        }
+        let Some(context) = CallContext::current() else { return false };
+        let Some(certificate) = context.extensions.get::<ClientCertificate>() else { return false };
+        certificate.uris().iter().any(|uri| Self::from_uri(uri) == Some((cluster, Self::Node(id))))
     }
 
     fn may_call(&self, method: &str) -> bool {
-        let is_of = |service: &str| method.strip_prefix(service).is_some_and(|rest| rest.starts_with('.'));
         match self {
             Self::Node(_) => true,
-            Self::Admin(_) | Self::Client(_) if FOR_NODES.contains(&method) => false,
-            Self::Admin(_) => !is_of("raft"),
-            Self::Client(_) if matches!(method, "rsm.retry_timers" | "rsm.reset_date") => false,
-            Self::Client(_) => {
-                matches!(method, "member.list" | "member.watch") || !["raft", "member", "backup"].into_iter().any(is_of)
-            }
+            Self::Admin(_) => !is_for_nodes(method),
+            Self::Client(_) => !is_for_nodes(method) && !is_for_admins(method),
         }
+    }
+}
+
+/// Whether only nodes may call a method.
+fn is_for_nodes(method: &str) -> bool {
+    method.starts_with("raft.") || FOR_NODES.contains(&method)
+}
+
+/// Whether only admins and nodes may call a method.
+fn is_for_admins(method: &str) -> bool {
+    match method {
+        "rsm.retry_timers" | "rsm.reset_date" => true,
+        // Clients find the nodes by the list of members.
+        "member.list" | "member.watch" => false,
+        _ => method.starts_with("member.") || method.starts_with("backup."),
     }
 }
 
@@ -127,12 +139,14 @@ impl RequireCaller {
         Self { cluster: cluster.into() }
     }
 
+    /// Logs that a caller was refused as unknown. Anybody can cause that, so it writes at most one line a second.
     fn log_unknown(&self, call: &Call) {
         static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(1));
         let Some(suppressed) = THROTTLE.permit() else { return };
         match call.extensions.get::<ClientCertificate>() {
             Some(certificate) => {
-                let (uris, cluster) = (certificate.uris().join(", "), &self.cluster);
+                let cluster = &self.cluster;
+                let uris = certificate.uris().join(", ");
                 let uris = Excerpt(&uris);
                 tracing::warn!(suppressed, "refused a call: `{uris}` is not a caller of the cluster `{cluster}`");
             }
@@ -156,7 +170,7 @@ impl RequireCaller {
         if caller.may_call(method) {
             return Ok(());
         }
-        let needed = if method.starts_with("raft.") || FOR_NODES.contains(&method) { "nodes" } else { "admins" };
+        let needed = if is_for_nodes(method) { "nodes" } else { "admins" };
         let message = format!("{caller} may not call `{method}`: only {needed} may");
         Err(RpcError::new(Code::PermissionDenied, message).not_executed())
     }
@@ -172,7 +186,8 @@ impl Layer for RequireCaller {
     fn lists_tool(&self, call: &mut Call) -> RpcResult<bool> {
         match self.check(call) {
             Err(error) if error.code() == Code::PermissionDenied => Ok(false),
-            checked => checked.map(|()| true),
+            Err(error) => Err(error),
+            Ok(()) => Ok(true),
         }
     }
 
@@ -199,10 +214,11 @@ impl WatchPermit {
         }
     }
 
+    /// Runs the producer of a stream until it ends or the permit is revoked.
     async fn run(mut self, producer: impl Future<Output = RpcResult<()>>) -> RpcResult<()> {
         tokio::select! {
             biased;
-            // A stub reconnects after `unavailable`, and continues if it still has the rights.
+            // A stub reconnects after `unavailable`, and continues if it still has the permissions.
             _ = self.0.changed() => Err(RpcError::unavailable("the permissions of the caller have changed")),
             ended = producer => ended,
         }

@@ -1,10 +1,11 @@
 //! The name of the caller, as commands and queries see it, and how it gets from one node to another.
 //!
-//! A node that forwards a call names the caller in a header. That counts only with the certificate of a node. Without
-//! certificates, the layers of the leader recognize the caller again by its own headers.
+//! The caller in an entry comes from a certificate, a bearer token or a layer. A node that forwards a call names the
+//! caller in a header, which counts only with the certificate of a node. Without certificates, the layers of the leader
+//! recognize the caller again by its own headers.
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode, utf8_percent_encode};
-use traitwire::http::{HeaderName, HeaderValue};
+use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
 use traitwire::{CallContext, CallOptions};
 
 use super::caller::Caller;
@@ -18,18 +19,24 @@ pub const CALLER_BYTES_MAX: usize = 1_024;
 /// The name of the caller of the call that this task serves.
 pub(crate) fn current(cluster: &str) -> Option<String> {
     let context = CallContext::current()?;
-    let passed_on = || Some(percent_decode(context.headers.get(&CALLER)?.as_bytes()).decode_utf8().ok()?.into_owned());
-    // The header with the name of a caller counts only if a node has sent it.
+    // The header counts only if a node has sent it. Otherwise any client could act in the name of another one.
     if EffectBug::CallerIsForged.is_seeded() && context.headers.contains_key(&CALLER) {
-        return passed_on();
+        return name_in_header(&context.headers);
     }
     match &*Caller::from_extensions(&context.extensions, cluster)? {
         Caller::Admin(name) | Caller::Client(name) => Some(name.clone()),
-        Caller::Node(_) => passed_on(),
+        Caller::Node(_) => name_in_header(&context.headers),
     }
 }
 
-/// What tells another node of that caller.
+/// The name that [`pass_on`] has put into the headers.
+fn name_in_header(headers: &HeaderMap) -> Option<String> {
+    let encoded = headers.get(&CALLER)?;
+    let name = percent_decode(encoded.as_bytes()).decode_utf8().ok()?;
+    Some(name.into_owned())
+}
+
+/// The options of a forwarded call that name the current caller to another node. `None` if the caller has no name.
 pub(crate) fn pass_on(cluster: &str) -> Option<CallOptions> {
     let name = utf8_percent_encode(&current(cluster)?, NON_ALPHANUMERIC).to_string();
     Some(CallOptions::new().header(CALLER.clone(), HeaderValue::try_from(name).ok()?))

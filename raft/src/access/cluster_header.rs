@@ -1,9 +1,11 @@
 //! Keeps a client to one cluster.
 //!
-//! The node at a URL can come to belong to another cluster: its data was lost and it has founded a new one, or somebody
-//! else has taken over the address. A client that went on there would miss what was acknowledged to it. So it says with
-//! each request to which cluster its calls belong, and nodes of other clusters refuse them. A node that forwards a call
-//! to its leader does the same.
+//! The node at a URL can come to belong to another cluster: its data was lost and it has bootstrapped a new one, or
+//! somebody else has taken over the address. A client that went on there would miss what was acknowledged to it. So it
+//! says with each request to which cluster its calls belong, and nodes of other clusters refuse them. A node that
+//! forwards a call to its leader does the same.
+//!
+//! A cluster from the first release has no id, and so lacks this check, until all its nodes are upgraded.
 
 use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
 use traitwire::{CallOptions, RpcError, RpcResult};
@@ -27,15 +29,17 @@ pub(crate) fn options(cluster_id: ClusterId) -> CallOptions {
 /// belongs to no cluster.
 pub(crate) fn check(headers: &HeaderMap, own: impl FnOnce() -> Option<ClusterId>) -> RpcResult<()> {
     let Some(wanted) = headers.get(&CLUSTER_ID) else { return Ok(()) };
-    let wanted: ClusterId =
-        wanted.to_str().unwrap_or_default().parse().map_err(|error| {
-            RpcError::invalid_argument(format!("the header `{CLUSTER_ID}` names no cluster: {error}"))
-        })?;
+    let wanted = wanted.to_str().unwrap_or_default().parse::<ClusterId>();
+    let wanted = wanted
+        .map_err(|error| RpcError::invalid_argument(format!("the header `{CLUSTER_ID}` names no cluster: {error}")))?;
     let own = own();
     if own == Some(wanted) {
         return Ok(());
     }
-    let what = own.map_or_else(|| "no cluster yet".to_owned(), |own| format!("the cluster {own}"));
+    let what = match own {
+        Some(own) => format!("the cluster {own}"),
+        None => "no cluster yet".to_owned(),
+    };
     let message = format!(
         "this node belongs to {what}, and the client has used the cluster {wanted}. If its data was replaced on \
          purpose, restart the client"

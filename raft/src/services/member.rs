@@ -56,7 +56,7 @@ pub trait Members: Send + Sync {
     /// Hands the leadership to another voter, and returns the node that leads then.
     #[rpc(timeout = "10s")]
     async fn transfer(&self, args: TransferArgs) -> Result<TransferReply, MemberErr> {
-        let _unread = args;
+        let _ = args;
         Err(RpcError::unimplemented("this node cannot hand over its leadership").into())
     }
 }
@@ -304,8 +304,11 @@ pub enum MemberErr {
 }
 
 fn no_answer(message: &str, submitted: bool) -> String {
-    let hint = submitted.then(|| format!("; see `{} member list` for the outcome of the change", program_name()));
-    format!("{message}{}", hint.unwrap_or_default())
+    if submitted {
+        format!("{message}; see `{} member list` for the outcome of the change", program_name())
+    } else {
+        message.to_owned()
+    }
 }
 
 fn not_leader(leader: Option<&MemberAddress>) -> String {
@@ -362,6 +365,7 @@ impl MemberErr {
     }
 }
 
+/// An [`RpcError`] keeps its code, its message and `executed` if it is converted back.
 impl From<RpcError> for MemberErr {
     fn from(error: RpcError) -> Self {
         let message = match error.code() {
@@ -391,8 +395,8 @@ impl From<MemberErr> for RpcError {
             MemberErr::DiskFull => Code::ResourceExhausted,
             MemberErr::InvalidUrl(_) => Code::InvalidArgument,
         };
-        let made = Self::new(code, error.to_string());
+        let converted = Self::new(code, error.to_string());
         // A change that is not known to have been refused may take effect.
-        if error.may_be_submitted() { made } else { made.not_executed() }
+        if error.may_be_submitted() { converted } else { converted.not_executed() }
     }
 }

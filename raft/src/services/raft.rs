@@ -2,6 +2,8 @@
 //!
 //! Every reply can be understood without its request, so that a node recognizes replies that arrive late, twice or
 //! out of order.
+//!
+//! [`Membership`] and [`SnapshotMeta`] are also stored, in format 1.
 
 mod append;
 mod command;
@@ -64,7 +66,7 @@ pub trait Raft: Send + Sync {
     /// Asks a node about its state machine. A leader does so to compare the nodes, and before it raises a version.
     #[rpc(read_only, timeout = "5s")]
     async fn report(&self, sender: Sender) -> RpcResult<NodeReport> {
-        let _unread = sender;
+        let _ = sender;
         Err(RpcError::unimplemented("this node makes no reports"))
     }
 }

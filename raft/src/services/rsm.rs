@@ -90,7 +90,7 @@ pub trait Rsm: Send + Sync {
     /// Fails with `failed_precondition` if that member does not answer.
     #[rpc(read_only, timeout = "10s")]
     async fn overview(&self, args: OverviewArgs) -> RpcResult<OverviewReply> {
-        let _unread = args;
+        let _ = args;
         Err(RpcError::unimplemented("this node gives no overview"))
     }
 
@@ -148,7 +148,7 @@ pub struct QueryArgs {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct QueryReply {
     /// The answer, in the format of the state machine.
-    // Clients take it for the last field if it is the first one. So a new field must precede it.
+    // If the JSON begins with this field, clients assume that it is the only one. So a new field must precede it.
     pub answer: Box<RawValue>,
 }
 
@@ -299,7 +299,7 @@ impl ReplyErr {
         }
     }
 
-    /// The error of a step that comes before a command, as that of the command.
+    /// Turns the error of an earlier step, such as opening a session, into that of a command that was not sent yet.
     pub(crate) fn not_submitted(self) -> Self {
         match self {
             Self::WrongLeader { leader, .. } => Self::WrongLeader { leader, submitted: false },
@@ -318,6 +318,7 @@ impl ReplyErr {
     }
 }
 
+/// An [`RpcError`] keeps its code, its message and `executed` if it is converted back.
 impl From<RpcError> for ReplyErr {
     fn from(error: RpcError) -> Self {
         match error.code() {
@@ -346,7 +347,7 @@ impl From<RpcError> for ReplyErr {
 impl From<ReplyErr> for RpcError {
     fn from(error: ReplyErr) -> Self {
         let message = error.to_string();
-        let made = match &error {
+        let converted = match &error {
             ReplyErr::Exhausted(_) | ReplyErr::TooManyUnanswered => Self::resource_exhausted(message),
             ReplyErr::Invalid(_) => Self::invalid_argument(message),
             ReplyErr::NotYetKnown(_) => Self::new(Code::FailedPrecondition, message),
@@ -356,8 +357,8 @@ impl From<ReplyErr> for RpcError {
                 Self::unavailable(message)
             }
         };
-        // Without this mark, the command counts as possibly executed.
-        if error.may_be_submitted() { made } else { made.not_executed() }
+        // Without `not_executed`, the command counts as possibly executed.
+        if error.may_be_submitted() { converted } else { converted.not_executed() }
     }
 }
 

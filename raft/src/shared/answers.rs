@@ -1,4 +1,5 @@
-//! Answers for many callers at once. Those that wait on another thread cross to it together, with one wake-up.
+//! Oneshot channels that are completed in batches. With `--threads`, callers wait on other threads. The answers for one
+//! thread cross to it together, with one wake-up.
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -11,30 +12,40 @@ pub(crate) struct Answer<T> {
 }
 
 impl<T: Send + 'static> Answer<T> {
-    /// For the current task.
+    /// Must be called by the task that waits for the answer, because it notes the current runtime.
     pub(crate) fn new(sender: oneshot::Sender<T>) -> Self {
         Self { sender, runtime: Handle::try_current().ok() }
     }
 
     pub(crate) fn send(self, value: T) {
-        let _given_up = self.sender.send(value);
+        // The caller may have given up.
+        let _ = self.sender.send(value);
     }
 
-    /// Wakes the callers of each runtime in this order.
+    /// Sends all answers: at once to callers on this runtime, and through one task on each other runtime. The callers
+    /// of one runtime are woken in the given order.
     pub(crate) fn send_all(answers: impl IntoIterator<Item = (Self, T)>) {
         let here = Handle::try_current().ok().map(|runtime| runtime.id());
         let mut elsewhere: Vec<(Handle, Vec<(Self, T)>)> = Vec::new();
         for (answer, value) in answers {
-            match answer.runtime.as_ref().filter(|runtime| Some(runtime.id()) != here) {
-                None => answer.send(value),
-                Some(runtime) => match elsewhere.iter_mut().find(|(known, _)| known.id() == runtime.id()) {
-                    Some((_, batch)) => batch.push((answer, value)),
-                    None => elsewhere.push((runtime.clone(), vec![(answer, value)])),
-                },
+            let runtime = match &answer.runtime {
+                Some(runtime) if Some(runtime.id()) != here => runtime,
+                Some(_) | None => {
+                    answer.send(value);
+                    continue;
+                }
+            };
+            match elsewhere.iter_mut().find(|(known, _)| known.id() == runtime.id()) {
+                Some((_, batch)) => batch.push((answer, value)),
+                None => elsewhere.push((runtime.clone(), vec![(answer, value)])),
             }
         }
         for (runtime, batch) in elsewhere {
-            runtime.spawn(async { batch.into_iter().for_each(|(answer, value)| answer.send(value)) });
+            runtime.spawn(async {
+                for (answer, value) in batch {
+                    answer.send(value);
+                }
+            });
         }
     }
 }

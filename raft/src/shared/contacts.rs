@@ -53,17 +53,23 @@ impl Contacts {
     /// Notes the outcome of a request.
     pub fn note<T>(&self, to: NodeId, outcome: Result<&T, &RpcError>) {
         let Some(contact) = self.get(to) else { return };
-        match outcome.err().filter(|error| !is_answer(error)) {
-            // The flag is read before it is written, because a cache line that is only read stays shared.
-            None if contact.has_answered.load(Ordering::Relaxed) => {}
-            None => contact.has_answered.store(true, Ordering::Relaxed),
-            Some(_) if contact.has_failed.swap(true, Ordering::Relaxed) => {}
-            Some(error) => {
-                *contact.error.lock() = Some(error.clone());
+        match outcome {
+            Err(error) if !is_answer(error) => {
+                let had_failed = contact.has_failed.swap(true, Ordering::Relaxed);
+                if !had_failed {
+                    *contact.error.lock() = Some(error.clone());
+                }
+            }
+            Ok(_) | Err(_) => {
+                // The flag is read before it is written, because a cache line that is only read stays shared.
+                if !contact.has_answered.load(Ordering::Relaxed) {
+                    contact.has_answered.store(true, Ordering::Relaxed);
+                }
             }
         }
     }
 
+    /// Notes that a node could not restore the snapshot with this index.
     pub(crate) fn note_refused_snapshot(&self, index: Index) {
         self.refused_snapshot.fetch_max(index, Ordering::Relaxed);
     }
@@ -78,10 +84,13 @@ impl Contacts {
         let Some(contact) = self.get(to) else { return Contacted::Not };
         let error = contact.error.lock().take();
         contact.has_failed.store(false, Ordering::Relaxed);
-        match (contact.has_answered.swap(false, Ordering::Relaxed), error) {
-            (true, _) => Contacted::Answered,
-            (false, Some(error)) => Contacted::Failed(error),
-            (false, None) => Contacted::Not,
+        let has_answered = contact.has_answered.swap(false, Ordering::Relaxed);
+        if has_answered {
+            return Contacted::Answered;
+        }
+        match error {
+            Some(error) => Contacted::Failed(error),
+            None => Contacted::Not,
         }
     }
 }

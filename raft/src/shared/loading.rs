@@ -22,7 +22,7 @@ impl Loading {
         self.0.lock().filter(|load| load.index > applied)
     }
 
-    /// Notes how much of a snapshot was loaded while it is read.
+    /// Wraps a snapshot in a reader that notes how much of it was loaded.
     pub(crate) fn follow<R: Read>(&self, index: Index, snapshot: R) -> impl Read + use<R> {
         Followed { snapshot, index, bytes: 0, loading: self.clone() }
     }

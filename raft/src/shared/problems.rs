@@ -15,7 +15,7 @@ use crate::storage::{StorageError, at_byte};
 /// A problem with a changing text is logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(2);
 /// The same for a problem of the state machine, whose text names an index.
-const TROUBLE_LOG_INTERVAL: Duration = Duration::from_secs(60);
+const MACHINE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How many texts of a problem are remembered, so that each is logged once even if they alternate.
 const LOGGED_MAX: usize = 16;
 
@@ -37,7 +37,7 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    /// Whether the node is useless until an operator acts.
+    /// Whether the problem lasts until an operator acts. It is logged as an error then, and otherwise as a warning.
     fn is_error(self) -> bool {
         match self {
             Self::Contradiction | Self::Expelled | Self::Refused | Self::OtherCluster(_) => true,
@@ -59,7 +59,7 @@ impl ProblemKind {
 pub(crate) enum MachineProblem {
     /// A command has panicked, and the node waits for the others.
     Panic,
-    /// The nodes have different replies or states.
+    /// A consistency check has found different replies or states.
     Comparison,
     /// The last snapshot could not be saved.
     Snapshot,
@@ -93,7 +93,7 @@ enum Kind {
 pub struct Problems {
     current: Mutex<BTreeMap<Kind, Problem>>,
     /// Whether a task repairs damage.
-    is_repaired: AtomicBool,
+    has_repair_task: AtomicBool,
     damage_found: Notify,
     damage_count: AtomicU64,
 }
@@ -101,6 +101,7 @@ pub struct Problems {
 #[derive(Debug)]
 struct Problem {
     text: String,
+    /// The texts that were logged, newest first.
     logged: Vec<String>,
     logged_at: Instant,
 }
@@ -112,29 +113,31 @@ impl Problems {
     }
 
     /// Reports a problem of the state machine, or that it is over.
-    pub(crate) fn set(&self, id: NodeId, trouble: MachineProblem, text: Option<String>) {
-        match text {
-            Some(text) => self.add(id, Kind::Machine(trouble), text),
-            None => drop(self.current.lock().remove(&Kind::Machine(trouble))),
-        }
+    pub(crate) fn set(&self, id: NodeId, kind: MachineProblem, text: Option<String>) {
+        self.add_or_remove(id, Kind::Machine(kind), text);
     }
 
     /// Reports a problem of the application under a name of its choice, or that it is over. It shows in the log, the
     /// status and the metrics.
     pub fn set_named(&self, id: NodeId, name: &'static str, text: Option<String>) {
-        match text {
-            Some(text) => self.add(id, Kind::Application(name), text),
-            None => drop(self.current.lock().remove(&Kind::Application(name))),
+        self.add_or_remove(id, Kind::Application(name), text);
+    }
+
+    fn add_or_remove(&self, id: NodeId, kind: Kind, text: Option<String>) {
+        if let Some(text) = text {
+            self.add(id, kind, text);
+        } else {
+            self.current.lock().remove(&kind);
         }
     }
 
-    pub(crate) fn has(&self, trouble: MachineProblem) -> bool {
-        self.current.lock().contains_key(&Kind::Machine(trouble))
+    pub(crate) fn has(&self, kind: MachineProblem) -> bool {
+        self.current.lock().contains_key(&Kind::Machine(kind))
     }
 
     /// Reports a file that cannot be read. Returns `false` if the error is not damage, or if nobody will repair it.
     pub(crate) fn note_damage(&self, id: NodeId, error: &StorageError) -> bool {
-        if !error.is_damage() || !self.is_repaired.load(Ordering::Relaxed) {
+        if !error.is_damage() || !self.has_repair_task.load(Ordering::Relaxed) {
             return false;
         }
         let damage = match error {
@@ -149,9 +152,11 @@ impl Problems {
     }
 
     /// Reports damage, and counts it unless it is known.
-    pub(crate) fn set_damage(&self, id: NodeId, trouble: MachineProblem, text: String) {
-        self.damage_count.fetch_add(u64::from(!self.has(trouble)), Ordering::Relaxed);
-        self.set(id, trouble, Some(text));
+    pub(crate) fn set_damage(&self, id: NodeId, kind: MachineProblem, text: String) {
+        if !self.has(kind) {
+            self.damage_count.fetch_add(1, Ordering::Relaxed);
+        }
+        self.set(id, kind, Some(text));
     }
 
     /// How many repairs have begun.
@@ -159,20 +164,22 @@ impl Problems {
         self.damage_count.load(Ordering::Relaxed)
     }
 
-    /// Waits until there is damage, for the task that repairs it.
+    /// Waits until there is damage. Only the task that repairs it may call this: from the first call on,
+    /// [`Problems::note_damage`] relies on that task.
     pub(crate) async fn damage(&self) {
-        self.is_repaired.store(true, Ordering::Relaxed);
+        self.has_repair_task.store(true, Ordering::Relaxed);
         while !self.has(MachineProblem::Damage) {
             self.damage_found.notified().await;
         }
     }
 
+    /// Sets the text of a problem. Logs it, unless that text was logged before or the problem was logged a moment ago.
     fn add(&self, id: NodeId, kind: Kind, text: String) {
         let mut problems = self.current.lock();
         let now = Instant::now();
         let mut logged = Vec::new();
         if let Some(problem) = problems.get_mut(&kind) {
-            let interval = if matches!(kind, Kind::Node(_)) { LOG_INTERVAL } else { TROUBLE_LOG_INTERVAL };
+            let interval = if matches!(kind, Kind::Node(_)) { LOG_INTERVAL } else { MACHINE_LOG_INTERVAL };
             let is_logged = problem.logged.contains(&text) || now.duration_since(problem.logged_at) < interval;
             problem.text.clone_from(&text);
             if is_logged {
@@ -202,7 +209,8 @@ impl Problems {
 
     /// The problem if the URL of this node's leader leads to another cluster. Nothing is forwarded then.
     pub(crate) fn misplaced(&self, leader: Option<NodeId>) -> Option<String> {
-        self.texts(|it| Some(it) == leader.map(ProblemKind::OtherCluster).map(Kind::Node))
+        let wanted = Kind::Node(ProblemKind::OtherCluster(leader?));
+        self.texts(|kind| kind == wanted)
     }
 
     /// All problems as one text.
@@ -210,11 +218,12 @@ impl Problems {
         self.texts(|_| true)
     }
 
+    /// Joins the texts of the wanted problems, the most important first. `None` if there are none.
     fn texts(&self, is_wanted: impl Fn(Kind) -> bool) -> Option<String> {
         let problems = self.current.lock();
         let texts: Vec<_> =
             problems.iter().filter(|(kind, _)| is_wanted(**kind)).map(|(_, problem)| problem.text.as_str()).collect();
-        (!texts.is_empty()).then(|| texts.join("; "))
+        if texts.is_empty() { None } else { Some(texts.join("; ")) }
     }
 }
 

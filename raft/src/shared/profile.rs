@@ -19,11 +19,11 @@ pub struct Profile {
     pub identity: Option<Arc<IdentityFile>>,
     /// The URLs of the nodes with which it was started, including its own.
     pub peers: BTreeMap<NodeId, String>,
-    /// Whether it may found a cluster although some peers cannot be reached.
+    /// Whether it may bootstrap a cluster although some peers cannot be reached.
     pub bootstrap: bool,
     /// Whether it was started to join an existing cluster.
     pub joins: bool,
-    /// The fingerprint of the program's services. Nodes exchange it, so that an operator sees if a cluster is only
+    /// The fingerprint of the binary's services. Nodes exchange it, so that an operator sees if a cluster is only
     /// partly upgraded. Nothing else depends on it.
     pub schema: Option<HeaderValue>,
     /// Identifies this run of the node.

@@ -5,8 +5,9 @@ use serde_json::value::RawValue;
 
 use super::{AppendEntriesArgs, Command, Entry, Membership, Payload, Sender, Term};
 
-/// Room for a message without its entries, and for an entry without its command.
+/// Room for the JSON of a message without its entries.
 const MESSAGE_BYTES: usize = 512;
+/// Room for the JSON of an entry without its command.
 const ENTRY_BYTES: usize = 56;
 
 impl AppendEntriesArgs {
@@ -43,6 +44,7 @@ enum BorrowedPayload<'a> {
 /// Reads entries from a text, and copies all their commands into one buffer.
 pub(super) fn entries<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Entry>, D::Error> {
     let borrowed = Vec::<BorrowedEntry<'de>>::deserialize(deserializer)?;
+    // An entry without a command gets a placeholder, so that entries and commands pair up below.
     let texts = borrowed.iter().map(|entry| match entry.payload {
         BorrowedPayload::Command(command) => [command.get()],
         BorrowedPayload::Blank | BorrowedPayload::Membership(_) => ["null"],

@@ -41,7 +41,8 @@ impl Command {
     ) -> impl Iterator<Item = Self> {
         let mut buffer = String::with_capacity(commands.clone().flatten().map(str::len).sum());
         buffer.extend(commands.clone().flatten());
-        let (buffer, mut end) = (Arc::new(buffer), 0);
+        let buffer = Arc::new(buffer);
+        let mut end = 0;
         commands.map(move |parts| {
             let start = end;
             end += parts.into_iter().map(str::len).sum::<usize>();
@@ -75,6 +76,7 @@ impl fmt::Debug for Command {
 
 impl PartialEq for Command {
     fn eq(&self, other: &Self) -> bool {
+        // Clones share their text, which then need not be read.
         std::ptr::eq(self.json(), other.json()) || self.json() == other.json()
     }
 }

@@ -38,7 +38,7 @@ impl IdentifyReply {
     /// Whether the answer comes from another process than `run`, which uses a copy of the data directory of
     /// `incarnation`.
     ///
-    /// A process of an earlier version does not name its run. It is another one all the same if `run` is named.
+    /// An earlier release reports no run. Such a process still counts as another one if `run` is `Some`.
     pub fn is_copy_of(&self, incarnation: Incarnation, run: Option<RunId>) -> bool {
         self.incarnation == Some(incarnation) && self.run != run
     }

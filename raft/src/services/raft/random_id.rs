@@ -1,4 +1,4 @@
-//! Ids of 128 random bits: of a cluster, of a node's data folder, and of one run of a node.
+//! Ids of 128 random bits: of a cluster, of a node's data directory, and of one run of a node.
 
 use std::collections::hash_map::RandomState;
 use std::fmt;
@@ -102,8 +102,8 @@ pub(crate) fn draw_ids_from_seed(is_seeded: bool) {
     IS_SEEDED.set(is_seeded);
 }
 
-/// 128 random bits. `fastrand` has 64 bits of state, which it seeds from a clock: nodes that are started together
-/// could draw the same ids.
+/// 128 random bits, from the keys of [`RandomState`], which the operating system seeds. `fastrand` would not do: it has
+/// 64 bits of state and seeds them from a clock, so nodes that are started together could draw the same ids.
 fn random_bits() -> u128 {
     #[cfg(feature = "bugs")]
     if IS_SEEDED.get() {
@@ -114,7 +114,7 @@ fn random_bits() -> u128 {
 }
 
 fn parse(text: &str) -> Result<u128, InvalidId> {
-    // A sign would be taken for a digit's place.
+    // `from_str_radix` alone would accept fewer digits, and a leading `+`.
     if text.len() != DIGITS || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(InvalidId);
     }

@@ -1,4 +1,4 @@
-//! What the state machine of a node tells its leader.
+//! What the state machine of a node reports to its leader.
 
 use std::collections::BTreeMap;
 

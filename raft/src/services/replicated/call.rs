@@ -36,16 +36,28 @@ impl LoggedCall {
         decode: impl FnOnce(&'a str, &'a str) -> Result<T, InvalidInput>,
     ) -> Result<T, InvalidInput> {
         match first_member(text) {
-            Some((method, arguments)) => decode(method, arguments).or_else(|error| Self::parts(text).and(Err(error))),
-            None => Self::parts(text).and_then(|(method, arguments)| decode(method, arguments)),
+            Some((method, arguments)) => match decode(method, arguments) {
+                Ok(decoded) => Ok(decoded),
+                Err(error) => {
+                    // If the text is not a call at all, that error says more than the one about its arguments.
+                    Self::parts(text)?;
+                    Err(error)
+                }
+            },
+            None => {
+                let (method, arguments) = Self::parts(text)?;
+                decode(method, arguments)
+            }
         }
     }
 }
 
-/// The name of the first member of an object, and everything from its value to the end of the object.
+/// The name of the first member of an object, and everything from its value to the end of the object: `{"a":1,"b":2}`
+/// gives `a` and `1,"b":2`. It parses nothing, and returns `None` for spaces around the name or an escape in it.
 pub(crate) fn first_member(object: &str) -> Option<(&str, &str)> {
     let members = object.strip_prefix("{\"")?.strip_suffix('}')?;
-    let (name, rest) = members.split_at(members.bytes().position(|byte| matches!(byte, b'"' | b'\\'))?);
+    let name_end = members.bytes().position(|byte| matches!(byte, b'"' | b'\\'))?;
+    let (name, rest) = members.split_at(name_end);
     Some((name, rest.strip_prefix("\":")?.trim_ascii()))
 }
 
@@ -75,24 +87,31 @@ pub(crate) fn write_replay(outcome: &str) -> String {
     ["[", outcome, "]"].concat()
 }
 
-/// Removes that mark, and says whether it was there.
+/// Undoes [`write_replay`]. Returns the outcome, and whether it was marked as a stored one.
 pub(crate) fn read_replay(outcome: Box<RawValue>) -> (Box<RawValue>, bool) {
-    match outcome.get().starts_with('[').then(|| serde_json::from_str::<[Box<RawValue>; 1]>(outcome.get())) {
-        Some(Ok([first])) => (first, true),
-        Some(Err(_)) | None => (outcome, false),
+    if outcome.get().starts_with('[')
+        && let Ok([stored]) = serde_json::from_str::<[Box<RawValue>; 1]>(outcome.get())
+    {
+        return (stored, true);
     }
+    (outcome, false)
 }
 
 /// Reads what a command has returned.
 pub(crate) fn read_outcome(outcome: Box<RawValue>) -> RpcResult<Bytes> {
-    // Only the names in a failure leave any doubt about what this is.
-    let reply = first_member(outcome.get()).filter(|(name, _)| !matches!(*name, "method" | "error"));
-    let begin = reply.map(|(name, _)| name.len() + r#"{"":"#.len());
-    let text = bytes_of(outcome);
-    if let Some(begin) = begin {
+    // The usual outcome is `{"METHOD":REPLY}`, from which the reply is cut without parsing. Only a name that `Failed`
+    // has too leaves any doubt about that.
+    if let Some((name, _)) = first_member(outcome.get())
+        && !matches!(name, "method" | "error")
+    {
+        let begin = name.len() + r#"{"":"#.len();
+        let text = bytes_of(outcome);
         return Ok(text.slice(begin..text.len() - 1));
     }
-    if let Ok(Ok((_, reply))) = std::str::from_utf8(&text).map(LoggedCall::parts) {
+    let text = bytes_of(outcome);
+    if let Ok(json) = std::str::from_utf8(&text)
+        && let Ok((_, reply)) = LoggedCall::parts(json)
+    {
         return Ok(text.slice_ref(reply.as_bytes()));
     }
     match serde_json::from_slice(&text) {

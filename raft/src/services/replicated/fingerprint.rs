@@ -1,4 +1,7 @@
 //! A hash of a call that does not depend on how its JSON was written. Snapshots hold it, so it never changes.
+//!
+//! `{"a":1,"b":"x"}` and `{ "b": "x", "a": 1.0, "tags": [] }` have the same hash if `tags` is optional. The node that
+//! receives a call computes it, so that a repeated idempotency key can be compared with its first call.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -34,21 +37,36 @@ impl Fingerprinter {
         Self::for_schemas(generator.definitions().values().chain([root.as_value()]).collect())
     }
 
+    /// Collects the defaults of all optional fields in these schemas, at any depth.
     fn for_schemas(mut schemas: Vec<&Value>) -> Self {
-        let (plain, mut by_name) = (Self::default(), BTreeMap::<_, BTreeSet<_>>::new());
+        let without_defaults = Self::default();
+        // The hash of each field's name, with the hashes of the defaults that fields of this name have.
+        let mut defaults_by_name = BTreeMap::<u64, BTreeSet<u64>>::new();
         while let Some(schema) = schemas.pop() {
             for (name, field) in schema["properties"].as_object().into_iter().flatten() {
-                if !schema["required"].as_array().is_some_and(|all| all.iter().any(|it| it == name)) {
-                    let name = hash(name.as_bytes(), Kind::Text as u64);
-                    by_name.entry(name).or_default().insert(plain.hash_json(&default_value(field).to_string()));
+                if is_required(schema, name) {
+                    continue;
                 }
+                let name = hash(name.as_bytes(), Kind::Text as u64);
+                let default = without_defaults.hash_json(&default_value(field).to_string());
+                defaults_by_name.entry(name).or_default().insert(default);
             }
-            schemas.extend(schema.as_object().into_iter().flat_map(|members| members.values()));
-            schemas.extend(schema.as_array().into_iter().flatten());
+            match schema {
+                Value::Object(members) => schemas.extend(members.values()),
+                Value::Array(items) => schemas.extend(items),
+                Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+            }
         }
-        // Defaults go by name, so a name that has several in different places has none.
-        let certain = by_name.into_iter().filter(|(_, values)| values.len() == 1);
-        Self { defaults: certain.filter_map(|(name, values)| Some(pair(name, *values.first()?))).collect() }
+        let mut defaults = BTreeSet::new();
+        for (name, values) in defaults_by_name {
+            // Defaults go by name, so a name that has several in different places has none.
+            if values.len() == 1
+                && let Some(value) = values.first()
+            {
+                defaults.insert(pair(name, *value));
+            }
+        }
+        Self { defaults }
     }
 
     pub(super) fn hash_call(&self, method: &str, arguments: &str) -> u64 {
@@ -57,8 +75,13 @@ impl Fingerprinter {
 
     /// JSON that is too deep for the parser counts by its text.
     fn hash_json(&self, json: &str) -> u64 {
-        self.deserialize(&mut serde_json::Deserializer::from_str(json)).unwrap_or_else(|_| hash(json.as_bytes(), 0))
+        let mut parser = serde_json::Deserializer::from_str(json);
+        self.deserialize(&mut parser).unwrap_or_else(|_| hash(json.as_bytes(), 0))
     }
+}
+
+fn is_required(schema: &Value, name: &str) -> bool {
+    schema["required"].as_array().is_some_and(|names| names.iter().any(|required| required == name))
 }
 
 /// What an absent field stands for. A schema lacks a default that serde would not write.
@@ -73,6 +96,7 @@ fn default_value(field: &Value) -> Value {
     })
 }
 
+/// Combines two hashes. Their order matters.
 fn pair(first: u64, second: u64) -> u64 {
     hash(&(u128::from(first) << 64 | u128::from(second)).to_le_bytes(), 0)
 }
@@ -113,6 +137,7 @@ impl<'de> Visitor<'de> for &Fingerprinter {
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<u64, E> {
+        // `1.0` must have the hash of `1`.
         let is_integer = value as i128 as f64 == value;
         if is_integer { self.visit_i128(value as i128) } else { Ok(pair(Kind::Float as u64, value.to_bits())) }
     }
@@ -130,8 +155,10 @@ impl<'de> Visitor<'de> for &Fingerprinter {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<u64, A::Error> {
+        // A sum does not depend on the order of the members.
         let mut sum = 0_u64;
-        while let Some(member) = members.next_entry_seed(self, self)?.map(|(name, value)| pair(name, value)) {
+        while let Some((name, value)) = members.next_entry_seed(self, self)? {
+            let member = pair(name, value);
             if !self.defaults.contains(&member) {
                 sum = sum.wrapping_add(member);
             }

@@ -17,10 +17,12 @@ const KEY_BYTES_MAX: usize = 255;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct KeyHeader {
     text: String,
+    /// `u64::MAX` if the caller has asked for no lifetime. The service's limit applies then.
     lifetime_s: u64,
 }
 
 impl KeyHeader {
+    /// The key of a call, if it has one. Fails if the call shares its headers with others, as in a batch.
     pub(crate) fn read(context: &CallContext) -> RpcResult<Option<Self>> {
         match Self::parse(&context.headers)? {
             Some(_) if context.shares_headers() => Err(covers_many()),
@@ -28,6 +30,7 @@ impl KeyHeader {
         }
     }
 
+    /// The key in these headers, if there is one.
     pub(crate) fn parse(headers: &HeaderMap) -> RpcResult<Option<Self>> {
         let mut keys = headers.get_all(&IDEMPOTENCY_KEY).iter();
         let Some(key) = keys.next() else { return Ok(None) };
@@ -35,34 +38,62 @@ impl KeyHeader {
             return Err(invalid("the call has several different idempotency keys: send one".to_owned()));
         }
         let text = unquoted(key.as_bytes().trim_ascii());
+        // Each character stands for one byte of the header.
         let bytes = if text.is_ascii() { text.len() } else { text.chars().count() };
         if !(1..=KEY_BYTES_MAX).contains(&bytes) {
             return Err(invalid(format!("`Idempotency-Key` must have 1 to {KEY_BYTES_MAX} bytes, not {bytes}")));
         }
-        let seconds = |value: &HeaderValue| value.to_str().ok()?.trim().parse().ok().filter(|seconds| *seconds > 0);
-        let lifetime_s = headers.get(&IDEMPOTENCY_LIFETIME).map_or(Some(u64::MAX), seconds).ok_or_else(|| {
-            invalid("`Idempotency-Lifetime` must be a whole number of seconds, at least 1, such as `60`".to_owned())
-        })?;
+        let lifetime_s = match headers.get(&IDEMPOTENCY_LIFETIME) {
+            Some(value) => parse_lifetime_s(value)?,
+            None => u64::MAX,
+        };
         Ok(Some(Self { text, lifetime_s }))
     }
 }
 
-/// One character for each byte. A value in quotes is a string of RFC 8941, in which a backslash escapes.
+fn parse_lifetime_s(value: &HeaderValue) -> RpcResult<u64> {
+    match value.to_str().unwrap_or_default().trim().parse() {
+        Ok(seconds) if seconds > 0 => Ok(seconds),
+        Ok(_) | Err(_) => {
+            let message = "`Idempotency-Lifetime` must be a whole number of seconds, at least 1, such as `60`";
+            Err(invalid(message.to_owned()))
+        }
+    }
+}
+
+/// The text of a header's value, with one character for each byte. A value in quotes is a string of RFC 8941, in which
+/// a backslash escapes the next character.
 fn unquoted(value: &[u8]) -> String {
     let [b'"', inner @ .., b'"'] = value else {
-        let ascii = str::from_utf8(value).ok().filter(|text| text.is_ascii());
-        return ascii.map_or_else(|| value.iter().copied().map(char::from).collect(), str::to_owned);
+        return match str::from_utf8(value) {
+            Ok(text) if text.is_ascii() => text.to_owned(),
+            Ok(_) | Err(_) => value.iter().copied().map(char::from).collect(),
+        };
     };
-    let mut rest = inner.iter().copied().map(char::from);
-    std::iter::from_fn(|| rest.next().map(|next| if next == '\\' { rest.next().unwrap_or(next) } else { next }))
-        .collect()
+    let mut text = String::new();
+    let mut characters = inner.iter().copied().map(char::from);
+    while let Some(character) = characters.next() {
+        if character == '\\' {
+            // A backslash at the end stands for itself.
+            text.push(characters.next().unwrap_or('\\'));
+        } else {
+            text.push(character);
+        }
+    }
+    text
 }
 
 /// What services say about the keys of their commands.
 pub(crate) struct KeyRules {
     services: fn() -> Vec<&'static ServiceDescriptor>,
-    /// The longest lifetime and the hasher of each command. They need schemas, so they wait for the first key.
-    commands: OnceLock<BTreeMap<&'static str, (u64, Fingerprinter)>>,
+    /// The rule of each command. They need the schemas of all commands, so they are made when the first key arrives.
+    commands: OnceLock<BTreeMap<&'static str, CommandRule>>,
+}
+
+/// How the keys of one command are treated.
+struct CommandRule {
+    lifetime_max_s: u64,
+    fingerprinter: Fingerprinter,
 }
 
 impl KeyRules {
@@ -72,15 +103,20 @@ impl KeyRules {
 
     /// Ties a key to a call, or returns `None` for a query. `method` must not be an alias.
     pub(crate) fn bind(&self, key: KeyHeader, method: &str, arguments: &str) -> Option<CommandKey> {
-        let rules = |service: &'static ServiceDescriptor| {
-            let longest_s = service.extensions().keep_keys().as_secs_f64().ceil() as u64;
-            let commands = service.methods.iter().filter(|method| !method.is_read_only());
-            commands.map(move |method| (method.name, (longest_s, Fingerprinter::new(method))))
-        };
-        let commands = self.commands.get_or_init(|| (self.services)().into_iter().flat_map(rules).collect());
-        let (longest_s, hasher) = commands.get(method)?;
-        let fingerprint = hasher.hash_call(method, arguments);
-        Some(CommandKey { text: key.text, fingerprint, lifetime_s: key.lifetime_s.min(*longest_s) })
+        let rule = self.commands.get_or_init(|| self.make_rules()).get(method)?;
+        let fingerprint = rule.fingerprinter.hash_call(method, arguments);
+        Some(CommandKey { text: key.text, fingerprint, lifetime_s: key.lifetime_s.min(rule.lifetime_max_s) })
+    }
+
+    fn make_rules(&self) -> BTreeMap<&'static str, CommandRule> {
+        let mut rules = BTreeMap::new();
+        for service in (self.services)() {
+            let lifetime_max_s = service.extensions().keep_keys().as_secs_f64().ceil() as u64;
+            for command in service.methods.iter().filter(|method| !method.is_read_only()) {
+                rules.insert(command.name, CommandRule { lifetime_max_s, fingerprinter: Fingerprinter::new(command) });
+            }
+        }
+        rules
     }
 }
 
@@ -89,6 +125,7 @@ pub(crate) fn mark_replay(context: &CallContext) {
     context.add_reply_header(IDEMPOTENT_REPLAYED.clone(), HeaderValue::from_static("true"));
 }
 
+/// The error for a key in headers that several calls share.
 pub(crate) fn covers_many() -> RpcError {
     invalid(
         "an `Idempotency-Key` belongs to one command, and cannot cover a batch or a WebSocket: send the command in a \
@@ -97,7 +134,7 @@ pub(crate) fn covers_many() -> RpcError {
     )
 }
 
-/// Generated clients recognize this error by its first words.
+/// The error for a key while the cluster cannot keep keys yet. Generated clients recognize it by its first words.
 pub(crate) fn not_available() -> ReplyErr {
     let message = "idempotency keys are not available yet: upgrade the remaining nodes, and end any `--hold-version`";
     ReplyErr::NotYetKnown(message.to_owned())

@@ -12,8 +12,9 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Clients mark a retry with this header (gRFC A6).
 static PREVIOUS_ATTEMPTS: HeaderName = HeaderName::from_static("grpc-previous-rpc-attempts");
 
-/// How long a command is remembered, in log time, and how many are.
+/// How long a command is remembered, in log time.
 const SECONDS_MAX: u32 = 30;
+/// How many commands are remembered at most. At 8 bytes each, they take 2 MiB.
 const COMMANDS_MAX: usize = 1 << 18;
 
 pub(crate) fn is_retry(context: &CallContext) -> bool {
@@ -26,23 +27,31 @@ pub(crate) fn refusal() -> RpcError {
     RpcError::unavailable(message).maybe_executed()
 }
 
-/// The second and the hash of each command, oldest first. They are not a part of the replicated state.
+/// The commands that were applied lately, oldest first. They are not a part of the replicated state.
 #[derive(Default)]
-pub(crate) struct RecentCommands(VecDeque<(u32, u32)>);
+pub(crate) struct RecentCommands(VecDeque<RecentCommand>);
+
+struct RecentCommand {
+    /// When it was applied, in seconds of log time.
+    second: u32,
+    hash: u32,
+}
 
 impl RecentCommands {
+    /// Remembers a command, and forgets those that are too old or too many.
     pub(crate) fn note(&mut self, command: &str, time_ms: u64) {
         let now = (time_ms / 1_000) as u32;
-        let is_old = |(second, _): &(u32, u32)| now.abs_diff(*second) > SECONDS_MAX;
+        let is_old = |recent: &RecentCommand| now.abs_diff(recent.second) > SECONDS_MAX;
         while self.0.len() >= COMMANDS_MAX || self.0.front().is_some_and(is_old) {
             self.0.pop_front();
         }
-        self.0.push_back((now, hash(command)));
+        self.0.push_back(RecentCommand { second: now, hash: hash(command) });
     }
 
+    /// Whether the same command was applied lately. `true` can be wrong, because two commands can have one hash.
     pub(crate) fn may_contain(&self, command: &str) -> bool {
         let wanted = hash(command);
-        self.0.iter().rev().any(|(_, hash)| *hash == wanted)
+        self.0.iter().rev().any(|recent| recent.hash == wanted)
     }
 }
 

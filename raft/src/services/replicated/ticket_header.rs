@@ -1,7 +1,7 @@
-//! The ticket of a command that a client first sent to the leader, and then through another node.
+//! The request id of a command that a client first sent to the leader, and then through another node.
 //!
 //! The leader may still receive a copy of the first attempt, for example from a proxy that repeats requests. With the
-//! same ticket on both ways, the command runs once.
+//! same request id on both ways, the command runs once.
 
 use traitwire::http::{HeaderMap, HeaderName, HeaderValue};
 use traitwire::{CallOptions, RpcError, RpcResult};
@@ -16,9 +16,11 @@ pub(crate) fn write(Ticket { session, number, answered_below }: Ticket) -> CallO
     CallOptions::new().header(TICKET.clone(), value)
 }
 
+/// The request id in these headers, if there is one.
 pub(crate) fn read(headers: &HeaderMap) -> RpcResult<Option<Ticket>> {
     let Some(value) = headers.get(&TICKET) else { return Ok(None) };
     let mut numbers = value.to_str().unwrap_or_default().split('.').map(str::parse);
+    // A fourth part is read to see that there is none.
     match std::array::from_fn(|_| numbers.next()) {
         [Some(Ok(session)), Some(Ok(number)), Some(Ok(answered_below)), None] => {
             Ok(Some(Ticket { session, number, answered_below }))
@@ -29,7 +31,7 @@ pub(crate) fn read(headers: &HeaderMap) -> RpcResult<Option<Ticket>> {
 }
 
 /// Whether a forwarded command has failed because its session has ended. Only the client knows whether an earlier copy
-/// may have run, so only it may send the command again without the ticket.
+/// may have run, so only it may send the command again without the request id.
 pub(crate) fn is_refused(error: &ReplyErr) -> bool {
     !error.may_be_submitted() && error.to_string() == ReplyErr::NoSession.to_string()
 }

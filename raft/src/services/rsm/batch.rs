@@ -90,11 +90,15 @@ impl BatchOutcome {
 
 impl From<Result<Box<RawValue>, ReplyErr>> for BatchOutcome {
     fn from(result: Result<Box<RawValue>, ReplyErr>) -> Self {
-        result.map_or_else(|error| Self::Error(error.into()), Self::Reply)
+        match result {
+            Ok(reply) => Self::Reply(reply),
+            Err(error) => Self::Error(Box::new(error)),
+        }
     }
 }
 
-/// Stops at the first item beyond [`BATCH_ITEMS_MAX`], because short items take far more memory than their text.
+/// Reads the items of a batch. Fails at the first one beyond [`BATCH_ITEMS_MAX`] instead of counting afterwards,
+/// because short items take far more memory than their text.
 pub(super) fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     struct Items<T>(PhantomData<T>);
 
