@@ -30,6 +30,9 @@
 
 #![deny(clippy::disallowed_macros)]
 
+// The hidden modules are shared with the command lines of `traitwire-raft` and `traitwire-kv`: failures with exit
+// codes, output that survives a closed pipe, and the parsers of common options.
+
 mod application;
 #[doc(hidden)]
 pub mod arguments;

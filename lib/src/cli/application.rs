@@ -37,8 +37,11 @@ pub(super) fn sibling(name: &str) -> String {
 /// The application decides where the schema commands are nested, so reuse the words before the current one.
 fn sibling_of(program: &str, arguments: &[String], name: &str) -> String {
     let current = arguments.iter().position(|argument| COMMANDS.contains(&argument.as_str()));
-    let words = [program].into_iter().chain(arguments[..current.unwrap_or(0)].iter().map(String::as_str));
-    words.chain([name]).collect::<Vec<_>>().join(" ")
+    let parents = &arguments[..current.unwrap_or(0)];
+    let mut words = vec![program];
+    words.extend(parents.iter().map(String::as_str));
+    words.push(name);
+    words.join(" ")
 }
 
 #[cfg(test)]

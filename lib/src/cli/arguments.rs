@@ -18,11 +18,13 @@ pub fn parse<CommandLine: Parser>(arguments: &[OsString]) -> Result<CommandLine,
 
 /// Prints a help text or a usage error, and returns the exit code.
 pub fn print_usage(message: &clap::Error, json: bool) -> ExitCode {
-    if message.use_stderr() && json {
+    // clap treats a help text as an error too, but prints it to standard output.
+    let is_help = !message.use_stderr();
+    if json && !is_help {
         return report(Failure::usage(message.render().to_string().trim_end()), true);
     }
     match message.print() {
-        Err(error) if !message.use_stderr() => report(write_failure(&error), json),
+        Err(error) if is_help => report(write_failure(&error), json),
         _ => ExitCode::from(u8::try_from(message.exit_code()).unwrap_or(USAGE)),
     }
 }

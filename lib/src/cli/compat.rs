@@ -170,9 +170,11 @@ impl Compat {
     }
 }
 
+/// Runs `schema check`. Only broken promises affect the exit code; the rest are notes.
 fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Result<u8, Failure> {
     let packages = Package::all(application.catalogue.services()).map_err(unreadable)?;
-    let (known, own) = (lock.read()?, application.contract());
+    let known = lock.read()?;
+    let own = application.contract();
     let Some(known) = known else {
         return Err(unreadable(format!(
             "there is no lock file {}: run this command in the repository that has one, name the file with --lock, or \
@@ -189,7 +191,8 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
     let mut gaps = connect_gaps(application.catalogue.services()).map_err(unreadable)?;
     for table in packages.into_iter().flat_map(|package| package.tables) {
         if let Some(field) = table.unrecorded.first() {
-            let (name, bless) = (table.service.name, sibling("bless"));
+            let name = table.service.name;
+            let bless = sibling("bless");
             note(format_args!(
                 "`{field}` of `{name}` has no fixed number: give the service the option `numbers`, and run `{bless}`"
             ));
@@ -208,10 +211,12 @@ fn check(application: &Application<'_>, lock: &LockFile, output: &Output) -> Res
 /// The untyped places in the `.proto` files for Connect. Services with the option `grpc` are left out: their clients
 /// use the gRPC files, which have more exact types.
 fn connect_gaps(services: &[&'static ServiceDescriptor]) -> Result<Vec<ProtoGap>, SchemaError> {
-    let without_grpc: Vec<_> = services.iter().copied().filter(|it| it.extensions().grpc().is_none()).collect();
+    let without_grpc: Vec<_> =
+        services.iter().copied().filter(|service| service.extensions().grpc().is_none()).collect();
     Ok(Catalogue::new(&without_grpc)?.proto_gaps())
 }
 
+/// Runs `schema bless`.
 fn bless(
     application: &Application<'_>,
     lock: &LockFile,
@@ -219,7 +224,8 @@ fn bless(
     release: &str,
 ) -> Result<u8, Failure> {
     Package::all(application.catalogue.services()).map_err(unreadable)?;
-    let (own, numbers) = (application.contract(), application.catalogue.stale_numbers().map_err(unreadable)?);
+    let own = application.contract();
+    let numbers = application.catalogue.stale_numbers().map_err(unreadable)?;
     let write = |path: &Path, text: &str| {
         std::fs::write(path, text).map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))
     };
@@ -228,45 +234,46 @@ fn bless(
         None if allowances.is_empty() => Ok((ContractLock::new(own, release), Vec::new())),
         None => Err(BlessError::Unused(allowances.to_vec())),
     };
-    match blessed {
-        Ok((known, findings)) => {
-            let path = lock.path.display();
-            write(&lock.path, &known.to_text())?;
-            if !findings.is_empty() {
-                print_findings(&findings)?;
-            }
-            print_line(format_args!("recorded the contract of release {release} in {path}"))?;
-            for (path, text) in numbers {
-                write(&path, &text)?;
-                print_line(format_args!(
-                    "recorded the numbers of fields in {}: build the binary again",
-                    path.display()
-                ))?;
-            }
-            Ok(0)
-        }
+    let (known, findings) = match blessed {
+        Ok(blessed) => blessed,
         Err(refusal) => {
-            if let BlessError::Breaking(findings) = &refusal {
-                print_findings(findings)?;
-            }
-            let code = if matches!(refusal, BlessError::Breaking(_)) { BREAKING } else { UNREADABLE };
-            Err(Failure::with_code(code, refusal))
+            let BlessError::Breaking(findings) = &refusal else { return Err(unreadable(refusal)) };
+            print_findings(findings)?;
+            return Err(Failure::with_code(BREAKING, refusal));
         }
+    };
+    write(&lock.path, &known.to_text())?;
+    if !findings.is_empty() {
+        print_findings(&findings)?;
     }
+    print_line(format_args!("recorded the contract of release {release} in {}", lock.path.display()))?;
+    for (path, text) in numbers {
+        write(&path, &text)?;
+        print_line(format_args!("recorded the numbers of fields in {}: build the binary again", path.display()))?;
+    }
+    Ok(0)
 }
 
 /// The names and prefixes of the services that `traitwire-raft` adds to a replicated one.
 const NODE_SERVICES: [(&str, &str); 4] =
     [("Members", "member"), ("Backup", "backup"), ("Raft", "raft"), ("Rsm", "rsm")];
 
+/// Runs `schema probe`.
 fn probe(application: &Application<'_>, url: &str, fetch: &Fetch, output: &Output) -> Result<u8, Failure> {
-    let (theirs, own) = (Contract::from_json(&fetch.contract(url)?), application.contract());
-    let mut theirs = theirs.map_err(|error| unreadable(format!("{url}: {error}")))?;
-    let services = theirs.services.len();
+    let document = fetch.contract(url)?;
+    let own = application.contract();
+    let mut theirs = Contract::from_json(&document).map_err(|error| unreadable(format!("{url}: {error}")))?;
+    let published_count = theirs.services.len();
     // Every node has these beside the services of its author, who does not list them.
-    theirs.services.retain(|it| own.service(&it.name).is_some() || !NODE_SERVICES.contains(&(&it.name, &it.prefix)));
+    theirs.services.retain(|service| {
+        let is_node_service = NODE_SERVICES.contains(&(&service.name, &service.prefix));
+        !is_node_service || own.service(&service.name).is_some()
+    });
     let findings = compare(&theirs, &own, &History::default());
-    if theirs.fingerprint == own.fingerprint || (theirs.services.len() < services && findings.is_empty()) {
+    // The server's fingerprint covers the services that were just left out, so then only the findings can tell.
+    let has_left_out_services = theirs.services.len() < published_count;
+    let is_same = theirs.fingerprint == own.fingerprint || (has_left_out_services && findings.is_empty());
+    if is_same {
         match output.format {
             Format::Text => {
                 print_line(format_args!("{url} has the same schema as this binary: {}", own.fingerprint))?;
@@ -320,7 +327,8 @@ impl Source {
             _ if name.contains("://") => fetch.contract(&server_url(name).map_err(Failure::usage)?)?,
             _ => read_file(Path::new(name))?,
         };
-        let source = if document.get("contract").is_some() {
+        let is_lock_file = document.get("contract").is_some();
+        let source = if is_lock_file {
             ContractLock::from_json(&document).map(|lock| Self::Lock(Box::new(lock)))
         } else {
             Contract::from_json(&document).map(Self::Contract)

@@ -1,4 +1,4 @@
-//! `schema export`: writes the documents of this program's services to files.
+//! `schema export`: writes the API descriptions of this binary's services to files.
 
 use std::path::{Path, PathBuf};
 
@@ -25,8 +25,8 @@ const FILES: [&str; 10] =
 #[derive(Debug, clap::Args)]
 pub(super) struct Export {
     /// The directory for all API descriptions. It is created if it does not exist.
-    #[arg(value_name = "DIR", required_unless_present_any = FILES)]
-    folder: Option<PathBuf>,
+    #[arg(id = "folder", value_name = "DIR", required_unless_present_any = FILES)]
+    directory: Option<PathBuf>,
     /// Write the `.proto` files for gRPC clients, one for each package that the option `grpc` names.
     #[arg(long, value_name = "DIR")]
     grpc: Option<PathBuf>,
@@ -63,6 +63,7 @@ pub(super) struct Export {
 
 impl Export {
     pub(super) fn run(&self, catalogue: &Catalogue) -> Result<(), Failure> {
+        // The files that have an option of their own, each with the value of that option.
         let single = [
             ("docs.html", &self.html),
             ("schema.md", &self.markdown),
@@ -73,10 +74,12 @@ impl Export {
             ("tools.json", &self.tools),
             ("client.ts", &self.typescript),
         ];
-        let numbers = self.lock.read()?.map(|lock| lock.field_numbers);
-        let catalogue = numbers.map_or_else(|| catalogue.clone(), |it| catalogue.clone().with_field_numbers(it));
-        if catalogue.grpc_files().map_err(|error| Failure::usage(error.to_string()))?.is_empty() && self.grpc.is_some()
-        {
+        let catalogue = match self.lock.read()? {
+            Some(lock) => catalogue.clone().with_field_numbers(lock.field_numbers),
+            None => catalogue.clone(),
+        };
+        let grpc_files = catalogue.grpc_files().map_err(Failure::usage)?;
+        if self.grpc.is_some() && grpc_files.is_empty() {
             return Err(Failure::usage("no service has the option `grpc`: add `grpc = \"shop.v1\"` to its attribute"));
         }
         if self.tools.is_some() && catalogue.tool_list().is_none() {
@@ -84,13 +87,15 @@ impl Export {
         }
         let mut names = String::new();
         for (path, text) in catalogue.files() {
-            if let Some(folder) = &self.folder {
-                write_file(&folder.join(&path), &text)?;
+            if let Some(directory) = &self.directory {
+                write_file(&directory.join(&path), &text)?;
                 names += &format!("{path}\n");
             }
-            for (folder, module) in [(&self.proto, "proto/"), (&self.grpc, "grpc/")] {
-                if let (Some(folder), Some(path)) = (folder, path.strip_prefix(module)) {
-                    write_file(&folder.join(path), &text)?;
+            for (directory, module) in [(&self.proto, "proto/"), (&self.grpc, "grpc/")] {
+                if let Some(directory) = directory
+                    && let Some(path) = path.strip_prefix(module)
+                {
+                    write_file(&directory.join(path), &text)?;
                 }
             }
             let wanted = single.iter().find(|(name, _)| *name == path).and_then(|(_, file)| file.as_deref());
@@ -106,10 +111,13 @@ impl Export {
     }
 }
 
+/// Writes a file, and creates its directory if necessary.
 fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    folder
-        .map_or(Ok(()), std::fs::create_dir_all)
-        .and_then(|()| std::fs::write(path, text))
-        .map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))
+    let cannot = |error| Failure::new(format!("cannot write {}: {error}", path.display()));
+    if let Some(directory) = path.parent()
+        && !directory.as_os_str().is_empty()
+    {
+        std::fs::create_dir_all(directory).map_err(cannot)?;
+    }
+    std::fs::write(path, text).map_err(cannot)
 }

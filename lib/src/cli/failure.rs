@@ -83,7 +83,7 @@ impl Failure {
         // An error that the method has chosen is an answer.
         let is_in_doubt = error.executed() == Executed::Unknown && error.typed_error().is_none();
         let mut failure = Self::rpc(error);
-        if let Some(report) = failure.report.as_mut().filter(|_| is_in_doubt) {
+        if is_in_doubt && let Some(report) = &mut failure.report {
             report.message += "; the change may or may not have been applied";
             failure.code = MAYBE;
         }

@@ -64,9 +64,14 @@ impl TokenFile {
 /// The token in a file: alone, as the value of a header, or as `token add --json` prints it.
 fn token(text: &str) -> Option<String> {
     let printed = serde_json::from_str::<serde_json::Value>(text).ok();
-    let token = printed.as_ref().and_then(|printed| printed.get("token")?.as_str()).unwrap_or(text).trim();
-    let after_scheme = token.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    Some(after_scheme.map_or(token, |(_, token)| token.trim()).to_owned()).filter(|token| !token.is_empty())
+    let in_json = printed.as_ref().and_then(|printed| printed.get("token")?.as_str());
+    let mut token = in_json.unwrap_or(text).trim();
+    if let Some((scheme, rest)) = token.split_once(' ')
+        && scheme.eq_ignore_ascii_case("bearer")
+    {
+        token = rest.trim();
+    }
+    if token.is_empty() { None } else { Some(token.to_owned()) }
 }
 
 /// The HTTP client with which a command calls servers. Unusable files are reported as a usage error.

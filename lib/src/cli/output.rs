@@ -29,7 +29,11 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
     }
     let mut escaped = String::with_capacity(text.len());
     for letter in text.chars() {
-        if is_kept(letter) { escaped.push(letter) } else { escaped += &format!("\\u{:04x}", u32::from(letter)) }
+        if is_kept(letter) {
+            escaped.push(letter);
+        } else {
+            escaped += &format!("\\u{:04x}", u32::from(letter));
+        }
     }
     Cow::Owned(escaped)
 }
@@ -63,7 +67,7 @@ pub fn write_failure(error: &io::Error) -> Failure {
 
 /// Writes a line to standard error, [`escaped`]. If that fails, the line is lost.
 pub fn note(line: impl Display) {
-    let _lost = io::stderr().lock().write_all(escaped(&format!("{line}\n")).as_bytes());
+    let _ = io::stderr().lock().write_all(escaped(&format!("{line}\n")).as_bytes());
 }
 
 /// Reports a failure, as a JSON object on standard output or as text on standard error, and returns the exit code.
@@ -72,7 +76,7 @@ pub fn report(failure: Failure, json: bool) -> ExitCode {
     match report {
         // If standard output cannot be written, only the exit code remains.
         Some(report) if json => {
-            let _unwritten = print_line(json!({ "error": report.object }));
+            let _ = print_line(json!({ "error": report.object }));
         }
         Some(report) => note(format_args!("{}: {}", program_name(), readable(&report.message))),
         None => {}
@@ -87,6 +91,9 @@ pub(super) fn program_name() -> String {
 }
 
 /// Shortens what the HTTP client reports if it cannot reach a server, which names each layer that was involved.
+///
+/// `error sending request for url (http://a/get): client error (Connect): tcp connect error: refused` becomes
+/// `cannot reach http://a: refused`.
 pub fn readable(message: &str) -> String {
     const BEGIN: &str = "error sending request for url (";
     let mut parts = message.split(BEGIN);

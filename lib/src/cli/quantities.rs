@@ -17,18 +17,31 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
 /// Parses a time that may be zero. One that is too long to represent counts as unlimited.
 pub fn seconds_or_zero(text: &str) -> Result<Duration, String> {
     let lower = text.trim().to_ascii_lowercase();
-    let number = lower.trim_end_matches(['m', 's']);
-    let unit_s =
-        [("", 1.0), ("s", 1.0), ("ms", 0.001), ("m", 60.0)].into_iter().find(|it| it.0 == &lower[number.len()..]);
-    let is_decimal = number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    // The library refuses `.5s`, and fractions that are finer than a nanosecond.
-    if let (true, Ok(number), Some((_, unit_s))) = (is_decimal, number.parse::<f64>(), unit_s) {
-        return Ok(Duration::try_from_secs_f64(number * unit_s).unwrap_or(Duration::MAX));
+    // `humantime` refuses `.5s`, and fractions that are finer than a nanosecond. So it gets only the other forms.
+    if let Some(seconds) = decimal_seconds(&lower) {
+        return Ok(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));
     }
     humantime::parse_duration(&lower).map_err(|_| {
         let text = Excerpt(text);
         format!("`{text}` is not a valid time: write seconds, such as 5 or 0.5, or add units, as in 500ms or 1h30m")
     })
+}
+
+/// The seconds in one decimal number with the unit `ms`, `s`, `m` or none. `None` for any other text.
+fn decimal_seconds(text: &str) -> Option<f64> {
+    let number = text.trim_end_matches(['m', 's']);
+    let seconds_per_unit = match &text[number.len()..] {
+        "" | "s" => 1.0,
+        "ms" => 0.001,
+        "m" => 60.0,
+        _ => return None,
+    };
+    // Rust would also parse `-1`, `1e3` and `inf`.
+    if !number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
+        return None;
+    }
+    let number: f64 = number.parse().ok()?;
+    Some(number * seconds_per_unit)
 }
 
 /// Parses a size, such as `64MB` or `1GiB`. Without a unit it is in bytes.
