@@ -1,13 +1,14 @@
 //! `serve`: runs one node.
 
 mod console;
+mod identity;
 mod join;
 mod metrics;
 mod mistakes;
 mod options;
 mod own_id;
 mod own_url;
-mod rights;
+mod permissions;
 mod security;
 mod settings;
 mod socket;
@@ -24,7 +25,7 @@ use serde_json::json;
 use tokio::net::{TcpListener, TcpSocket};
 use traitwire::{DocumentInfo, HttpServer, Listener, Tls, raise_descriptor_limit};
 
-use self::join::Joining;
+use self::identity::Identity;
 pub(super) use self::options::NodeOptions;
 use self::options::{listen_address, peer};
 use self::security::{ClientAuth, RequireToken, refuse_token};
@@ -37,16 +38,15 @@ use super::application::{Service, application};
 use super::arguments::{List, ListOf, items};
 use super::extras::{RunningNode, Started};
 use super::failure::Failure;
-use super::http::{CertificateFiles, HttpClient};
+use super::http::CertificateFiles;
 use super::output::print_line;
 use super::signals::{Signals, stdin_closed};
 use crate::program_name::program_name;
 use crate::rsm::{ConfigError, NodeConfig, RsmConfig};
-use crate::services::raft::ClusterId;
 use crate::url::ServerUrl;
 use crate::{Caller, RequireCaller};
 
-/// The data folder, unless the operator names one.
+/// The data directory, unless the operator names one.
 const DEFAULT_DATA: &str = "./traitwire-data";
 
 /// The number of connections that can wait to be accepted.
@@ -127,14 +127,6 @@ pub(super) struct Serve {
     pub(super) options: NodeOptions,
 }
 
-/// The identity of the node.
-struct Identity {
-    id: u64,
-    cluster: String,
-    /// The cluster that an empty node joins.
-    join: Option<ClusterId>,
-}
-
 impl Serve {
     pub(super) async fn run(self, service: Box<dyn Service>) -> Result<u8, Failure> {
         traitwire_schema::grpc::Package::all_in_use(&application().services).map_err(Failure::new)?;
@@ -142,37 +134,30 @@ impl Serve {
         let mut config = self.config(tls.as_ref()).await?;
         let tokens = self.tokens.clone().map(TokenFile::open).transpose()?;
         let address = resolve(&self.listen).await?;
-        self.check_exposure(&address, tls.is_some())?;
+        self.check_exposure(&address, tls.as_ref())?;
         self.check_own_url(&config, &address, tls.as_ref())?;
         if self.check {
-            if !self.memory {
-                config.check_with_data().map_err(Failure::new)?;
-                check_writable(&self.data)?;
-            }
-            if let Some(address) = &self.metrics_listen {
-                resolve(address).await?;
-            }
-            return self.print_settings(&config, tls.as_ref()).map(|()| 0);
+            self.check_without_starting(&config).await?;
+            self.print_settings(&config, tls.as_ref())?;
+            return Ok(0);
         }
-        // Only here: the limit is inherited by child processes, and those of `lock` may use `select`, which breaks with
-        // a higher one.
+        // Only `serve` raises the limit: child processes inherit it, and those of `lock` may use `select`, which breaks
+        // with a higher one.
         raise_descriptor_limit();
         // Binding before the data is opened reveals a taken address first. Listening comes later, so that clients
         // connect only to a node whose data is usable.
         let socket = bind(&self.listen, &address)?;
         let monitoring = self.monitoring().await?;
         config.url = socket.local_addr().ok().and_then(|address| self.own_url(address, tls.as_ref()));
-        let Started { mut server, node } =
-            service.start((!self.memory).then(|| config.clone())).map_err(Failure::new)?;
+        let node_config = if self.memory { None } else { Some(config.clone()) };
+        let Started { mut server, node } = service.start(node_config).map_err(Failure::new)?;
         if self.memory && tls.is_some() {
             server = server.outer_layer(RequireCaller::new(&config.cluster));
         }
-        let server = console::add(self.options.allow(server).threads(self.options.threads()));
-        let server = security::watch_expiry(server, tls.clone(), node.as_ref().map(|node| node.raft.clone()));
-        let mut server = server.metrics(|registry| metrics::register(registry, tls.clone()));
-        let info = DocumentInfo::new().title(console::title()).version(application().version);
-        let about = application().about.trim_end_matches('.');
-        let info = info.description(format!("{about}. This node also has a [console](../).").trim_start_matches(". "));
+        server = console::add(self.options.allow(server).threads(self.options.threads()));
+        server = security::watch_expiry(server, tls.clone(), node.as_ref().map(|node| node.raft.clone()));
+        server = server.metrics(|registry| metrics::register(registry, tls.clone()));
+        let info = document_info();
         server = match tokens {
             Some(tokens) => server.outer_layer(RecognizeTokens(tokens)).document_info(info.bearer_security()),
             None if tls.is_some() => server.check_requests(refuse_token).document_info(info),
@@ -188,7 +173,7 @@ impl Serve {
         if let Some(listener) = monitoring {
             server = server.monitoring_on(listener);
         }
-        let (listener, shutdown) = self.listen(socket, &config, tls.is_some())?;
+        let (listener, shutdown) = self.listen(socket, &config, tls.as_ref())?;
         match tls {
             Some(tls) => serve(node, server, tls.listener(listener).map_err(Failure::new)?, shutdown).await?,
             None => serve(node, server, listener, shutdown).await?,
@@ -200,38 +185,27 @@ impl Serve {
         Ok(0)
     }
 
+    /// Checks for `--check` what a real start would find out by opening the data and the second address.
+    async fn check_without_starting(&self, config: &NodeConfig) -> Result<(), Failure> {
+        if !self.memory {
+            config.check_with_data().map_err(Failure::new)?;
+            check_writable(&self.data)?;
+        }
+        if let Some(address) = &self.metrics_listen {
+            resolve(address).await?;
+        }
+        Ok(())
+    }
+
     /// The settings of the node. Fails if the arguments contradict each other.
     async fn config(&self, tls: Option<&Tls>) -> Result<NodeConfig, Failure> {
-        let mut peers = BTreeMap::new();
-        for (id, url) in items(&self.peers) {
-            if let Some(first) = peers.insert(*id, url.to_string()) {
-                let message = format!("--peers lists node {id} twice: as {first} and as {url}");
-                return Err(Failure::with_code(2, message));
-            }
-        }
-        if let Some((id, url)) =
-            items(&self.peers).find(|(_, url)| tls.is_some() && !url.to_string().starts_with("https"))
-        {
-            let message =
-                format!("--peers: node {id} is at {url}: the nodes of a cluster with certificates have https URLs");
-            return Err(Failure::usage(message));
-        }
+        let peers = self.peer_urls(tls)?;
         if self.metrics_listen.as_ref() == Some(&self.listen) {
             return Err(Failure::usage("--metrics-listen must differ from --listen"));
         }
         let Identity { id, cluster, join } = self.identity(tls).await?;
-        if let Some(tls) = tls
-            && !tls.uris().contains(&Caller::Node(id).uri(&cluster))
-        {
-            let (names, node) = (tls.uris().join(", "), Caller::Node(id).uri(&cluster));
-            let names = if names.is_empty() { "no node (it has no URI among its alternative names)" } else { &names };
-            let file = self.certificates.cert.clone().unwrap_or_default();
-            return Err(Failure::usage(format_args!(
-                "--cert: {} is for {names}, and this node is {node}; create its certificate with `{} cert node {id} \
-                 --cluster {cluster}`",
-                file.display(),
-                program_name()
-            )));
+        if let Some(tls) = tls {
+            self.check_certified_as(tls, id, &cluster)?;
         }
         let NodeOptions { snapshot_log_bytes, snapshot_ratio, log_cache_bytes, .. } = self.options;
         let mut config = NodeConfig::new(cluster, id, &self.data)
@@ -239,8 +213,11 @@ impl Serve {
             .log_cache_bytes(log_cache_bytes)
             .election_timeout(self.options.election_timeout)
             .heartbeat(self.options.heartbeat);
-        (config.peers, config.bootstrap, config.join) = (peers, self.bootstrap, join);
-        (config.holds_version, config.quota_bytes) = (self.options.hold_version, self.options.quota_bytes);
+        config.peers = peers;
+        config.bootstrap = self.bootstrap;
+        config.join = join;
+        config.holds_version = self.options.hold_version;
+        config.quota_bytes = self.options.quota_bytes;
         config.http = tls.map(Tls::renewing_http_client);
         config.check().map_err(|error| {
             let argument = match &error {
@@ -251,44 +228,44 @@ impl Serve {
                 | ConfigError::Url { .. }
                 | ConfigError::SharedUrl { .. } => "--peers",
             };
-            Failure::with_code(2, format!("{argument}: {error}"))
+            Failure::usage(format!("{argument}: {error}"))
         })?;
         Ok(config)
     }
 
-    /// The identity of the node: from the command line, or else from the data folder, or else from its certificate, its
-    /// host name or the cluster that it joins.
-    async fn identity(&self, tls: Option<&Tls>) -> Result<Identity, Failure> {
-        let mut nodes = tls.into_iter().flat_map(Tls::uris).filter_map(|uri| match Caller::from_uri(&uri) {
-            Some((cluster, Caller::Node(id))) => Some((id, cluster.to_owned())),
-            Some((_, Caller::Admin(_) | Caller::Client(_))) | None => None,
-        });
-        let (certified, is_shared) = (nodes.next(), nodes.count() > 0);
-        let identity = |id, cluster: String| Identity {
-            id: self.id.unwrap_or(id),
-            cluster: self.cluster.clone().unwrap_or(cluster),
-            join: None,
-        };
-        if !self.memory
-            && let Some((id, cluster)) = settings::owner(&self.data)?
+    /// The URLs of `--peers` by id. Fails for a repeated id, and for a URL without TLS if this node has certificates.
+    fn peer_urls(&self, tls: Option<&Tls>) -> Result<BTreeMap<u64, String>, Failure> {
+        let mut peers = BTreeMap::new();
+        for (id, url) in items(&self.peers) {
+            if let Some(first) = peers.insert(*id, url.to_string()) {
+                return Err(Failure::usage(format!("--peers lists node {id} twice: as {first} and as {url}")));
+            }
+        }
+        if tls.is_some()
+            && let Some((id, url)) = items(&self.peers).find(|(_, url)| !url.to_string().starts_with("https"))
         {
-            return Ok(identity(id, cluster));
+            let message =
+                format!("--peers: node {id} is at {url}: the nodes of a cluster with certificates have https URLs");
+            return Err(Failure::usage(message));
         }
-        if !self.memory {
-            self.refuse_mistakes()?;
+        Ok(peers)
+    }
+
+    /// Fails unless the certificate names this node of this cluster.
+    fn check_certified_as(&self, tls: &Tls, id: u64, cluster: &str) -> Result<(), Failure> {
+        let node = Caller::Node(id).uri(cluster);
+        if tls.uris().contains(&node) {
+            return Ok(());
         }
-        let Some(url) = &self.join else {
-            let host = own_id::host_name().filter(|_| self.id.is_none() && (certified.is_none() || is_shared));
-            let of_host = host.map_or(Ok(None), |host| own_id::among_peers(&host, &self.listen, items(&self.peers)));
-            // Without a shared certificate, node 1 may have any host name.
-            let of_host = of_host.or_else(|error| if is_shared { Err(error) } else { Ok(None) });
-            let (id, cluster) = certified.unwrap_or_else(|| (1, program_name().to_owned()));
-            return Ok(identity(of_host.map_err(Failure::usage)?.unwrap_or(id), cluster));
-        };
-        let certified_id = certified.filter(|_| !is_shared).map(|(id, _)| id);
-        let Joining { id, cluster, cluster_id } =
-            join::ask(url, self.id.or(certified_id), self.cluster.as_deref(), &HttpClient::with(tls)).await?;
-        Ok(Identity { id, cluster, join: Some(cluster_id) })
+        let names = tls.uris().join(", ");
+        let names = if names.is_empty() { "no node (it has no URI among its alternative names)" } else { &names };
+        let file = self.certificates.cert.clone().unwrap_or_default();
+        Err(Failure::usage(format_args!(
+            "--cert: {} is for {names}, and this node is {node}; create its certificate with `{} cert node {id} \
+             --cluster {cluster}`",
+            file.display(),
+            program_name()
+        )))
     }
 
     /// Listens for health checks and requests for metrics.
@@ -303,18 +280,18 @@ impl Serve {
         &self,
         socket: TcpSocket,
         config: &NodeConfig,
-        has_certificates: bool,
+        tls: Option<&Tls>,
     ) -> Result<(TcpListener, impl Future<Output = ()> + use<>), Failure> {
         let cannot = |error| Failure::new(format!("cannot listen on {}: {error}", self.listen));
         let signals = Signals::new().map_err(Failure::new)?;
         let closed = stdin_closed(self.stop_with_stdin).map_err(Failure::new)?;
         let listener = socket.listen(BACKLOG).map_err(cannot)?;
         let address = listener.local_addr().map_err(cannot)?;
-        let event = json!({ "event": "listening", "id": config.id, "url": url(address, has_certificates) });
+        let event = json!({ "event": "listening", "id": config.id, "url": url(address, tls) });
         // The node serves even if nobody reads this line.
-        let _unread = print_line(event);
+        let _ = print_line(event);
         // Nobody waits for this unless systemd has started the node.
-        let _unsupervised = stop::notify_ready();
+        let _ = stop::notify_ready();
         self.log_start(address, config);
         Ok((listener, stop_requested(signals, closed)))
     }
@@ -326,13 +303,25 @@ impl Serve {
             return;
         }
         let peers: Vec<_> = items(&self.peers).map(|(id, url)| format!("{id}={url}")).collect();
-        let (peers, data) = (peers.join(","), self.data.display());
-        let (id, cluster, threads) = (config.id, &config.cluster, self.options.threads());
+        let peers = peers.join(",");
+        let data = self.data.display();
+        let id = config.id;
+        let cluster = &config.cluster;
+        let threads = self.options.threads();
         tracing::info!(version, id, cluster, listen = %address, %data, peers, threads, "started");
     }
 }
 
-/// Serves until `shutdown` completes.
+/// The title, the version and the introduction of the API descriptions.
+fn document_info() -> DocumentInfo {
+    let about = application().about.trim_end_matches('.');
+    let description = format!("{about}. This node also has a [console](../).");
+    // `about` may be empty.
+    let description = description.trim_start_matches(". ");
+    DocumentInfo::new().title(console::title()).version(application().version).description(description)
+}
+
+/// Serves until `shutdown` completes, or the node fails. The server keeps answering until the node has stopped.
 async fn serve<S>(
     node: Option<RunningNode>,
     server: HttpServer,

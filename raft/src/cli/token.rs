@@ -122,7 +122,7 @@ const FORMAT: u8 = 2;
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Tokens {
-    /// Format 1 is written without a number, since the first programs refuse the field.
+    /// Format 1 is written without a number, since the first releases refuse the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     format: Option<NonZeroU8>,
     pub(super) tokens: Vec<Entry>,
@@ -141,42 +141,45 @@ pub(super) struct Entry {
     pub(super) read: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) write: Vec<String>,
-    #[serde(default, skip_serializing_if = "MethodRights::is_empty")]
-    pub(super) allow: MethodRights,
+    #[serde(default, skip_serializing_if = "MethodPermissions::is_empty")]
+    pub(super) allow: MethodPermissions,
 }
 
 /// The methods that a token may call.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct MethodRights {
+pub(super) struct MethodPermissions {
     pub(super) query: bool,
     pub(super) command: bool,
     pub(super) methods: Vec<String>,
 }
 
-impl MethodRights {
+impl MethodPermissions {
     pub(super) fn is_empty(&self) -> bool {
         !self.query && !self.command && self.methods.is_empty()
     }
 }
 
 impl Entry {
+    /// `None` if the digits are invalid, which [`Tokens::parse`] rules out.
     pub(super) fn hash(&self) -> Option<Hash> {
         from_hex(&self.sha256)
     }
 
     /// What the token allows, in words.
     fn summary(&self) -> String {
-        let keys = |verb: &str, prefixes: &[String]| {
-            (!prefixes.is_empty()).then(|| {
-                let shown: Vec<_> = prefixes.iter().map(|prefix| format!("{prefix:?}")).collect();
-                format!("{verb} {}", shown.join(", "))
-            })
-        };
-        let flags = [(self.admin, "admin"), (self.allow.query, "query"), (self.allow.command, "command")];
-        let flags = flags.map(|(is_set, name)| is_set.then(|| name.to_owned()));
-        let lists = [keys("call", &self.allow.methods), keys("read", &self.read), keys("write", &self.write)];
-        let parts: Vec<_> = flags.into_iter().chain(lists).flatten().collect();
+        let mut parts = Vec::new();
+        for (name, is_set) in [("admin", self.admin), ("query", self.allow.query), ("command", self.allow.command)] {
+            if is_set {
+                parts.push(name.to_owned());
+            }
+        }
+        for (verb, names) in [("call", &self.allow.methods), ("read", &self.read), ("write", &self.write)] {
+            if !names.is_empty() {
+                let quoted: Vec<_> = names.iter().map(|name| format!("{name:?}")).collect();
+                parts.push(format!("{verb} {}", quoted.join(", ")));
+            }
+        }
         if parts.is_empty() { "nothing".to_owned() } else { parts.join("; ") }
     }
 }
@@ -199,7 +202,7 @@ fn from_hex(text: &str) -> Option<Hash> {
         return None;
     }
     let mut hash = [0; 32];
-    for (byte, pair) in hash.iter_mut().zip(text.as_bytes().chunks(2)) {
+    for (byte, pair) in hash.iter_mut().zip(digits.chunks(2)) {
         *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
     }
     Some(hash)
@@ -208,8 +211,11 @@ fn from_hex(text: &str) -> Option<Hash> {
 impl Tokens {
     /// Reads the text of a file.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
+        // The format is read first, so that a newer file is not reported as one with unknown fields.
         let format = serde_json::from_str::<serde_json::Value>(text).ok().and_then(|file| file.get("format")?.as_u64());
-        if let Some(format) = format.filter(|format| *format > FORMAT.into()) {
+        if let Some(format) = format
+            && format > u64::from(FORMAT)
+        {
             return Err(format!(
                 "it has format {format}, and this binary reads up to format {FORMAT}: use a newer one"
             ));
@@ -240,7 +246,9 @@ impl Tokens {
     }
 
     fn write(mut self, path: &Path) -> Result<(), Failure> {
-        self.format = NonZeroU8::new(FORMAT).filter(|_| self.tokens.iter().any(|entry| !entry.allow.is_empty()));
+        // The file stays in format 1 as long as it can, so that older releases read it.
+        let needs_newest_format = self.tokens.iter().any(|entry| !entry.allow.is_empty());
+        self.format = if needs_newest_format { NonZeroU8::new(FORMAT) } else { None };
         let text = serde_json::to_string_pretty(&self).map_err(Failure::new)?;
         // Hashes of random tokens tell nobody anything, and the node may run as another user.
         replace(path, 0o644, &(text + "\n"))
@@ -251,36 +259,45 @@ impl Token {
     pub(super) fn run(self) -> Result<u8, Failure> {
         match self {
             Self::Add(command) => command.run()?,
-            Self::List(List { file, json }) => {
-                for entry in Tokens::read(&file.path)?.tokens {
-                    if json {
-                        let Entry { name, admin, read, write, allow, .. } = entry;
-                        print_line(
-                            json!({ "name": name, "admin": admin, "read": read, "write": write, "allow": allow }),
-                        )?;
-                    } else {
-                        print_line(format_args!("{}\t{}", cell(&entry.name), entry.summary()))?;
-                    }
-                }
-            }
-            Self::Remove(Remove { name, file }) => {
-                let mut tokens = Tokens::read(&file.path)?;
-                let before = tokens.tokens.len();
-                tokens.tokens.retain(|entry| entry.name != name);
-                if tokens.tokens.len() == before {
-                    return Err(Failure::new(format!("{} has no token for `{name}`", file.path.display())));
-                }
-                tokens.write(&file.path)?;
-            }
+            Self::List(command) => command.run()?,
+            Self::Remove(command) => command.run()?,
         }
         Ok(0)
+    }
+}
+
+impl List {
+    fn run(self) -> Result<(), Failure> {
+        for entry in Tokens::read(&self.file.path)?.tokens {
+            if self.json {
+                let Entry { name, admin, read, write, allow, .. } = entry;
+                print_line(json!({ "name": name, "admin": admin, "read": read, "write": write, "allow": allow }))?;
+            } else {
+                print_line(format_args!("{}\t{}", cell(&entry.name), entry.summary()))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Remove {
+    fn run(self) -> Result<(), Failure> {
+        let Self { name, file } = self;
+        let mut tokens = Tokens::read(&file.path)?;
+        let before = tokens.tokens.len();
+        tokens.tokens.retain(|entry| entry.name != name);
+        if tokens.tokens.len() == before {
+            return Err(Failure::new(format!("{} has no token for `{name}`", file.path.display())));
+        }
+        tokens.write(&file.path)
     }
 }
 
 impl Add {
     fn run(self) -> Result<(), Failure> {
         let Self { name, read, write, query, command, method: methods, admin, file, json } = self;
-        if application().extras.key_rights.is_none() && !(read.is_empty() && write.is_empty()) {
+        let names_keys = !read.is_empty() || !write.is_empty();
+        if names_keys && application().extras.key_rights.is_none() {
             return Err(Failure::usage("this binary has no keys: use --query, --command or --method"));
         }
         let mut tokens = Tokens::read_or_default(&file.path)?;
@@ -294,7 +311,8 @@ impl Add {
                  several prefixes"
             ));
         }
-        let (token, allow) = (generate()?, MethodRights { query, command, methods });
+        let token = generate()?;
+        let allow = MethodPermissions { query, command, methods };
         tokens.tokens.push(Entry { name: name.clone(), sha256: to_hex(&hash(&token)), admin, read, write, allow });
         tokens.write(&file.path)?;
         if json { print_line(json!({ "name": name, "token": token })) } else { print_line(token) }
@@ -311,8 +329,8 @@ pub(super) fn ensure_admin(file: &Path, name: &str, secret: &Path) -> Result<(),
     let token = generate()?;
     replace(secret, 0o600, &format!("{token}\n"))?;
     tokens.tokens.retain(|entry| entry.name != name);
-    let (name, sha256) = (name.to_owned(), to_hex(&hash(&token)));
-    tokens.tokens.push(Entry { name, sha256, admin: true, ..Entry::default() });
+    let sha256 = to_hex(&hash(&token));
+    tokens.tokens.push(Entry { name: name.to_owned(), sha256, admin: true, ..Entry::default() });
     tokens.write(file)
 }
 

@@ -28,7 +28,7 @@ const ANY_SERVICE: Console = Console {
     script: include_str!("console/service.js"),
 };
 
-/// The name of the program in titles.
+/// The name of the application in titles.
 pub(super) fn title() -> &'static str {
     if program_name() == DEFAULT_NAME { "Traitwire" } else { program_name() }
 }
@@ -39,10 +39,16 @@ pub(super) fn add(server: HttpServer) -> HttpServer {
     let script = [SCRIPT, script].concat();
     // Names on the wire have no characters that HTML cares about.
     let streams = event_streams_of(application().services.iter().copied()).collect::<Vec<_>>().join(" ");
+    // `{` is escaped too, so that the title cannot contain a placeholder.
     let title = title().replace('&', "&amp;").replace('<', "&lt;").replace('{', "&#123;");
-    let parts = [("{TITLE}", &*title), ("{STREAMS}", &streams), ("{MAIN}", main), ("{SIDE}", side)];
-    let parts = parts.into_iter().chain([("{DIALOGS}", dialogs), ("{STYLE}", STYLE), ("{SCRIPT}", &script)]);
-    let page = parts.fold(PAGE.to_owned(), |page, (place, part)| page.replace(place, part));
+    let page = PAGE
+        .replace("{TITLE}", &title)
+        .replace("{STREAMS}", &streams)
+        .replace("{MAIN}", main)
+        .replace("{SIDE}", side)
+        .replace("{DIALOGS}", dialogs)
+        .replace("{STYLE}", STYLE)
+        .replace("{SCRIPT}", &script);
     server.page("", page, policy(&script))
 }
 

@@ -53,8 +53,10 @@ pub(super) async fn ask(
                     let url = Excerpt(url.as_str());
                     return Err(Failure::new(format!("--join {url}: cannot list the members: {error}; {advice}")));
                 }
-                if !std::mem::replace(&mut is_reported, true) {
-                    let (url, seconds) = (Excerpt(url.as_str()), ASK_TIME.as_secs());
+                if !is_reported {
+                    is_reported = true;
+                    let url = Excerpt(url.as_str());
+                    let seconds = ASK_TIME.as_secs();
                     tracing::warn!("--join {url}: cannot list the members yet, trying for {seconds} s: {error}");
                 }
             }
@@ -63,8 +65,12 @@ pub(super) async fn ask(
     }
 }
 
+/// Checks the id and the cluster that the operator has asked for, if any, against the list. The default id is one above
+/// the highest of the members.
 fn decide(list: &MemberList, id: Option<NodeId>, cluster: Option<&str>) -> Result<Joining, String> {
-    if let Some(cluster) = cluster.filter(|cluster| *cluster != list.cluster) {
+    if let Some(cluster) = cluster
+        && cluster != list.cluster
+    {
         return Err(format!(
             "the node belongs to the cluster `{}`, not to `{}`: omit --cluster, or join another cluster",
             Excerpt(&list.cluster),
@@ -75,18 +81,16 @@ fn decide(list: &MemberList, id: Option<NodeId>, cluster: Option<&str>) -> Resul
         return Err("the cluster has no id yet: first start all its nodes with this version of the binary".to_owned());
     };
     let ids = || list.members.iter().map(|member| member.id);
-    if let Some(id) = id.filter(|id| ids().any(|member| member == *id)) {
+    if let Some(id) = id
+        && ids().any(|member| member == id)
+    {
         return Err(format!(
             "node {id} is already a member of the cluster: omit --id; or, if this is node {id} and its data is lost, \
-             start it with \
-             --peers instead of --join"
+             start it with --peers instead of --join"
         ));
     }
-    let next = ids()
-        .max()
-        .unwrap_or(0)
-        .checked_add(1)
-        .ok_or("there is no free id above those of the members: choose one with --id")?;
+    let highest = ids().max().unwrap_or(0);
+    let next = highest.checked_add(1).ok_or("there is no free id above those of the members: choose one with --id")?;
     Ok(Joining { id: id.unwrap_or(next), cluster: list.cluster.clone(), cluster_id })
 }
 

@@ -1,4 +1,4 @@
-//! The metrics of the program itself: its version, its dropped log lines, and when its certificates expire.
+//! The metrics of the binary itself: its version, its dropped log lines, and when its certificates expire.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,7 +12,7 @@ pub(super) fn register(registry: &mut Registry, tls: Option<Tls>) {
     let dropped = Reading::counter(|| crate::cli::logging::dropped_lines() as f64);
     registry.register("traitwire_log_lines_dropped", "Log lines that standard error did not take in time", dropped);
     let Some(tls) = tls else { return };
-    let mut expiry = |name: &str, help: &str, read: fn(&Tls) -> Option<SystemTime>| {
+    let mut register_expiry = |name: &str, help: &str, read: fn(&Tls) -> Option<SystemTime>| {
         let tls = tls.clone();
         let seconds = move || {
             let since_1970 = read(&tls).and_then(|time| time.duration_since(UNIX_EPOCH).ok());
@@ -21,7 +21,7 @@ pub(super) fn register(registry: &mut Registry, tls: Option<Tls>) {
         registry.register_with_unit(name, help, Unit::Seconds, Reading::gauge(seconds));
     };
     let help = "When the certificate of this node expires, in seconds since 1970";
-    expiry("traitwire_certificate_expiry_time", help, Tls::expires);
+    register_expiry("traitwire_certificate_expiry_time", help, Tls::expires);
     let help = "When the first of the accepted CAs expires, in seconds since 1970";
-    expiry("traitwire_authority_expiry_time", help, Tls::authorities_expire);
+    register_expiry("traitwire_authority_expiry_time", help, Tls::authorities_expire);
 }

@@ -1,5 +1,5 @@
-//! Settings with which a new node would start well, and found the wrong cluster or use the wrong folder. A node that
-//! has data starts with them as before.
+//! Settings with which a new node would start without an error, but bootstrap the wrong cluster or use the wrong
+//! directory. They are not checked for a node that has data.
 
 use std::path::Path;
 
@@ -11,8 +11,15 @@ use crate::cli::help::named;
 use crate::cli::variables;
 
 impl Serve {
-    /// Refuses these settings.
+    /// Fails for settings that are probably not meant as they are written.
     pub(super) fn refuse_mistakes(&self) -> Result<(), Failure> {
+        self.refuse_misspelled_variables()?;
+        self.refuse_odd_cluster_name()?;
+        self.refuse_odd_data_path()
+    }
+
+    /// Fails if a variable resembles that of `--peers`, `--join` or `--data`, and the node would use the default.
+    fn refuse_misspelled_variables(&self) -> Result<(), Failure> {
         let is_alone = self.peers.is_empty() && self.join.is_none();
         for unknown in variables::unknown() {
             let is_missed = match unknown.meant.as_deref() {
@@ -24,17 +31,32 @@ impl Serve {
                 return Err(Failure::usage(format_args!("{unknown} A new node does not start with it")));
             }
         }
-        if let Some(name) = self.cluster.as_ref().filter(|it| it.trim().is_empty() || it.contains(char::is_control)) {
+        Ok(())
+    }
+
+    fn refuse_odd_cluster_name(&self) -> Result<(), Failure> {
+        let Some(name) = &self.cluster else { return Ok(()) };
+        if name.trim().is_empty() || name.contains(char::is_control) {
             let name = Excerpt(name);
             return Err(Failure::usage(format_args!("--cluster: `{name}` is empty, or has a control character")));
         }
+        Ok(())
+    }
+
+    /// Fails for a path that looks like a slip in a file of variables. A directory that exists is taken as meant.
+    fn refuse_odd_data_path(&self) -> Result<(), Failure> {
+        if self.data.exists() {
+            return Ok(());
+        }
         let data = self.data.to_string_lossy();
-        let mistake = match &*data {
-            _ if self.data.exists() => return Ok(()),
-            path if path.starts_with("~/") => "only a shell expands `~`: write the whole path",
-            path if path.contains(" #") => "a comment needs a line of its own",
-            path if path.contains(char::is_control) => "it has a control character",
-            _ => return Ok(()),
+        let mistake = if data.starts_with("~/") {
+            "only a shell expands `~`: write the whole path"
+        } else if data.contains(" #") {
+            "a comment needs a line of its own"
+        } else if data.contains(char::is_control) {
+            "it has a control character"
+        } else {
+            return Ok(());
         };
         let data = Excerpt(&data);
         Err(Failure::usage(format_args!("--data: `{data}`: {mistake}. If you mean this directory, create it first")))

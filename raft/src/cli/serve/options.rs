@@ -15,6 +15,7 @@ use crate::core::LOG_CACHE_BYTES;
 use crate::rsm::{RsmConfig, memory_limit};
 use crate::url::ServerUrl;
 
+/// The most threads for connections that a node starts without `--threads`.
 const DEFAULT_THREADS_MAX: u64 = 16;
 
 /// Each thread needs a stack and its own pages of the allocator, which the quota leaves no room for in a small node.
@@ -85,13 +86,22 @@ impl NodeOptions {
             ("--election-timeout", time(self.election_timeout)),
             ("--heartbeat", time(self.heartbeat)),
         ];
-        let quota = self.quota_bytes.map(|bytes| ("--quota-bytes", bytes.to_string()));
-        let options = options.into_iter().chain(quota).flat_map(|(name, value)| [name.into(), value.into()]);
-        let mut arguments: Vec<OsString> = options.collect();
-        arguments.extend(self.hold_version.then(|| "--hold-version".into()));
-        let own = |name| application().own_option(name);
-        arguments.extend(self.threads.map(|threads| format!("--{}={threads}", own("threads")).into()));
-        arguments.extend(self.opt_in_tools.then(|| format!("--{}", own("mcp")).into()));
+        let mut arguments: Vec<OsString> = Vec::new();
+        for (name, value) in options {
+            arguments.extend([name.into(), value.into()]);
+        }
+        if let Some(bytes) = self.quota_bytes {
+            arguments.extend(["--quota-bytes".into(), bytes.to_string().into()]);
+        }
+        if self.hold_version {
+            arguments.push("--hold-version".into());
+        }
+        if let Some(threads) = self.threads {
+            arguments.push(format!("--{}={threads}", application().own_option("threads")).into());
+        }
+        if self.opt_in_tools {
+            arguments.push(format!("--{}", application().own_option("mcp")).into());
+        }
         arguments.extend(self.log.arguments().into_iter().map(OsString::from));
         for origin in items(&self.allow_origin) {
             arguments.extend(["--allow-origin".into(), origin.to_string().into()]);
@@ -119,6 +129,7 @@ impl NodeOptions {
         })
     }
 
+    /// The number of threads for connections on this machine.
     pub(super) fn threads(&self) -> usize {
         // This knows the CPU quota of a control group.
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
@@ -137,11 +148,16 @@ impl NodeOptions {
     }
 }
 
+/// The number of threads for connections. By default, 8 cores give 7, and 1 GiB of memory limits them to 4.
 fn thread_count(wanted: Option<u16>, cores: u64, memory: Option<u64>) -> u64 {
-    let threads = wanted.map_or((cores - 1).min(DEFAULT_THREADS_MAX), u64::from);
-    let threads = threads.min(memory.unwrap_or(u64::MAX) / MEMORY_PER_THREAD);
+    let fit_in_memory = memory.unwrap_or(u64::MAX) / MEMORY_PER_THREAD;
+    if let Some(wanted) = wanted {
+        return u64::from(wanted).min(fit_in_memory);
+    }
+    // One core is left for the main thread.
+    let threads = (cores - 1).min(DEFAULT_THREADS_MAX).min(fit_in_memory);
     // A single thread for connections would add the cost of crossing threads, and take on nearly all the work.
-    if threads > 1 || wanted.is_some() { threads } else { 0 }
+    if threads > 1 { threads } else { 0 }
 }
 
 /// Parses an entry of `--peers`.

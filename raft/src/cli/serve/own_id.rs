@@ -11,7 +11,8 @@ pub(super) fn host_name() -> Option<String> {
     Some(name.trim().to_ascii_lowercase())
 }
 
-/// The id of the only peer with this host name and with the port of `listen`, if any peer has that port.
+/// The id of the only peer with this host name and with the port of `listen`. If no peer has that port, the ports are
+/// taken to be mapped, and the name alone decides. `None` if no peer fits, or several do.
 ///
 /// Fails for a host that is numbered like the peers and is none of them, such as an extra pod of their template. By
 /// default it would claim to be node 1.
@@ -21,16 +22,26 @@ pub(super) fn among_peers<'a>(
     peers: impl Iterator<Item = &'a (u64, ServerUrl)>,
 ) -> Result<Option<u64>, String> {
     let peers: Vec<_> = peers.filter_map(|(id, url)| Some((*id, Url::parse(url.as_str()).ok()?))).collect();
-    let is_here = |url: &Url| url.domain().is_some_and(|name| abbreviates(host, name) || abbreviates(name, host));
-    let is_sibling = |name: &str| first_label(name) != first_label(host) && stem(name) == stem(host);
-    if !peers.is_empty() && stem(host).is_some() && peers.iter().all(|(_, url)| url.domain().is_some_and(is_sibling)) {
+    let all_are_siblings = peers.iter().all(|(_, url)| url.domain().is_some_and(|name| is_sibling(host, name)));
+    if !peers.is_empty() && all_are_siblings {
         let host = Excerpt(host);
         return Err(format!("--peers has no entry for this host, `{host}`: add one, or name the node with --id"));
     }
     let port = listen.rsplit(':').next().and_then(|port| port.parse().ok());
-    let is_mapped = peers.iter().all(|(_, url)| url.port_or_known_default() != port);
-    let mut own = peers.iter().filter(|(_, url)| is_here(url) && (is_mapped || url.port_or_known_default() == port));
-    Ok(own.next().filter(|_| own.next().is_none()).map(|(id, _)| *id))
+    let has_own_port = |url: &Url| url.port_or_known_default() == port;
+    let has_own_name = |url: &Url| url.domain().is_some_and(|name| abbreviates(host, name) || abbreviates(name, host));
+    let is_port_mapped = !peers.iter().any(|(_, url)| has_own_port(url));
+    let fitting: Vec<_> =
+        peers.iter().filter(|(_, url)| has_own_name(url) && (is_port_mapped || has_own_port(url))).collect();
+    match fitting[..] {
+        [(id, _)] => Ok(Some(*id)),
+        _ => Ok(None),
+    }
+}
+
+/// Whether two hosts differ in their number only, as `shop-1` and `shop-2.example.com` do.
+fn is_sibling(host: &str, other: &str) -> bool {
+    stem(host).is_some() && stem(host) == stem(other) && first_label(host) != first_label(other)
 }
 
 /// Whether `short` is `long`, or its first labels.
@@ -42,7 +53,7 @@ fn first_label(name: &str) -> &str {
     name.split('.').next().unwrap_or(name)
 }
 
-/// The `shop` of `shop-2.example.com`.
+/// The `shop` of `shop-2.example.com`. `None` if the first label does not end with a number.
 fn stem(name: &str) -> Option<&str> {
     let (stem, number) = first_label(name).rsplit_once('-')?;
     number.parse::<u64>().is_ok().then_some(stem)

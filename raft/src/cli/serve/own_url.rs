@@ -14,12 +14,32 @@ use crate::rsm::NodeConfig;
 impl Serve {
     /// The URL that follows from --listen, with its host name as it was typed. `None` for all addresses.
     pub(super) fn own_url(&self, address: SocketAddr, tls: Option<&Tls>) -> Option<String> {
-        let ip = address.ip().to_string();
+        if address.ip().is_unspecified() {
+            return None;
+        }
+        let Some(name) = self.listen_name() else { return Some(socket::url(address, tls)) };
         // With a certificate for the address alone, only that URL works.
-        let is_usable = |name: &&str| tls.is_none_or(|tls| tls.is_valid_for(name) || !tls.is_valid_for(&ip));
-        let name = self.listen.rsplit_once(':').map(|(host, _)| host).filter(|host| ip_of(host).is_none());
-        let authority = name.filter(is_usable).map_or(address.to_string(), |name| format!("{name}:{}", address.port()));
-        (!address.ip().is_unspecified()).then(|| socket::url(authority, tls.is_some()))
+        let ip = address.ip().to_string();
+        if tls.is_some_and(|tls| !tls.is_valid_for(name) && tls.is_valid_for(&ip)) {
+            return Some(socket::url(address, tls));
+        }
+        Some(socket::url(format!("{name}:{}", address.port()), tls))
+    }
+
+    /// The host of --listen, unless it is an IP address.
+    fn listen_name(&self) -> Option<&str> {
+        let (host, _) = self.listen.rsplit_once(':')?;
+        if ip_of(host).is_some() { None } else { Some(host) }
+    }
+
+    /// The host at which the other nodes call this one, if the settings reveal it.
+    fn own_host(&self, config: &NodeConfig, addresses: &[SocketAddr], tls: Option<&Tls>) -> Option<String> {
+        if let Some(url) = config.peers.get(&config.id) {
+            return host_of(url);
+        }
+        let url = self.own_url(*addresses.first()?, tls)?;
+        // An IP address in --listen says little: the node may be called by any name for it.
+        host_of(&url).filter(|host| ip_of(host).is_none())
     }
 
     /// Warns if the other nodes cannot call this one. With --check, a certificate without its host is an error.
@@ -29,10 +49,8 @@ impl Serve {
         addresses: &[SocketAddr],
         tls: Option<&Tls>,
     ) -> Result<(), Failure> {
-        // An IP address in --listen says little: the node may be called by any name for it.
-        let listened = || host_of(&self.own_url(*addresses.first()?, tls)?).filter(|host| ip_of(host).is_none());
         let id = config.id;
-        let Some(host) = config.peers.get(&id).map_or_else(listened, |url| host_of(url)) else { return Ok(()) };
+        let Some(host) = self.own_host(config, addresses, tls) else { return Ok(()) };
         let has_remote_peers = config.peers.values().filter_map(|url| host_of(url)).any(|host| !is_local(&host));
         if has_remote_peers && is_local(&host) {
             tracing::warn!("--peers: other machines cannot reach node {id} at {host}: name this machine there");
@@ -42,7 +60,8 @@ impl Serve {
         if tls.is_none_or(|tls| tls.is_valid_for(&host)) {
             return Ok(());
         }
-        let (host, program) = (Excerpt(host.trim_matches(['[', ']'])), program_name());
+        let host = Excerpt(host.trim_matches(['[', ']']));
+        let program = program_name();
         let mistake = format!(
             "--cert: the certificate is not valid for {host}, so other nodes cannot call this one there; create it \
              with `{program} cert node {id} --host {host}`"
@@ -66,5 +85,8 @@ fn ip_of(host: &str) -> Option<IpAddr> {
 
 /// Whether each machine takes this host for itself.
 fn is_local(host: &str) -> bool {
-    ip_of(host).map_or(host == "localhost", |ip| ip.is_loopback() || ip.is_unspecified())
+    match ip_of(host) {
+        Some(ip) => ip.is_loopback() || ip.is_unspecified(),
+        None => host == "localhost",
+    }
 }

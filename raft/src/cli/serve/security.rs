@@ -31,7 +31,7 @@ pub(super) enum ClientAuth {
     None,
 }
 
-/// How often a node looks whether its certificate has expired.
+/// How often a node checks whether its certificate has expired.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Makes an expired certificate a problem of the node, which is not ready then: no new caller can reach it.
@@ -97,9 +97,11 @@ impl Serve {
     }
 
     /// Refuses to serve other machines without certificates, unless that is wanted.
-    pub(super) fn check_exposure(&self, addresses: &[SocketAddr], has_certificates: bool) -> Result<(), Failure> {
-        let exposed = addresses.iter().find(|address| !address.ip().is_loopback());
-        let Some(address) = exposed.filter(|_| !has_certificates && !self.insecure) else { return Ok(()) };
+    pub(super) fn check_exposure(&self, addresses: &[SocketAddr], tls: Option<&Tls>) -> Result<(), Failure> {
+        if tls.is_some() || self.insecure {
+            return Ok(());
+        }
+        let Some(address) = addresses.iter().find(|address| !address.ip().is_loopback()) else { return Ok(()) };
         Err(Failure::usage(format_args!(
             "other machines can reach {address}, and anybody there could read and change everything: add --cert, --key \
              and --ca (see `{} cert`), or --insecure on a network that you trust",
@@ -108,7 +110,7 @@ impl Serve {
     }
 }
 
-/// Refuses a token at a node that knows none. The call would have all rights of its certificate instead.
+/// Refuses a token at a node that knows none. The call would have all permissions of its certificate instead.
 pub(super) fn refuse_token(headers: &HeaderMap) -> RpcResult<()> {
     let credentials = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
     if credentials.is_some_and(|(_, secret)| secret.starts_with(token::PREFIX)) {

@@ -1,4 +1,4 @@
-//! The settings of a node as `--check` prints them, and their environment variables.
+//! The settings of a node as `--check` prints them, and what its data directory says about them.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -12,18 +12,23 @@ use crate::cli::output::print_line;
 use crate::rsm::NodeConfig;
 use crate::storage::{IdentityFile, RealDisk, StorageError, wal};
 
-/// Checks that this user can write to the data folder, or create it. Leaves nothing behind.
+/// Checks that this user can write to the data directory, or create it. Leaves nothing behind.
 pub(super) fn check_writable(data: &Path) -> Result<(), Failure> {
     let existing = data.ancestors().find(|path| path.symlink_metadata().is_ok()).unwrap_or(Path::new("."));
-    tempfile::tempfile_in(existing).map(drop).map_err(|error| {
-        let (data, existing, reason) = (data.display(), existing.display(), error.kind());
-        Failure::new(format!(
+    // The temporary file disappears when it is dropped.
+    if let Err(error) = tempfile::tempfile_in(existing) {
+        let data = data.display();
+        let existing = existing.display();
+        let reason = error.kind();
+        return Err(Failure::new(format!(
             "--data: {data}: cannot create files in {existing} ({reason}): name a directory that this user can write to"
-        ))
-    })
+        )));
+    }
+    Ok(())
 }
 
-/// The node and the cluster that a data folder belongs to. The log names them too, in case the identity is lost.
+/// The node and the cluster that a data directory belongs to, or `None` if it is new. The log names them too, in case
+/// the identity file is lost.
 pub(super) fn owner(data: &Path) -> Result<Option<(u64, String)>, Failure> {
     let disk = RealDisk::view(data);
     match IdentityFile::read(&disk) {
@@ -37,8 +42,10 @@ pub(super) fn owner(data: &Path) -> Result<Option<(u64, String)>, Failure> {
     }
 }
 
+/// The whole days until a certificate expires, and 0 after that.
 fn days_left(expires: Option<SystemTime>) -> Option<u64> {
-    Some(expires?.duration_since(SystemTime::now()).unwrap_or_default().as_secs() / (24 * 60 * 60))
+    let left = expires?.duration_since(SystemTime::now()).unwrap_or_default();
+    Some(left.as_secs() / (24 * 60 * 60))
 }
 
 impl Serve {

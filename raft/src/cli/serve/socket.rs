@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::net::{TcpSocket, lookup_host};
 use tokio::time::timeout;
+use traitwire::Tls;
 
 use crate::cli::failure::Failure;
 
@@ -33,8 +34,8 @@ pub(super) fn bind(name: &str, addresses: &[SocketAddr]) -> Result<TcpSocket, Fa
     Err(Failure::new(format!("cannot listen on {name}: {reason}")))
 }
 
-pub(super) fn url(address: impl std::fmt::Display, has_certificates: bool) -> String {
-    let scheme = if has_certificates { "https" } else { "http" };
+pub(super) fn url(address: impl std::fmt::Display, tls: Option<&Tls>) -> String {
+    let scheme = if tls.is_some() { "https" } else { "http" };
     format!("{scheme}://{address}")
 }
 

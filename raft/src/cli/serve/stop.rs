@@ -21,26 +21,27 @@ pub(super) async fn stop_requested(mut signals: Signals, closed: impl Future<Out
             () = closed => "standard input was closed",
         };
         tracing::info!(reason, "stopping");
-        end_after(STOP_TIME);
-        let _gone = request.send(());
+        exit_after(STOP_TIME);
+        // This fails only if the server no longer waits for the request.
+        let _ = request.send(());
         let signal = signals.next().await;
         tracing::warn!(reason = signal.name, "ending at once");
         logging::flush();
         std::process::exit(signal.exit_code().into());
     });
     // The task sends before it ends.
-    let _requested = requested.await;
+    let _ = requested.await;
 }
 
-/// Ends the process after a time, even if its tasks hang.
-fn end_after(time: Duration) {
-    let end = move || {
+/// Makes the process exit after a time, even if its tasks hang.
+fn exit_after(time: Duration) {
+    let exit = move || {
         std::thread::sleep(time);
         tracing::error!("the node has not stopped within {time:?}: its disk may hang");
         logging::flush();
         std::process::exit(1);
     };
-    if let Err(error) = std::thread::Builder::new().name("stop-timer".to_owned()).spawn(end) {
+    if let Err(error) = std::thread::Builder::new().name("stop-timer".to_owned()).spawn(exit) {
         tracing::warn!(%error, "cannot start the shutdown timer");
     }
 }
@@ -53,5 +54,6 @@ pub(super) fn notify_ready() -> std::io::Result<()> {
         [b'@', name @ ..] => <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)?,
         _ => SocketAddr::from_pathname(&name)?,
     };
-    UnixDatagram::unbound()?.send_to_addr(b"READY=1\n", &address).map(drop)
+    UnixDatagram::unbound()?.send_to_addr(b"READY=1\n", &address)?;
+    Ok(())
 }

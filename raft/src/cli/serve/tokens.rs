@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch::Sender;
-use traitwire::http::{Extensions, HeaderMap, header};
+use traitwire::http::{Extensions, HeaderMap, HeaderValue, header};
 use traitwire::log::{Excerpt, LogThrottle};
 use traitwire::sync::{Mutex, RwLock};
 use traitwire::{Bytes, Call, Code, Layer, Next, RpcError, RpcResult};
@@ -53,9 +53,9 @@ type Known = HashMap<Hash, Arc<Recognized>>;
 struct Recognized {
     caller: Caller,
     entry: Entry,
-    /// Its rights to keys, if the program has keys.
+    /// Its permissions for keys. `None` if the application has no keys, or if the token names only methods.
     keys: Option<Box<dyn KeyRights>>,
-    /// Ends the watches of the caller when it is dropped.
+    /// Closes the watches of the caller when it is dropped.
     watches: Sender<()>,
 }
 
@@ -63,28 +63,36 @@ impl Recognized {
     fn new(entry: Entry) -> Self {
         let name = entry.name.clone();
         let caller = if entry.admin { Caller::Admin(name) } else { Caller::Client(name) };
-        let has_keys = entry.allow.is_empty() || !entry.read.is_empty() || !entry.write.is_empty();
-        let keys = application().extras.key_rights.filter(|_| has_keys);
-        let keys = keys.map(|make| make(entry.read.clone(), entry.write.clone()));
+        let names_keys = !entry.read.is_empty() || !entry.write.is_empty();
+        let names_only_methods = !entry.allow.is_empty() && !names_keys;
+        let keys = match application().extras.key_rights {
+            Some(make) if !names_only_methods => Some(make(entry.read.clone(), entry.write.clone())),
+            Some(_) | None => None,
+        };
         Self { caller, entry, keys, watches: Sender::new(()) }
     }
 
     /// Whether the caller may make the call with some arguments.
     fn may_try(&self, call: &Call) -> bool {
         let Entry { name, allow, admin, read, write, .. } = &self.entry;
-        let has_keys = self.keys.is_some() && (!write.is_empty() || (call.is_read_only() && !read.is_empty()));
-        *admin || has_keys || allow.check(name, call, &application().services).is_ok()
+        let has_fitting_prefix = !write.is_empty() || (call.is_read_only() && !read.is_empty());
+        let may_use_keys = self.keys.is_some() && has_fitting_prefix;
+        *admin || may_use_keys || allow.check(name, call, &application().services).is_ok()
     }
 
-    /// Returns the arguments with which the call of a client may go on.
+    /// Returns the arguments with which the call of a client may go on. A permission for the method is enough. Without
+    /// one, the permissions for keys decide.
     async fn check(&self, call: &Call) -> RpcResult<Bytes> {
         let Entry { name, allow, .. } = &self.entry;
-        let by_method = || allow.check(name, call, &application().services);
-        match &self.keys {
-            Some(keys) if allow.is_empty() || by_method().is_err() => keys.check(name, call).await,
-            Some(_) => Ok(call.arguments.clone()),
-            None => by_method().map(|()| call.arguments.clone()),
+        let check_method = || allow.check(name, call, &application().services);
+        let Some(keys) = &self.keys else {
+            check_method()?;
+            return Ok(call.arguments.clone());
+        };
+        if !allow.is_empty() && check_method().is_ok() {
+            return Ok(call.arguments.clone());
         }
+        keys.check(name, call).await
     }
 }
 
@@ -111,36 +119,43 @@ impl TokenFile {
             && is_same(&last.headers, &call.headers)
             && is_same(&last.extensions, &call.extensions)
             // The token may have been removed or changed since.
-            && let Some(recognized) = self.known.read().get(&last.hash).filter(|it| is_same(&last.recognized, it))
+            && let Some(recognized) = self.known.read().get(&last.hash)
+            && is_same(&last.recognized, recognized)
         {
             call.extensions = Arc::clone(&last.extended);
             return Ok(Some(Arc::clone(recognized)));
         }
         let Some((hash, recognized)) = self.find(&call.headers)? else { return Ok(None) };
-        let (headers, extensions) = (Arc::downgrade(&call.headers), Arc::downgrade(&call.extensions));
+        // The next call is compared with this one as it arrived, before the caller is added.
+        let headers = Arc::downgrade(&call.headers);
+        let extensions = Arc::downgrade(&call.extensions);
         call.set_extension(recognized.caller.clone());
         let extended = Arc::clone(&call.extensions);
         *last = Some(LastCaller { headers, extensions, hash, recognized: Arc::downgrade(&recognized), extended });
         Ok(Some(recognized))
     }
 
+    /// Looks up the token in the headers. `None` without an `Authorization` header, and an error for an unknown one.
     fn find(&self, headers: &HeaderMap) -> RpcResult<Option<(Hash, Arc<Recognized>)>> {
         let Some(authorization) = headers.get(header::AUTHORIZATION) else { return Ok(None) };
-        let token = authorization.to_str().ok().and_then(|text| text.split_once(' '));
-        let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-        let hash = token.map(|(_, token)| hash(token.trim()));
-        let found = hash.and_then(|hash| Some((hash, self.known.read().get(&hash)?.clone())));
-        if found.is_none()
-            && let Some(suppressed) = self.unknown_log.permit()
-        {
+        if let Some(token) = bearer_token(authorization) {
+            let hash = hash(token);
+            if let Some(recognized) = self.known.read().get(&hash) {
+                return Ok(Some((hash, Arc::clone(recognized))));
+            }
+        }
+        if let Some(suppressed) = self.unknown_log.permit() {
             tracing::warn!(suppressed, "refused a call with an unknown token");
         }
-        let unknown = || {
-            RpcError::new(Code::Unauthenticated, "this token is not known; the header is `Authorization: Bearer TOKEN`")
-                .not_executed()
-        };
-        found.map(Some).ok_or_else(unknown)
+        let message = "this token is not known; the header is `Authorization: Bearer TOKEN`";
+        Err(RpcError::new(Code::Unauthenticated, message).not_executed())
     }
+}
+
+/// The `TOKEN` of `Bearer TOKEN`.
+fn bearer_token(authorization: &HeaderValue) -> Option<&str> {
+    let (scheme, token) = authorization.to_str().ok()?.split_once(' ')?;
+    if scheme.eq_ignore_ascii_case("bearer") { Some(token.trim()) } else { None }
 }
 
 /// Whether both point to the same value. A weak pointer keeps its address from being reused, and its value from being
@@ -149,12 +164,14 @@ fn is_same<T>(weak: &Weak<T>, strong: &Arc<T>) -> bool {
     std::ptr::eq(weak.as_ptr(), Arc::as_ptr(strong))
 }
 
+/// Parses the text of the file.
 fn read(text: &str) -> Result<Known, String> {
     let recognized = |entry: Entry| Some((entry.hash()?, Arc::new(Recognized::new(entry))));
     Ok(Tokens::parse(text)?.tokens.into_iter().filter_map(recognized).collect())
 }
 
-/// Reads the file again and again, as long as somebody uses its tokens.
+/// Polls the file as long as somebody uses its tokens. `seen` is its last text, or the error of the last read, so that
+/// each change is applied or logged once.
 fn watch(path: &Path, known: &Weak<RwLock<Known>>, mut seen: Result<String, String>) {
     loop {
         std::thread::sleep(CHECK_INTERVAL);
@@ -181,7 +198,9 @@ fn watch(path: &Path, known: &Weak<RwLock<Known>>, mut seen: Result<String, Stri
 /// Takes over the tokens that have not changed, so that their watches go on.
 fn keep_unchanged(new: &mut Known, old: &Known) {
     for (token, recognized) in new {
-        if let Some(same) = old.get(token).filter(|it| it.entry == recognized.entry) {
+        if let Some(same) = old.get(token)
+            && same.entry == recognized.entry
+        {
             *recognized = Arc::clone(same);
         }
     }
@@ -205,7 +224,7 @@ impl Layer for RecognizeTokens {
         Ok(self.0.recognize(call)?.is_none_or(|recognized| recognized.may_try(call)))
     }
 
-    /// The rights are checked on everything that a call wraps.
+    /// The permissions are checked on everything that a call wraps.
     fn sees_wrapped_calls(&self) -> bool {
         false
     }

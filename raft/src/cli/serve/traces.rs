@@ -48,7 +48,8 @@ impl Traces {
             return Ok(None);
         }
         for (name, used) in FIXED {
-            if ![used, ""].contains(&setting(name).as_str()) {
+            let wanted = setting(name);
+            if !wanted.is_empty() && wanted != used {
                 tracing::warn!("{name} is ignored: spans are sent as uncompressed JSON over HTTP");
             }
         }
@@ -129,15 +130,19 @@ struct Collector {
 #[traitwire::async_trait]
 impl HttpClient for Collector {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let (http, request) = (self.http.clone(), reqwest::Request::try_from(request)?);
+        let http = self.http.clone();
+        let request = reqwest::Request::try_from(request)?;
+        // The exporter calls this on a thread of its own, which has no runtime.
         let sent = self.runtime.spawn(async move {
             let response = http.execute(request).await?;
-            let (status, headers) = (response.status(), response.headers().clone());
+            let status = response.status();
+            let headers = response.headers().clone();
             Ok::<_, reqwest::Error>((status, headers, response.bytes().await?))
         });
         let (status, headers, body) = sent.await??;
         let mut response = Response::new(body);
-        (*response.status_mut(), *response.headers_mut()) = (status, headers);
+        *response.status_mut() = status;
+        *response.headers_mut() = headers;
         Ok(response)
     }
 }

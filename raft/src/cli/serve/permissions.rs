@@ -5,7 +5,7 @@ use serde_json::value::RawValue;
 use traitwire::log::Excerpt;
 use traitwire::{Call, Code, RpcError, RpcResult, ServiceDescriptor};
 
-use crate::cli::token::MethodRights;
+use crate::cli::token::MethodPermissions;
 use crate::services::replicated::call::LoggedCall;
 use crate::services::rsm::{QueryArgs, QueryBatchArgs, SubmitArgs, SubmitBatchArgs};
 
@@ -21,7 +21,7 @@ const FOR_ALL: [&str; 8] = [
     "member.watch",
 ];
 
-impl MethodRights {
+impl MethodPermissions {
     /// Refuses a call of the caller `name`, unless it may make it and all that are inside it.
     pub(super) fn check(&self, name: &str, call: &Call, services: &[&ServiceDescriptor]) -> RpcResult<()> {
         let method = call.descriptor.map_or(&*call.method, |method| method.name);
@@ -29,32 +29,50 @@ impl MethodRights {
             let message = format!("`{}` may not call `{}`", Excerpt(name), Excerpt(method));
             RpcError::new(Code::PermissionDenied, message).not_executed()
         };
-        let allow = |method: &str| if self.allow(method, services) { Ok(()) } else { Err(denied(method)) };
-        let inner: Vec<Box<RawValue>> = match method {
+        let require = |method: &str| if self.allows(method, services) { Ok(()) } else { Err(denied(method)) };
+        let inner_calls: Vec<Box<RawValue>> = match method {
             "rsm.submit" => vec![read::<SubmitArgs>(call)?.command],
             "rsm.query" => vec![read::<QueryArgs>(call)?.question],
-            "rsm.submit_batch" => read::<SubmitBatchArgs>(call)?.commands.into_iter().map(|it| it.command).collect(),
+            "rsm.submit_batch" => {
+                read::<SubmitBatchArgs>(call)?.commands.into_iter().map(|submitted| submitted.command).collect()
+            }
             "rsm.query_batch" => read::<QueryBatchArgs>(call)?.questions,
             _ if FOR_ALL.contains(&method) && !self.is_empty() => return Ok(()),
-            _ => return allow(method),
+            _ => return require(method),
         };
-        inner.iter().try_for_each(|inner| {
-            let parts = LoggedCall::parts(inner.get());
-            allow(parts.map_err(|error| RpcError::invalid_argument(error.0))?.0)
-        })
+        for inner in &inner_calls {
+            let parts = LoggedCall::parts(inner.get()).map_err(|error| RpcError::invalid_argument(error.0))?;
+            let inner_method = parts.0;
+            require(inner_method)?;
+        }
+        Ok(())
     }
 
-    fn allow(&self, name: &str, services: &[&ServiceDescriptor]) -> bool {
-        let find = |name: &str| services.iter().find_map(|service| Some((service, service.method(name)?)));
-        let is_named = |name: &str| find(name).is_some_and(|(_, it)| self.methods.iter().any(|own| it.answers_to(own)));
-        let Some((service, method)) = find(name).filter(|(service, _)| !service.is_internal) else { return false };
+    /// Whether the method with this name may be called. Unknown methods and those of nodes and operators may not.
+    fn allows(&self, name: &str, services: &[&ServiceDescriptor]) -> bool {
+        let found = services.iter().find_map(|service| Some((service, service.method(name)?)));
+        let Some((service, method)) = found else { return false };
         // The store lists the services of its nodes among its own.
         let is_for_operators = ["member", "backup"].contains(&service.prefix);
-        let is_followed = method.is_stream() && method.name.strip_suffix(".live").is_some_and(is_named);
-        !is_for_operators && (self.command || (self.query && method.is_read_only()) || is_named(name) || is_followed)
+        if service.is_internal || is_for_operators {
+            return false;
+        }
+        let is_allowed_by_kind = self.command || (self.query && method.is_read_only());
+        if is_allowed_by_kind || self.lists(name, services) {
+            return true;
+        }
+        // The permission for a query includes its live stream.
+        method.is_stream() && method.name.strip_suffix(".live").is_some_and(|query| self.lists(query, services))
+    }
+
+    /// Whether `methods` has the method with this name, under any of its names.
+    fn lists(&self, name: &str, services: &[&ServiceDescriptor]) -> bool {
+        let Some(method) = services.iter().find_map(|service| service.method(name)) else { return false };
+        self.methods.iter().any(|listed| method.answers_to(listed))
     }
 }
 
+/// Parses the arguments of a call.
 fn read<T: DeserializeOwned>(call: &Call) -> RpcResult<T> {
     let invalid = |error| RpcError::invalid_argument(format!("invalid arguments of `{}`: {error}", call.method));
     serde_json::from_slice(&call.arguments).map_err(invalid)

@@ -1,0 +1,92 @@
+//! Decides which node of which cluster this process is.
+//!
+//! `--id` and `--cluster` come first, and then the data directory. A new node takes what is still missing from its
+//! certificate, from its host name, or from the cluster that it joins.
+
+use traitwire::Tls;
+
+use super::join::{self, Joining};
+use super::{Serve, own_id, settings};
+use crate::Caller;
+use crate::cli::arguments::items;
+use crate::cli::failure::Failure;
+use crate::cli::http::HttpClient;
+use crate::program_name::program_name;
+use crate::services::raft::ClusterId;
+
+/// The identity of the node.
+pub(super) struct Identity {
+    pub(super) id: u64,
+    pub(super) cluster: String,
+    /// The cluster that an empty node joins.
+    pub(super) join: Option<ClusterId>,
+}
+
+/// The first node that a certificate names.
+struct CertifiedNode {
+    id: u64,
+    cluster: String,
+    /// Whether the certificate names further nodes, so that it does not tell which of them this one is.
+    is_shared: bool,
+}
+
+impl CertifiedNode {
+    /// `None` if the certificate names no node.
+    fn read(tls: &Tls) -> Option<Self> {
+        let uris = tls.uris();
+        let mut nodes = uris.iter().filter_map(|uri| match Caller::from_uri(uri) {
+            Some((cluster, Caller::Node(id))) => Some((id, cluster.to_owned())),
+            Some((_, Caller::Admin(_) | Caller::Client(_))) | None => None,
+        });
+        let (id, cluster) = nodes.next()?;
+        let is_shared = nodes.next().is_some();
+        Some(Self { id, cluster, is_shared })
+    }
+}
+
+impl Serve {
+    /// Finds the identity of the node. With `--join`, a new node asks the cluster for it.
+    pub(super) async fn identity(&self, tls: Option<&Tls>) -> Result<Identity, Failure> {
+        let certified = tls.and_then(CertifiedNode::read);
+        if !self.memory {
+            if let Some((id, cluster)) = settings::owner(&self.data)? {
+                return Ok(self.identity_with_defaults(id, cluster));
+            }
+            self.refuse_mistakes()?;
+        }
+        let Some(url) = &self.join else { return self.identity_for_bootstrap(certified) };
+        let certified_id = certified.filter(|node| !node.is_shared).map(|node| node.id);
+        let wanted_id = self.id.or(certified_id);
+        let Joining { id, cluster, cluster_id } =
+            join::ask(url, wanted_id, self.cluster.as_deref(), &HttpClient::with(tls)).await?;
+        Ok(Identity { id, cluster, join: Some(cluster_id) })
+    }
+
+    /// The identity of a new node without `--join`.
+    fn identity_for_bootstrap(&self, certified: Option<CertifiedNode>) -> Result<Identity, Failure> {
+        let Some(CertifiedNode { id, cluster, is_shared }) = certified else {
+            // Without a shared certificate, node 1 may have any host name, so one that fits no peer is not an error.
+            let id = self.id_by_host_name().ok().flatten().unwrap_or(1);
+            return Ok(self.identity_with_defaults(id, program_name().to_owned()));
+        };
+        if !is_shared {
+            return Ok(self.identity_with_defaults(id, cluster));
+        }
+        let id_by_host_name = self.id_by_host_name().map_err(Failure::usage)?;
+        Ok(self.identity_with_defaults(id_by_host_name.unwrap_or(id), cluster))
+    }
+
+    /// The id of this machine's entry in `--peers`: see [`own_id::among_peers`]. With `--id`, it is not looked for.
+    fn id_by_host_name(&self) -> Result<Option<u64>, String> {
+        if self.id.is_some() {
+            return Ok(None);
+        }
+        let Some(host) = own_id::host_name() else { return Ok(None) };
+        own_id::among_peers(&host, &self.listen, items(&self.peers))
+    }
+
+    /// The identity that `--id` and `--cluster` give, with these values for those that are missing.
+    fn identity_with_defaults(&self, id: u64, cluster: String) -> Identity {
+        Identity { id: self.id.unwrap_or(id), cluster: self.cluster.clone().unwrap_or(cluster), join: None }
+    }
+}
