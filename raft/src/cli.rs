@@ -1,6 +1,10 @@
 //! The command line of a node: [`Program`] makes it from a replicated service.
 //!
-//! Each command has a file here. None of them knows the type of the service, so they are compiled once.
+//! Each command has a file here, except `schema`, which is in `traitwire`. None of them knows the type of the service,
+//! so they are compiled once.
+//!
+//! Every option has an environment variable (`variables`). Commands print through `traitwire::cli::output`, which
+//! escapes control characters, and read the files that people write with `traitwire_schema::text`.
 
 #![deny(clippy::disallowed_macros)]
 
@@ -74,41 +78,39 @@ type OwnCommand = LocalBoxFuture<'static, Result<u8, Failure>>;
 /// Reads a command of the application.
 type ReadOwnCommand = Box<dyn FnOnce(&ArgMatches) -> Result<OwnCommand, clap::Error>>;
 
+/// The command that the user has typed.
 enum Chosen {
     BuiltIn(Box<Command>),
     Own(OwnCommand),
 }
 
+impl Chosen {
+    fn read(matches: &ArgMatches, read_own: Option<ReadOwnCommand>) -> Result<Self, clap::Error> {
+        let is_built_in = matches.subcommand_name().is_some_and(Command::has_subcommand);
+        if !is_built_in && let Some(read_own) = read_own {
+            return read_own(matches).map(Self::Own);
+        }
+        application().read_settings(matches);
+        let command = Command::from_arg_matches(matches)?;
+        Ok(Self::BuiltIn(Box::new(command)))
+    }
+
+    fn built_in(&self) -> Option<&Command> {
+        match self {
+            Self::BuiltIn(command) => Some(command),
+            Self::Own(_) => None,
+        }
+    }
+}
+
 /// Runs the command that the arguments name.
 fn run(service: Box<dyn Service>, read_own: Option<ReadOwnCommand>) -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().collect();
-    let choose = |matches: &ArgMatches| match read_own {
-        Some(read) if !matches.subcommand_name().is_some_and(Command::has_subcommand) => read(matches).map(Chosen::Own),
-        Some(_) | None => {
-            application().read_settings(matches);
-            Command::from_arg_matches(matches).map(|command| Chosen::BuiltIn(command.into()))
-        }
-    };
-    let (chosen, json) = match variables::parse(&arguments, choose) {
+    let (chosen, json) = match variables::parse(&arguments, |matches| Chosen::read(matches, read_own)) {
         Ok(parsed) => parsed,
         Err(code) => return code,
     };
-    let built_in = if let Chosen::BuiltIn(command) = &chosen { Some(&**command) } else { None };
-    logging::start(match built_in {
-        Some(Command::Serve(command)) => command.options.log,
-        Some(Command::Cluster(command)) => command.node.log,
-        _ => logging::LogOptions::default(),
-    });
-    let is_node = matches!(built_in, Some(Command::Serve(_)));
-    if is_node && let Err(error) = logging::stop_blocking() {
-        tracing::warn!(%error, "the log has no thread of its own, so the node waits whenever it is not read");
-    }
-    if is_node && let Some(notice) = version::TEST_BUILD {
-        tracing::warn!("this is a {notice}");
-    }
-    for unknown in variables::unknown().iter().filter(|unknown| is_node || unknown.meant.is_some()) {
-        tracing::warn!("{unknown}");
-    }
+    start_logging(&chosen);
     // One thread for consensus and commands. `serve` starts those for connections.
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -118,8 +120,38 @@ fn run(service: Box<dyn Service>, read_own: Option<ReadOwnCommand>) -> ExitCode 
         Chosen::BuiltIn(command) => runtime.block_on(command.run(service)),
         Chosen::Own(command) => runtime.block_on(command).map(ExitCode::from),
     };
-    let is_read = logging::flush();
-    result.unwrap_or_else(|failure| if is_read { output::report(failure, json) } else { ExitCode::FAILURE })
+    let is_stderr_read = logging::flush();
+    match result {
+        Ok(code) => code,
+        Err(failure) if is_stderr_read => output::report(failure, json),
+        // Nobody reads standard error, so writing the report could keep the process from exiting.
+        Err(_) => ExitCode::FAILURE,
+    }
+}
+
+/// Sets up the log as the command asks, and logs the warnings about the binary and its environment.
+fn start_logging(chosen: &Chosen) {
+    let options = match chosen.built_in() {
+        Some(Command::Serve(command)) => command.options.log,
+        Some(Command::Cluster(command)) => command.node.log,
+        _ => logging::LogOptions::default(),
+    };
+    logging::start(options);
+    let is_node = matches!(chosen.built_in(), Some(Command::Serve(_)));
+    if is_node {
+        if let Err(error) = logging::stop_blocking() {
+            tracing::warn!(%error, "the log has no thread of its own, so the node waits whenever it is not read");
+        }
+        if let Some(notice) = version::TEST_BUILD {
+            tracing::warn!("this is a {notice}");
+        }
+    }
+    // A node reports every unknown variable. Other commands report only those that look misspelled.
+    for unknown in variables::unknown() {
+        if is_node || unknown.meant.is_some() {
+            tracing::warn!("{unknown}");
+        }
+    }
 }
 
 impl Command {

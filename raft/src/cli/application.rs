@@ -1,4 +1,4 @@
-//! What the commands know of the program that they belong to.
+//! What the commands know of the application that they belong to.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -20,7 +20,7 @@ static APPLICATION: OnceLock<Application> = OnceLock::new();
 /// The values of the application's settings.
 static SETTINGS: OnceLock<BTreeMap<&str, String>> = OnceLock::new();
 
-/// The description of a program. A process has one.
+/// The description of an application. A process has one.
 pub(super) struct Application {
     pub(super) version: &'static str,
     pub(super) about: String,
@@ -53,19 +53,26 @@ pub(super) trait Service {
 
 impl Default for Application {
     fn default() -> Self {
-        let (about, crates, services, settings, extras) = Default::default();
-        Self { version: env!("CARGO_PKG_VERSION"), about, crates, services, settings, add_commands: |it| it, extras }
+        Self {
+            version: env!("CARGO_PKG_VERSION"),
+            about: String::new(),
+            crates: Vec::new(),
+            services: Vec::new(),
+            settings: Vec::new(),
+            add_commands: |command| command,
+            extras: Extras::default(),
+        }
     }
 }
 
-/// The program of this process.
+/// The application of this process.
 pub(super) fn application() -> &'static Application {
     APPLICATION.get_or_init(Application::default)
 }
 
-/// What the variables of the program begin with.
+/// What the application's environment variables begin with: `JOB_QUEUE` for a binary called `job-queue`.
 pub(super) fn variable_prefix() -> String {
-    program_name().to_uppercase().replace(|it: char| !it.is_ascii_alphanumeric(), "_")
+    program_name().to_uppercase().replace(|character: char| !character.is_ascii_alphanumeric(), "_")
 }
 
 /// The value of a [setting](super::Program::setting) of this node, if it has one.
@@ -79,7 +86,7 @@ pub(super) fn settings_as_arguments() -> impl Iterator<Item = OsString> {
 }
 
 impl Application {
-    /// Makes this the program of the process, unless that has one.
+    /// Makes this the application of the process, unless that has one.
     pub(super) fn install(self, name: String) {
         program_name::set(name, self.version);
         APPLICATION.get_or_init(|| self);
@@ -87,13 +94,20 @@ impl Application {
 
     /// Adds the settings to the commands that start nodes.
     pub(super) fn add_settings(&self, command: Command) -> Command {
-        let options = || self.settings.iter().map(|(name, help)| Arg::new(*name).long(*name).help(*help));
-        let give_way =
-            |option: Arg| option.get_long().map(|long| self.own_option(long)).into_iter().fold(option, Arg::long);
-        let add = |command: Command| {
-            if starts_nodes(command.get_name()) { command.mut_args(give_way).args(options()) } else { command }
-        };
-        command.mut_subcommands(add)
+        command.mut_subcommands(|subcommand| {
+            if !starts_nodes(subcommand.get_name()) {
+                return subcommand;
+            }
+            let settings = self.settings.iter().map(|(name, help)| Arg::new(*name).long(*name).help(*help));
+            subcommand.mut_args(|option| self.rename_if_taken(option)).args(settings)
+        })
+    }
+
+    /// Renames a built-in option if a setting has its name.
+    fn rename_if_taken(&self, option: Arg) -> Arg {
+        let Some(long) = option.get_long() else { return option };
+        let name = self.own_option(long);
+        option.long(name)
     }
 
     /// The name of a built-in option of nodes. A setting keeps its name when a later release adds such an option.
@@ -101,11 +115,19 @@ impl Application {
         if self.settings.iter().any(|(setting, _)| *setting == name) { format!("node-{name}") } else { name.to_owned() }
     }
 
+    /// Stores the values of the settings for [`setting`], if the command is one that has them.
     pub(super) fn read_settings(&self, matches: &ArgMatches) {
-        let Some((_, matches)) = matches.subcommand().filter(|(name, _)| starts_nodes(name)) else { return };
-        let values =
-            self.settings.iter().filter_map(|(name, _)| Some((*name, matches.get_one::<String>(name)?.clone())));
-        SETTINGS.get_or_init(|| values.collect());
+        let Some((command, matches)) = matches.subcommand() else { return };
+        if !starts_nodes(command) {
+            return;
+        }
+        let mut values = BTreeMap::new();
+        for (name, _) in &self.settings {
+            if let Some(value) = matches.get_one::<String>(name) {
+                values.insert(*name, value.clone());
+            }
+        }
+        SETTINGS.get_or_init(|| values);
     }
 }
 

@@ -63,7 +63,8 @@ impl Endpoints {
     /// Makes the client of one node.
     #[doc(hidden)]
     pub fn connect(&self) -> impl Fn(&str) -> RpcClient + Send + Sync + use<> {
-        let (id, http) = (std::process::id() as usize, self.http.clone());
+        let id = std::process::id() as usize;
+        let http = self.http.clone();
         move |url| http.apply(ClusterTransport::node_client(url)).client_id(id).build()
     }
 
@@ -74,8 +75,10 @@ impl Endpoints {
 
     /// Refuses other servers for a command that needs nodes. Their URLs may contain a password, so none is shown.
     pub(super) fn refuse_foreign(&self) -> Result<(), Failure> {
-        let refused = self.urls().find_map(|url| foreign(url));
-        refused.map_or(Ok(()), |foreign| Err(Failure::usage(format_args!("--endpoints: {}", foreign.refusal))))
+        match self.urls().find_map(|url| foreign(url)) {
+            Some(foreign) => Err(Failure::usage(format_args!("--endpoints: {}", foreign.refusal))),
+            None => Ok(()),
+        }
     }
 
     /// The same servers, once it is certain that they belong to one cluster. Nodes of other clusters then refuse the
@@ -139,10 +142,7 @@ impl TypedValueParser for EndpointParser {
         arg: Option<&clap::Arg>,
         value: &OsStr,
     ) -> Result<String, clap::Error> {
-        // A comma in a password splits the URL before its `@`.
-        let scheme = application().extras.foreign.as_ref().map(|foreign| foreign.scheme);
-        let may_be_secret = |text: &&str| text.contains('@') || scheme.is_some_and(|scheme| text.starts_with(scheme));
-        let Some(text) = value.to_str().filter(may_be_secret) else {
+        let Some(text) = value.to_str().filter(|text| may_contain_password(text)) else {
             return endpoint.parse_ref(command, arg, value);
         };
         endpoint(text).map_err(|InvalidUrl { problem, .. }| {
@@ -152,13 +152,23 @@ impl TypedValueParser for EndpointParser {
     }
 }
 
-/// The kind of the server at a URL, unless it is a node.
-fn foreign(url: &str) -> Option<&'static Foreign> {
-    application().extras.foreign.as_ref().filter(|it| url.split_once("://").is_some_and(|(own, _)| own == it.scheme))
+/// A comma in a password splits the URL before its `@`, so each URL of a foreign server counts, even one without `@`.
+fn may_contain_password(url: &str) -> bool {
+    let foreign = application().extras.foreign.as_ref();
+    url.contains('@') || foreign.is_some_and(|foreign| url.starts_with(foreign.scheme))
 }
 
+/// The kind of the server at a URL, unless it is a node.
+fn foreign(url: &str) -> Option<&'static Foreign> {
+    let (scheme, _) = url.split_once("://")?;
+    application().extras.foreign.as_ref().filter(|foreign| foreign.scheme == scheme)
+}
+
+/// Checks one URL of `--endpoints`.
 fn endpoint(text: &str) -> Result<String, InvalidUrl> {
-    foreign(text).map_or_else(|| server_url(text), |foreign| (foreign.check)(text).map(|()| text.to_owned()))
+    let Some(foreign) = foreign(text) else { return server_url(text) };
+    (foreign.check)(text)?;
+    Ok(text.to_owned())
 }
 
 /// Checks the URL of a server.

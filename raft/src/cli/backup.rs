@@ -19,12 +19,13 @@ pub use self::download::progress;
 use self::download::{Download, Interrupted};
 use super::arguments::{Endpoints, attempts};
 use super::failure::Failure;
+use super::files::directory_of;
 use super::output::{note, print_line};
 use crate::backup::Summary;
 use crate::services::backup::{BackupHeader, BackupReply};
-use crate::services::rsm::{Agreement, NodeRole, Rsm, RsmStub};
+use crate::services::rsm::{Agreement, NodeRole, Rsm, RsmStub, StatusReply};
 
-/// The file name that means standard output.
+/// The file name that means standard output, or standard input for `restore`.
 pub(super) const STANDARD: &str = "-";
 /// How long a node may take to report its role, by which the nodes are ordered.
 const STATUS_TIME: Duration = Duration::from_secs(1);
@@ -67,6 +68,29 @@ struct Written {
     summary: Summary,
 }
 
+/// How suitable a node is as the source of a backup, best first. Followers come first, to spare the leader.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Preference {
+    Follower,
+    Learner,
+    LeaderOrCandidate,
+    KnowsNoLeader,
+    NoAnswer,
+}
+
+impl Preference {
+    fn for_node(status: &StatusReply) -> Self {
+        if status.leader.is_none() {
+            return Self::KnowsNoLeader;
+        }
+        match status.role {
+            NodeRole::Follower => Self::Follower,
+            NodeRole::Learner => Self::Learner,
+            NodeRole::Leader | NodeRole::Candidate => Self::LeaderOrCandidate,
+        }
+    }
+}
+
 impl Backup {
     pub(super) async fn run(mut self) -> Result<u8, Failure> {
         let Some(keep) = self.keep else { return self.write().await };
@@ -89,29 +113,37 @@ impl Backup {
     }
 
     async fn write(&self) -> Result<u8, Failure> {
-        let to_standard = self.out == Path::new(STANDARD);
-        if to_standard && self.json {
+        if self.is_to_standard_output() { self.write_to_standard_output().await } else { self.write_to_file().await }
+    }
+
+    fn is_to_standard_output(&self) -> bool {
+        self.out == Path::new(STANDARD)
+    }
+
+    async fn write_to_standard_output(&self) -> Result<u8, Failure> {
+        if self.json {
             return Err(Failure::usage("`--json` and `--out -` both write to standard output: use only one of them"));
         }
-        if to_standard {
-            let out = io::stdout();
-            if out.is_terminal() {
-                return Err(Failure::usage("standard output is a terminal: write the backup to a file or a pipe"));
-            }
-            let written = self.save(|| Ok(io::stdout())).await?;
-            note(text(&written, None));
-            return Ok(0);
+        if io::stdout().is_terminal() {
+            return Err(Failure::usage("standard output is a terminal: write the backup to a file or a pipe"));
         }
+        let written = self.save(|| Ok(io::stdout())).await?;
+        note(text(&written, None));
+        Ok(0)
+    }
+
+    /// Writes a temporary file, syncs it, renames it and syncs its directory. So the file that the user has named is
+    /// never incomplete, even after a crash.
+    async fn write_to_file(&self) -> Result<u8, Failure> {
         self.check_target()?;
-        let folder = self.out.parent().filter(|folder| !folder.as_os_str().is_empty());
-        let folder = folder.unwrap_or(Path::new("."));
+        let directory = directory_of(&self.out);
         let cannot = |error: io::Error| Failure::new(format!("cannot write {}: {error}", self.out.display()));
         let mut file: Option<NamedTempFile> = None;
         let written = self
             .save(|| {
                 // Removes the file of a failed attempt.
                 drop(file.take());
-                let made = Builder::new().prefix(series::UNFINISHED).tempfile_in(folder).map_err(cannot)?;
+                let made = Builder::new().prefix(series::UNFINISHED).tempfile_in(directory).map_err(cannot)?;
                 let out = made.reopen().map_err(cannot)?;
                 file = Some(made);
                 Ok(out)
@@ -124,7 +156,7 @@ impl Backup {
             io::ErrorKind::AlreadyExists => self.exists(),
             _ => cannot(error.error),
         })?;
-        File::open(folder).and_then(|folder| folder.sync_all()).map_err(cannot)?;
+        File::open(directory).and_then(|directory| directory.sync_all()).map_err(cannot)?;
         if self.json {
             print_line(json_of(&written, &self.out))?;
         } else {
@@ -158,19 +190,19 @@ impl Backup {
         mut output: impl FnMut() -> Result<W, Failure>,
     ) -> Result<Written, Failure> {
         // Nodes that do not answer come last, so the first failure says most.
-        let mut first = None;
+        let mut first_failure = None;
         for (url, client) in attempts(self.nodes().await?) {
-            if first.is_some() {
+            if first_failure.is_some() {
                 sleep(RETRY_PAUSE).await;
             }
             let error = match Download::begin(client).await {
                 Ok((head, download)) => {
-                    warn(&head);
+                    warn_if_inconsistent(&head);
                     match download.copy_to(output()?).await {
                         Ok(summary) => return Ok(Written { url, header: head.header, summary }),
                         Err(Interrupted::Output(failure)) => return Err(failure),
-                        // Output in a pipe cannot be taken back, so that another attempt would follow a broken one.
-                        Err(Interrupted::Node(error)) if self.out == Path::new(STANDARD) => {
+                        // Output in a pipe cannot be taken back, so another attempt would follow a broken one.
+                        Err(Interrupted::Node(error)) if self.is_to_standard_output() => {
                             return Err(failed(&url, &error));
                         }
                         Err(Interrupted::Node(error)) => error,
@@ -178,33 +210,31 @@ impl Backup {
                 }
                 Err(error) => error,
             };
-            first.get_or_insert_with(|| failed(&url, &error));
+            if first_failure.is_none() {
+                first_failure = Some(failed(&url, &error));
+            }
         }
-        Err(first.unwrap_or_else(|| Failure::usage("--endpoints names no node")))
+        Err(first_failure.unwrap_or_else(|| Failure::usage("--endpoints names no node")))
     }
 
-    /// The nodes in the order in which they are tried: followers first, to spare the leader.
+    /// Asks all nodes for their status at once, and returns them in the order of their [`Preference`].
     async fn nodes(&self) -> Result<Vec<(String, RpcClient)>, Failure> {
         let mut asked = Vec::new();
         for (url, client) in self.endpoints.in_one_cluster().await?.clients(None) {
-            let status = RsmStub::new(client.clone());
-            let role = tokio::spawn(async move { timeout(STATUS_TIME, status.status()).await });
-            asked.push(((url, client), role));
+            let stub = RsmStub::new(client.clone());
+            let status = tokio::spawn(async move { timeout(STATUS_TIME, stub.status()).await });
+            asked.push(((url, client), status));
         }
         let mut nodes = Vec::new();
-        for (node, role) in asked {
-            let order = match role.await {
-                Ok(Ok(Ok(status))) if status.leader.is_none() => 3,
-                Ok(Ok(Ok(status))) => match status.role {
-                    NodeRole::Follower => 0,
-                    NodeRole::Learner => 1,
-                    NodeRole::Leader | NodeRole::Candidate => 2,
-                },
-                Ok(_) | Err(_) => 4,
+        for (node, status) in asked {
+            // The task, the time limit and the call can each fail.
+            let preference = match status.await {
+                Ok(Ok(Ok(status))) => Preference::for_node(&status),
+                Ok(_) | Err(_) => Preference::NoAnswer,
             };
-            nodes.push((order, node));
+            nodes.push((preference, node));
         }
-        nodes.sort_by_key(|(order, _)| *order);
+        nodes.sort_by_key(|(preference, _)| *preference);
         Ok(nodes.into_iter().map(|(_, node)| node).collect())
     }
 }
@@ -218,7 +248,8 @@ fn failed(url: &str, error: &RpcError) -> Failure {
     Failure::new(format!("{url}: {error}{hint}")).with("code", error.code().as_str())
 }
 
-fn warn(begun: &BackupReply) {
+/// Warns if the node's latest consistency check casts doubt on the state that it sends.
+fn warn_if_inconsistent(begun: &BackupReply) {
     match begun.state_check.map(|check| (check.agreement, check.index)) {
         Some((Agreement::Disputed, index)) => note(format_args!(
             "traitwire: the nodes have different states at index {index}, and none has a majority: this backup \
@@ -250,6 +281,7 @@ fn json_of(written: &Written, file: &Path) -> serde_json::Value {
     })
 }
 
+/// Describes a backup for people. `file` is `None` for standard output.
 fn text(written: &Written, file: Option<&Path>) -> String {
     let Written { url, header, summary } = written;
     let file = file.map_or_else(|| "standard output".to_owned(), |file| file.display().to_string());

@@ -21,8 +21,9 @@ use super::output::{note, print_line};
 const DOCUMENT_TIME_MIN: Duration = Duration::from_secs(3);
 /// How many methods an error lists if none has a similar name.
 const METHODS_SHOWN_MAX: usize = 20;
-/// The pause before a command with a key tries the nodes again, and into how many attempts its time is divided.
+/// The pause before a command with an idempotency key tries the nodes again, and before a stream is opened again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// One attempt of a command with an idempotency key gets `--timeout` divided by this, so that time remains for others.
 const KEYED_ATTEMPTS: u32 = 3;
 /// Stands for standard input in place of the arguments.
 const STANDARD_INPUT: &str = "-";
@@ -64,20 +65,21 @@ pub(super) struct Call {
 /// What a server says about a call.
 enum Checked {
     /// It may be sent.
-    Good(Kind),
+    Good(MethodKind),
     /// The server does not answer.
     Unreachable(String),
 }
 
 /// What a server publishes about a method.
 struct Published {
-    arguments: Result<Value, NoDocument>,
-    kind: Kind,
+    /// The schema of its arguments.
+    schema: Result<Value, NoDocument>,
+    kind: MethodKind,
 }
 
 /// The kind of a method, as far as it is known.
 #[derive(Clone, Default)]
-struct Kind {
+struct MethodKind {
     is_stream: bool,
     resume: Option<Resume>,
     is_read_only: bool,
@@ -88,10 +90,18 @@ struct Kind {
 /// How a broken stream continues.
 #[derive(Clone)]
 enum Resume {
-    /// It begins with the current result.
+    /// A live query begins again with its current result.
     Live,
-    /// After the position in this field of the last item.
+    /// The stream continues after the position in this field of the last item.
     After(String),
+}
+
+/// What is sent to a node.
+#[derive(Clone, Copy)]
+struct Request<'a> {
+    arguments: &'a RawValue,
+    /// The position of the last item, if the call continues a stream.
+    position: Option<&'a HeaderValue>,
 }
 
 enum Reply {
@@ -102,10 +112,15 @@ enum Reply {
 impl Call {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let arguments = self.arguments()?;
-        let (mut reply, mut position) = (self.call_in_time(&arguments, None).await?, None);
+        let mut reply = self.call_in_time(Request { arguments: &arguments, position: None }).await?;
+        let mut position = None;
+        // Only a stream that breaks and can resume takes more than one round.
         loop {
             let (mut items, resume) = match reply {
-                Reply::Single(reply) => return print_line(format_args!("{reply:#}")).map(|()| 0),
+                Reply::Single(reply) => {
+                    print_line(format_args!("{reply:#}"))?;
+                    return Ok(0);
+                }
                 Reply::Stream(items, resume) => (items, resume),
             };
             let error = loop {
@@ -114,7 +129,11 @@ impl Call {
                     Some(Err(error)) => break error,
                     Some(Ok(item)) => item,
                 };
-                position = resume.as_ref().and_then(|resume| resume.position(&item)).or(position);
+                if let Some(resume) = &resume
+                    && let Some(latest) = resume.position(&item)
+                {
+                    position = Some(latest);
+                }
                 print_line(item)?;
             };
             if resume.is_none() || error.code() != Code::Unavailable {
@@ -122,56 +141,63 @@ impl Call {
             }
             note(format_args!("traitwire: the stream has broken, and is opened again: {}", error.message()));
             tokio::time::sleep(RETRY_PAUSE).await;
-            reply = self.call_in_time(&arguments, position.as_ref()).await?;
+            reply = self.call_in_time(Request { arguments: &arguments, position: position.as_ref() }).await?;
         }
     }
 
-    /// `position` is that of the last item of a stream that continues.
-    async fn call_in_time(&self, arguments: &RawValue, position: Option<&HeaderValue>) -> Result<Reply, Failure> {
+    /// Makes the call, with all its attempts, within `--timeout`.
+    async fn call_in_time(&self, request: Request<'_>) -> Result<Reply, Failure> {
         // A deadline that is too far away to be represented counts as no deadline.
         let deadline = Instant::now().checked_add(self.timeout);
         let may_change = Cell::new(false);
-        let called = self.call((arguments, position), deadline, &may_change);
-        match deadline {
-            Some(deadline) => {
-                tokio::time::timeout_at(deadline, called).await.unwrap_or_else(|_| Err(self.late(may_change.get())))
+        let called = self.call(request, deadline, &may_change);
+        let Some(deadline) = deadline else { return called.await };
+        match tokio::time::timeout_at(deadline, called).await {
+            Ok(result) => result,
+            Err(_) => {
+                let error = RpcError::deadline_exceeded(format!("no reply within {:?}", self.timeout));
+                if may_change.get() { Err(Failure::write(&error)) } else { Err(Failure::rpc(&error.not_executed())) }
             }
-            None => called.await,
         }
     }
 
-    /// The failure of a call whose time is over.
-    fn late(&self, may_change: bool) -> Failure {
-        let error = RpcError::deadline_exceeded(format!("no reply within {:?}", self.timeout));
-        if may_change { Failure::write(&error) } else { Failure::rpc(&error.not_executed()) }
-    }
-
-    /// `may_change` is set while a call is under way that may change something, and after one that may have.
+    /// Tries the nodes in turn until one answers. Only a command with an idempotency key whose outcome is unknown gets
+    /// further rounds, until the caller drops this future.
+    ///
+    /// `may_change` is set while a call is under way that may change something, and after one that may have. It lives
+    /// outside of the future, so that the caller can read it after a timeout.
     async fn call(
         &self,
-        (arguments, position): (&RawValue, Option<&HeaderValue>),
+        request: Request<'_>,
         deadline: Option<Instant>,
         may_change: &Cell<bool>,
     ) -> Result<Reply, Failure> {
-        let (endpoints, began) = (self.endpoints.in_one_cluster().await?, Instant::now());
+        let endpoints = self.endpoints.in_one_cluster().await?;
+        let began = Instant::now();
         loop {
             let mut reasons = Vec::new();
             for (url, client) in attempts(endpoints.clients(deadline).collect()) {
+                // Whether an earlier attempt may have been executed.
                 let is_uncertain = may_change.get();
-                let kind = match self.check(&url, arguments).await.and_then(|checked| self.check_key(&url, checked)) {
+                let checked = self.check(&url, request.arguments).await;
+                let kind = match checked.and_then(|checked| self.check_key(&url, checked)) {
                     Ok(Checked::Good(kind)) => kind,
                     Ok(Checked::Unreachable(why)) => {
                         reasons.push(why);
                         continue;
                     }
+                    // This failure would say that nothing was sent, which is no longer true.
                     Err(_) if is_uncertain => continue,
                     Err(failure) => return Err(failure),
                 };
-                if is_uncertain && kind.key_lifetime.is_none_or(|time| began.elapsed() >= time / 2) {
+                // A retry after the server has forgotten the key would run the command twice. Retries stop at half
+                // of the key's lifetime, which leaves the other half as a margin.
+                let key_may_expire = kind.key_lifetime.is_none_or(|lifetime| began.elapsed() >= lifetime / 2);
+                if is_uncertain && key_may_expire {
                     return Err(Failure::write(&RpcError::unavailable("no reply, and the key may expire too soon")));
                 }
                 may_change.set(!kind.is_read_only);
-                let error = match self.send(client, (arguments, position), &kind).await {
+                let error = match self.send(client, request, &kind).await {
                     Ok(reply) => return Ok(reply),
                     Err(error) if is_uncertain => error.maybe_executed(),
                     Err(error) => error,
@@ -181,6 +207,7 @@ impl Call {
                     // Another node may be up, and this one has certainly not executed the call.
                     Code::Unavailable if error.executed() == Executed::No => {}
                     _ if kind.is_read_only => return Err(Failure::rpc(&error)),
+                    // The outcome is unknown, and the key makes another attempt safe.
                     Code::Unavailable | Code::DeadlineExceeded if self.idempotency_key.is_some() => {}
                     _ => return Err(Failure::write(&error)),
                 }
@@ -195,16 +222,15 @@ impl Call {
         }
     }
 
-    async fn send(
-        &self,
-        mut client: RpcClient,
-        (arguments, position): (&RawValue, Option<&HeaderValue>),
-        kind: &Kind,
-    ) -> Result<Reply, RpcError> {
+    /// Makes one attempt at one node.
+    async fn send(&self, mut client: RpcClient, request: Request<'_>, kind: &MethodKind) -> Result<Reply, RpcError> {
+        let Request { arguments, position } = request;
         if let Some(position) = position {
             client = client.with(CallOptions::new().header(HeaderName::from_static("last-event-id"), position.clone()));
         }
-        if let Some(key) = self.idempotency_key.as_ref().filter(|_| !kind.is_read_only) {
+        if !kind.is_read_only
+            && let Some(key) = &self.idempotency_key
+        {
             client = client.with(CallOptions::new().idempotency_key(key).timeout(self.timeout / KEYED_ATTEMPTS));
         }
         if kind.is_stream {
@@ -216,16 +242,16 @@ impl Call {
 
     /// Refuses a key that the server may ignore.
     fn check_key(&self, url: &str, checked: Checked) -> Result<Checked, Failure> {
-        match checked {
-            Checked::Good(Kind { is_read_only: false, key_lifetime: None, .. }) if self.idempotency_key.is_some() => {
-                Err(not_sent(format!(
-                    "{url} does not say that it keeps idempotency keys for `{}`: that takes a replicated service, \
-                     and release 0.1.3 or later",
-                    self.method
-                )))
-            }
-            checked => Ok(checked),
+        let Checked::Good(kind) = &checked else { return Ok(checked) };
+        let sends_key = self.idempotency_key.is_some() && !kind.is_read_only;
+        if sends_key && kind.key_lifetime.is_none() {
+            return Err(not_sent(format!(
+                "{url} does not say that it keeps idempotency keys for `{}`: that takes a replicated service, and \
+                 release 0.1.3 or later",
+                self.method
+            )));
         }
+        Ok(checked)
     }
 
     /// The arguments as text: parsing and printing them could change numbers between the check and the call.
@@ -243,12 +269,14 @@ impl Call {
     /// Checks the call against the schemas of the server at `url`.
     async fn check(&self, url: &str, arguments: &RawValue) -> Result<Checked, Failure> {
         let published = self.published(url.trim_end_matches('/')).await;
-        let is_silent = matches!(published, Ok(Published { arguments: Err(NoDocument::NoAnswer(_)), .. }));
-        if self.no_check && !(is_silent && self.idempotency_key.is_some()) {
+        let is_silent = matches!(published, Ok(Published { schema: Err(NoDocument::NoAnswer(_)), .. }));
+        // A key is sent only to a server that says that it keeps keys, so it needs an answer even with --no-check.
+        let lacks_answer_for_key = is_silent && self.idempotency_key.is_some();
+        if self.no_check && !lacks_answer_for_key {
             return Ok(Checked::Good(published.map(|method| method.kind).unwrap_or_default()));
         }
-        let Published { arguments: document, kind } = published?;
-        let document = match document {
+        let Published { schema, kind } = published?;
+        let document = match schema {
             Ok(document) => document,
             Err(NoDocument::NoAnswer(why)) => return Ok(Checked::Unreachable(why)),
             Err(NoDocument::Other(why)) => {
@@ -262,7 +290,9 @@ impl Call {
             Ok(violations) if violations.is_empty() => {}
             Ok(violations) => {
                 let mut text = format!("the arguments of `{}` are invalid and were not sent:", self.method);
-                violations.iter().for_each(|violation| text += &format!("\n  {violation}"));
+                for violation in violations {
+                    text += &format!("\n  {violation}");
+                }
                 return Err(not_sent(text));
             }
             Err(why) => note(format_args!("traitwire: the arguments are not checked: {why}")),
@@ -272,7 +302,7 @@ impl Call {
 
     /// What the server publishes about the method. Fails if the method does not exist.
     async fn published(&self, url: &str) -> Result<Published, Failure> {
-        let nothing = |why| Ok(Published { arguments: Err(why), kind: Kind::default() });
+        let nothing = |why| Ok(Published { schema: Err(why), kind: MethodKind::default() });
         let document_time = DOCUMENT_TIME_MIN.max(self.timeout / 3);
         let index = match fetch(self.endpoints.http(), &format!("{url}/_schema"), document_time).await {
             Ok(index) => index,
@@ -284,23 +314,27 @@ impl Call {
         if methods.is_empty() {
             return nothing(NoDocument::Other(format!("{url} publishes no schemas")));
         }
-        let answers = |method: &&Value| {
+        let is_requested = |method: &&Value| {
             method["name"] == *self.method || list(method, "aliases").iter().any(|alias| *alias == *self.method)
         };
-        let Some(method) = methods.iter().find(answers) else {
+        let Some(method) = methods.iter().find(is_requested) else {
             return Err(not_sent(self.unknown_method(url, &methods)));
         };
         let document = method["arguments"]["href"].as_str().filter(|href| href.starts_with("_schema/"));
-        let arguments = match document {
+        let schema = match document {
             Some(href) if !self.no_check => fetch(self.endpoints.http(), &format!("{url}/{href}"), document_time).await,
             _ => Err(NoDocument::Other(format!("{url} publishes no schema of `{}`", self.method))),
         };
-        let is_read_only = method["idempotency"] == Idempotency::ReadOnly.as_str();
-        let key_lifetime = method["keep_keys_s"].as_u64().map(Duration::from_secs);
-        let (is_stream, resume) = (method["stream"].is_object(), Resume::for_method(method, &methods));
-        Ok(Published { arguments, kind: Kind { is_stream, resume, is_read_only, key_lifetime } })
+        let kind = MethodKind {
+            is_stream: method["stream"].is_object(),
+            resume: Resume::for_method(method, &methods),
+            is_read_only: method["idempotency"] == Idempotency::ReadOnly.as_str(),
+            key_lifetime: method["keep_keys_s"].as_u64().map(Duration::from_secs),
+        };
+        Ok(Published { schema, kind })
     }
 
+    /// The message for a method that the server lacks, with a similar name or else a list of its methods.
     fn unknown_method(&self, url: &str, methods: &[Value]) -> String {
         let names = || methods.iter().filter_map(|method| method["name"].as_str());
         let method = &self.method;
@@ -317,14 +351,18 @@ impl Call {
 }
 
 impl Resume {
-    /// Reads the description of one of a server's methods.
+    /// Reads the description of one of a server's methods. `None` unless it is a stream that can continue.
     fn for_method(method: &Value, methods: &[Value]) -> Option<Self> {
-        let query = method["name"].as_str()?.strip_suffix(".live");
-        let is_live = query.is_some_and(|query| methods.iter().any(|it| it["name"] == query));
-        let field = method["stream"]["resume"]["item"].as_str();
-        field.map(|field| Self::After(field.to_owned())).or(is_live.then_some(Self::Live))
+        let name = method["name"].as_str()?;
+        if let Some(field) = method["stream"]["resume"]["item"].as_str() {
+            return Some(Self::After(field.to_owned()));
+        }
+        // `NAME.live` is a live query only if there is a method `NAME`.
+        let query = name.strip_suffix(".live")?;
+        if methods.iter().any(|other| other["name"] == query) { Some(Self::Live) } else { None }
     }
 
+    /// The position of an item, as a value for the header `Last-Event-ID`. `None` if it has none.
     fn position(&self, item: &RawValue) -> Option<HeaderValue> {
         let Self::After(field) = self else { return None };
         let text = match serde_json::from_str::<Value>(item.get()).ok()?.get(field)? {

@@ -28,11 +28,12 @@ use crate::program_name::program_name;
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How long an authority is valid by default, and everything that it signs.
+/// How long a certificate authority (CA) is valid by default.
 pub(super) const AUTHORITY_DAYS: u32 = 3_650;
+/// How long the certificate of a node or a client is valid by default.
 pub(super) const DAYS: u32 = 365;
 
-/// The name of an authority is this, followed by that of its cluster.
+/// The name of a CA is this, followed by that of its cluster.
 const AUTHORITY_PREFIX: &str = "traitwire cluster ";
 
 /// The longest name of a client, in bytes.
@@ -140,49 +141,59 @@ struct Common {
 }
 
 impl Common {
+    fn print_created(&self, files: &Files) -> Result<(), Failure> {
+        if self.json {
+            print_line(json!({ "certificate": files.certificate, "key": files.key }))
+        } else {
+            print_line(format_args!("created {} and {}", files.certificate.display(), files.key.display()))
+        }
+    }
+
+    fn print_revoked(&self, certificate: &Path, list: &Path) -> Result<(), Failure> {
+        if self.json {
+            print_line(json!({ "revoked": certificate, "list": list }))
+        } else {
+            print_line(format_args!("revoked {}: copy {} to all nodes", certificate.display(), list.display()))
+        }
+    }
+
     /// The cluster for which a certificate is meant.
     fn cluster(&self) -> Result<String, Failure> {
-        self.cluster.clone().map_or_else(|| cluster_in(&self.dir), Ok)
+        match &self.cluster {
+            Some(cluster) => Ok(cluster.clone()),
+            None => cluster_in(&self.dir),
+        }
     }
 }
 
-/// The cluster of the authority in a folder.
-pub(super) fn cluster_in(folder: &Path) -> Result<String, Failure> {
-    Ok(Authority::read(folder)?.cluster.unwrap_or_else(|| program_name().to_owned()))
+/// The cluster of the CA in a directory, or the default name if the CA names none.
+pub(super) fn cluster_in(directory: &Path) -> Result<String, Failure> {
+    Ok(Authority::read(directory)?.cluster.unwrap_or_else(|| program_name().to_owned()))
 }
 
 impl Cert {
     pub(super) fn run(self) -> Result<u8, Failure> {
-        let (common, files) = match self {
+        match self {
             Self::Ca(Ca { common, days }) => {
-                let files = create_authority(&common.dir, common.cluster.as_deref().unwrap_or(program_name()), days)?;
-                (common, files)
+                let cluster = common.cluster.as_deref().unwrap_or(program_name());
+                let files = create_authority(&common.dir, cluster, days)?;
+                common.print_created(&files)?;
             }
             Self::Node(Node { id, host, common, days }) => {
+                let ids = id.into_iter().collect();
                 let hosts: Vec<_> = items(&host).cloned().collect();
-                let files = create_for_nodes(&common.dir, &common.cluster()?, &id.into_iter().collect(), &hosts, days)?;
-                (common, files)
+                let files = create_for_nodes(&common.dir, &common.cluster()?, &ids, &hosts, days)?;
+                common.print_created(&files)?;
             }
             Self::Client(Client { name, admin, common, days }) => {
                 let caller = if admin { Caller::Admin(name) } else { Caller::Client(name) };
                 let files = create(&common.dir, &common.cluster()?, &caller, &[], days)?;
-                (common, files)
+                common.print_created(&files)?;
             }
             Self::Revoke(Revoke { certificate, common }) => {
                 let list = Authority::read(&common.dir)?.revoke(&certificate)?;
-                if common.json {
-                    print_line(json!({ "revoked": certificate, "list": list }))?;
-                } else {
-                    let (certificate, list) = (certificate.display(), list.display());
-                    print_line(format_args!("revoked {certificate}: copy {list} to all nodes"))?;
-                }
-                return Ok(0);
+                common.print_revoked(&certificate, &list)?;
             }
-        };
-        if common.json {
-            print_line(json!({ "certificate": files.certificate, "key": files.key }))?;
-        } else {
-            print_line(format_args!("created {} and {}", files.certificate.display(), files.key.display()))?;
         }
         Ok(0)
     }
@@ -195,36 +206,36 @@ pub(super) struct Files {
 }
 
 impl Files {
-    fn new(folder: &Path, name: &str) -> Self {
-        Self { certificate: folder.join(format!("{name}.pem")), key: folder.join(format!("{name}.key")) }
+    fn new(directory: &Path, name: &str) -> Self {
+        Self { certificate: directory.join(format!("{name}.pem")), key: directory.join(format!("{name}.key")) }
     }
 
     /// The certificate of a caller.
-    pub(super) fn for_caller(folder: &Path, caller: &Caller) -> Self {
+    pub(super) fn for_caller(directory: &Path, caller: &Caller) -> Self {
         match caller {
-            Caller::Node(id) => Self::new(folder, &format!("node-{id}")),
-            Caller::Admin(name) | Caller::Client(name) => Self::new(folder, name),
+            Caller::Node(id) => Self::new(directory, &format!("node-{id}")),
+            Caller::Admin(name) | Caller::Client(name) => Self::new(directory, name),
         }
     }
 
-    /// The authority in a folder.
-    pub(super) fn for_authority(folder: &Path) -> Self {
-        Self::new(folder, "ca")
+    /// The CA in a directory.
+    pub(super) fn for_authority(directory: &Path) -> Self {
+        Self::new(directory, "ca")
     }
 }
 
-/// Creates an authority in a folder that has none.
-pub(super) fn create_authority(folder: &Path, cluster: &str, days: u32) -> Result<Files, Failure> {
-    let files = Files::for_authority(folder);
+/// Creates a CA in a directory that has none.
+pub(super) fn create_authority(directory: &Path, cluster: &str, days: u32) -> Result<Files, Failure> {
+    let files = Files::for_authority(directory);
     for path in [&files.certificate, &files.key] {
         if path.exists() {
             let path = path.display();
             return Err(Failure::new(format!("{path} exists: create another CA in a directory of its own (--dir)")));
         }
     }
-    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| cannot_write(folder, &error))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(|error| cannot_write(directory, &error))?;
     let mut params = params(format!("{AUTHORITY_PREFIX}{cluster}"), days);
-    // A list of revoked certificates applies to all authorities with the name of its issuer. If a successor had the
+    // A list of revoked certificates applies to all CAs with the name of its issuer. If a successor had the
     // same name, all its certificates would be refused, because it has not signed the list.
     params.distinguished_name.push(DnType::OrganizationalUnitName, format!("{:016x}", fastrand::u64(..)));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -237,18 +248,20 @@ pub(super) fn create_authority(folder: &Path, cluster: &str, days: u32) -> Resul
 
 /// Creates the certificate of a caller, which is valid for a server at `hosts` too. Replaces an earlier one.
 pub(super) fn create(
-    folder: &Path,
+    directory: &Path,
     cluster: &str,
     caller: &Caller,
     hosts: &[String],
     days: u32,
 ) -> Result<Files, Failure> {
-    issue(folder, params(caller.to_string(), days), vec![caller.uri(cluster)], hosts, Files::for_caller(folder, caller))
+    let params = params(caller.to_string(), days);
+    let files = Files::for_caller(directory, caller);
+    issue(directory, params, vec![caller.uri(cluster)], hosts, files)
 }
 
 /// Creates one certificate for all these nodes. Replaces an earlier one.
 pub(super) fn create_for_nodes(
-    folder: &Path,
+    directory: &Path,
     cluster: &str,
     ids: &BTreeSet<u64>,
     hosts: &[String],
@@ -256,17 +269,21 @@ pub(super) fn create_for_nodes(
 ) -> Result<Files, Failure> {
     let uris = ids.iter().map(|id| Caller::Node(*id).uri(cluster)).collect();
     let ids = ids.iter().map(u64::to_string).collect::<Vec<_>>().join("-");
-    issue(folder, params(format!("node {ids}"), days), uris, hosts, Files::new(folder, &format!("node-{ids}")))
+    let params = params(format!("node {ids}"), days);
+    let files = Files::new(directory, &format!("node-{ids}"));
+    issue(directory, params, uris, hosts, files)
 }
 
+/// Signs a certificate with the CA in a directory, and writes it and its new key to `files`. The `uris` say who its
+/// holder is. With `hosts`, it is a server's certificate too.
 fn issue(
-    folder: &Path,
+    directory: &Path,
     mut params: CertificateParams,
     uris: Vec<String>,
     hosts: &[String],
     files: Files,
 ) -> Result<Files, Failure> {
-    let authority = Authority::read(folder)?;
+    let authority = Authority::read(directory)?;
     for uri in uris {
         params.subject_alt_names.push(SanType::URI(uri.try_into().map_err(Failure::new)?));
     }
@@ -289,6 +306,7 @@ fn issue(
     Ok(files)
 }
 
+/// What all certificates have: a common name, and a validity of `days` from now.
 fn params(name: String, days: u32) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
@@ -308,7 +326,8 @@ fn write(files: &Files, certificate: &str, key: &KeyPair) -> Result<(), Failure>
 /// Checks a host for a certificate.
 fn host(text: &str) -> Result<String, String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-*".contains(&byte);
-    if text.parse::<IpAddr>().is_ok() || !text.is_empty() && text.bytes().all(is_allowed) {
+    let is_host_name = !text.is_empty() && text.bytes().all(is_allowed);
+    if is_host_name || text.parse::<IpAddr>().is_ok() {
         return Ok(text.to_owned());
     }
     Err("write a host name or an IP address, without a scheme or a port".to_owned())
@@ -317,13 +336,16 @@ fn host(text: &str) -> Result<String, String> {
 /// Checks a name that becomes a part of a URI and of a path.
 pub(super) fn name(text: &str) -> Result<String, String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    // Some file systems do not distinguish capital letters.
-    let file = text.to_lowercase();
-    let is_reserved = file == "ca" || file.starts_with("node-") || file.starts_with('.');
-    match text {
-        _ if text.is_empty() || text.len() > NAME_BYTES_MAX => Err(format!("a name has 1 to {NAME_BYTES_MAX} bytes")),
-        _ if !text.bytes().all(is_allowed) => Err("a name has letters, digits, `.`, `_` and `-` only".to_owned()),
-        _ if is_reserved => Err("this name is reserved".to_owned()),
-        _ => Ok(text.to_owned()),
+    if text.is_empty() || text.len() > NAME_BYTES_MAX {
+        return Err(format!("a name has 1 to {NAME_BYTES_MAX} bytes"));
     }
+    if !text.bytes().all(is_allowed) {
+        return Err("a name has letters, digits, `.`, `_` and `-` only".to_owned());
+    }
+    // The files of a client must not replace those of the CA or a node. Some file systems ignore the case of names.
+    let file = text.to_lowercase();
+    if file == "ca" || file.starts_with("node-") || file.starts_with('.') {
+        return Err("this name is reserved".to_owned());
+    }
+    Ok(text.to_owned())
 }

@@ -1,5 +1,5 @@
-//! Starts servers as processes of this same program, for the commands that need some. No server outlives the process
-//! that started it: each watches its standard input, which closes when that process ends for any reason.
+//! Starts servers as processes of this same binary, for the commands that need some. No server outlives the process
+//! that started it: each watches its standard input, which closes when that process exits for any reason.
 #![allow(missing_debug_implementations)]
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::TcpListener;
-use tokio::process::{ChildStdin, Command};
+use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::application::variable_prefix;
@@ -40,7 +40,7 @@ const FIRST_LINE_BYTES_MAX: u64 = 64 << 10;
 /// A longer log file is renamed when its node starts. It replaces the one that was renamed before.
 const LOG_BYTES_MAX: u64 = 16 << 20;
 
-/// How many of the last log lines are shown when a process has ended.
+/// How many of the last log lines are shown when a process has exited.
 const LOG_LINES_SHOWN: usize = 5;
 /// The greatest length of these lines.
 const LOG_BYTES_SHOWN: u64 = 4 << 10;
@@ -56,20 +56,24 @@ pub struct Child {
 }
 
 impl Child {
-    /// Starts this program with `arguments`, and waits until it reports its URL on standard output. Its standard error
+    /// Starts this binary with `arguments`, and waits until it reports its URL on standard output. Its standard error
     /// is appended to the file `log`, or inherited if there is none.
     pub async fn start<A: Into<OsString>>(
         arguments: impl IntoIterator<Item = A>,
         log: Option<PathBuf>,
     ) -> Result<Self, Failure> {
-        let program = std::env::current_exe().map_err(Failure::new)?;
-        let stderr = log.as_deref().map_or_else(|| Ok(Stdio::inherit()), |log| open_log(log).map(Stdio::from))?;
-        let mut command = Command::new(program);
-        // They are for this process. The server gets everything as arguments.
+        let binary = std::env::current_exe().map_err(Failure::new)?;
+        let stderr = match &log {
+            Some(log) => Stdio::from(open_log(log)?),
+            None => Stdio::inherit(),
+        };
+        let mut command = Command::new(binary);
+        // The application's variables are meant for this process. The server gets everything as arguments.
         let prefix = format!("{}_", variable_prefix());
-        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(prefix.as_bytes()))
-        {
-            command.env_remove(name);
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(prefix.as_bytes()) {
+                command.env_remove(name);
+            }
         }
         let mut process = command
             .args(arguments.into_iter().map(Into::into))
@@ -86,26 +90,28 @@ impl Child {
         // The id is known until somebody waits for the process.
         let pid = process.id().unwrap_or_default();
         let mut child = Self { process, stdin, pid, url: String::new(), log };
-        let line = async {
-            let mut line = String::new();
-            let Some(stdout) = stdout else { return Ok(line) };
-            BufReader::new(stdout.take(FIRST_LINE_BYTES_MAX)).read_line(&mut line).await.map(|_| line)
-        };
-        let line = timeout(START_TIME, line)
+        child.url = child.read_url(stdout).await?;
+        Ok(child)
+    }
+
+    /// Waits for the server's first line, a JSON object with its URL.
+    async fn read_url(&mut self, stdout: Option<ChildStdout>) -> Result<String, Failure> {
+        let line = timeout(START_TIME, first_line(stdout))
             .await
-            .map_err(|_| child.failed(&format!("has not started within {START_TIME:?}")))?
-            .map_err(|error| child.failed(&format!("has output that cannot be read: {error}")))?;
+            .map_err(|_| self.failed(&format!("has not started within {START_TIME:?}")))?
+            .map_err(|error| self.failed(&format!("has output that cannot be read: {error}")))?;
         if line.is_empty() {
-            let ended = timeout(STOP_TIME, child.process.wait()).await;
-            let how = ended.map_or_else(|_| "closed its standard output".to_owned(), |ended| describe(ended.ok()));
-            return Err(child.failed(&format!("{how} before it had started")));
+            let how = match timeout(STOP_TIME, self.process.wait()).await {
+                Ok(status) => describe(status.ok()),
+                Err(_) => "closed its standard output".to_owned(),
+            };
+            return Err(self.failed(&format!("{how} before it had started")));
         }
         let event: Option<Value> = serde_json::from_str(&line).ok();
         match event.as_ref().and_then(|event| event["url"].as_str()) {
-            Some(url) => child.url = url.to_owned(),
-            None => return Err(child.failed("has not reported its URL")),
+            Some(url) => Ok(url.to_owned()),
+            None => Err(self.failed("has not reported its URL")),
         }
-        Ok(child)
     }
 
     pub fn url(&self) -> &str {
@@ -132,7 +138,7 @@ impl Child {
     /// Waits until the process has stopped, and kills it at `end`.
     async fn stopped_by(&mut self, end: Instant) -> Result<(), Failure> {
         match timeout_at(end, self.process.wait()).await {
-            Ok(ended) => ended.map(|_| ()).map_err(Failure::new),
+            Ok(status) => status.map(|_| ()).map_err(Failure::new),
             Err(_) => self.kill().await,
         }
     }
@@ -145,13 +151,13 @@ impl Child {
 }
 
 impl Drop for Child {
-    /// Waits until the process is gone, so that its data folder can be removed.
+    /// Waits until the process is gone, so that its data directory can be removed.
     fn drop(&mut self) {
         const POLL_INTERVAL: Duration = Duration::from_millis(1);
-        const LOOKS_MAX: u32 = 1_000;
-        // Fails if the process has already ended.
-        let _ended = self.process.start_kill();
-        for _ in 0..LOOKS_MAX {
+        const POLLS_MAX: u32 = 1_000;
+        // This fails if the process has already exited.
+        let _ = self.process.start_kill();
+        for _ in 0..POLLS_MAX {
             match self.process.try_wait() {
                 Ok(None) => std::thread::sleep(POLL_INTERVAL),
                 Ok(Some(_)) | Err(_) => return,
@@ -160,7 +166,16 @@ impl Drop for Child {
     }
 }
 
-/// Describes how a process has ended.
+/// Reads the first line of a process. It is empty if the output closes without one.
+async fn first_line(stdout: Option<ChildStdout>) -> std::io::Result<String> {
+    let mut line = String::new();
+    if let Some(stdout) = stdout {
+        BufReader::new(stdout.take(FIRST_LINE_BYTES_MAX)).read_line(&mut line).await?;
+    }
+    Ok(line)
+}
+
+/// Describes how a process has exited.
 fn describe(status: Option<ExitStatus>) -> String {
     let Some(status) = status else { return "ended".to_owned() };
     match (status.code(), status.signal()) {
@@ -173,10 +188,10 @@ fn describe(status: Option<ExitStatus>) -> String {
 /// Opens a log file for appending. Only this user can read it.
 fn open_log(path: &Path) -> Result<File, Failure> {
     let failed = |error| Failure::new(format!("{}: {error}", path.display()));
-    if let Some(folder) = path.parent() {
-        DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(failed)?;
+    if let Some(directory) = path.parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
     }
-    if std::fs::metadata(path).is_ok_and(|it| it.len() > LOG_BYTES_MAX) {
+    if std::fs::metadata(path).is_ok_and(|metadata| metadata.len() > LOG_BYTES_MAX) {
         std::fs::rename(path, path.with_extension("log.old")).map_err(failed)?;
     }
     File::options().create(true).append(true).mode(0o600).open(path).map_err(failed)
@@ -200,15 +215,16 @@ fn shown_log(path: &Path) -> String {
     }
 }
 
-/// A node that has ended.
+/// A node that has exited.
 pub(super) struct ExitedNode {
     pub(super) id: u64,
-    /// How it has ended, and the last lines of its log.
+    /// How it has exited, and the last lines of its log.
     pub(super) message: String,
 }
 
 /// A cluster whose nodes are processes on this machine.
 pub struct Nodes {
+    /// The value of `--peers`.
     peers: String,
     data: PathBuf,
     /// Further arguments of each node.
@@ -219,7 +235,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Starts a node on each port. Their data folders and log files are in `data`.
+    /// Starts a node on each port. Their data directories and log files are in `data`.
     pub(super) async fn start(
         ports: &[u16],
         data: &Path,
@@ -230,8 +246,8 @@ impl Nodes {
         let urls: BTreeMap<u64, String> =
             (1..).zip(ports).map(|(id, port)| (id, format!("{scheme}://127.0.0.1:{port}"))).collect();
         let peers: Vec<_> = urls.iter().map(|(id, url)| format!("{id}={url}")).collect();
-        let (peers, data, running) = (peers.join(","), data.to_owned(), BTreeMap::new());
-        let mut nodes = Self { peers, data, arguments, credentials, urls, running };
+        let peers = peers.join(",");
+        let mut nodes = Self { peers, data: data.to_owned(), arguments, credentials, urls, running: BTreeMap::new() };
         for id in nodes.urls.keys().copied().collect::<Vec<_>>() {
             let child = nodes.start_node(id).await;
             nodes.add(id, child.map_err(|error| Failure::new(format!("node {id}: {error}")))?);
@@ -239,16 +255,18 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// The same on free ports.
+    /// Starts `count` nodes on free ports, without certificates.
     pub async fn start_anywhere(count: usize, data: &Path) -> Result<Self, Failure> {
         // Holding each port until all are chosen keeps them distinct.
         let mut held = Vec::new();
         for _ in 0..count {
             held.push(TcpListener::bind("127.0.0.1:0").await.map_err(Failure::new)?);
         }
-        let ports: Result<Vec<_>, _> = held.iter().map(|it| it.local_addr().map(|at| at.port())).collect();
-        drop(held);
-        Self::start(&ports.map_err(Failure::new)?, data, Vec::new(), None).await
+        let mut ports = Vec::new();
+        for listener in held {
+            ports.push(listener.local_addr().map_err(Failure::new)?.port());
+        }
+        Self::start(&ports, data, Vec::new(), None).await
     }
 
     /// Starts the process of a node that is not running. Pass it to [`Nodes::add`].
@@ -307,7 +325,7 @@ impl Nodes {
         }
     }
 
-    /// Waits until a node has ended by itself, and removes it from the running ones.
+    /// Waits until a node has exited by itself, and removes it from the running ones.
     pub(super) async fn next_exited(&mut self) -> ExitedNode {
         let running = &mut self.running;
         let (id, status) = poll_fn(|context| {
@@ -327,7 +345,10 @@ impl Nodes {
     /// Stops all nodes. Kills those that do not stop in time.
     pub async fn stop(&mut self) -> Result<(), Failure> {
         let end = Instant::now() + STOP_TIME;
-        self.running.values_mut().for_each(Child::close_stdin);
+        // All are asked first, so that they stop at the same time.
+        for child in self.running.values_mut() {
+            child.close_stdin();
+        }
         for child in self.running.values_mut() {
             child.stopped_by(end).await?;
         }

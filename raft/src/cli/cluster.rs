@@ -15,7 +15,7 @@ use super::output::{note, print_text};
 use super::serve::NodeOptions;
 use super::signals::{Signals, stdin_closed};
 
-/// The delay before a node that has ended is restarted. It doubles each time the node ends soon after its start.
+/// The delay before a node that has exited is restarted. It doubles each time the node exits soon after its start.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// The longest delay.
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
@@ -23,7 +23,7 @@ const RESTART_DELAY_MAX: Duration = Duration::from_secs(30);
 /// A node that has run for this long is restarted with the first delay again.
 const STEADY_AFTER: Duration = Duration::from_secs(30);
 
-/// The subfolder of the data folder that holds the certificates and the tokens.
+/// The subdirectory of the data directory that holds the certificates and the tokens.
 const CERTIFICATES: &str = "certs";
 
 /// Run a cluster on this machine, for development.
@@ -67,10 +67,10 @@ impl Cluster {
         let ports = self.ports()?;
         let mut signals = Signals::new().map_err(Failure::new)?;
         let closed = stdin_closed(self.stop_with_stdin).map_err(Failure::new)?;
-        let folder = self.data.join(CERTIFICATES);
+        let directory = self.data.join(CERTIFICATES);
         // A cluster that had certificates goes on with them.
-        let is_secure = self.secure || folder.exists();
-        let credentials = is_secure.then(|| Credentials::create(&folder, self.nodes)).transpose()?;
+        let is_secure = self.secure || directory.exists();
+        let credentials = if is_secure { Some(Credentials::create(&directory, self.nodes)?) } else { None };
         let arguments = self.node.arguments().into_iter().chain(settings_as_arguments()).collect();
         let mut nodes = tokio::select! {
             nodes = Nodes::start(&ports, &self.data, arguments, credentials.clone()) => nodes?,
@@ -78,12 +78,13 @@ impl Cluster {
         };
         let exports = credentials.as_ref().map(Credentials::exports).unwrap_or_default();
         // The cluster runs even if nobody reads these lines.
-        let _unread =
-            print_text(format_args!("export {}_ENDPOINTS={}\n{exports}", variable_prefix(), nodes.endpoints()));
+        let _ = print_text(format_args!("export {}_ENDPOINTS={}\n{exports}", variable_prefix(), nodes.endpoints()));
         for (id, child) in nodes.running() {
             note(started(&nodes, id, child));
         }
-        if let Some((credentials, url)) = credentials.zip(nodes.urls().next()) {
+        if let Some(credentials) = credentials
+            && let Some(url) = nodes.urls().next()
+        {
             note(credentials.instructions(&url));
         }
         tokio::select! {
@@ -98,16 +99,17 @@ impl Cluster {
         }
     }
 
+    /// The port of each node.
     fn ports(&self) -> Result<Vec<u16>, Failure> {
-        let ports = (0..self.nodes).map(|place| u16::try_from(place).ok().and_then(|it| self.port.checked_add(it)));
-        let ports: Option<Vec<_>> = ports.collect();
-        ports.ok_or_else(|| {
+        let last = u64::from(self.port) + self.nodes - 1;
+        let Ok(last) = u16::try_from(last) else {
             let message = format!("--port {} is too high for {} nodes: the last port is 65535", self.port, self.nodes);
-            Failure::with_code(2, message)
-        })
+            return Err(Failure::usage(message));
+        };
+        Ok((self.port..=last).collect())
     }
 
-    /// Reports and restarts nodes that have ended. Returns once none is left.
+    /// Reports and restarts nodes that have exited. Returns once none is left.
     async fn supervise(&self, nodes: &mut Nodes) -> Failure {
         let mut restarts = Restarts::default();
         loop {
@@ -147,6 +149,7 @@ struct Restarts {
 }
 
 impl Restarts {
+    /// Starts a node again after a delay: 1 s, then 2 s, 4 s and so on while it keeps exiting.
     fn schedule(&mut self, nodes: &Nodes, id: u64) {
         let now = Instant::now();
         let delay = match self.last.get(&id) {
@@ -165,6 +168,7 @@ impl Restarts {
     }
 }
 
+/// The line that announces a node.
 fn started(nodes: &Nodes, id: u64, child: &Child) -> String {
     format!("node {id} (pid {}) listens at {}; log: {}", child.pid(), child.url(), nodes.log(id).display())
 }

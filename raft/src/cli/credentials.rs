@@ -17,26 +17,26 @@ const ADMIN_TOKEN: &str = "admin.token";
 /// The file with the hashes of all tokens.
 const TOKENS: &str = "tokens.json";
 
-/// A folder with everything that the nodes and an admin need.
+/// A directory with everything that the nodes and an admin need.
 #[derive(Clone)]
 pub(super) struct Credentials {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Credentials {
-    /// Creates or renews the certificates. The authority and the tokens of an earlier start are kept.
-    pub(super) fn create(folder: &Path, nodes: u64) -> Result<Self, Failure> {
-        let folder = std::path::absolute(folder).map_err(Failure::new)?;
-        if !Files::for_authority(&folder).certificate.exists() {
-            cert::create_authority(&folder, program_name(), cert::AUTHORITY_DAYS)?;
+    /// Creates or renews the certificates. The CA and the tokens of an earlier start are kept.
+    pub(super) fn create(directory: &Path, nodes: u64) -> Result<Self, Failure> {
+        let directory = std::path::absolute(directory).map_err(Failure::new)?;
+        if !Files::for_authority(&directory).certificate.exists() {
+            cert::create_authority(&directory, program_name(), cert::AUTHORITY_DAYS)?;
         }
         let hosts = ["127.0.0.1", "localhost"].map(str::to_owned);
         for id in 1..=nodes {
-            cert::create(&folder, program_name(), &Caller::Node(id), &hosts, cert::DAYS)?;
+            cert::create(&directory, program_name(), &Caller::Node(id), &hosts, cert::DAYS)?;
         }
-        cert::create(&folder, program_name(), &Caller::Admin(ADMIN.to_owned()), &[], cert::DAYS)?;
-        token::ensure_admin(&folder.join(TOKENS), ADMIN, &folder.join(ADMIN_TOKEN))?;
-        Ok(Self { folder })
+        cert::create(&directory, program_name(), &Caller::Admin(ADMIN.to_owned()), &[], cert::DAYS)?;
+        token::ensure_admin(&directory.join(TOKENS), ADMIN, &directory.join(ADMIN_TOKEN))?;
+        Ok(Self { directory })
     }
 
     /// The arguments of `serve` for a node.
@@ -55,10 +55,11 @@ impl Credentials {
 
     /// How to use the node at `url`. The text may end up in a log, so it names only the file of the token.
     pub(super) fn instructions(&self, url: &str) -> String {
-        let token = quoted(self.folder.join(ADMIN_TOKEN));
-        let (program, prefix) = (program_name(), variable_prefix());
+        let token = quoted(self.directory.join(ADMIN_TOKEN));
+        let program = program_name();
+        let prefix = variable_prefix();
         let general = ["status", "member.list", "{}", "--command"];
-        let [command, path, arguments, rights] = application().extras.examples.unwrap_or(general);
+        let [command, path, arguments, permissions] = application().extras.examples.unwrap_or(general);
         [
             "Every call needs a certificate or a token. In a shell with the exports, you are an admin:",
             &format!("  {program} {command}"),
@@ -66,7 +67,7 @@ impl Credentials {
                 r#"  curl --cacert "${prefix}_CA" --oauth2-bearer "$(cat {token})" -d '{arguments}' {url}/{path}"#
             ),
             "Create a token with fewer permissions, for --token-file:",
-            &format!("  (umask 077; {program} token add shop {rights} > shop.token)"),
+            &format!("  (umask 077; {program} token add shop {permissions} > shop.token)"),
             &format!("The console at {url}/ asks for a token, such as the one in {token}."),
         ]
         .join("\n")
@@ -74,8 +75,9 @@ impl Credentials {
 
     /// The files of a caller, by the names of their options.
     fn files(&self, caller: &Caller) -> [(&'static str, PathBuf); 4] {
-        let (ca, own) = (Files::for_authority(&self.folder), Files::for_caller(&self.folder, caller));
-        [("tokens", self.folder.join(TOKENS)), ("ca", ca.certificate), ("cert", own.certificate), ("key", own.key)]
+        let ca = Files::for_authority(&self.directory);
+        let own = Files::for_caller(&self.directory, caller);
+        [("tokens", self.directory.join(TOKENS)), ("ca", ca.certificate), ("cert", own.certificate), ("key", own.key)]
     }
 }
 

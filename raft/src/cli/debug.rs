@@ -5,7 +5,7 @@ mod request;
 mod snapshot;
 
 use std::io::{self, BufWriter, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use traitwire::log::Excerpt;
 
@@ -35,8 +35,8 @@ pub(super) enum Debug {
     /// usage.
     Wal {
         /// The data directory of the node.
-        #[arg(value_name = "DIR")]
-        folder: PathBuf,
+        #[arg(id = "folder", value_name = "DIR")]
+        directory: PathBuf,
         /// Print one JSON object per line.
         #[arg(long)]
         json: bool,
@@ -59,71 +59,89 @@ pub(super) enum Debug {
 
 impl Debug {
     pub(super) async fn run(self, service: &dyn Service) -> Result<u8, Failure> {
-        let (folder, json) = match self {
-            Self::Snapshot(command) => return command.run(service),
-            Self::Recover(command) => return command.run(service),
-            Self::RetryTimers(request) => return request.send(async |node| node.retry_timers().await).await,
-            Self::ResetDate(request) => return request.send(async |node| node.reset_date().await).await,
-            Self::Wal { folder, json } => (folder, json),
-        };
-        let mut out = BufWriter::new(io::stdout().lock());
-        let mut written = Ok(());
-        let mut lines = 0_u64;
-        let disk = RealDisk::view(&folder);
-        let identity = IdentityFile::read(&disk);
-        if let Ok(Some(identity)) = &identity {
-            written =
-                if json { writeln!(out, "{}", identity_json(identity)) } else { print_identity(&mut out, identity) };
+        match self {
+            Self::Wal { directory, json } => inspect_wal(&directory, if json { Format::Json } else { Format::Text }),
+            Self::Snapshot(command) => command.run(service),
+            Self::Recover(command) => command.run(service),
+            Self::RetryTimers(request) => request.send(async |node| node.retry_timers().await).await,
+            Self::ResetDate(request) => request.send(async |node| node.reset_date().await).await,
         }
-        let inspected = inspect_to_last_entry(&disk, &mut |line| {
-            lines += 1;
-            if written.is_ok() {
-                written = if json { writeln!(out, "{}", line_json(&line)) } else { print_line(&mut out, &line) };
-            }
-        });
-        let (mut inspection, last) = inspected.map_err(Failure::new)?;
-        let mut refusal = "the node would not start";
-        if let Err(error) = check_other_files(&disk, identity) {
-            inspection.verdict = Verdict::Refused(error);
-        } else if !matches!(inspection.verdict, Verdict::Refused(_))
-            && let Err(error) = check_rows(&disk)
-        {
-            (inspection.verdict, refusal) = (Verdict::Refused(error), "the node could not read all of its rows");
-        }
-        if lines == 0 && matches!(inspection.verdict, Verdict::Sound) {
-            return Err(Failure::new(format!("{} contains no log: give a node's data directory", folder.display())));
-        }
-        let written = written
-            .and_then(|()| {
-                if json {
-                    writeln!(out, "{}", verdict_json(&inspection, last))
-                } else {
-                    print_verdict(&mut out, &inspection, last, refusal)
-                }
-            })
-            .and_then(|()| out.flush());
-        written.map_err(|error| write_failure(&error))?;
-        Ok(u8::from(matches!(inspection.verdict, Verdict::Refused(_))))
     }
 }
 
-/// Checks what a start checks beside the log.
+#[derive(Clone, Copy)]
+enum Format {
+    Text,
+    Json,
+}
+
+/// Runs `debug wal`, and returns its exit code.
+fn inspect_wal(directory: &Path, format: Format) -> Result<u8, Failure> {
+    let mut out = BufWriter::new(io::stdout().lock());
+    // The inspection cannot be interrupted, so the first error of the output is kept until its end.
+    let mut written = Ok(());
+    let mut has_records = false;
+    let disk = RealDisk::view(directory);
+    let identity = IdentityFile::read(&disk);
+    if let Ok(Some(identity)) = &identity {
+        written = match format {
+            Format::Text => print_identity(&mut out, identity),
+            Format::Json => writeln!(out, "{}", identity_json(identity)),
+        };
+    }
+    let inspected = inspect_to_last_entry(&disk, &mut |line| {
+        has_records = true;
+        if written.is_ok() {
+            written = match format {
+                Format::Text => print_line(&mut out, &line),
+                Format::Json => writeln!(out, "{}", line_json(&line)),
+            };
+        }
+    });
+    let (mut inspection, last) = inspected.map_err(Failure::new)?;
+
+    let mut refusal = "the node would not start";
+    if let Err(error) = check_other_files(&disk, identity) {
+        inspection.verdict = Verdict::Refused(error);
+    } else if !matches!(inspection.verdict, Verdict::Refused(_))
+        && let Err(error) = check_rows(&disk)
+    {
+        inspection.verdict = Verdict::Refused(error);
+        refusal = "the node could not read all of its rows";
+    }
+    if !has_records && matches!(inspection.verdict, Verdict::Sound) {
+        return Err(Failure::new(format!("{} contains no log: give a node's data directory", directory.display())));
+    }
+
+    if written.is_ok() {
+        written = match format {
+            Format::Text => print_result(&mut out, &inspection, last, refusal),
+            Format::Json => writeln!(out, "{}", result_json(&inspection, last)),
+        };
+    }
+    written.and_then(|()| out.flush()).map_err(|error| write_failure(&error))?;
+    let is_damaged = matches!(inspection.verdict, Verdict::Refused(_));
+    Ok(u8::from(is_damaged))
+}
+
+/// Checks what a starting node checks beside its log: its identity file and its snapshots.
 fn check_other_files(
     disk: &RealDisk,
     identity: Result<Option<NodeIdentity>, StorageError>,
 ) -> Result<(), StorageError> {
     if identity?.is_none()
-        && let Some(cluster_id) = remains(disk).membership.and_then(|it| it.cluster_id)
+        && let Some(cluster_id) = remains(disk).membership.and_then(|membership| membership.cluster_id)
     {
         return Err(IdentityFile::missing(disk, cluster_id));
     }
     SnapshotScan::all(disk)
 }
 
-/// A start does not read them.
+/// Checks the files of the tables. A node may start although they are damaged, because it does not read all rows then.
 fn check_rows(disk: &RealDisk) -> Result<(), StorageError> {
     let tables = newest_state(disk)?.and_then(crate::rsm::read_tables_header).unwrap_or_default();
-    crate::rows::Backend::Directory { path: crate::storage::Disk::path(disk, ""), cache_bytes: 0 }.check(&tables)
+    let backend = crate::rows::Backend::Directory { path: crate::storage::Disk::path(disk, ""), cache_bytes: 0 };
+    backend.check(&tables)
 }
 
 fn print_identity(out: &mut dyn Write, identity: &NodeIdentity) -> io::Result<()> {
@@ -142,7 +160,8 @@ fn identity_json(identity: &NodeIdentity) -> serde_json::Value {
 fn print_line(out: &mut dyn Write, line: &Line) -> io::Result<()> {
     let Line { segment, offset, bytes, kind, frame, index, term } = line;
     let or_none = |value: &Option<u64>| value.map_or("-".to_owned(), |value| value.to_string());
-    let (index, term) = (or_none(index), or_none(term));
+    let index = or_none(index);
+    let term = or_none(term);
     writeln!(
         out,
         "segment {segment} offset {offset:<8} frame {frame:<7} {kind:<10} index {index:<8} term {term:<6} {bytes} \
@@ -158,7 +177,8 @@ fn line_json(line: &Line) -> serde_json::Value {
     })
 }
 
-fn print_verdict(
+/// Prints the last lines. `last` has the index and the term of the last entry, and `refusal` says what damage means.
+fn print_result(
     out: &mut dyn Write,
     inspection: &Inspection,
     last: Option<(u64, u64)>,
@@ -182,8 +202,9 @@ fn print_verdict(
     Ok(())
 }
 
-fn verdict_json(inspection: &Inspection, last: Option<(u64, u64)>) -> serde_json::Value {
-    let mut verdict = match &inspection.verdict {
+/// The last line of `--json`. `last` has the index and the term of the last entry.
+fn result_json(inspection: &Inspection, last: Option<(u64, u64)>) -> serde_json::Value {
+    let mut result = match &inspection.verdict {
         Verdict::Sound => serde_json::json!({"verdict": "sound"}),
         Verdict::Cut { segment, offset, bytes } => {
             serde_json::json!({"verdict": "cut", "segment": segment, "offset": offset, "bytes": bytes})
@@ -191,12 +212,13 @@ fn verdict_json(inspection: &Inspection, last: Option<(u64, u64)>) -> serde_json
         Verdict::Refused(error) => serde_json::json!({"verdict": "refused", "error": error.to_string()}),
     };
     if let Verdict::Refused(StorageError::Damaged { path, offset, .. }) = &inspection.verdict {
-        verdict["file"] = path.display().to_string().into();
-        verdict["offset"] = (*offset).into();
+        result["file"] = path.display().to_string().into();
+        result["offset"] = (*offset).into();
     }
     if let Some((index, term)) = last {
-        (verdict["last_index"], verdict["last_term"]) = (index.into(), term.into());
+        result["last_index"] = index.into();
+        result["last_term"] = term.into();
     }
-    verdict["unproven"] = inspection.needs_sentinel.into();
-    verdict
+    result["unproven"] = inspection.needs_sentinel.into();
+    result
 }

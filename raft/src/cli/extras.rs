@@ -1,4 +1,4 @@
-//! What the store adds to the commands of a node, and other programs have no use for. Nothing here is part of the API.
+//! What the store adds to the commands of a node, and other applications do not need. Nothing here is part of the API.
 #![allow(missing_debug_implementations)]
 
 use std::path::Path;
@@ -19,13 +19,13 @@ pub type Start = fn(Option<&NodeConfig>) -> Result<Started, OpenError>;
 /// Reads the file of a backup or a snapshot, and counts its keys.
 pub type CountKeys = fn(&Path) -> Result<Contents<u64>, BackupError>;
 
-/// Makes the rights of a token from the prefixes that it may read, and those that it may write.
+/// Makes the permissions of a token from the prefixes that it may read, and those that it may write.
 pub type MakeKeyRights = fn(Vec<String>, Vec<String>) -> Box<dyn KeyRights>;
 
 #[derive(Default)]
 pub struct Extras {
     pub start: Option<Start>,
-    /// The services for `schema` and `version`, if those are more than the program's own.
+    /// The services for `schema` and `version`, if those are more than the application's own.
     pub services: Option<Vec<&'static ServiceDescriptor>>,
     pub count_keys: Option<CountKeys>,
     pub key_rights: Option<MakeKeyRights>,
@@ -39,14 +39,14 @@ pub struct Extras {
     pub examples: Option<[&'static str; 4]>,
 }
 
-/// The rights of a token to keys.
+/// The permissions of a token for keys.
 #[traitwire::async_trait]
 pub trait KeyRights: Send + Sync {
     /// Returns the arguments with which a call of this caller may go on.
     async fn check(&self, caller: &str, call: &Call) -> RpcResult<Bytes>;
 }
 
-/// Servers of another kind, which some commands of the program accept in `--endpoints`.
+/// Servers of another kind, which some commands of the application accept in `--endpoints`.
 pub struct Foreign {
     /// What their URLs begin with, without `://`.
     pub scheme: &'static str,
@@ -75,7 +75,9 @@ pub struct Started {
 
 pub(super) struct RunningNode {
     pub(super) raft: Arc<RaftHandle>,
+    /// Stops the node when it is awaited.
     pub(super) stop: BoxFuture<'static, ()>,
+    /// Completes if the node fails.
     pub(super) failed: BoxFuture<'static, FatalError>,
 }
 
@@ -85,9 +87,14 @@ impl Started {
     }
 
     pub(super) fn dyn_node(node: &Arc<DynNode>, server: HttpServer) -> Self {
-        let (raft, [stopped, failing]) = (node.rsm().raft().clone(), [node.clone(), node.clone()]);
-        let (stop, failed) = (async move { stopped.stop().await }, async move { failing.failed().await });
-        Self { server, node: Some(RunningNode { raft, stop: Box::pin(stop), failed: Box::pin(failed) }) }
+        let node_to_stop = node.clone();
+        let node_to_watch = node.clone();
+        let running = RunningNode {
+            raft: node.rsm().raft().clone(),
+            stop: Box::pin(async move { node_to_stop.stop().await }),
+            failed: Box::pin(async move { node_to_watch.failed().await }),
+        };
+        Self { server, node: Some(running) }
     }
 
     pub fn memory(server: HttpServer) -> Self {

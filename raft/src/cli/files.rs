@@ -1,4 +1,4 @@
-//! Files that several programs read and write.
+//! Writes files that other processes may be reading, such as certificates and tokens.
 
 use std::fs::Permissions;
 use std::io::{self, Write};
@@ -7,20 +7,28 @@ use std::path::Path;
 
 use super::failure::Failure;
 
-/// Replaces a file atomically, so that no program reads a partial file.
+/// Replaces a file atomically, so that no process reads a partial file.
 pub(super) fn replace(path: &Path, mode: u32, text: &str) -> Result<(), Failure> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    if !folder.is_dir() {
-        return Err(Failure::new(format!("there is no directory {}", folder.display())));
+    let directory = directory_of(path);
+    if !directory.is_dir() {
+        return Err(Failure::new(format!("there is no directory {}", directory.display())));
     }
     let written = || -> io::Result<()> {
-        let mut file = tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(folder)?;
+        let mut file = tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(directory)?;
         file.write_all(text.as_bytes())?;
         file.as_file().sync_all()?;
         file.persist(path)?;
         Ok(())
     };
     written().map_err(|error| cannot_write(path, &error))
+}
+
+/// The directory that contains a file. The parent of a bare file name is the empty path, which cannot be opened.
+pub(super) fn directory_of(file: &Path) -> &Path {
+    match file.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        Some(_) | None => Path::new("."),
+    }
 }
 
 pub(super) fn cannot_write(path: &Path, error: &io::Error) -> Failure {

@@ -32,8 +32,8 @@ pub(super) enum Generate {
     /// Exit codes: 0 written; 1 the directory cannot be written; 2 wrong usage.
     Man {
         /// The directory.
-        #[arg(value_name = "DIR")]
-        folder: PathBuf,
+        #[arg(id = "folder", value_name = "DIR")]
+        directory: PathBuf,
     },
     Kubernetes(Box<kubernetes::Kubernetes>),
 }
@@ -47,10 +47,10 @@ impl Generate {
                 clap_complete::generate(shell, &mut command, program_name(), &mut script);
                 print_bytes(&script)?;
             }
-            Self::Man { folder } => {
-                let written =
-                    std::fs::create_dir_all(&folder).and_then(|()| clap_mangen::generate_to(command, &folder));
-                written.map_err(|error| cannot_write(&folder, &error))?;
+            Self::Man { directory } => {
+                let cannot = |error| cannot_write(&directory, &error);
+                std::fs::create_dir_all(&directory).map_err(cannot)?;
+                clap_mangen::generate_to(command, &directory).map_err(cannot)?;
             }
             Self::Kubernetes(options) => print_bytes(options.manifests()?.as_bytes())?,
         }

@@ -1,4 +1,4 @@
-//! The command line as a whole, with the name of the program in its help.
+//! The command line as a whole, with the name of the binary in its help.
 
 use clap::builder::StyledStr;
 use clap::{Arg, Command, Subcommand};
@@ -16,7 +16,8 @@ const ABOUT_VARIABLES: &str = "Every option has an environment variable, which t
 pub(super) fn command() -> Command {
     let application = application();
     let built_in = with_name(super::Command::augment_subcommands(Command::new(program_name())));
-    let all = (application.add_commands)(application.add_settings(built_in)).mut_subcommands(with_extras);
+    let built_in = application.add_settings(built_in);
+    let all = (application.add_commands)(built_in).mut_subcommands(with_extras);
     all.version(super::version::version_text())
         .about(application.about.clone())
         .long_about(format!("{}\n\n{}", application.about, named(ABOUT_VARIABLES)))
@@ -24,27 +25,45 @@ pub(super) fn command() -> Command {
         .arg_required_else_help(true)
 }
 
-/// A text that was written for `traitwire`, with the name of this program.
+/// A text that was written for `traitwire`, with the name of this binary.
 pub(super) fn named(text: &str) -> String {
     text.replace(DEFAULT_NAME, program_name()).replace(&DEFAULT_NAME.to_uppercase(), &variable_prefix())
 }
 
-fn with_name(command: Command) -> Command {
+/// Puts the name of this binary into the help of a command, its subcommands and its options.
+fn with_name(mut command: Command) -> Command {
     if program_name() == DEFAULT_NAME {
         return command;
     }
-    let renamed = |text: Option<&StyledStr>| text.map(|text| StyledStr::from(named(&text.to_string())));
-    let [about, long, after] = [command.get_about(), command.get_long_about(), command.get_after_help()].map(renamed);
-    let mut command = about.into_iter().fold(command, Command::about);
-    command = after.into_iter().fold(long.into_iter().fold(command, Command::long_about), Command::after_help);
-    command.mut_subcommands(with_name).mut_args(|option| {
-        let [help, long] = [option.get_help(), option.get_long_help()].map(renamed);
-        let defaults: Vec<_> = option.get_default_values().iter().map(|it| named(&it.to_string_lossy())).collect();
-        long.into_iter().fold(help.into_iter().fold(option, Arg::help), Arg::long_help).default_values(defaults)
-    })
+    if let Some(about) = command.get_about().map(named_styled) {
+        command = command.about(about);
+    }
+    if let Some(long_about) = command.get_long_about().map(named_styled) {
+        command = command.long_about(long_about);
+    }
+    if let Some(after_help) = command.get_after_help().map(named_styled) {
+        command = command.after_help(after_help);
+    }
+    command.mut_subcommands(with_name).mut_args(option_with_name)
 }
 
-/// Adjusts the options that depend on what else the program can do.
+/// Puts the name of this binary into the help of an option, and into defaults such as `./traitwire-data`.
+fn option_with_name(mut option: Arg) -> Arg {
+    if let Some(help) = option.get_help().map(named_styled) {
+        option = option.help(help);
+    }
+    if let Some(long_help) = option.get_long_help().map(named_styled) {
+        option = option.long_help(long_help);
+    }
+    let defaults: Vec<_> = option.get_default_values().iter().map(|value| named(&value.to_string_lossy())).collect();
+    option.default_values(defaults)
+}
+
+fn named_styled(text: &StyledStr) -> StyledStr {
+    StyledStr::from(named(&text.to_string()))
+}
+
+/// Adjusts the options that depend on what else the application can do.
 fn with_extras(command: Command) -> Command {
     let extras = &application().extras;
     command.mut_subcommands(with_extras).mut_args(|option| match (option.get_id().as_str(), &extras.foreign) {

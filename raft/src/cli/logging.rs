@@ -67,41 +67,52 @@ impl LogOptions {
     }
 }
 
+/// The name of a format or a level on the command line.
 fn name(value: impl std::fmt::Debug) -> String {
     format!("{value:?}").to_lowercase()
 }
 
-/// Selects warnings, and lines of a level from the program and from all crates of Traitwire.
+/// Selects warnings, and lines of a level from the application and from all crates of Traitwire.
 fn own_filter(level: &str) -> EnvFilter {
-    EnvFilter::new(own_targets().fold("warn".to_owned(), |filter, target| format!("{filter},{target}={level}")))
+    let mut directives = "warn".to_owned();
+    for target in own_targets() {
+        directives += &format!(",{target}={level}");
+    }
+    EnvFilter::new(directives)
 }
 
+/// The crates of the application, those of Traitwire, and the one that is named like the binary.
 fn own_targets() -> impl Iterator<Item = String> {
     let crates = application().crates.iter().copied().chain([DEFAULT_NAME]);
     crates.map(str::to_owned).chain([variable_prefix().to_lowercase()])
 }
 
-/// The crates that the name of a type mentions.
+/// The crates that the name of a type mentions: `shop` and `money` for `shop::Cart<money::Euro>`.
 pub(super) fn crates_in(type_name: &str) -> impl Iterator<Item = &str> {
-    let paths = type_name.split(|it: char| !it.is_alphanumeric() && it != '_' && it != ':');
-    paths.filter_map(|path| Some(path.split_once("::")?.0)).filter(|name| !name.is_empty())
+    let is_in_path = |character: char| character.is_alphanumeric() || character == '_' || character == ':';
+    let paths = type_name.split(move |character| !is_in_path(character));
+    let first_segments = paths.filter_map(|path| path.split_once("::")).map(|(first, _)| first);
+    first_segments.filter(|name| !name.is_empty())
 }
 
-/// From now on, no line of the log waits for standard error.
+/// From now on, no line of the log waits for standard error, and neither does the report of a panic.
 pub(super) fn stop_blocking() -> io::Result<()> {
     let queue = LineQueue::start(io::stderr())?;
-    let (queue, report_panic) = (QUEUE.get_or_init(|| queue), std::panic::take_hook());
+    let queue = QUEUE.get_or_init(|| queue);
+    let previous_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         tracing::error!("{}", Excerpt(&panic.to_string()));
-        // That hook may be the application's. The usual one writes to standard error itself.
-        if queue.flush(PANIC_WAIT_MAX) {
-            report_panic(panic);
+        // The previous hook may be the application's, so it should run. But the default one writes to standard error
+        // itself, and would block if nobody reads that.
+        let is_stderr_read = queue.flush(PANIC_WAIT_MAX);
+        if is_stderr_read {
+            previous_hook(panic);
         }
     }));
     Ok(())
 }
 
-/// Waits briefly for the last lines. Returns whether standard error takes more.
+/// Waits briefly for the last lines. Returns `false` if they are still unwritten, because standard error is not read.
 pub(super) fn flush() -> bool {
     QUEUE.get().is_none_or(|queue| queue.flush(FLUSH_WAIT_MAX))
 }
@@ -110,6 +121,7 @@ pub(super) fn dropped_lines() -> u64 {
     QUEUE.get().map_or(0, |queue| queue.dropped())
 }
 
+/// The queue if the process has one, and otherwise standard error.
 struct Destination;
 
 impl Write for Destination {
@@ -152,8 +164,12 @@ struct Events<W>(W);
 impl<W: Write> Write for Events<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event);
-        let (line, end) = text.strip_suffix('\n').map_or((&*text, ""), |line| (line, "\n"));
-        self.0.write_all((escaped(line).replace('\n', "\\n") + end).as_bytes())?;
+        let body = text.strip_suffix('\n').unwrap_or(&text);
+        let mut line = escaped(body).replace('\n', "\\n");
+        if text.ends_with('\n') {
+            line.push('\n');
+        }
+        self.0.write_all(line.as_bytes())?;
         Ok(event.len())
     }
 
@@ -166,7 +182,7 @@ impl<W: Write> Write for Events<W> {
 /// program.
 fn filter(variable: Option<&std::ffi::OsStr>) -> (EnvFilter, Option<String>) {
     let default = || own_filter("info");
-    let Some(variable) = variable.filter(|it| !it.is_empty()) else { return (default(), None) };
+    let Some(variable) = variable.filter(|value| !value.is_empty()) else { return (default(), None) };
     let Some(text) = variable.to_str() else {
         return (default(), Some("RUST_LOG is not valid UTF-8 and is ignored".to_owned()));
     };
@@ -192,9 +208,10 @@ fn filter(variable: Option<&std::ffi::OsStr>) -> (EnvFilter, Option<String>) {
 /// Whether a directive is neither a level nor a known target. `EnvFilter` would take a misspelled level for a target,
 /// and log nothing.
 fn is_unknown(word: &str) -> bool {
-    let is_bare = !word.is_empty() && own_targets().all(|own| word != own) && !word.contains(['=', ':', '[']);
+    let is_bare_word = !word.is_empty() && !word.contains(['=', ':', '[']);
+    let is_target = own_targets().any(|own| word == own) || TARGETS.iter().any(|target| word.starts_with(target));
     let is_level = LEVELS.iter().any(|level| word.eq_ignore_ascii_case(level)) || matches!(word.parse(), Ok(0..=5));
-    is_bare && !is_level && !TARGETS.iter().any(|target| word.starts_with(target))
+    is_bare_word && !is_level && !is_target
 }
 
 #[cfg(test)]

@@ -215,7 +215,7 @@ impl Options {
         let removed = calls.call(|stub| async move { stub.remove(MemberIdArgs { id }).await }).await;
         let index = match removed {
             Ok(reply) => reply.index,
-            // An earlier attempt has removed the member, and its answer was lost.
+            // An earlier attempt has removed the member, and its answer was lost. So the index is unknown.
             Err(MemberErr::NoMember { .. }) if calls.may_have_acted() => 0,
             Err(error) => return Err(failure(error)),
         };
@@ -229,8 +229,8 @@ impl Options {
 
     async fn transfer(&self, id: Option<NodeId>) -> Result<u8, Failure> {
         let mut calls = self.calls().await?;
-        let TransferReply { leader, refusal, .. } =
-            calls.call(|stub| async move { stub.transfer(TransferArgs::to(id)).await }).await.map_err(failure)?;
+        let transferred = calls.call(|stub| async move { stub.transfer(TransferArgs::to(id)).await }).await;
+        let TransferReply { leader, refusal, .. } = transferred.map_err(failure)?;
         if let Some(refusal) = refusal {
             let refused = Failure::with_code(REFUSED, format_args!("node {leader} leads: {refusal}"));
             return Err(refused.with("code", "not_transferred").with("leader", leader));
@@ -243,6 +243,7 @@ impl Options {
         Ok(0)
     }
 
+    /// Prints the member after a complete change. `index` is that of the change in the log.
     fn report(&self, member: &MemberInfo, index: u64) -> Result<u8, Failure> {
         if self.json {
             let mut line = serde_json::to_value(member).map_err(Failure::new)?;
@@ -264,7 +265,7 @@ impl Options {
 }
 
 fn print_list(list: &MemberList) -> Result<(), Failure> {
-    // A node that waits to become a member does not know it.
+    // A node that waits to become a member does not know the cluster's id.
     let cluster_id = list.cluster_id.map_or_else(String::new, |id| format!(" {id}"));
     print_line(format_args!("cluster {}{cluster_id}", Excerpt(&list.cluster)))?;
     print_line(format_args!(
@@ -279,7 +280,11 @@ fn print_list(list: &MemberList) -> Result<(), Failure> {
             Some(Goal::Replace(id)) => format!("replace {id}"),
         };
         let behind = member.behind.map_or_else(|| "-".to_owned(), |behind| behind.to_string());
-        let reachable = member.reachable.map_or("-", |reachable| if reachable { "yes" } else { "no" });
+        let reachable = match member.reachable {
+            Some(true) => "yes",
+            Some(false) => "no",
+            None => "-",
+        };
         let incarnation = member.incarnation.map_or_else(|| "-".to_owned(), |id| id.to_string());
         let url = member.url.as_deref().unwrap_or("-");
         print_line(format_args!(

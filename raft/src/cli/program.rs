@@ -54,11 +54,12 @@ pub struct Program<R: Replicated> {
 
 /// What a node is made of.
 struct Parts<R: Replicated> {
+    /// Returns the state with which a new cluster begins.
     first: Box<dyn Fn() -> R::State>,
     additions: Additions,
 }
 
-/// What a program adds to its replicated services.
+/// What an application adds to its replicated services.
 #[derive(Default)]
 struct Additions {
     configure: Vec<Box<dyn FnOnce(NodeConfig) -> NodeConfig>>,
@@ -84,6 +85,7 @@ impl<R: Replicated> Replica<R> {
     pub fn program(first: impl Fn() -> R::State + 'static) -> Program<R> {
         let services = R::services();
         let about = services.first().map(|service| first_paragraph(service.docs)).unwrap_or_default();
+        // The names of these types reveal the crates of the application, whose lines belong in the log.
         let types = [std::any::type_name::<R>(), std::any::type_name_of_val(&first)];
         let crates = types.into_iter().flat_map(super::logging::crates_in).collect();
         let application = Application { about, crates, services, ..Application::default() };
@@ -171,7 +173,9 @@ impl<R: Replicated> Program<R> {
 
     #[doc(hidden)]
     pub fn extras(mut self, mut extras: Extras) -> Self {
-        self.application.services = extras.services.take().unwrap_or(self.application.services);
+        if let Some(services) = extras.services.take() {
+            self.application.services = services;
+        }
         self.application.extras = extras;
         self
     }
@@ -191,7 +195,7 @@ impl<R: Replicated> Program<R> {
     }
 }
 
-/// The name of the program's file. A link to it does not change its variables.
+/// The name of the binary's file. It is not taken from the arguments, so that a link does not rename the variables.
 fn file_name() -> String {
     let path = std::env::current_exe().unwrap_or_default();
     path.file_stem().map_or_else(|| "node".to_owned(), |name| name.to_string_lossy().into_owned())
@@ -205,7 +209,8 @@ impl<R: Replicated> Service for Parts<R> {
     fn start(self: Box<Self>, config: Option<NodeConfig>) -> Result<Started, OpenError> {
         let Self { first, additions } = *self;
         let open = |config: &NodeConfig| Ok(Replica::<R>::open(config, first())?.as_dyn().clone());
-        additions.start(config, &open, &|| LocalServer::<R>::local(first()).as_dyn().clone())
+        let local = || LocalServer::<R>::local(first()).as_dyn().clone();
+        additions.start(config, &open, &local)
     }
 
     fn restore(
@@ -230,12 +235,14 @@ impl Additions {
     /// Starts the node that `open` returns, or without a configuration the server that `local` returns.
     fn start(
         self,
-        config: Option<NodeConfig>,
+        mut config: Option<NodeConfig>,
         open: &dyn Fn(&NodeConfig) -> Result<DynReplica, OpenError>,
         local: &dyn Fn() -> DynLocalServer,
     ) -> Result<Started, OpenError> {
         let Self { configure, beside, add_to_server, tasks } = self;
-        let config = config.map(|config| configure.into_iter().fold(config, |config, configure| configure(config)));
+        for change in configure {
+            config = config.map(change);
+        }
         let mut started = match (super::application().extras.start, config) {
             (Some(start), config) => start(config.as_ref())?,
             (None, Some(config)) => {
@@ -253,16 +260,21 @@ impl Additions {
                 for task in tasks {
                     local.while_leading(task);
                 }
-                let services = beside.into_iter().fold(Services::new().mount(local), Services::mount);
+                let mut services = Services::new().mount(local);
+                for server in beside {
+                    services = services.mount(server);
+                }
                 Started::memory(HttpServer::new(services))
             }
         };
-        started.server = add_to_server.into_iter().fold(started.server, |server, add| add(server));
+        for add in add_to_server {
+            started.server = add(started.server);
+        }
         Ok(started)
     }
 }
 
-/// Not generic, so that the code for this reader is compiled here and not in each program.
+/// Not generic, so that the code for this reader is compiled here and not in each application.
 fn restore(
     data: &Path,
     from: &mut Reader<&mut dyn Read>,

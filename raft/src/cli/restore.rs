@@ -51,26 +51,29 @@ pub(super) struct Restore {
 
 impl Restore {
     pub(super) fn run(mut self, service: &dyn Service) -> Result<u8, Failure> {
-        if self.file != Path::new(STANDARD) {
-            if let Ok(mut backups) = super::backup::series::list(&self.file) {
-                let none =
-                    || Failure::new(format!("{} has no backup of `backup --keep`: name a file", self.file.display()));
-                let newest = backups.pop().ok_or_else(none)?;
-                note(format_args!("restoring {}", newest.display()));
-                self.file = newest;
+        if self.file == Path::new(STANDARD) {
+            let input = io::stdin();
+            if input.is_terminal() {
+                return Err(Failure::usage("standard input is a terminal: name the file of a backup, or pipe one in"));
             }
-            let cannot = |error| Failure::new(format!("cannot read {}: {error}", self.file.display()));
-            let file = File::open(&self.file).map_err(cannot)?;
-            let bytes = file.metadata().ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len());
-            return self.restore(service, file, bytes, &self.file.display().to_string());
+            return self.restore(service, input.lock(), None, "standard input");
         }
-        let input = io::stdin();
-        if input.is_terminal() {
-            return Err(Failure::usage("standard input is a terminal: name the file of a backup, or pipe one in"));
+        // Listing succeeds only for a directory.
+        if let Ok(mut backups) = super::backup::series::list(&self.file) {
+            let Some(newest) = backups.pop() else {
+                let directory = self.file.display();
+                return Err(Failure::new(format!("{directory} has no backup of `backup --keep`: name a file")));
+            };
+            note(format_args!("restoring {}", newest.display()));
+            self.file = newest;
         }
-        self.restore(service, input.lock(), None, "standard input")
+        let cannot = |error| Failure::new(format!("cannot read {}: {error}", self.file.display()));
+        let file = File::open(&self.file).map_err(cannot)?;
+        let bytes = file.metadata().ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len());
+        self.restore(service, file, bytes, &self.file.display().to_string())
     }
 
+    /// Restores the backup in `file`, which errors call `name`. `bytes` is its length for the progress bar, if known.
     fn restore(&self, service: &dyn Service, file: impl Read, bytes: Option<u64>, name: &str) -> Result<u8, Failure> {
         let progress = progress(bytes);
         let file: &mut dyn Read = &mut BufReader::new(progress.wrap_read(file));

@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
 
-use tokio::signal::unix::{self, SignalKind, signal};
+use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::oneshot;
 
 use super::failure::Failure;
@@ -37,10 +37,12 @@ impl Signals {
     /// Starts to receive signals. A process that was started with `nohup` keeps ignoring SIGHUP.
     pub fn new() -> io::Result<Self> {
         let mut streams = Vec::new();
-        for it in [TERMINATE, INTERRUPT, QUIT, HANGUP] {
-            if it != HANGUP || !is_ignored(it) {
-                streams.push((it, signal(SignalKind::from_raw(it.number.into()))?));
+        for signal in [TERMINATE, INTERRUPT, QUIT, HANGUP] {
+            if signal == HANGUP && ignores_hangups() {
+                continue;
             }
+            let stream = unix::signal(SignalKind::from_raw(signal.number.into()))?;
+            streams.push((signal, stream));
         }
         Ok(Self(streams))
     }
@@ -73,11 +75,13 @@ pub async fn or_signal(command: impl Future<Output = Result<u8, Failure>>) -> Re
 /// completes if `watch` is false.
 pub fn stdin_closed(watch: bool) -> io::Result<impl Future<Output = ()>> {
     let (closed, wait) = oneshot::channel();
-    let watcher = if watch {
+    let unused_sender = if watch {
         // Nothing can interrupt a blocking read, so it gets a thread that ends with the process.
         let read = move || {
-            let _nothing_to_read = io::copy(&mut io::stdin().lock(), &mut io::sink());
-            let _gone = closed.send(());
+            // An error counts as the end of the input.
+            let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
+            // This fails only if nobody waits any more.
+            let _ = closed.send(());
         };
         std::thread::Builder::new().name("stdin".to_owned()).spawn(read)?;
         None
@@ -85,8 +89,9 @@ pub fn stdin_closed(watch: bool) -> io::Result<impl Future<Output = ()>> {
         Some(closed)
     };
     Ok(async move {
-        let _not_watched = watcher;
-        let _closed = wait.await;
+        // Dropping the sender would end the wait, so the future keeps it if no thread has it.
+        let _sender = unused_sender;
+        let _ = wait.await;
     })
 }
 
@@ -100,11 +105,13 @@ fn is_ignored(signal: Signal) -> bool {
     std::fs::read_to_string("/proc/self/status").is_ok_and(|status| ignores(&status, signal))
 }
 
+/// Whether the mask of ignored signals in the text of `/proc/self/status` has this one.
 fn ignores(status: &str, signal: Signal) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     // Bit 0 is signal 1.
-    mask.is_some_and(|mask| mask & 1 << (signal.number - 1) != 0)
+    let bit = 1 << (signal.number - 1);
+    mask.is_some_and(|mask| mask & bit != 0)
 }
 
 #[cfg(test)]

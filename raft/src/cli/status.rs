@@ -48,18 +48,23 @@ impl Status {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         self.endpoints.refuse_foreign()?;
         let survey = self.survey().await;
-        self.print(&survey)?;
-        if let Some(versions) = versions(&survey).filter(|_| !self.json) {
-            note(readable(&versions));
-        }
-        if let Some(space) = survey.leader().and_then(|leader| leader.space.as_ref()).filter(|_| !self.json) {
-            note(sizes(space));
+        if self.json {
+            print_json(&survey)?;
+        } else {
+            print_table(&survey)?;
+            if let Some(versions) = versions(&survey) {
+                note(readable(&versions));
+            }
+            if let Some(space) = survey.leader().and_then(|leader| leader.space.as_ref()) {
+                note(sizes(space));
+            }
         }
         if survey.is_partial() {
             note("warning: no node has listed the members in time, so some may be missing here");
         }
         self.check(&survey)?;
-        Ok(u8::from(!survey.answers.iter().all(|(_, answer)| answer.is_ok())))
+        let have_all_answered = survey.answers.iter().all(|(_, answer)| answer.is_ok());
+        Ok(if have_all_answered { 0 } else { 1 })
     }
 
     /// Fails if the cluster cannot serve, and with --strict for any problem.
@@ -74,75 +79,92 @@ impl Status {
             let message = "these nodes belong to different clusters, and a client of all of them would mix their data";
             return fail("several_clusters", message);
         }
-        match survey.leader().map(|leader| &leader.space) {
-            None if survey.is_partial() => return fail("leader_unreachable", "the leader cannot be reached"),
-            Some(Some(space)) if space.refuses_growth => {
-                return fail("no_space", "the cluster accepts only writes that free space");
-            }
-            Some(_) | None => {}
+        let leader = survey.leader();
+        if leader.is_none() && survey.is_partial() {
+            return fail("leader_unreachable", "the leader cannot be reached");
         }
-        let needs_attention = |OverviewReply { status, unreachable, .. }: &OverviewReply| {
-            status.leader.is_none()
-                || !warning(status).is_empty()
-                || !unreachable.is_empty()
-                || survey.is_outsider(status)
-        };
-        if self.strict && (survey.is_partial() || survey.nodes().any(needs_attention)) {
+        let space = leader.and_then(|leader| leader.space.as_ref());
+        if space.is_some_and(|space| space.refuses_growth) {
+            return fail("no_space", "the cluster accepts only writes that free space");
+        }
+        if self.strict && (survey.is_partial() || survey.nodes().any(|node| needs_attention(node, survey))) {
             return fail("problem", "a node needs attention");
         }
         Ok(())
     }
+}
 
-    fn print(&self, survey: &Survey) -> Result<(), Failure> {
-        let widths = Widths::new(survey);
-        let Widths { index: width, lag: lag_width } = widths;
-        if !self.json {
-            print_line(format_args!(
-                "{:<4}{:<12}{:>6}{:>8}{:>width$}{:>width$}{:>lag_width$}  url",
-                "id", "role", "term", "leader", "commit", "applied", "lag"
-            ))?;
-        }
-        for (url, answer) in &survey.answers {
-            match answer {
-                Ok(Answer::Node(node)) if self.json => {
-                    let OverviewReply { status, versions, space, unreachable, snapshot } = &**node;
-                    let mut line = serde_json::to_value(status).map_err(Failure::new)?;
-                    line["url"] = json!(url);
-                    line["lag"] = json!(lag(status, survey));
-                    if survey.is_outsider(status) {
-                        line["member"] = json!(false);
-                    }
-                    if !unreachable.is_empty() {
-                        line["unreachable"] = json!(unreachable);
-                    }
-                    if let Some(VersionsReply { versions, holds_version, release, timers, .. }) = versions {
-                        line["timers"] = json!(timers);
-                        line["release"] = json!(release);
-                        (line["versions"], line["holds_version"]) = (json!(versions), json!(holds_version));
-                    }
-                    space.iter().for_each(|space| line["space"] = json!(space));
-                    snapshot.iter().for_each(|snapshot| line["snapshot"] = json!(snapshot));
-                    print_line(line)?;
-                }
-                Ok(Answer::Node(node)) => {
-                    let (row, warning) = (row(&node.status, survey, widths), warning(&node.status));
-                    let peers: String = node.unreachable.iter().map(cannot_reach).collect();
-                    let snapshot = node.snapshot.map(snapshot_load).unwrap_or_default();
-                    print_line(format_args!("{row}{url}{warning}{snapshot}{}", readable(&peers)))?;
-                }
-                Ok(Answer::Memory) if self.json => print_line(json!({ "url": url, "role": "memory" }))?,
-                Ok(Answer::Memory) => print_line(format_args!("{:<4}{:<2$}  {url}", "-", "memory", widths.row() - 4))?,
-                Err(error) if self.json => {
-                    let error = json!({ "code": error.code().as_str(), "message": error.message() });
-                    print_line(json!({ "url": url, "error": error }))?;
-                }
-                Err(error) => {
-                    print_line(format_args!("{:<2$}  {url}: {}", "-", readable(&error.to_string()), widths.row()))?;
-                }
+/// Whether `--strict` fails because of this node.
+fn needs_attention(node: &OverviewReply, survey: &Survey) -> bool {
+    let is_cut_off = node.status.leader.is_none() || !node.unreachable.is_empty();
+    let has_warning = !warning(&node.status).is_empty();
+    is_cut_off || has_warning || survey.is_outsider(&node.status)
+}
+
+fn print_table(survey: &Survey) -> Result<(), Failure> {
+    let widths = Widths::new(survey);
+    let Widths { index: width, lag: lag_width } = widths;
+    let row_width = widths.row();
+    print_line(format_args!(
+        "{:<4}{:<12}{:>6}{:>8}{:>width$}{:>width$}{:>lag_width$}  url",
+        "id", "role", "term", "leader", "commit", "applied", "lag"
+    ))?;
+    for (url, answer) in &survey.answers {
+        match answer {
+            Ok(Answer::Node(node)) => {
+                let row = row(&node.status, survey, widths);
+                let warning = warning(&node.status);
+                let peers: String = node.unreachable.iter().map(cannot_reach).collect();
+                let snapshot = node.snapshot.map(snapshot_load).unwrap_or_default();
+                print_line(format_args!("{row}{url}{warning}{snapshot}{}", readable(&peers)))?;
             }
+            Ok(Answer::Memory) => {
+                let row = format!("{:<4}memory", "-");
+                print_line(format_args!("{row:<row_width$}  {url}"))?;
+            }
+            Err(error) => print_line(format_args!("{:<row_width$}  {url}: {}", "-", readable(&error.to_string())))?,
         }
-        Ok(())
     }
+    Ok(())
+}
+
+fn print_json(survey: &Survey) -> Result<(), Failure> {
+    for (url, answer) in &survey.answers {
+        let line = match answer {
+            Ok(Answer::Node(node)) => node_json(url, node, survey)?,
+            Ok(Answer::Memory) => json!({ "url": url, "role": "memory" }),
+            Err(error) => json!({ "url": url, "error": { "code": error.code().as_str(), "message": error.message() } }),
+        };
+        print_line(line)?;
+    }
+    Ok(())
+}
+
+/// The status of a node, with a further field for each thing that is known about it.
+fn node_json(url: &str, node: &OverviewReply, survey: &Survey) -> Result<serde_json::Value, Failure> {
+    let OverviewReply { status, versions, space, unreachable, snapshot } = node;
+    let mut line = serde_json::to_value(status).map_err(Failure::new)?;
+    line["url"] = json!(url);
+    line["lag"] = json!(lag(status, survey));
+    if survey.is_outsider(status) {
+        line["member"] = json!(false);
+    }
+    if !unreachable.is_empty() {
+        line["unreachable"] = json!(unreachable);
+    }
+    if let Some(VersionsReply { versions, holds_version, release, timers, .. }) = versions {
+        line["timers"] = json!(timers);
+        line["release"] = json!(release);
+        line["versions"] = json!(versions);
+        line["holds_version"] = json!(holds_version);
+    }
+    if let Some(space) = space {
+        line["space"] = json!(space);
+    }
+    if let Some(snapshot) = snapshot {
+        line["snapshot"] = json!(snapshot);
+    }
+    Ok(line)
 }
 
 /// Says that there is no leader, with the first error, which may be the cause.
@@ -163,40 +185,59 @@ fn snapshot_load(SnapshotLoad { step, bytes, .. }: SnapshotLoad) -> String {
     format!("  ({verb} a snapshot: {} so far)", HumanBytes(bytes))
 }
 
+/// The line with the size of the state, its quota and the leader's free disk.
 fn sizes(space: &SpaceReply) -> String {
-    let size = |bytes: Option<u64>| bytes.map_or_else(|| "unknown".to_owned(), |bytes| HumanBytes(bytes).to_string());
-    let quota = space.quota_bytes.map_or_else(|| "no quota".to_owned(), |it| format!("a quota of {}", HumanBytes(it)));
-    let tables = space.tables.map(|it| format!(" ({} rows in {} of files)", it.rows, HumanBytes(it.file_bytes)));
-    let tables = tables.unwrap_or_default();
-    format!(
-        "state: {}{tables}, with {quota}; free on the leader's disk: {}",
-        HumanBytes(space.state_bytes),
-        size(space.disk_free_bytes)
-    )
+    let state = HumanBytes(space.state_bytes);
+    let tables = match space.tables {
+        Some(tables) => format!(" ({} rows in {} of files)", tables.rows, HumanBytes(tables.file_bytes)),
+        None => String::new(),
+    };
+    let quota = match space.quota_bytes {
+        Some(bytes) => format!("a quota of {}", HumanBytes(bytes)),
+        None => "no quota".to_owned(),
+    };
+    let free = match space.disk_free_bytes {
+        Some(bytes) => HumanBytes(bytes).to_string(),
+        None => "unknown".to_owned(),
+    };
+    format!("state: {state}{tables}, with {quota}; free on the leader's disk: {free}")
 }
 
-/// The versions of the cluster, and what keeps it from raising them.
+/// The lines with the releases of the nodes, the versions of the cluster and its timers. The latter two come from the
+/// node that has applied most. `None` if no node reports versions.
 fn versions(survey: &Survey) -> Option<String> {
-    let nodes = survey.nodes().map(|node| (&node.status, node.versions.as_ref()));
-    let (_, furthest) = nodes.clone().filter(|(_, it)| it.is_some()).max_by_key(|(status, _)| status.applied_index)?;
-    let describe = |VersionInfo { name, version, .. }: &VersionInfo| {
-        let has_next = |it: &VersionsReply| it.versions.iter().any(|it| it.name == *name && it.newest > *version);
-        let ids = |is_meant: &dyn Fn(Option<&VersionsReply>) -> bool| {
-            let meant = nodes.clone().filter(|(_, versions)| is_meant(*versions));
-            meant.map(|(status, _)| status.id.to_string()).collect::<Vec<_>>().join(", ")
-        };
-        let (ready, holding) = (ids(&|it| it.is_some_and(has_next)), ids(&|it| it.is_some_and(|it| it.holds_version)));
-        match (ready.is_empty(), holding.is_empty()) {
-            (true, _) => format!("{name} {version}"),
-            (false, true) => format!("{name} {version} (nodes that know the next: {ready})"),
-            (false, false) => format!("{name} {version} (nodes that know the next: {ready}; held by: {holding})"),
+    let reporting = survey.nodes().filter(|node| node.versions.is_some());
+    let furthest = reporting.max_by_key(|node| node.status.applied_index)?.versions.as_ref()?;
+    let mut releases = BTreeSet::new();
+    for node in survey.nodes() {
+        let release = node.versions.as_ref().and_then(|reply| reply.release.as_deref());
+        releases.insert(release.unwrap_or("an earlier one"));
+    }
+    let releases = Vec::from_iter(releases).join(" and ");
+    let versions: Vec<_> = furthest.versions.iter().map(|current| describe_version(current, survey)).collect();
+    let timers: String = furthest.timers.iter().map(timers_line).collect();
+    Some(format!("release: {releases}\nversions: {}{timers}", versions.join(", ")))
+}
+
+/// The version of one service. During an upgrade, also the nodes that know the next one, and those that hold it back.
+fn describe_version(current: &VersionInfo, survey: &Survey) -> String {
+    let VersionInfo { name, version, .. } = current;
+    let mut ready = Vec::new();
+    let mut holding = Vec::new();
+    for node in survey.nodes() {
+        let Some(reply) = &node.versions else { continue };
+        if reply.versions.iter().any(|known| known.name == *name && known.newest > *version) {
+            ready.push(node.status.id.to_string());
         }
-    };
-    let releases = nodes.clone().map(|(_, it)| it.and_then(|it| it.release.as_deref()).unwrap_or("an earlier one"));
-    let releases = Vec::from_iter(BTreeSet::from_iter(releases));
-    let versions: Vec<_> = furthest?.versions.iter().map(describe).collect();
-    let timers: String = furthest?.timers.iter().map(timers_line).collect();
-    Some(format!("release: {}\nversions: {}{timers}", releases.join(" and "), versions.join(", ")))
+        if reply.holds_version {
+            holding.push(node.status.id.to_string());
+        }
+    }
+    if ready.is_empty() {
+        return format!("{name} {version}");
+    }
+    let held_by = if holding.is_empty() { String::new() } else { format!("; held by: {}", holding.join(", ")) };
+    format!("{name} {version} (nodes that know the next: {}{held_by})", ready.join(", "))
 }
 
 fn timers_line(TimerCount { method, pending, failed }: &TimerCount) -> String {
@@ -208,22 +249,24 @@ fn lag(status: &StatusReply, survey: &Survey) -> u64 {
     if survey.is_outsider(status) { 0 } else { newest_index(survey).saturating_sub(status.applied_index) }
 }
 
-/// The same for people. The log of a restored cluster begins at a huge index, which is not a number of entries.
+/// The lag for people. It is `all` for a node that has applied nothing: the log of a restored cluster begins at a huge
+/// index, so the difference would not be a number of entries.
 fn lag_text(status: &StatusReply, survey: &Survey) -> String {
-    match lag(status, survey) {
-        1.. if status.applied_index == 0 => "all".to_owned(),
-        lag => lag.to_string(),
-    }
+    let lag = lag(status, survey);
+    if lag > 0 && status.applied_index == 0 { "all".to_owned() } else { lag.to_string() }
 }
 
 fn newest_index(survey: &Survey) -> u64 {
     survey.nodes().map(|node| node.status.last_log_index).max().unwrap_or(0)
 }
 
-/// The reason why a node needs attention, if it does.
+/// The reason why a node needs attention, or an empty text.
 fn warning(status: &StatusReply) -> String {
-    let problem = status.problem.as_ref().map_or_else(String::new, |problem| format!("  ({})", readable(problem)));
-    let states = match status.state_check {
+    // If the state of a node with a problem differs, the problem says so already.
+    if let Some(problem) = &status.problem {
+        return format!("  ({})", readable(problem));
+    }
+    match status.state_check {
         Some(StateCheck { index, agreement: Agreement::Disputed }) => {
             format!("  (the nodes have different states at index {index}, and none has a majority)")
         }
@@ -231,9 +274,7 @@ fn warning(status: &StatusReply) -> String {
             format!("  (its state at index {index} differs from that of the majority)")
         }
         Some(StateCheck { agreement: Agreement::Agreed, .. }) | None => String::new(),
-    };
-    // A node that has a problem names the difference in it.
-    if problem.is_empty() { states } else { problem }
+    }
 }
 
 /// The widths of the columns whose numbers can be long.
@@ -245,16 +286,20 @@ struct Widths {
 
 impl Widths {
     fn new(survey: &Survey) -> Self {
+        // Each column has room for its longest number and one space.
+        let index = newest_index(survey).to_string().len() + 1;
         let lag = survey.nodes().map(|node| lag_text(&node.status, survey).len() + 1).max().unwrap_or(0);
-        Self { index: (newest_index(survey).to_string().len() + 1).max(10), lag: lag.max(6) }
+        Self { index: index.max(10), lag: lag.max(6) }
     }
 
     /// The width of all columns before the URL.
     fn row(self) -> usize {
+        // The id, the role, the term and the leader take 4 + 12 + 6 + 8 characters. Two indexes and the lag follow.
         30 + 2 * self.index + self.lag
     }
 }
 
+/// The columns of a node before its URL.
 fn row(status: &StatusReply, survey: &Survey, Widths { index: width, lag: lag_width }: Widths) -> String {
     let role = format!("{:?}", status.role).to_lowercase();
     let role = if survey.is_outsider(status) { "non-member" } else { &role };

@@ -25,6 +25,13 @@ const CONNECTION_OPTIONS: [&str; 5] = ["--endpoints", "--ca", "--cert", "--key",
 /// The values with which a variable leaves a flag off. They are those of [`BoolishValueParser`].
 const OFF: [&str; 6] = ["false", "0", "no", "off", "n", "f"];
 
+/// An option that has its value from the environment.
+struct FromEnvironment {
+    /// Its name with the dashes, such as `--timeout`.
+    option: String,
+    variable: OsString,
+}
+
 /// The command line, with a variable for each option.
 pub(super) fn command() -> Command {
     help::command().mut_subcommands(|command| add_variables(command, &variable_prefix()))
@@ -39,11 +46,14 @@ pub(super) fn parse<T>(
     let mut command = ignore_disabled_flags(command());
     let arguments = &with_leading_options_moved(&command, arguments);
     let in_effect = in_effect(&command, arguments);
-    let json = wants_json(arguments) || in_effect.iter().any(|(option, _)| option == "--json");
+    let json = wants_json(arguments) || in_effect.iter().any(|set| set.option == "--json");
     let arguments = with_trimmed_variables(&command, arguments, &in_effect);
     let matches = command.try_get_matches_from_mut(arguments);
     match matches.and_then(|matches| read(&matches).map_err(|error| error.format(&mut command))) {
-        Ok(cli) => refuse_empty(&in_effect).map(|()| (cli, json)).map_err(|failure| report(failure, json)),
+        Ok(parsed) => {
+            refuse_empty(&in_effect).map_err(|failure| report(failure, json))?;
+            Ok((parsed, json))
+        }
         Err(error) => {
             let code = print_usage(&error, json);
             if error.use_stderr() && !json {
@@ -54,6 +64,7 @@ pub(super) fn parse<T>(
     }
 }
 
+/// Gives each option of a command and of its subcommands a variable. `parent` is the prefix of the command above.
 fn add_variables(command: Command, parent: &str) -> Command {
     let prefix = match command.get_name() {
         "serve" => parent.to_owned(),
@@ -62,6 +73,7 @@ fn add_variables(command: Command, parent: &str) -> Command {
     command.mut_args(|option| add_variable(option, &prefix)).mut_subcommands(|command| add_variables(command, &prefix))
 }
 
+/// Gives a named option its variable, and lets its value be written in the ways that are usual for variables.
 fn add_variable(option: Arg, prefix: &str) -> Arg {
     let has_choices = option.get_action().takes_values() && !option.get_possible_values().is_empty();
     let option = option.ignore_case(has_choices);
@@ -70,7 +82,7 @@ fn add_variable(option: Arg, prefix: &str) -> Arg {
         Some(shared) => shared.replacen("TRAITWIRE", &variable_prefix(), 1),
         None => join(prefix, long),
     };
-    // A value may contain a password.
+    // The help does not show the value, which may contain a password.
     let option = option.env(variable).hide_env_values(true);
     if is_flag(&option) { option.value_parser(BoolishValueParser::new()) } else { option }
 }
@@ -95,18 +107,22 @@ fn ignore_disabled_flags(command: Command) -> Command {
 
 /// Refuses an empty variable, which is usually a mistake in a script. As a prefix it would give a token all keys, and
 /// ignoring it would let a command go on without its fence or its peers.
-fn refuse_empty(in_effect: &[(String, OsString)]) -> Result<(), Failure> {
-    match in_effect.iter().find(|(_, variable)| value_of(variable).is_some_and(|value| value.is_empty())) {
-        Some((option, variable)) => {
-            Err(Failure::usage(format!("{} is empty: give it a value for {option}, or unset it", variable.display())))
+fn refuse_empty(in_effect: &[FromEnvironment]) -> Result<(), Failure> {
+    for FromEnvironment { option, variable } in in_effect {
+        if value_of(variable).is_some_and(|value| value.is_empty()) {
+            let variable = variable.display();
+            return Err(Failure::usage(format!("{variable} is empty: give it a value for {option}, or unset it")));
         }
-        None => Ok(()),
     }
+    Ok(())
 }
 
 /// The value of a variable, without the carriage return that a shell leaves if its file has CRLF line ends.
 fn value_of(variable: &OsStr) -> Option<OsString> {
-    without_carriage_return(variable).map(OsString::from).or_else(|| std::env::var_os(variable))
+    match without_carriage_return(variable) {
+        Some(trimmed) => Some(trimmed.into()),
+        None => std::env::var_os(variable),
+    }
 }
 
 /// `None` unless the variable ends with a carriage return.
@@ -118,57 +134,92 @@ fn without_carriage_return(variable: &OsStr) -> Option<String> {
 fn with_trimmed_variables(
     mut command: &Command,
     arguments: &[OsString],
-    in_effect: &[(String, OsString)],
+    in_effect: &[FromEnvironment],
 ) -> Vec<OsString> {
-    let mut names = arguments.len().min(1);
-    while let Some(inner) = arguments.get(names).and_then(|name| command.find_subcommand(name)) {
-        (command, names) = (inner, names + 1);
+    // The new options go right after the names of the binary and of the command, such as `jobs member add`.
+    let mut name_count = arguments.len().min(1);
+    while let Some(subcommand) = arguments.get(name_count).and_then(|name| command.find_subcommand(name)) {
+        command = subcommand;
+        name_count += 1;
     }
-    let options = in_effect.iter().filter_map(|(long, variable)| {
-        let value = without_carriage_return(variable)?;
-        let sets_flag = command.get_arguments().any(|option| is_flag(option) && option.get_env() == Some(variable))
-            && BoolishValueParser::new().parse_ref(command, None, value.as_ref()).is_ok_and(|is_on| is_on);
-        Some(OsString::from(if sets_flag { long.clone() } else { format!("{long}={value}") }))
-    });
-    arguments[..names].iter().cloned().chain(options).chain(arguments[names..].iter().cloned()).collect()
+    let (names, rest) = arguments.split_at(name_count);
+    let mut extended = names.to_vec();
+    for FromEnvironment { option, variable } in in_effect {
+        let Some(value) = without_carriage_return(variable) else { continue };
+        if turns_flag_on(command, variable, &value) {
+            extended.push(option.into());
+        } else {
+            extended.push(format!("{option}={value}").into());
+        }
+    }
+    extended.extend_from_slice(rest);
+    extended
 }
 
-/// Moves the [`CONNECTION_OPTIONS`] that stand before the names of a command behind them.
+/// Whether a variable belongs to a flag of the command, and this value means true.
+fn turns_flag_on(command: &Command, variable: &OsStr, value: &str) -> bool {
+    let is_of_flag = command.get_arguments().any(|option| is_flag(option) && option.get_env() == Some(variable));
+    is_of_flag && BoolishValueParser::new().parse_ref(command, None, value.as_ref()).is_ok_and(|is_on| is_on)
+}
+
+/// Moves the [`CONNECTION_OPTIONS`] that stand before the names of a command behind them: `jobs --ca FILE member list`
+/// becomes `jobs member list --ca FILE`.
 fn with_leading_options_moved(mut command: &Command, arguments: &[OsString]) -> Vec<OsString> {
     let mut rest = arguments.iter();
-    let (mut names, mut options): (Vec<_>, _) = (rest.next().into_iter().collect(), Vec::new());
-    while let Some(word) = rest.as_slice().first().filter(|_| command.has_subcommands()) {
+    let Some(binary) = rest.next() else { return Vec::new() };
+    let mut names = vec![binary];
+    let mut options = Vec::new();
+    while command.has_subcommands() {
+        let Some(word) = rest.next() else { break };
         let text = word.to_string_lossy();
-        if let Some(inner) = command.find_subcommand(word) {
-            command = inner;
-            names.extend(rest.next());
-        } else if text.split('=').next().is_some_and(|name| CONNECTION_OPTIONS.contains(&name)) {
-            options.extend(rest.by_ref().take(if text.contains('=') { 1 } else { 2 }));
+        if let Some(subcommand) = command.find_subcommand(word) {
+            command = subcommand;
+            names.push(word);
+        } else if CONNECTION_OPTIONS.contains(&option_name(&text)) {
+            options.push(word);
+            if !text.contains('=') {
+                // The value is the next word.
+                options.extend(rest.next());
+            }
         } else {
+            // Anything else is left to clap, as it was typed.
             return arguments.to_vec();
         }
     }
     names.into_iter().chain(options).chain(rest).cloned().collect()
 }
 
-/// The options of the selected command that have their values from the environment, each with its variable.
-fn in_effect(mut command: &Command, arguments: &[OsString]) -> Vec<(String, OsString)> {
-    let own = arguments.iter().skip(1).take_while(|argument| *argument != "--");
-    for name in own.clone() {
-        command = command.find_subcommand(name).unwrap_or(command);
+/// The `--ca` of `--ca=FILE`, or the whole word if it has no `=`.
+fn option_name(word: &str) -> &str {
+    word.split_once('=').map_or(word, |(name, _)| name)
+}
+
+/// The options of the selected command whose variables are set, and which the arguments do not override.
+fn in_effect(mut command: &Command, arguments: &[OsString]) -> Vec<FromEnvironment> {
+    // Words after `--` are neither commands nor options.
+    let words: Vec<_> = arguments.iter().skip(1).take_while(|argument| *argument != "--").collect();
+    for word in &words {
+        if let Some(subcommand) = command.find_subcommand(word) {
+            command = subcommand;
+        }
     }
-    let from_environment = |option: &Arg| {
-        let (long, variable) = (format!("--{}", option.get_long()?), option.get_env()?);
-        let is_given = own.clone().any(|argument| argument.to_string_lossy().split('=').next() == Some(&long));
-        (!is_given && std::env::var_os(variable).is_some()).then(|| (long, variable.to_owned()))
-    };
-    command.get_arguments().filter_map(from_environment).collect()
+    let mut in_effect = Vec::new();
+    for argument in command.get_arguments() {
+        let Some(long) = argument.get_long() else { continue };
+        let Some(variable) = argument.get_env() else { continue };
+        let option = format!("--{long}");
+        let is_typed = words.iter().any(|word| option_name(&word.to_string_lossy()) == option);
+        if !is_typed && std::env::var_os(variable).is_some() {
+            in_effect.push(FromEnvironment { option, variable: variable.to_owned() });
+        }
+    }
+    in_effect
 }
 
 /// Says where the options in a usage error come from, if the user has not typed them.
-fn name_variables(error: &str, in_effect: &[(String, OsString)]) {
+fn name_variables(error: &str, in_effect: &[FromEnvironment]) {
     let problem = error.split("Usage:").next().unwrap_or_default();
-    for (option, variable) in in_effect {
+    for FromEnvironment { option, variable } in in_effect {
         if problem.split([' ', '\'', '\n']).any(|word| word == option) {
             note(format_args!("{option} is set by the environment variable {}.", variable.display()));
         }

@@ -1,4 +1,4 @@
-//! `version`: what programs of different versions have to agree on.
+//! `version`: what binaries of different releases have to agree on.
 
 use serde_json::json;
 use traitwire_schema::Catalogue;
@@ -53,7 +53,7 @@ impl Version {
             return Ok(0);
         }
         let fingerprint = Catalogue::new(&application().services[..]).map_err(Failure::new)?.fingerprint();
-        let range = |it: VersionInfo| json!({ "name": it.name, "oldest": it.oldest, "newest": it.newest });
+        let range = |info: VersionInfo| json!({ "name": info.name, "oldest": info.oldest, "newest": info.newest });
         let versions: Vec<_> = service.versions().into_iter().map(range).collect();
         print_line(json!({
             "version": application().version,

@@ -26,7 +26,8 @@ const LONG_PAUSE: Duration = Duration::from_secs(25);
 pub(super) struct Download {
     chunks: RpcStream<BackupChunk>,
     bytes_estimate: Option<u64>,
-    /// Set if the node sends pieces. It then keeps the backup until it is ended.
+    /// The node and its id of the backup, if each chunk is fetched with a call of its own instead of a stream. The node
+    /// then keeps the backup until it is ended.
     in_pieces: Option<(BackupStub, u64)>,
 }
 
@@ -39,6 +40,7 @@ pub(super) enum Interrupted {
 }
 
 impl Download {
+    /// Asks a node for a backup, and waits for the description in its first chunk.
     pub(super) async fn begin(client: RpcClient) -> RpcResult<(BackupReply, Self)> {
         let stub = BackupStub::new(client);
         let (mut chunks, in_pieces) = match stub.with(CallOptions::new().timeout(BEGIN_TIME)).download().await {
@@ -49,7 +51,8 @@ impl Download {
                     stub.with(CallOptions::new().header(header::CONNECTION, HeaderValue::from_static("keep-alive")));
                 let head = stub.begin().await?;
                 let in_pieces = Some((stub.clone(), head.backup));
-                (stream::generate(|chunks| async move { send_chunks(&stub, head, chunks).await }), in_pieces)
+                let chunks = stream::generate(|sender| async move { send_chunks(&stub, head, sender).await });
+                (chunks, in_pieces)
             }
             chunks => (chunks?, None),
         };
@@ -59,13 +62,21 @@ impl Download {
         Ok((head, Self { chunks, bytes_estimate, in_pieces }))
     }
 
+    /// Writes the rest of the backup to `out`, and checks it on the way.
     pub(super) async fn copy_to(self, out: impl Write + Send + 'static) -> Result<Summary, Interrupted> {
         let Self { chunks, bytes_estimate, in_pieces } = self;
-        let (progress, longest_write) = (progress(bytes_estimate), Duration::ZERO);
-        let copy = Tee { chunks, out, unread: Bytes::new(), progress, longest_write, interrupted: None };
+        let copy = Tee {
+            chunks,
+            out,
+            unread: Bytes::new(),
+            progress: progress(bytes_estimate),
+            longest_write: Duration::ZERO,
+            interrupted: None,
+        };
         let copied = tokio::task::spawn_blocking(|| copy.run()).await;
         if let Some((stub, backup)) = in_pieces {
-            let _forgotten_later = stub.end(EndBackupArgs { backup }).await;
+            // If this fails, the node forgets the backup by itself later.
+            let _ = stub.end(EndBackupArgs { backup }).await;
         }
         copied.map_err(|error| Interrupted::Output(Failure::new(error)))?
     }
@@ -80,9 +91,11 @@ async fn next(chunks: &mut RpcStream<BackupChunk>) -> RpcResult<Option<BackupChu
 struct Tee<W> {
     chunks: RpcStream<BackupChunk>,
     out: W,
+    /// The rest of the last chunk. The output has it already, and the reader that checks the file has not.
     unread: Bytes,
     progress: ProgressBar,
     longest_write: Duration,
+    /// Why a read has failed. [`Read`] can only return an `io::Error`, so the real reason waits here.
     interrupted: Option<Interrupted>,
 }
 
@@ -90,8 +103,15 @@ impl<W: Write> Tee<W> {
     fn run(mut self) -> Result<Summary, Interrupted> {
         let checked = Reader::open(&mut self).and_then(Reader::finish);
         self.progress.finish_and_clear();
-        let damaged = |error| RpcError::new(Code::DataLoss, format!("the backup was damaged in transit: {error}"));
-        checked.map_err(|error| self.interrupted.unwrap_or_else(|| Interrupted::Node(damaged(error))))
+        let error = match checked {
+            Ok(summary) => return Ok(summary),
+            Err(error) => error,
+        };
+        if let Some(interrupted) = self.interrupted {
+            return Err(interrupted);
+        }
+        let message = format!("the backup was damaged in transit: {error}");
+        Err(Interrupted::Node(RpcError::new(Code::DataLoss, message)))
     }
 
     /// Fills `unread`, unless the stream has ended.
@@ -102,16 +122,19 @@ impl<W: Write> Tee<W> {
             self.unread = chunk.data.0;
             self.progress.inc(self.unread.len() as u64);
             let began = Instant::now();
-            self.out.write_all(&self.unread).and_then(|()| self.out.flush()).map_err(|error| {
-                Interrupted::Output(match error.kind() {
-                    io::ErrorKind::BrokenPipe => write_failure(&error),
-                    _ => Failure::new(format!("cannot write the backup: {error}")),
-                })
-            })?;
+            self.out.write_all(&self.unread).map_err(output_failed)?;
+            self.out.flush().map_err(output_failed)?;
             self.longest_write = self.longest_write.max(began.elapsed());
         }
         Ok(())
     }
+}
+
+fn output_failed(error: io::Error) -> Interrupted {
+    Interrupted::Output(match error.kind() {
+        io::ErrorKind::BrokenPipe => write_failure(&error),
+        _ => Failure::new(format!("cannot write the backup: {error}")),
+    })
 }
 
 /// Decides whether a broken stream is the fault of the node or of a slow output.

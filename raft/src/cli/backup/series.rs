@@ -20,25 +20,46 @@ pub(super) fn name(time: SystemTime) -> String {
 
 /// The backups of a directory, oldest first. Files with other names are not part of the series.
 pub(in crate::cli) fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let shape = |name: &str| name.replace(|it: char| it.is_ascii_digit(), "0");
+    // The names of all backups are equal apart from their digits.
+    let shape = |name: &str| name.replace(|character: char| character.is_ascii_digit(), "0");
     files(directory, |file| shape(file) == shape(&name(UNIX_EPOCH)))
 }
 
-/// Deletes the oldest backups but `latest`, which stays even if the clock was set back.
+/// Deletes the oldest backups until `keep` are left. `latest` is always one of them, even if the clock was set back.
 pub(super) fn prune(directory: &Path, latest: &Path, keep: NonZeroUsize) -> io::Result<()> {
-    list(directory)?.iter().rev().filter(|file| *file != latest).skip(keep.get() - 1).try_for_each(fs::remove_file)
+    let backups = list(directory)?;
+    let others_newest_first = backups.iter().rev().filter(|file| *file != latest);
+    for file in others_newest_first.skip(keep.get() - 1) {
+        fs::remove_file(file)?;
+    }
+    Ok(())
 }
 
-/// Deletes what killed processes have left.
+/// Deletes the unfinished backups that killed processes have left.
 pub(super) fn remove_abandoned(directory: &Path) -> io::Result<()> {
-    let age = |file: &Path| file.metadata().ok()?.modified().ok()?.elapsed().ok();
-    let unfinished = files(directory, |file| file.starts_with(UNFINISHED))?;
-    unfinished.iter().filter(|file| age(file) > Some(ABANDONED_AFTER)).try_for_each(fs::remove_file)
+    for file in files(directory, |name| name.starts_with(UNFINISHED))? {
+        if time_since_modified(&file).is_some_and(|time| time > ABANDONED_AFTER) {
+            fs::remove_file(file)?;
+        }
+    }
+    Ok(())
 }
 
+fn time_since_modified(file: &Path) -> Option<Duration> {
+    let modified = file.metadata().ok()?.modified().ok()?;
+    modified.elapsed().ok()
+}
+
+/// The regular files of a directory whose names are wanted, sorted by name.
 fn files(directory: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<PathBuf>> {
-    let mut files = fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    files.retain(|file| file.file_name().and_then(|name| name.to_str()).is_some_and(&is_wanted) && file.is_file());
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let path = entry.path();
+        if entry.file_name().to_str().is_some_and(&is_wanted) && path.is_file() {
+            files.push(path);
+        }
+    }
     files.sort();
     Ok(files)
 }

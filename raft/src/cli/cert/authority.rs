@@ -1,5 +1,5 @@
-//! The authority in a folder, and its list of revoked certificates (RFC 5280, section 5). Both are in one file, which
-//! also has other authorities and their lists while the authority is being replaced.
+//! The certificate authority (CA) in a directory, and its list of revoked certificates (RFC 5280, section 5). Both are
+//! in one file, which also has other CAs and their lists while the CA is being replaced.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use crate::cli::failure::Failure;
 use crate::cli::files::replace;
 use crate::program_name::program_name;
 
-/// The authority whose key is in a folder.
+/// The CA whose key is in a directory.
 pub(super) struct Authority {
     pub(super) issuer: Issuer<'static, KeyPair>,
-    /// The cluster that it was created for, unless another program has created it.
+    /// The cluster that it was created for, unless another tool has created it.
     pub(super) cluster: Option<String>,
     /// Its name in DER, by which certificates and lists refer to it.
     name: Vec<u8>,
@@ -27,8 +27,9 @@ pub(super) struct Authority {
 }
 
 impl Authority {
-    pub(super) fn read(folder: &Path) -> Result<Self, Failure> {
-        let files = Files::for_authority(folder);
+    /// Reads the key, and picks the certificate that belongs to it from those in `ca.pem`.
+    pub(super) fn read(directory: &Path) -> Result<Self, Failure> {
+        let files = Files::for_authority(directory);
         let read = |path: &Path| {
             let cannot = |error| unusable(path, format!("{error}; create it with `{} cert ca`", program_name()));
             blocks(path, &std::fs::read(path).map_err(cannot)?)
@@ -42,10 +43,7 @@ impl Authority {
             return Err(unusable(&path, format!("it has no certificate for {key}: use both files of one CA")));
         };
         let issuer = Issuer::from_ca_cert_pem(&block.to_pem(), key).map_err(|error| unusable(&path, error))?;
-        let cluster = parse_x509_certificate(block.der()).ok().and_then(|(_, certificate)| {
-            let common_name = certificate.subject().iter_common_name().next()?.as_str().ok()?;
-            common_name.strip_prefix(AUTHORITY_PREFIX).map(str::to_owned)
-        });
+        let cluster = cluster_of(block);
         Ok(Self { issuer, cluster, name, path, blocks })
     }
 
@@ -62,6 +60,7 @@ impl Authority {
     /// Adds a certificate to the list, and returns the file with the list.
     pub(super) fn revoke(self, certificate: &Path) -> Result<PathBuf, Failure> {
         let mut serials = vec![self.serial(certificate)?];
+        // The new list replaces this CA's earlier one. All other blocks stay.
         let mut kept = String::new();
         for block in &self.blocks {
             match self.revoked_serials(block) {
@@ -85,7 +84,7 @@ impl Authority {
         Ok(self.path)
     }
 
-    /// The serial number of a certificate. Fails if the list of this authority would have no effect on it.
+    /// The serial number of a certificate. Fails if the list of this CA would have no effect on it.
     fn serial(&self, path: &Path) -> Result<Vec<u8>, Failure> {
         let bytes = std::fs::read(path).map_err(|error| unusable(path, error))?;
         let blocks = blocks(path, &bytes)?;
@@ -100,16 +99,25 @@ impl Authority {
         Ok(certificate.raw_serial().to_vec())
     }
 
-    /// The serial numbers in a block, if it is a list of this authority.
+    /// The serial numbers in a block, if it is a list of this CA.
     fn revoked_serials(&self, block: &Block) -> Option<Vec<Vec<u8>>> {
         let (_, list) = parse_x509_crl(block.der()).ok()?;
-        let serials = list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec());
-        (list.issuer().as_raw() == self.name).then(|| serials.collect())
+        if list.issuer().as_raw() != self.name {
+            return None;
+        }
+        Some(list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()).collect())
     }
 }
 
 fn blocks(path: &Path, content: &[u8]) -> Result<Vec<Block>, Failure> {
     pem::blocks(content).map_err(|error| unusable(path, error))
+}
+
+/// The cluster in the common name of a CA's certificate, if `cert ca` has created it.
+fn cluster_of(block: &Block) -> Option<String> {
+    let (_, certificate) = parse_x509_certificate(block.der()).ok()?;
+    let common_name = certificate.subject().iter_common_name().next()?.as_str().ok()?;
+    common_name.strip_prefix(AUTHORITY_PREFIX).map(str::to_owned)
 }
 
 /// The name in a block, if it is a certificate for this key.

@@ -33,8 +33,8 @@ use crate::storage::wal::{remains, truncate_at_damage};
 #[derive(clap::Args)]
 pub(crate) struct Recover {
     /// The data directory of the node.
-    #[arg(value_name = "DIR")]
-    folder: PathBuf,
+    #[arg(id = "folder", value_name = "DIR")]
+    directory: PathBuf,
     /// Confirm that the old cluster is given up.
     #[arg(long, conflicts_with = "skip_entry")]
     force_new_cluster: bool,
@@ -63,14 +63,19 @@ impl Recover {
             ));
         }
         if self.truncate_log {
-            keeping_owner(&self.folder, || self.truncate())?;
+            keeping_owner(&self.directory, || self.truncate())?;
         }
-        let recovered = keeping_owner(&self.folder, || service.recover(&self.folder)).map_err(Failure::new)?;
-        let Recovered { cluster, node, cluster_id_before, members_before, .. } = &recovered;
-        let Recovered { last_index, last_term, committed_index, cluster_id, snapshot, .. } = &recovered;
+        let recovered = keeping_owner(&self.directory, || service.recover(&self.directory)).map_err(Failure::new)?;
+        self.report(&recovered)
+    }
+
+    /// Prints what the new cluster has kept and lost.
+    fn report(&self, recovered: &Recovered) -> Result<u8, Failure> {
+        let Recovered { cluster, node, cluster_id_before, members_before, .. } = recovered;
+        let Recovered { last_index, last_term, committed_index, cluster_id, snapshot, .. } = recovered;
         if self.json {
             print_line(json!({
-                "data": self.folder.display().to_string(), "id": node, "cluster": cluster,
+                "data": self.directory.display().to_string(), "id": node, "cluster": cluster,
                 "cluster_id": cluster_id, "cluster_id_before": cluster_id_before, "members_before": members_before,
                 "last_index_before": last_index, "last_term_before": last_term,
                 "committed_index_before": committed_index, "revision": snapshot.last_index,
@@ -81,7 +86,7 @@ impl Recover {
         let members: Vec<_> = members_before.iter().map(ToString::to_string).collect();
         print_line(format_args!(
             "{}: node {node} of cluster `{}` now forms the new cluster {cluster_id}",
-            self.folder.display(),
+            self.directory.display(),
             Excerpt(cluster)
         ))?;
         let members = if members.is_empty() { "unknown".to_owned() } else { members.join(", ") };
@@ -97,16 +102,17 @@ impl Recover {
         Ok(0)
     }
 
+    /// Cuts the log at its damage, after copying the files that this changes.
     fn truncate(&self) -> Result<(), Failure> {
-        if remains(&RealDisk::view(&self.folder)).owner.is_none() {
+        if remains(&RealDisk::view(&self.directory)).owner.is_none() {
             let why = "has no log with an intact header: check the path, or restore a backup";
-            return Err(Failure::new(format!("{} {why}", self.folder.display())));
+            return Err(Failure::new(format!("{} {why}", self.directory.display())));
         }
-        let disk = RealDisk::new(&self.folder).map_err(Failure::new)?;
+        let disk = RealDisk::new(&self.directory).map_err(Failure::new)?;
         // A log is of no use without its snapshot.
         SnapshotScan::all(&disk).map_err(Failure::new)?;
-        let copies = self.folder.join(format!("damaged-log-{:08x}", fastrand::u32(..)));
-        let keep = |name: &str| copy_once(&self.folder.join(name), &copies);
+        let copies = self.directory.join(format!("damaged-log-{:08x}", fastrand::u32(..)));
+        let keep = |name: &str| copy_once(&self.directory.join(name), &copies);
         if let Some((file, offset)) = truncate_at_damage(&disk, keep).map_err(Failure::new)? {
             note(format_args!("dropped the log from byte {offset} of {} on", file.display()));
             note(format_args!("{} has the files as they were: delete it once the node works", copies.display()));
@@ -115,14 +121,14 @@ impl Recover {
     }
 
     fn skip(&self, index: u64) -> Result<u8, Failure> {
-        let command = keeping_owner(&self.folder, || skip_entry(&self.folder, index)).map_err(Failure::new)?;
+        let command = keeping_owner(&self.directory, || skip_entry(&self.directory, index)).map_err(Failure::new)?;
         if self.json {
-            print_line(json!({ "data": self.folder.display().to_string(), "skipped": index, "command": command }))?;
+            print_line(json!({ "data": self.directory.display().to_string(), "skipped": index, "command": command }))?;
             return Ok(0);
         }
         print_line(format_args!(
             "{}: the node will skip the command at index {index}: {}",
-            self.folder.display(),
+            self.directory.display(),
             Excerpt(&command)
         ))?;
         print_line("Do the same for every other node of the cluster before you start them")?;
@@ -137,5 +143,6 @@ fn copy_once(file: &Path, directory: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
         fs::copy(file, &copy)?;
     }
-    [copy.as_path(), directory].into_iter().try_for_each(|path| fs::File::open(path)?.sync_all())
+    fs::File::open(&copy)?.sync_all()?;
+    fs::File::open(directory)?.sync_all()
 }

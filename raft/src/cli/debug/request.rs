@@ -18,7 +18,10 @@ impl Request {
         self.endpoints.refuse_foreign()?;
         let mut failure = Failure::new("no node is given");
         for (url, client) in self.endpoints.in_one_cluster().await?.clients(None) {
-            let Err(error) = call(RsmStub::new(client)).await else { return Ok(0) };
+            let error = match call(RsmStub::new(client)).await {
+                Ok(()) => return Ok(0),
+                Err(error) => error,
+            };
             failure = Failure::new(format!("{url}: {error}"));
             if !matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded) {
                 break;

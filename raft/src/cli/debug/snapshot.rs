@@ -14,11 +14,15 @@ use crate::cli::output::print_line;
 use crate::rows::TablesHeader;
 use crate::services::raft::Membership;
 
-/// The years of dates have four digits.
+/// The year of an HTTP date has four digits, so times from this one on cannot be formatted.
 const YEAR_10000_MS: u64 = 253_402_300_800_000;
 
-/// The keys of the store, or the tables of a service.
-type Counted = (Option<u64>, Option<TablesHeader>);
+/// What was counted in a state.
+struct Counted {
+    /// The number of keys, if the application is the store.
+    keys: Option<u64>,
+    tables: Option<TablesHeader>,
+}
 
 /// Check and describe the file of a backup or a snapshot.
 ///
@@ -37,7 +41,7 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     pub(super) fn run(self, service: &dyn Service) -> Result<u8, Failure> {
-        let Contents { kind, state_bytes, state: (keys, tables) } = self.read(service).map_err(|error| {
+        let Contents { kind, state_bytes, state: Counted { keys, tables } } = self.read(service).map_err(|error| {
             let failure = Failure::new(format!("{}: {error}", self.file.display()));
             match error.offset() {
                 Some(offset) => failure.with("offset", offset),
@@ -76,7 +80,9 @@ impl Snapshot {
         print_line(format_args!("cluster id  {id}"))?;
         print_line(format_args!("revision    {index}, term {term}"))?;
         print_line(format_args!("members     {}", members(membership)))?;
-        keys.map_or(Ok(()), |keys| print_line(format_args!("keys        {keys}")))?;
+        if let Some(keys) = keys {
+            print_line(format_args!("keys        {keys}"))?;
+        }
         if let Some(tables) = tables {
             let part = if tables.is_full() { "" } else { "; the file has only the latest changes" };
             print_line(format_args!("rows        {}{part}", tables.totals().rows))?;
@@ -85,15 +91,15 @@ impl Snapshot {
         Ok(0)
     }
 
-    /// Checks the file, and counts its keys if the program has any.
+    /// Checks the file, and counts its keys if the application has any.
     fn read(&self, service: &dyn Service) -> Result<Contents<Counted>, BackupError> {
         let Some(count_keys) = application().extras.count_keys else {
             return Contents::read_with_head(&self.file, |state| {
-                service.check_state(state).map(|tables| (None, tables))
+                service.check_state(state).map(|tables| Counted { keys: None, tables })
             });
         };
         let Contents { kind, state_bytes, state } = count_keys(&self.file)?;
-        Ok(Contents { kind, state_bytes, state: (Some(state), None) })
+        Ok(Contents { kind, state_bytes, state: Counted { keys: Some(state), tables: None } })
     }
 }
 
@@ -105,6 +111,7 @@ fn date(time_ms: u64) -> String {
     }
 }
 
+/// Lists the members as `ID=URL`, or by their ids where no URL is known.
 fn members(membership: &Membership) -> String {
     let members = membership.nodes().into_iter().map(|id| {
         let member = membership.members.iter().find(|member| member.id == id);

@@ -1,7 +1,10 @@
 //! `generate kubernetes`: the manifests of a secured cluster.
 //!
 //! They are templates, so that the output keeps its comments. The parsers of the options admit no character that has a
-//! meaning within YAML's double quotes.
+//! meaning within YAML's double quotes, so no value needs escaping.
+//!
+//! The nodes share one certificate, because the pods of a `StatefulSet` mount the same Secrets. The command never
+//! creates a CA: a new one would lock out the clients of a running cluster.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -74,6 +77,7 @@ data:
   tls.key: <key>
 "#;
 
+/// What replaces each placeholder of a template.
 type Values = BTreeMap<&'static str, String>;
 
 /// Print the manifests of a secured cluster for Kubernetes.
@@ -136,8 +140,11 @@ impl Kubernetes {
         if self.nodes < 3 {
             note("traitwire: with fewer than three nodes, the cluster is unavailable whenever a pod restarts");
         }
-        let secrets = self.certs.as_deref().map(|directory| self.secrets(directory)).transpose()?;
-        Ok(secrets.unwrap_or_default() + &fill(include_str!("cluster.yaml"), &values))
+        let secrets = match &self.certs {
+            Some(directory) => self.secrets(directory)?,
+            None => String::new(),
+        };
+        Ok(secrets + &fill(include_str!("cluster.yaml"), &values))
     }
 
     fn name(&self) -> String {
@@ -145,7 +152,9 @@ impl Kubernetes {
     }
 
     fn values(&self) -> Values {
-        let (name, namespace, program) = (self.name(), &self.namespace, to_name(program_name()));
+        let name = self.name();
+        let namespace = &self.namespace;
+        let program = to_name(program_name());
         // The search path of a pod adds the cluster's domain, which is not always `cluster.local`.
         let url = |ordinal| format!("https://{name}-{ordinal}.{name}-peers.{namespace}.svc:{PORT}");
         let urls: Vec<_> = (0..self.nodes).map(url).collect();
@@ -171,6 +180,7 @@ impl Kubernetes {
         ])
     }
 
+    /// The specification of a claim for a volume.
     fn claim(&self, size: &str) -> String {
         let class = self.storage_class.as_ref().map(|class| format!("\nstorageClassName: \"{class}\""));
         let class = class.unwrap_or_default();
@@ -179,7 +189,9 @@ impl Kubernetes {
 
     /// Issues the certificates. All pods of a template mount the same Secrets, so the nodes share one.
     fn secrets(&self, directory: &Path) -> Result<String, Failure> {
-        let (name, namespace, cluster) = (self.name(), &self.namespace, cert::cluster_in(directory)?);
+        let name = self.name();
+        let namespace = &self.namespace;
+        let cluster = cert::cluster_in(directory)?;
         let hosts = [
             format!("*.{name}-peers.{namespace}.svc"),
             format!("{name}.{namespace}.svc.cluster.local"),
@@ -192,17 +204,21 @@ impl Kubernetes {
         ];
         let nodes = cert::create_for_nodes(directory, &cluster, &(1..=self.nodes).collect(), &hosts, cert::DAYS)?;
         let backup = cert::create(directory, &cluster, &Caller::Admin(format!("{name}-backup")), &[], cert::DAYS)?;
-        let secret = |(role, files): (&str, Files)| {
-            let mut values = self.values();
-            values.insert("role", role.to_owned());
-            let ca = Files::for_authority(directory).certificate;
-            for (key, path) in [("ca", ca), ("certificate", files.certificate), ("key", files.key)] {
-                let cannot = |error| Failure::new(format!("cannot read {}: {error}", path.display()));
-                values.insert(key, STANDARD.encode(std::fs::read(&path).map_err(cannot)?));
-            }
-            Ok(fill(SECRET, &values))
-        };
-        [("node", nodes), ("backup", backup)].into_iter().map(secret).collect()
+        let node_secret = self.secret(directory, "node", nodes)?;
+        let backup_secret = self.secret(directory, "backup", backup)?;
+        Ok(node_secret + &backup_secret)
+    }
+
+    /// The Secret with a certificate, its key, and the CA in `directory`.
+    fn secret(&self, directory: &Path, role: &str, files: Files) -> Result<String, Failure> {
+        let mut values = self.values();
+        values.insert("role", role.to_owned());
+        let ca = Files::for_authority(directory).certificate;
+        for (key, path) in [("ca", ca), ("certificate", files.certificate), ("key", files.key)] {
+            let cannot = |error| Failure::new(format!("cannot read {}: {error}", path.display()));
+            values.insert(key, STANDARD.encode(std::fs::read(&path).map_err(cannot)?));
+        }
+        Ok(fill(SECRET, &values))
     }
 }
 
@@ -210,7 +226,8 @@ impl Kubernetes {
 fn fill(template: &str, values: &Values) -> String {
     let mut filled = String::new();
     for mut line in template.split_inclusive('\n') {
-        let line_break = format!("\n{}", " ".repeat(line.len() - line.trim_start().len()));
+        let indentation = line.len() - line.trim_start().len();
+        let line_break = format!("\n{}", " ".repeat(indentation));
         while let Some((before, rest)) = line.split_once('<') {
             let (key, after) = rest.split_once('>').expect("the templates close each placeholder");
             filled.push_str(before);
@@ -224,73 +241,98 @@ fn fill(template: &str, values: &Values) -> String {
 
 /// Turns the name of a binary into one that Kubernetes accepts.
 fn to_name(program: &str) -> String {
-    let dashed = program.to_ascii_lowercase().replace(|it: char| !it.is_ascii_alphanumeric(), "-");
-    let kept: String = dashed.chars().skip_while(|it| !it.is_ascii_alphabetic()).take(NAME_BYTES_MAX).collect();
+    let dashed = program.to_ascii_lowercase().replace(|character: char| !character.is_ascii_alphanumeric(), "-");
+    let from_first_letter = dashed.chars().skip_while(|character| !character.is_ascii_alphabetic());
+    let kept: String = from_first_letter.take(NAME_BYTES_MAX).collect();
     name(kept.trim_end_matches('-')).unwrap_or_else(|_| "node".to_owned())
 }
 
 /// Whether a text is not empty, and has only letters, digits and these signs.
 fn consists_of(text: &str, signs: &str) -> bool {
-    !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
+    !text.is_empty() && text.chars().all(|character| character.is_ascii_alphanumeric() || signs.contains(character))
 }
 
+/// Checks one label of a DNS name.
 fn label(text: &str) -> Result<String, String> {
-    let is_valid = consists_of(text, "-") && text.trim_matches('-').to_ascii_lowercase() == text;
-    (is_valid && text.len() <= LABEL_BYTES_MAX)
-        .then(|| text.to_owned())
-        .ok_or_else(|| format!("write up to {LABEL_BYTES_MAX} lowercase letters and digits, with `-` between them"))
+    let has_valid_characters = consists_of(text, "-") && text.to_ascii_lowercase() == text;
+    let has_outer_dash = text.starts_with('-') || text.ends_with('-');
+    if !has_valid_characters || has_outer_dash || text.len() > LABEL_BYTES_MAX {
+        return Err(format!("write up to {LABEL_BYTES_MAX} lowercase letters and digits, with `-` between them"));
+    }
+    Ok(text.to_owned())
 }
 
+/// Checks the name of the Service, with which all other names begin.
 fn name(text: &str) -> Result<String, String> {
-    let is_valid = |name: &String| name.len() <= NAME_BYTES_MAX && name.starts_with(char::is_alphabetic);
-    label(text).ok().filter(is_valid).ok_or_else(|| {
-        format!("write up to {NAME_BYTES_MAX} lowercase letters and digits, with `-` between them and a letter first")
-    })
+    if label(text).is_err() || text.len() > NAME_BYTES_MAX || !text.starts_with(char::is_alphabetic) {
+        return Err(format!(
+            "write up to {NAME_BYTES_MAX} lowercase letters and digits, with `-` between them and a letter first"
+        ));
+    }
+    Ok(text.to_owned())
 }
 
+/// Checks the name of a Kubernetes object: labels with dots between them.
 fn object_name(text: &str) -> Result<String, String> {
-    text.split('.').try_for_each(|part| label(part).map(drop)).map(|()| text.to_owned())
+    for part in text.split('.') {
+        label(part)?;
+    }
+    Ok(text.to_owned())
 }
 
+/// Checks the name of a file, without a directory.
 fn plain_name(text: &str) -> Result<String, &'static str> {
-    let is_valid = consists_of(text, "._-:") && !text.starts_with('.');
-    is_valid.then(|| text.to_owned()).ok_or("write a name of letters, digits, `.`, `_`, `-` and `:`, not a path")
+    if !consists_of(text, "._-:") || text.starts_with('.') {
+        return Err("write a name of letters, digits, `.`, `_`, `-` and `:`, not a path");
+    }
+    Ok(text.to_owned())
 }
 
 fn image(text: &str) -> Result<String, &'static str> {
-    let is_valid = consists_of(text, "._-:/@[]") && !text.contains("://");
-    is_valid.then(|| text.to_owned()).ok_or("write the name of an image, such as example.com/shop:1.0")
+    if !consists_of(text, "._-:/@[]") || text.contains("://") {
+        return Err("write the name of an image, such as example.com/shop:1.0");
+    }
+    Ok(text.to_owned())
 }
 
+/// Checks a positive size with the unit `M`, `G`, `T`, `Mi`, `Gi` or `Ti`.
 fn size(text: &str) -> Result<String, &'static str> {
-    let number = text.strip_suffix('i').unwrap_or(text).strip_suffix(['M', 'G', 'T']).unwrap_or_default();
-    let is_decimal = number.chars().all(|it| it.is_ascii_digit() || it == '.');
-    let is_valid = is_decimal && number.parse().is_ok_and(|number: f64| number > 0.0);
-    is_valid.then(|| text.to_owned()).ok_or("write a size as Kubernetes does, such as 512Mi or 10Gi")
+    let without_i = text.strip_suffix('i').unwrap_or(text);
+    let number = without_i.strip_suffix(['M', 'G', 'T']).unwrap_or_default();
+    let is_decimal = number.chars().all(|character| character.is_ascii_digit() || character == '.');
+    let is_positive = number.parse().is_ok_and(|number: f64| number > 0.0);
+    if !is_decimal || !is_positive {
+        return Err("write a size as Kubernetes does, such as 512Mi or 10Gi");
+    }
+    Ok(text.to_owned())
 }
 
+/// Checks the schedule of a `CronJob`.
 fn schedule(text: &str) -> Result<String, &'static str> {
     let fields: Vec<_> = text.split_whitespace().collect();
     let is_valid = match fields[..] {
         [name] => SCHEDULE_NAMES.contains(&name),
-        ["@every", interval] => interval.starts_with(|it: char| it.is_ascii_digit()),
-        _ => fields.len() == CRON_FIELDS.len() && fields.iter().zip(CRON_FIELDS).all(is_cron_field),
+        ["@every", interval] => interval.starts_with(|character: char| character.is_ascii_digit()),
+        _ if fields.len() != CRON_FIELDS.len() => false,
+        _ => fields.iter().zip(CRON_FIELDS).all(|(field, (numbers, names))| is_cron_field(field, &numbers, names)),
     };
-    (is_valid && consists_of(text, " *,-/?@"))
-        .then(|| text.to_owned())
-        .ok_or("write minute, hour, day, month and weekday, such as '0 3 * * *', or a name such as @hourly")
+    if !is_valid || !consists_of(text, " *,-/?@") {
+        return Err("write minute, hour, day, month and weekday, such as '0 3 * * *', or a name such as @hourly");
+    }
+    Ok(text.to_owned())
 }
 
-/// Whether a field is a list of values and ranges, each with an optional step.
-fn is_cron_field((field, (numbers, names)): (&&str, (RangeInclusive<u8>, &str))) -> bool {
+/// Whether a field is a list of values and ranges, each with an optional step, such as `1,10-20/2`.
+fn is_cron_field(field: &str, numbers: &RangeInclusive<u8>, names: &str) -> bool {
     let is_value = |value: &str| match value.parse() {
         Ok(number) => numbers.contains(&number),
         Err(_) => names.split_whitespace().any(|name| name.eq_ignore_ascii_case(value)),
     };
     field.split(',').all(|item| {
         let (range, step) = item.split_once('/').unwrap_or((item, "1"));
-        step.parse().is_ok_and(|step: u8| step > 0)
-            && (matches!(range, "*" | "?") || range.splitn(2, '-').all(is_value))
+        let is_valid_step = step.parse().is_ok_and(|step: u8| step > 0);
+        let is_valid_range = matches!(range, "*" | "?") || range.splitn(2, '-').all(is_value);
+        is_valid_step && is_valid_range
     })
 }
 

@@ -18,6 +18,7 @@ pub(super) struct LineQueue {
 #[derive(Default)]
 struct State {
     queued: Vec<u8>,
+    /// Whether the thread has taken lines that it has yet to write.
     is_writing: bool,
     dropped: u64,
 }
@@ -47,20 +48,24 @@ impl LineQueue {
     /// Returns whether all lines were written in time.
     pub(super) fn flush(&self, wait_max: Duration) -> bool {
         let is_busy = |state: &mut State| state.is_writing || !state.queued.is_empty();
-        self.changed.wait_timeout_while(self.state.lock(), wait_max, is_busy).is_ok_and(|(_, wait)| !wait.timed_out())
+        let waited = self.changed.wait_timeout_while(self.state.lock(), wait_max, is_busy);
+        waited.is_ok_and(|(_, wait)| !wait.timed_out())
     }
 
+    /// The loop of the thread: writes the queued lines, and reports those that were dropped.
     fn write_to(&self, mut out: impl Write) {
         let mut reported = 0;
         loop {
             // Several nodes may share a pipe, which keeps only short writes in one piece.
             for line in self.take().split_inclusive(|byte| *byte == b'\n') {
-                let _nowhere_to_report = out.write_all(line);
+                // There is nowhere to report a failure.
+                let _ = out.write_all(line);
             }
-            let (dropped, has_room) = {
-                let state = self.state.lock();
-                (state.dropped, state.queued.len() < QUEUED_BYTES_MAX / 2)
-            };
+            let state = self.state.lock();
+            let dropped = state.dropped;
+            let has_room = state.queued.len() < QUEUED_BYTES_MAX / 2;
+            // The warning goes through this queue too, so it needs the lock and room for itself.
+            drop(state);
             if dropped > reported && has_room {
                 tracing::warn!(lines = dropped - reported, "dropped log lines, because standard error was not read");
                 reported = dropped;
@@ -68,11 +73,12 @@ impl LineQueue {
         }
     }
 
+    /// Waits until there are lines, and takes them all. Those of the last call count as written.
     fn take(&self) -> Vec<u8> {
         let mut state = self.state.lock();
         state.is_writing = false;
         self.changed.notify_all();
-        state = self.changed.wait_while(state, |it| it.queued.is_empty()).unwrap_or_else(PoisonError::into_inner);
+        state = self.changed.wait_while(state, |state| state.queued.is_empty()).unwrap_or_else(PoisonError::into_inner);
         state.is_writing = true;
         std::mem::take(&mut state.queued)
     }

@@ -29,7 +29,9 @@ const LEADER_TIME: Duration = Duration::from_secs(3);
 /// The members that a command calls. It learns of others from each list, because the given ones may leave.
 pub(super) struct Calls {
     endpoints: Endpoints,
+    /// The nodes of `--endpoints`.
     given: Vec<MembersStub>,
+    /// The members that lists have named, by their URLs.
     learned: BTreeMap<String, MembersStub>,
     /// The cluster whose members were learned.
     cluster_id: Option<ClusterId>,
@@ -70,16 +72,17 @@ impl Calls {
                 let left = self.limit.saturating_sub(began.elapsed());
                 let Ok(outcome) = timeout(left, call(stub)).await else {
                     self.may_have_acted = true;
-                    let late = || MemberErr::NoAnswer {
+                    let error = last.unwrap_or_else(|| MemberErr::NoAnswer {
                         message: "no answer in time".to_owned(),
                         submitted: true,
                         cause: None,
-                    };
-                    return Err(self.in_doubt(last.unwrap_or_else(late)));
+                    });
+                    return Err(self.in_doubt(error));
                 };
                 let error = match outcome {
+                    Ok(reply) => return Ok(reply),
                     Err(error) if is_worth_another(&error) => error,
-                    outcome => return outcome.map_err(|error| self.in_doubt(error)),
+                    Err(error) => return Err(self.in_doubt(error)),
                 };
                 self.may_have_acted |= error.may_be_submitted();
                 last = Some(error);
@@ -93,7 +96,8 @@ impl Calls {
         }
     }
 
-    /// Corrects an error that rules out any effect: it does not speak for earlier attempts without an answer.
+    /// Makes an error say that the outcome is unknown, if an earlier attempt without an answer may have taken effect.
+    /// By itself, the error describes only the last attempt.
     fn in_doubt(&self, error: MemberErr) -> MemberErr {
         match error {
             MemberErr::NoAnswer { message, cause, .. } if self.may_have_acted => {
@@ -119,25 +123,37 @@ impl Calls {
         let mut asked: FuturesUnordered<_> =
             stubs.zip(0..).map(|((stub, source), place)| ask(stub, source, PAUSE * place)).collect();
         let began = Instant::now();
+        // The result if no node that knows the leader answers in time: a list if there is any, else the last error.
         let mut best = Err(RpcError::deadline_exceeded("no answer in time").not_executed().into());
         loop {
-            let end = began + self.limit.min(if best.is_ok() { LEADER_TIME } else { ANSWER_TIME });
+            let patience = if best.is_ok() { LEADER_TIME } else { ANSWER_TIME };
+            let end = began + self.limit.min(patience);
             let Ok(Some((answer, stub, source))) = timeout_at(end, asked.next()).await else {
                 return best.map_err(|error| self.in_doubt(error));
             };
-            match (answer, source) {
-                (Ok(list), _) if source == Source::Given || list.cluster_id == self.cluster_id => {
-                    asked.extend(self.learn(&list).into_iter().map(|stub| ask(stub, Source::Learned, PAUSE)));
+            match answer {
+                Ok(list) if source == Source::Given || list.cluster_id == self.cluster_id => {
+                    for new_member in self.learn(&list) {
+                        asked.push(ask(new_member, Source::Learned, PAUSE));
+                    }
                     if list.leader.is_some() {
                         return Ok(list);
                     }
+                    // A node that waits to be added lists no members, which must not replace a real list.
                     if best.is_err() || !list.members.is_empty() {
                         best = Ok(list);
                     }
                 }
-                (Err(error), Source::Given) if !is_worth_another(&error) => return Err(error),
-                (Err(error), Source::Given) => best = best.or(Err(error)),
-                (Ok(_), _) | (Err(_), Source::Learned) => {}
+                Err(error) if source == Source::Given => {
+                    if !is_worth_another(&error) {
+                        return Err(error);
+                    }
+                    if best.is_err() {
+                        best = Err(error);
+                    }
+                }
+                // A learned URL has led to another cluster, or nowhere.
+                Ok(_) | Err(_) => {}
             }
             asked.push(ask(stub, source, PAUSE));
         }
@@ -191,15 +207,22 @@ pub(super) fn failure(error: MemberErr) -> Failure {
         | MemberErr::Unsuitable { .. } => REFUSED,
     };
     let executed = if error.may_be_submitted() { "unknown" } else { "no" };
-    let failure = Failure::with_code(exit_code, message).with("executed", executed);
+    let mut failure = Failure::with_code(exit_code, message).with("executed", executed);
+    // Serde writes a variant without fields as `"code"`, and any other as `{"code": fields}`.
     let (code, fields) = match serde_json::to_value(&error) {
         Ok(Value::String(code)) => (code, Value::Null),
         Ok(Value::Object(object)) => object.into_iter().next().unwrap_or_default(),
         // These variants are never sent: the server belongs to no cluster, or denies the call.
         Ok(_) | Err(_) => (RpcError::from(error.clone()).code().as_str().to_owned(), Value::Null),
     };
-    let fields = fields.as_object().cloned().unwrap_or_default();
-    // The error object already has a message.
-    let fields = fields.into_iter().filter(|(name, _)| name != "message");
-    fields.fold(failure.with("code", code), |failure, (name, value)| failure.with(&name, value))
+    failure = failure.with("code", code);
+    if let Value::Object(fields) = fields {
+        for (name, value) in fields {
+            // The error object already has a message.
+            if name != "message" {
+                failure = failure.with(&name, value);
+            }
+        }
+    }
+    failure
 }

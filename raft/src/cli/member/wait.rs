@@ -34,12 +34,12 @@ pub(super) struct Wait {
     id: NodeId,
     awaited: Awaited,
     time: Duration,
-    progress: Progress,
+    progress: CatchUpDisplay,
 }
 
 impl Wait {
     pub(super) fn new(id: NodeId, awaited: Awaited, time: Duration) -> Self {
-        Self { id, awaited, time, progress: Progress::new() }
+        Self { id, awaited, time, progress: CatchUpDisplay::default() }
     }
 
     /// Waits until the change is complete, and returns the member.
@@ -56,6 +56,7 @@ impl Wait {
                         return Ok(member.clone());
                     }
                     Some(member) => self.progress.show(self.id, list, member),
+                    // Only the leader's own list counts here, since that of another node may be behind.
                     None if was_seen && list.leader == Some(list.node) => {
                         self.progress.finish();
                         let message = format!("node {} was removed before the change was complete", self.id);
@@ -84,6 +85,7 @@ impl Wait {
     }
 
     fn is_complete(&self, list: &MemberList, member: &MemberInfo) -> bool {
+        // In a joint configuration, the change of the voters is still under way.
         let votes = matches!(member.role, MemberRole::Leader | MemberRole::Voter) && !list.joint;
         match self.awaited {
             Awaited::Member => true,
@@ -93,17 +95,15 @@ impl Wait {
     }
 }
 
-/// Shows a bar on a terminal, and prints lines elsewhere.
-struct Progress {
+/// Shows how a node catches up: as a bar on a terminal, and as lines elsewhere.
+#[derive(Default)]
+struct CatchUpDisplay {
     bar: Option<ProgressBar>,
+    /// The last line, and when it was printed.
     printed: Option<(Instant, String)>,
 }
 
-impl Progress {
-    fn new() -> Self {
-        Self { bar: None, printed: None }
-    }
-
+impl CatchUpDisplay {
     fn show(&mut self, id: NodeId, list: &MemberList, member: &MemberInfo) {
         let behind = member.behind.unwrap_or(0);
         let text = if list.joint {
@@ -114,19 +114,30 @@ impl Progress {
             format!("node {id} is catching up: {behind} {} behind", if behind == 1 { "entry" } else { "entries" })
         };
         if io::stderr().is_terminal() {
-            let style = ProgressStyle::with_template("{spinner} [{elapsed}] {bar:30} {msg}");
-            let bar = self.bar.get_or_insert_with(|| {
-                let bar = ProgressBar::new(behind.max(1));
-                // An invalid template leaves the bar as it is.
-                if let Ok(style) = style { bar.with_style(style) } else { bar }
-            });
-            let length = bar.length().unwrap_or(1).max(behind);
-            bar.set_length(length);
-            bar.set_position(length - behind);
-            bar.set_message(text);
-            bar.tick();
-            return;
+            self.update_bar(behind, text);
+        } else {
+            self.print_if_due(text);
         }
+    }
+
+    fn update_bar(&mut self, behind: u64, text: String) {
+        let bar = self.bar.get_or_insert_with(|| {
+            let bar = ProgressBar::new(behind.max(1));
+            match ProgressStyle::with_template("{spinner} [{elapsed}] {bar:30} {msg}") {
+                Ok(style) => bar.with_style(style),
+                Err(_) => bar,
+            }
+        });
+        // The whole bar stands for the most entries that the node has been behind.
+        let length = bar.length().unwrap_or(1).max(behind);
+        bar.set_length(length);
+        bar.set_position(length - behind);
+        bar.set_message(text);
+        bar.tick();
+    }
+
+    /// Prints the first line at once, and later ones if they differ and [`PRINT_EVERY`] has passed.
+    fn print_if_due(&mut self, text: String) {
         let is_due = self.printed.as_ref().is_none_or(|(at, last)| at.elapsed() >= PRINT_EVERY && *last != text);
         if is_due {
             note(&text);

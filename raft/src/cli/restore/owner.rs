@@ -12,18 +12,29 @@ const ROOT: u32 = 0;
 /// Runs `write`, and then gives root's files in `data` to the user who owned that directory, or its parent if it is
 /// new.
 pub(in crate::cli) fn keeping_owner<T, E>(data: &Path, write: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
-    let owner =
-        std::path::absolute(data).ok().and_then(|data| data.ancestors().take(2).find_map(|it| fs::metadata(it).ok()));
+    let owner = metadata_or_that_of_parent(data);
     let written = write()?;
-    if let Some(owner) = owner.filter(|owner| owner.uid() != ROOT)
+    if let Some(owner) = owner
+        && owner.uid() != ROOT
         && let Err(error) = give(data, &owner)
     {
-        let (data, user) = (data.display(), owner.uid());
+        let data = data.display();
+        let user = owner.uid();
         note(format_args!("cannot give {data} to user {user} ({error}): check that the node's user owns its files"));
     }
     Ok(written)
 }
 
+fn metadata_or_that_of_parent(path: &Path) -> Option<Metadata> {
+    let path = std::path::absolute(path).ok()?;
+    match fs::metadata(&path) {
+        Ok(metadata) => Some(metadata),
+        Err(_) => fs::metadata(path.parent()?).ok(),
+    }
+}
+
+/// Gives root's files in `data` to the user and the group of `owner`.
+///
 /// Works on descriptors and follows no links, with which the user could obtain other files of root.
 #[cfg(target_os = "linux")]
 fn give(data: &Path, owner: &Metadata) -> io::Result<()> {
@@ -39,11 +50,14 @@ fn give(data: &Path, owner: &Metadata) -> io::Result<()> {
             for entry in fs::read_dir(path)? {
                 let entry = entry?;
                 if entry.file_name() != "lost+found" && !entry.file_type()?.is_symlink() {
-                    give_tree(&openat(file, entry.file_name(), FLAGS, Mode::empty())?.into(), &entry.path(), owner)?;
+                    let child = File::from(openat(file, entry.file_name(), FLAGS, Mode::empty())?);
+                    give_tree(&child, &entry.path(), owner)?;
                 }
             }
         }
-        if metadata.uid() == ROOT && (metadata.is_dir() || metadata.nlink() == 1) {
+        // A file with another hard link may be one of root's from elsewhere.
+        let is_only_here = metadata.is_dir() || metadata.nlink() == 1;
+        if metadata.uid() == ROOT && is_only_here {
             std::os::unix::fs::fchown(file, Some(owner.uid()), Some(owner.gid()))?;
         }
         Ok(())
@@ -52,12 +66,13 @@ fn give(data: &Path, owner: &Metadata) -> io::Result<()> {
     // The directory itself may be a link to one that the user already owns.
     let mut directory = File::open(data)?;
     if directory.metadata()?.uid() != owner.uid() {
+        // Otherwise it must not be a link. `components` removes a trailing slash, with which one would be followed.
         directory = openat(CWD, data.components().as_path(), FLAGS, Mode::empty())?.into();
     }
     give_tree(&directory, data, owner)
 }
 
-/// Other systems only get the advice.
+/// On other systems nothing is changed. This fails if root owns a file, so that the user gets the advice.
 #[cfg(not(target_os = "linux"))]
 fn give(data: &Path, _owner: &Metadata) -> io::Result<()> {
     let is_of_root = |entry: fs::DirEntry| entry.metadata().is_ok_and(|metadata| metadata.uid() == ROOT);

@@ -43,7 +43,7 @@ impl Survey {
 
     /// The node that leads in the latest term, if it has answered.
     pub(super) fn leader(&self) -> Option<&OverviewReply> {
-        self.nodes().filter(|it| it.status.leader == Some(it.status.id)).max_by_key(|it| it.status.term)
+        self.nodes().filter(|node| node.status.leader == Some(node.status.id)).max_by_key(|node| node.status.term)
     }
 
     /// Whether there may be members that were not asked.
@@ -64,29 +64,56 @@ fn node(answer: &RpcResult<Answer>) -> Option<&OverviewReply> {
     }
 }
 
+/// Whether an answer is final. Behind a load balancer, another node may know the leader if this one does not.
+fn is_conclusive(answer: &Answer) -> bool {
+    match answer {
+        Answer::Node(node) => node.status.leader.is_some(),
+        Answer::Memory => true,
+    }
+}
+
+/// Whether a member was among the given servers: it has answered with its id, or something else has happened at its
+/// URL.
+fn was_asked(answers: &[(String, RpcResult<Answer>)], id: NodeId, url: &str) -> bool {
+    answers.iter().any(|(asked_url, answer)| match node(answer) {
+        Some(node) => node.status.id == id,
+        None => asked_url == url,
+    })
+}
+
 impl Status {
+    /// Asks the given servers, lets one of them list the members, and then asks the members that are still missing.
     pub(super) async fn survey(&self) -> Survey {
         let given: Vec<_> = self.endpoints.clients(None).map(|(url, client)| (url, client.with(closing()))).collect();
-        let knows_leader = |answer: &Answer| !matches!(answer, Answer::Node(node) if node.status.leader.is_none());
-        let asked = given
-            .iter()
-            .map(|(url, client)| async move { (url.clone(), self.best(|| self.ask(client), knows_leader).await) });
-        let mut answers = join_all(asked).await;
-        let nodes = given.iter().zip(&answers).filter_map(|((_, client), (_, it))| Some((client, &node(it)?.status)));
-        let Some((relay, list)) = self.list(nodes.collect()).await else { return Survey { answers, list: None } };
-        let others = list.members.iter().filter_map(|member| Some((member.id, member.url.as_ref()?)));
-        let others = others.filter(|(id, own_url)| {
-            !answers.iter().any(|(url, answer)| node(answer).map_or(url == *own_url, |node| node.status.id == *id))
+        let asked = given.iter().map(|(url, client)| async move {
+            let answer = self.best(|| self.ask(client), is_conclusive).await;
+            (url.clone(), answer)
         });
-        let (relay, members) = (&relay, &list);
-        let asked =
-            others.map(|(id, url)| async move { (url.clone(), self.ask_member(id, url, relay, members).await) });
-        let others = join_all(asked).await;
-        answers.extend(others);
+        let mut answers = join_all(asked).await;
+
+        let mut nodes = Vec::new();
+        for ((_, client), (_, answer)) in given.iter().zip(&answers) {
+            if let Some(node) = node(answer) {
+                nodes.push((client, &node.status));
+            }
+        }
+        let Some((relay, list)) = self.list(nodes).await else { return Survey { answers, list: None } };
+
+        let mut asked = Vec::new();
+        for member in &list.members {
+            if let Some(url) = &member.url
+                && !was_asked(&answers, member.id, url)
+            {
+                let answer = self.ask_member(member.id, url, &relay, &list);
+                asked.push(async move { (url.clone(), answer.await) });
+            }
+        }
+        answers.extend(join_all(asked).await);
         Survey { answers, list: Some(list) }
     }
 
-    /// The members, and the server that has listed them.
+    /// The members, and the server that has listed them. Nodes that know a leader are asked first, and an empty list is
+    /// returned only if there is no other.
     async fn list(&self, mut nodes: Vec<(&RpcClient, &StatusReply)>) -> Option<(RsmStub, MemberList)> {
         nodes.sort_by_key(|(_, status)| status.leader.is_none());
         let mut empty = None;
@@ -103,6 +130,7 @@ impl Status {
         empty
     }
 
+    /// Asks a server for its status. One that lacks the method keeps its state in memory.
     async fn ask(&self, client: &RpcClient) -> RpcResult<Answer> {
         match OverviewReply::fetch(&RsmStub::new(client.clone()), self.probe_ms()).await {
             Ok(node) => Ok(Answer::Node(Box::new(node))),
@@ -126,26 +154,33 @@ impl Status {
         };
         let relayed = pin!(self.best(relayed, |_| true));
         // From this machine, the member's URL may lead to another server.
-        let is_member = |node: &OverviewReply| (node.status.id, node.status.cluster_id) == (id, list.cluster_id);
-        let answers = match select(direct, relayed).await {
-            Either::Left((first, _)) | Either::Right((first, _)) if node(&first).is_some_and(is_member) => {
-                return first;
-            }
+        let is_from_member = |answer: &RpcResult<Answer>| {
+            node(answer).is_some_and(|node| node.status.id == id && node.status.cluster_id == list.cluster_id)
+        };
+        let (direct, relayed) = match select(direct, relayed).await {
+            Either::Left((first, _)) | Either::Right((first, _)) if is_from_member(&first) => return first,
             Either::Left((direct, relayed)) => (direct, relayed.await),
             Either::Right((relayed, direct)) => (direct.await, relayed),
         };
-        match answers {
-            (direct, _) if node(&direct).is_some_and(is_member) => direct,
-            (_, Ok(relayed)) => Ok(relayed),
-            (_, Err(error)) if error.code() == Code::FailedPrecondition => {
+        if is_from_member(&direct) {
+            return direct;
+        }
+        match relayed {
+            Ok(relayed) => Ok(relayed),
+            // With this code, the relay says that the member does not answer it either.
+            Err(error) if error.code() == Code::FailedPrecondition => {
                 Err(RpcError::unavailable(error.message().to_owned()))
             }
-            (direct, Err(_)) => direct,
+            Err(_) => direct,
         }
     }
 
+    /// How long a node may take to probe its peers. Only `--strict` asks for that.
     fn probe_ms(&self) -> Option<u32> {
-        self.strict.then(|| u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX))
+        if !self.strict {
+            return None;
+        }
+        Some(u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX))
     }
 
     /// The first good answer to a request, or else the first answer, or else the first error. A load balancer may pick
@@ -155,18 +190,21 @@ impl Status {
         ask: impl Fn() -> F,
         is_good: impl Fn(&T) -> bool,
     ) -> RpcResult<T> {
-        let (ask, attempts) = (&ask, if self.endpoints.urls().count() == 1 { ATTEMPTS_MAX } else { 1 });
+        let attempts = if self.endpoints.urls().count() == 1 { ATTEMPTS_MAX } else { 1 };
+        let ask = &ask;
         let attempt = |number| async move {
             sleep(ATTEMPT_INTERVAL * number).await;
             self.in_time(ask()).await
         };
-        let (mut running, mut ended): (FuturesUnordered<_>, _) = ((0..attempts).map(attempt).collect(), Vec::new());
+        let mut running: FuturesUnordered<_> = (0..attempts).map(attempt).collect();
+        let mut ended = Vec::new();
         while let Some(answer) = running.next().await {
             if answer.as_ref().is_ok_and(&is_good) {
                 return answer;
             }
             ended.push(answer);
         }
+        // Answers sort before errors, and the first of equals wins.
         ended.into_iter().min_by_key(Result::is_err).expect("there was an attempt")
     }
 

@@ -1,4 +1,4 @@
-//! Variables that look like settings of this program, and are none.
+//! Variables that look like settings of this application, but belong to no option.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,17 +10,17 @@ use traitwire_schema::{nearest, resembles};
 use super::command;
 use crate::cli::application::{application, variable_prefix};
 
-/// Kubernetes sets variables that begin with these for a service with the name of the program.
+/// Kubernetes sets variables that begin with these for a service with the name of the binary.
 const OF_KUBERNETES: [&str; 2] = ["PORT", "SERVICE_"];
-/// The variables without which a node founds a cluster of its own, or uses another folder.
+/// The variables without which a node bootstraps a cluster of its own, or uses another directory.
 const VITAL: [&str; 3] = ["PEERS", "JOIN", "DATA"];
 
 /// A variable that no option has.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::cli) struct Unknown {
-    /// Its name, like the next one without the prefix.
+    /// Its name without the prefix.
     name: String,
-    /// The known variable that was probably meant.
+    /// The known variable that was probably meant, also without the prefix.
     pub(in crate::cli) meant: Option<String>,
 }
 
@@ -28,6 +28,7 @@ pub(in crate::cli) struct Unknown {
 pub(in crate::cli) fn unknown() -> Vec<Unknown> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let mut names = names.filter_map(|name| Some(without_prefix(&name)?.to_owned())).peekable();
+    // Without such variables, the command line need not be built again.
     if names.peek().is_none() {
         return Vec::new();
     }
@@ -40,12 +41,16 @@ fn without_prefix(variable: &str) -> Option<&str> {
     variable.strip_prefix(&variable_prefix())?.strip_prefix('_')
 }
 
+/// Adds the variables of a command and of all its subcommands to `known`.
 fn collect(command: &Command, known: &mut BTreeSet<String>) {
     let variables = command.get_arguments().filter_map(|option| without_prefix(option.get_env()?.to_str()?));
     known.extend(variables.map(str::to_owned));
-    command.get_subcommands().for_each(|command| collect(command, known));
+    for subcommand in command.get_subcommands() {
+        collect(subcommand, known);
+    }
 }
 
+/// Describes a variable, or returns `None` if it is known or Kubernetes has set it.
 fn judge(name: String, known: &BTreeSet<String>) -> Option<Unknown> {
     // A service such as `traitwire-peers` gives `TRAITWIRE_PEERS_PORT`.
     let is_of_kubernetes =
@@ -62,7 +67,10 @@ impl fmt::Display for Unknown {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = variable_prefix();
         write!(f, "the variable {prefix}_{} is unknown", Excerpt(&self.name))?;
-        self.meant.as_ref().map_or(Ok(()), |meant| write!(f, "; did you mean {prefix}_{meant}?"))
+        if let Some(meant) = &self.meant {
+            write!(f, "; did you mean {prefix}_{meant}?")?;
+        }
+        Ok(())
     }
 }
 
