@@ -1,4 +1,11 @@
-//! The state of the key-value service: the keys, their order, the leases, and the latest changes for watchers.
+//! The state of the key-value service: the keys, their order, the leases, and the latest changes for watchers. The
+//! single server and the nodes of a cluster share this implementation of [`Kv`].
+//!
+//! - Revisions only grow, also across restores from a backup.
+//! - The version of a key grows with each put, and begins again only after the key was removed.
+//! - A lease expires by log time, which the leader writes into its entries, never by the clock of a node. So every node
+//!   expires it at the same entry. One timer expires all leases; `kv_raft/old_leases.rs` does that until a cluster has
+//!   version 3.
 
 mod change;
 mod events;
@@ -36,12 +43,18 @@ const KEY_OVERHEAD_BYTES: usize = 96;
 /// Longer keys are not prefetched. This bounds the work for calls that have not been checked yet.
 const PREFETCHED_KEY_BYTES_MAX: usize = 256;
 
-/// From this version of the service on, a timer ends the leases.
+/// From this version of the service on, a lease has at most [`LEASE_KEYS_MAX`] keys.
+const LEASE_KEYS_LIMIT_VERSION: u32 = 2;
+
+/// From this version on, a timer expires the leases.
 pub(crate) const LEASE_TIMER_VERSION: u32 = 3;
 
-/// From this version on, a command ends expired leases only until it has removed this many leases and keys. The others
+/// From this version on, a command expires leases only until it has removed [`TURN_ITEMS`] leases and keys. The others
 /// last until their turn.
 const LEASE_TURNS_VERSION: u32 = 4;
+
+/// Bounds the work that expired leases add to one command. The keys of a lease always go together, so the last lease
+/// of a turn can exceed this.
 const TURN_ITEMS: usize = 1_000;
 
 /// The state that every node has.
@@ -61,8 +74,9 @@ pub struct KvState {
     escape_bytes: u64,
     /// The revision of the last command.
     revision: u64,
-    /// Not a part of the state: what this node reports to watchers, and what the current command adds to it.
+    /// What this node reports to watchers. It is not a part of the replicated state.
     events: Arc<Events>,
+    /// The changes of the current command, which are added to `events` together when it has finished.
     changes: Vec<Event>,
 }
 
@@ -89,8 +103,9 @@ impl KvState {
 
     /// The keys in these ranges, or all keys if there are none. `None` if they have more than `bytes_max`.
     pub(crate) fn few_keys(&self, ranges: &[KeyRange], bytes_max: usize) -> Option<BTreeMap<&str, Found<'_>>> {
-        let (all, mut keys, mut bytes) = ([KeyRange::default()], BTreeMap::new(), 0);
-        for range in if ranges.is_empty() { &all } else { ranges } {
+        let mut keys = BTreeMap::new();
+        let mut bytes = 0;
+        for range in watchers::or_all(ranges) {
             for key in self.names_in(range, None) {
                 let found = self.store.find(key)?;
                 bytes += KEY_OVERHEAD_BYTES + key.len() + found.value.len();
@@ -134,8 +149,10 @@ impl KvState {
             lease: Option<u64>,
         }
         let is_shorter = |put: Put| {
-            self.store.get(&put.key).is_some_and(|(value, _)| json_bytes(&put.value) < json_bytes(value))
-                && put.lease.is_none_or(|_| self.leases.lease_of(&put.key).is_some())
+            let Some((current, _)) = self.store.get(&put.key) else { return false };
+            // A key with a lease takes more space than one without.
+            let gains_lease = put.lease.is_some() && self.leases.lease_of(&put.key).is_none();
+            json_bytes(&put.value) < json_bytes(current) && !gains_lease
         };
         let is_put = |operation: &Operation| matches!(operation, Operation::Put { .. });
         let has_no_puts = |txn: Txn| !txn.then.iter().chain(&txn.otherwise).any(is_put);
@@ -156,26 +173,30 @@ impl KvState {
         self.leases.keys_of(lease)
     }
 
-    /// Carries out a command, and reports its changes. Expired leases end first, on every node alike.
+    /// Runs a command, and reports its changes. Expired leases are removed first, on every node alike.
     fn command<T>(&mut self, cx: &ApplyContext, run: impl FnOnce(&mut Self) -> T) -> T {
         self.command_after_leases(cx, |state, _| run(state))
     }
 
-    /// The same for a command that wants to know how many leases have ended.
+    /// Like [`command`](Self::command), but `run` also gets the number of leases that have just expired.
     fn command_after_leases<T>(&mut self, cx: &ApplyContext, run: impl FnOnce(&mut Self, u64) -> T) -> T {
-        let first_due = self.leases.next_due_ms();
-        let ended = self.end_due_leases(cx);
-        let done = run(self, ended);
+        let due_before = self.leases.next_due_ms();
+        self.revision = cx.revision();
+        let expired = self.expire_due_leases(cx);
+        let reply = run(self, expired);
         self.events.add(&mut self.changes);
-        if self.leases.next_due_ms() != first_due || ended > 0 {
+        // If leases have expired, the timer may have just run. It is needed again even if the next lease is due at the
+        // same time, as when a turn has left some behind.
+        if self.leases.next_due_ms() != due_before || expired > 0 {
             self.set_lease_timer(cx);
         }
-        done
+        reply
     }
 
+    /// Sets the timer to when the first lease is due, or cancels it if there is no lease.
     fn set_lease_timer(&self, cx: &ApplyContext) {
         if cx.version() >= LEASE_TIMER_VERSION {
-            // The released methods take the plain context.
+            // The released methods of `Kv` take the plain context, which has no typed timers.
             cx.lend(|cx: &KvContext| match self.next_lease_due() {
                 Some(due) => cx.timer("leases").at(due).end_leases(),
                 None => cx.timer("leases").cancel(),
@@ -183,20 +204,23 @@ impl KvState {
         }
     }
 
-    fn end_due_leases(&mut self, cx: &ApplyContext) -> u64 {
-        self.revision = cx.revision();
-        let (mut ended, mut items) = (0, 0);
-        while let Some(lease) = self.leases.first_due(millis(cx))
-            && (items < TURN_ITEMS || cx.version() < LEASE_TURNS_VERSION)
-        {
-            items += 1 + self.leases.key_count(lease).unwrap_or(0);
-            self.end_lease(lease);
-            ended += 1;
+    /// Removes expired leases with their keys, for one turn. Returns the number of those leases.
+    fn expire_due_leases(&mut self, cx: &ApplyContext) -> u64 {
+        let mut expired = 0;
+        let mut removed_items = 0;
+        while let Some(lease) = self.leases.first_due(log_time_ms(cx)) {
+            if removed_items >= TURN_ITEMS && cx.version() >= LEASE_TURNS_VERSION {
+                break;
+            }
+            removed_items += 1 + self.leases.key_count(lease).unwrap_or(0);
+            self.remove_lease(lease);
+            expired += 1;
         }
-        ended
+        expired
     }
 
-    fn end_lease(&mut self, lease: u64) -> bool {
+    /// Removes a lease with its keys. Returns whether it existed.
+    fn remove_lease(&mut self, lease: u64) -> bool {
         let Some(keys) = self.leases.remove(lease) else { return false };
         for key in keys {
             self.remove(&key);
@@ -206,7 +230,12 @@ impl KvState {
 
     /// A key, unless its lease has expired and the next command is certain to remove it.
     fn find(&self, cx: &ApplyContext, key: &str) -> Option<Found<'_>> {
-        self.store.find(key).filter(|_| cx.version() >= LEASE_TURNS_VERSION || !self.leases.is_over(key, millis(cx)))
+        let found = self.store.find(key)?;
+        // With turns, an expired lease may outlast the next command. A key that a query has hidden would then be back.
+        if cx.version() < LEASE_TURNS_VERSION && self.leases.has_expired_lease(key, log_time_ms(cx)) {
+            return None;
+        }
+        Some(found)
     }
 
     /// The version of a key; 0 if it does not exist.
@@ -214,17 +243,24 @@ impl KvState {
         self.store.get(key).map_or(0, |(_, version)| version)
     }
 
-    fn write(&mut self, key: &str, value: &str, version: Version, lease: Option<u64>) -> PutReply {
+    /// Writes a key if it has the `expected` version, and updates everything that is derived from the keys.
+    fn write(&mut self, key: &str, value: &str, expected: Version, lease: Option<u64>) -> PutReply {
         let Self { store, changes, revision, sum, escape_bytes, .. } = self;
-        let (version, result) = store.put_at(*revision, key, value, version, |previous| {
-            changes.push(Event::new(*revision, key, version + 1, [Some(value), previous]));
-            let before = previous.map_or(0, |previous| record_hash(key, previous, version));
-            *sum = sum.wrapping_sub(before).wrapping_add(record_hash(key, value, version + 1));
-            *escape_bytes += escapes(value) + if previous.is_none() { escapes(key) } else { 0 };
-            *escape_bytes -= previous.map_or(0, escapes);
+        let (version, result) = store.put_at(*revision, key, value, expected, |previous| {
+            changes.push(Event::new(*revision, key, expected + 1, Some(value), previous));
+            *sum = sum.wrapping_add(record_hash(key, value, expected + 1));
+            *escape_bytes += escapes(value);
+            match previous {
+                Some(previous) => {
+                    *sum = sum.wrapping_sub(record_hash(key, previous, expected));
+                    *escape_bytes -= escapes(previous);
+                }
+                None => *escape_bytes += escapes(key),
+            }
         });
         if result.is_ok() {
-            if version == 1 {
+            let is_new_key = version == 1;
+            if is_new_key {
                 self.names.insert(key.into());
             }
             self.leases.attach(key, lease);
@@ -232,10 +268,10 @@ impl KvState {
         PutReply { version, err: result.err() }
     }
 
-    /// Removes a key, and returns the version that it had.
+    /// Removes a key, and returns the version that it had; 0 if it did not exist.
     fn remove(&mut self, key: &str) -> Version {
         let Some((value, version)) = self.store.get(key) else { return 0 };
-        self.changes.push(Event::new(self.revision, key, 0, [None, Some(value)]));
+        self.changes.push(Event::new(self.revision, key, 0, None, Some(value)));
         self.sum = self.sum.wrapping_sub(record_hash(key, value, version));
         self.escape_bytes -= escapes(key) + escapes(value);
         let (_, removed) = self.store.remove(key, version);
@@ -249,7 +285,9 @@ impl KvState {
     fn check_lease(&self, cx: &ApplyContext, key: &str, lease: Option<u64>) -> RpcResult<()> {
         let Some(lease) = lease else { return Ok(()) };
         let keys = self.leases.key_count(lease).ok_or_else(|| no_lease(lease))?;
-        if cx.version() >= 2 && keys >= LEASE_KEYS_MAX && self.leases.lease_of(key) != Some(lease) {
+        let is_full = cx.version() >= LEASE_KEYS_LIMIT_VERSION && keys >= LEASE_KEYS_MAX;
+        // A key that already has this lease does not add to it.
+        if is_full && self.leases.lease_of(key) != Some(lease) {
             let message =
                 format!("lease {lease} has {keys} keys, and the limit is {LEASE_KEYS_MAX}: use another lease");
             return Err(RpcError::resource_exhausted(message).not_executed());
@@ -262,6 +300,7 @@ impl KvState {
         if self.is_held(&fence) { Ok(()) } else { Err(fence.broken()) }
     }
 
+    /// Whether the key of the lock is unchanged since the acquisition, whose revision is the fencing token.
     fn is_held(&self, fence: &Fence) -> bool {
         self.store.find(&fence.lock).is_some_and(|found| found.revision == fence.token)
     }
@@ -284,25 +323,41 @@ impl KvState {
         Ok(())
     }
 
-    fn is_met(&self, Condition { key, version, revision, absent, fence, unknown: _ }: &Condition) -> bool {
+    fn is_met(&self, condition: &Condition) -> bool {
+        let Condition { key, version, revision, absent, fence, unknown: _ } = condition;
         if fence.as_ref().is_some_and(|fence| !self.is_held(fence)) {
             return false;
         }
         let Some(found) = self.store.find(key) else {
-            return (*absent || fence.is_some() || version.is_some() || revision.is_some())
-                && version.unwrap_or(0) == 0
-                && revision.unwrap_or(0) == 0;
+            // A condition with nothing but a key asks that it exists. So does a version or a revision above 0.
+            let has_number = version.is_some() || revision.is_some();
+            let is_bare = !*absent && fence.is_none() && !has_number;
+            let must_exist = is_bare || version.unwrap_or(0) > 0 || revision.unwrap_or(0) > 0;
+            return !must_exist;
         };
-        // A key from a snapshot of an earlier version has revision 0, and exists all the same.
-        !*absent
-            && version.is_none_or(|version| found.version == version)
-            && revision.is_none_or(|revision| revision > 0 && found.revision == revision)
+        let has_version = version.is_none_or(|version| found.version == version);
+        // Revision 0 asks for a missing key. A key from an earlier release's snapshot has revision 0 too, but exists.
+        let has_revision = revision.is_none_or(|revision| revision > 0 && found.revision == revision);
+        !*absent && has_version && has_revision
+    }
+
+    /// Runs one operation of a transaction that has passed [`check_operations`](Self::check_operations).
+    fn run_operation(&mut self, cx: &ApplyContext, operation: Operation) -> OperationResult {
+        match operation {
+            Operation::Get { key } => OperationResult::Get(Kv::get(self, cx, &key)),
+            Operation::Put { key, value, lease } => {
+                let current = self.version(&key);
+                let written = self.write(&key, &value, current, lease);
+                OperationResult::Put { version: written.version }
+            }
+            Operation::Delete { key } => OperationResult::Delete { version: self.remove(&key) },
+        }
     }
 
     fn entry(&self, key: &str, found: Found<'_>, keys_only: bool) -> KeyEntry {
         KeyEntry {
             key: key.to_owned(),
-            value: (!keys_only).then(|| found.value.to_owned()),
+            value: if keys_only { None } else { Some(found.value.to_owned()) },
             version: found.version,
             revision: found.revision,
             lease: self.leases.lease_of(key),
@@ -344,14 +399,15 @@ impl Kv for KvState {
         let revision = cx.revision();
         self.command(cx, |state| {
             state.check_fence(fence)?;
-            Ok(match state.version(key) {
-                0 => DeleteReply { revision, version: 0, err: Some(KVError::NoKey) },
-                held if held != version => DeleteReply { revision, version: held, err: Some(KVError::Version) },
-                _ => {
-                    state.remove(key);
-                    DeleteReply { revision, version: 0, err: None }
-                }
-            })
+            let current = state.version(key);
+            if current == 0 {
+                return Ok(DeleteReply { revision, version: 0, err: Some(KVError::NoKey) });
+            }
+            if current != version {
+                return Ok(DeleteReply { revision, version: current, err: Some(KVError::Version) });
+            }
+            state.remove(key);
+            Ok(DeleteReply { revision, version: 0, err: None })
         })
     }
 
@@ -366,7 +422,10 @@ impl Kv for KvState {
                 page.more = true;
                 break;
             }
-            bytes += key.len() + if keys_only { 0 } else { found.value.len() };
+            bytes += key.len();
+            if !keys_only {
+                bytes += found.value.len();
+            }
             page.entries.push(self.entry(key, found, keys_only));
         }
         page
@@ -378,15 +437,7 @@ impl Kv for KvState {
             let succeeded = txn.conditions.iter().all(|condition| state.is_met(condition));
             let operations = if succeeded { txn.then } else { txn.otherwise };
             state.check_operations(cx, &operations)?;
-            let results = operations.into_iter().map(|operation| match operation {
-                Operation::Get { key } => OperationResult::Get(Kv::get(state, cx, &key)),
-                Operation::Put { key, value, lease } => {
-                    let version = state.version(&key);
-                    OperationResult::Put { version: state.write(&key, &value, version, lease).version }
-                }
-                Operation::Delete { key } => OperationResult::Delete { version: state.remove(&key) },
-            });
-            let results = results.collect();
+            let results = operations.into_iter().map(|operation| state.run_operation(cx, operation)).collect();
             Ok(TxnReply { revision: cx.revision(), succeeded, results })
         })
     }
@@ -394,29 +445,36 @@ impl Kv for KvState {
     fn grant_lease(&mut self, cx: &ApplyContext, ttl_ms: u64, owner: Option<String>) -> RpcResult<LeaseReply> {
         // The revision is a number that no other lease has.
         let lease = cx.revision();
-        self.command(cx, |state| state.leases.add(lease, ttl_ms, millis(cx), owner.as_deref()))?;
+        self.command(cx, |state| state.leases.add(lease, ttl_ms, log_time_ms(cx), owner.as_deref()))?;
         Ok(LeaseReply { lease, ttl_ms })
     }
 
     fn renew_lease(&mut self, cx: &ApplyContext, lease: u64, owner: Option<String>) -> RpcResult<LeaseReply> {
         let renewed = self.command(cx, |state| {
-            let is_allowed = state.leases.is_of(lease, owner.as_deref());
-            is_allowed.then(|| state.leases.renew(lease, millis(cx))).flatten()
+            if !state.leases.is_of(lease, owner.as_deref()) {
+                return None;
+            }
+            state.leases.renew(lease, log_time_ms(cx))
         });
         let ttl_ms = renewed.ok_or_else(|| no_lease(lease))?;
         Ok(LeaseReply { lease, ttl_ms })
     }
 
     fn revoke_lease(&mut self, cx: &ApplyContext, lease: u64, owner: Option<String>) -> bool {
-        self.command(cx, |state| state.leases.is_of(lease, owner.as_deref()) && state.end_lease(lease))
+        self.command(cx, |state| {
+            if !state.leases.is_of(lease, owner.as_deref()) {
+                return false;
+            }
+            state.remove_lease(lease)
+        })
     }
 
     fn list_leases(&self, cx: &ApplyContext) -> Vec<LeaseInfo> {
-        self.leases.list(millis(cx))
+        self.leases.list(log_time_ms(cx))
     }
 
     fn expire_leases(&mut self, cx: &ApplyContext) -> u64 {
-        self.command_after_leases(cx, |_, ended| ended)
+        self.command_after_leases(cx, |_, expired| expired)
     }
 
     fn upgrade(&mut self, cx: &ApplyContext, _: u32) {
@@ -424,16 +482,18 @@ impl Kv for KvState {
     }
 }
 
-/// The hash of a key for comparisons. It leaves out the revision, which old snapshots lack.
+/// The hash of a key for consistency checks. It leaves out the revision, which old snapshots lack.
 fn record_hash(key: &str, value: &str, version: Version) -> u64 {
     Digest::hash(Digest::hash(version, key.as_bytes()), value.as_bytes())
 }
 
+/// Whether JSON escapes any byte of a text.
 fn has_escapes(text: &str) -> bool {
     // Without an early return, the compiler checks many bytes at once.
     text.bytes().fold(false, |any, byte| any | (byte < b' ') | (byte == b'"') | (byte == b'\\'))
 }
 
+/// About how long a text is as JSON, without its quotes.
 fn json_bytes(text: &str) -> u64 {
     text.len() as u64 + escapes(text)
 }
@@ -442,6 +502,7 @@ fn json_bytes(text: &str) -> u64 {
 fn escapes(text: &str) -> u64 {
     let added = |byte| match byte {
         b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        // Other control characters take six bytes, such as `\u001b`.
         ..b' ' => 5,
         _ => 0,
     };
@@ -452,9 +513,11 @@ fn escapes(text: &str) -> u64 {
 /// decoded: a wrong key only wastes a prefetch.
 fn leading_key(arguments: &str) -> Option<&str> {
     let rest = arguments.strip_prefix(r#"{"key":""#)?;
-    rest.get(..rest.bytes().take(PREFETCHED_KEY_BYTES_MAX + 1).position(|byte| byte == b'"')?)
+    let closing_quote = rest.bytes().take(PREFETCHED_KEY_BYTES_MAX + 1).position(|byte| byte == b'"')?;
+    rest.get(..closing_quote)
 }
 
-fn millis(cx: &ApplyContext) -> u64 {
+/// The log time of the current entry, by which leases expire.
+fn log_time_ms(cx: &ApplyContext) -> u64 {
     u64::try_from(cx.entry_time().as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,8 @@
 //! A versioned map, which holds the keys of a server. Pure: no clock and no I/O.
+//!
+//! The keys are spread over parts by their hashes. `part.rs` lets a snapshot read a part while it changes, without
+//! copying it, and `records.rs` is its layout in memory. A large store prefetches the keys of each batch of calls, so
+//! that their cache misses overlap.
 
 mod part;
 mod records;
@@ -41,8 +45,9 @@ pub struct Store {
     /// The number of keys, and the sum of their [`Record::bytes`].
     len: usize,
     bytes: usize,
+    /// Counts the writes, for [`WRITES_PER_MERGE`].
     writes: usize,
-    // Seeded at random, so that nobody can choose keys that collide.
+    /// Seeded at random, so that nobody can choose keys that collide.
     hasher: RandomState,
 }
 
@@ -90,7 +95,9 @@ impl Store {
         }
         let mut lookups = Vec::new();
         for hash in keys.map(|key| self.hash(key)) {
-            self.part(hash).layers().for_each(|records| lookups.push((records, hash)));
+            for records in self.part(hash).layers() {
+                lookups.push((records, hash));
+            }
         }
         records::prefetch(&lookups);
     }
@@ -112,17 +119,16 @@ impl Store {
     ) -> (Version, Result<(), KVError>) {
         let hash = self.hash(key);
         let before = self.record(hash, key);
-        match before.map_or(0, |record| record.version) {
-            // The greatest version has no successor, so such a key can no longer change.
-            held if held == version && version < Version::MAX => {
-                writing(before.map(|record| text(record.value)));
-                let before = before.map(|record| record.bytes());
-                self.write(hash, key, Found { value, version: version + 1, revision }, before);
-                (version + 1, Ok(()))
-            }
-            0 => (0, Err(KVError::NoKey)),
-            held => (held, Err(KVError::Version)),
+        let current = before.map_or(0, |record| record.version);
+        // The greatest version has no successor, so such a key can no longer change.
+        if current != version || current == Version::MAX {
+            let error = if current == 0 { KVError::NoKey } else { KVError::Version };
+            return (current, Err(error));
         }
+        writing(before.map(|record| text(record.value)));
+        let bytes_before = before.map(|record| record.bytes());
+        self.write(hash, key, Found { value, version: version + 1, revision }, bytes_before);
+        (version + 1, Ok(()))
     }
 
     /// Removes `key` if it is at `version`. Returns the version of the key afterwards, and why nothing was removed if
@@ -142,7 +148,8 @@ impl Store {
     /// Sets a key as a snapshot has it. Version 0 removes it.
     pub fn insert(&mut self, key: &str, found: Found<'_>) {
         let hash = self.hash(key);
-        self.write(hash, key, found, self.record(hash, key).map(|record| record.bytes()));
+        let bytes_before = self.record(hash, key).map(|record| record.bytes());
+        self.write(hash, key, found, bytes_before);
     }
 
     /// The number of keys.
@@ -184,10 +191,12 @@ impl Store {
         let number = part_of(hash, self.parts.len());
         self.parts[number].write(&self.hasher, hash, record);
         if let Some(bytes) = before {
-            (self.len, self.bytes) = (self.len - 1, self.bytes - bytes);
+            self.len -= 1;
+            self.bytes -= bytes;
         }
         if version > 0 {
-            (self.len, self.bytes) = (self.len + 1, self.bytes + record.bytes());
+            self.len += 1;
+            self.bytes += record.bytes();
         }
         if self.bytes > self.parts.len() * PART_BYTES {
             self.split();
@@ -202,16 +211,21 @@ impl Store {
     /// Moves half the keys of the part whose turn it is to a new one.
     fn split(&mut self) {
         let new = self.parts.len();
+        // The new part takes its keys from the one without its highest bit: part 5 (0b101) from part 1.
         let old = new - (1 << new.ilog2());
         let whole = std::mem::take(&mut self.parts[old]).into_records(&self.hasher);
         let records = whole.iter().map(|record| (self.hasher.hash_one(record.key), record));
         let (kept, moved): (Vec<_>, Vec<_>) = records.partition(|(hash, _)| part_of(*hash, new + 1) == old);
-        let [kept, moved] = [kept, moved].map(|half| {
-            // A part with a single large value is not copied.
-            if half.len() == whole.len() { whole.clone() } else { Arc::new(Records::new(&half, &self.hasher)) }
-        });
-        self.parts[old] = kept.into();
-        self.parts.push(moved.into());
+        let part_from = |half: &[(u64, Record<'_>)]| {
+            // If all keys land in one half, as a single large value does, they are not copied.
+            if half.len() == whole.len() {
+                Part::from(whole.clone())
+            } else {
+                Part::from(Arc::new(Records::new(half, &self.hasher)))
+            }
+        };
+        self.parts[old] = part_from(&kept);
+        self.parts.push(part_from(&moved));
     }
 }
 
@@ -239,7 +253,8 @@ fn text(bytes: &[u8]) -> &str {
 /// them.
 fn part_of(hash: u64, parts: usize) -> usize {
     let number = (hash >> 24) as usize & (parts.next_power_of_two() - 1);
-    // A part that does not exist yet will be split off the one without its highest bit.
+    // The keys of a part that does not exist yet are still in the one without its highest bit: with 5 parts, those of
+    // part 6 (0b110) are in part 2.
     if number < parts { number } else { number - parts.next_power_of_two() / 2 }
 }
 

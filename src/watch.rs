@@ -83,8 +83,11 @@ pub(crate) async fn reaches(node: &dyn ReadState, revision: u64) -> RpcResult<bo
 
 /// Waits until a node has every command that was acknowledged before this call.
 pub(crate) async fn catch_up(node: &dyn ReadState) -> RpcResult<()> {
-    let failed = || RpcError::unavailable("this node cannot confirm that it is current").not_executed();
-    node.catch_up().await.then_some(()).ok_or_else(failed)
+    let is_current = node.catch_up().await;
+    if !is_current {
+        return Err(RpcError::unavailable("this node cannot confirm that it is current").not_executed());
+    }
+    Ok(())
 }
 
 /// The watching part of a node.
@@ -103,20 +106,21 @@ impl<S: ReadState> Watching<S> {
 
     /// Waits until the node has the revision after which a watch begins. Without one, that is the latest of the store.
     async fn prepare(&self, after: Option<u64>) -> RpcResult<()> {
-        match after {
-            Some(after) if reaches(&*self.node, after).await? => self.events.check(after),
-            Some(after) => Err(future_revision(after, self.node.revision())),
-            None => catch_up(&*self.node).await,
+        let Some(after) = after else { return catch_up(&*self.node).await };
+        if !reaches(&*self.node, after).await? {
+            return Err(future_revision(after, self.node.revision()));
         }
+        self.events.check(after)
     }
 
     /// Reports the current keys, and returns their revision.
     async fn report_current(&self, ranges: &[KeyRange], items: &ItemSender<Changes>) -> RpcResult<u64> {
         let few = look(&*self.node, |revision, state| {
-            let keys = state.few_keys(ranges, INITIAL_BYTES)?.into_iter();
-            Some((revision, keys.map(current_key).collect::<Vec<_>>()))
-        });
-        let Some((revision, changes)) = few? else { return self.report_many(ranges, items).await };
+            let keys = state.few_keys(ranges, INITIAL_BYTES)?;
+            let changes: Vec<_> = keys.into_iter().map(|(key, found)| current_key(key, found)).collect();
+            Some((revision, changes))
+        })?;
+        let Some((revision, changes)) = few else { return self.report_many(ranges, items).await };
         items.send(Changes { revision: Some(revision), restart: true, changes: changes.into() }).await?;
         Ok(revision)
     }
@@ -125,15 +129,19 @@ impl<S: ReadState> Watching<S> {
     async fn report_many(&self, ranges: &[KeyRange], items: &ItemSender<Changes>) -> RpcResult<u64> {
         let begin = self.events.scan().await?;
         let (revision, scan) = look(&*self.node, |revision, state| (revision, begin(state.store(), revision)))?;
-        let (mut restart, mut changes, mut bytes) = (true, Vec::new(), 0);
+        // Only the first report has `restart`, and only the last one a revision.
+        let mut restart = true;
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         while let Some(part) = scan.next_part()? {
             for (key, found) in part.entries().filter(|(key, _)| KeyRange::any_contains(ranges, key)) {
                 bytes += key.len() + found.value.len();
-                changes.push(current_key((key, found)));
+                changes.push(current_key(key, found));
                 if bytes >= INITIAL_BYTES {
                     let changes = std::mem::take(&mut changes).into();
                     items.send(Changes { revision: None, restart, changes }).await?;
-                    (restart, bytes) = (false, 0);
+                    restart = false;
+                    bytes = 0;
                 }
             }
             // The node does other work between parts.
@@ -144,6 +152,7 @@ impl<S: ReadState> Watching<S> {
         Ok(revision)
     }
 
+    /// Sends the whole stream of one watch: the current keys or revision unless it has an `after`, then the changes.
     async fn report(self, view: View, after: Option<u64>, initial: bool, items: ItemSender<Changes>) -> RpcResult<()> {
         let revision = match after {
             Some(after) => after,
@@ -155,69 +164,92 @@ impl<S: ReadState> Watching<S> {
             }
         };
         // Changes are reported from the revision at which the current keys were read, so that none is missed.
-        let revision = if !ServiceBug::WatchBeginsLate.is_seeded() { revision } else { self.node.revision() };
+        let revision = if ServiceBug::WatchBeginsLate.is_seeded() { self.node.revision() } else { revision };
         self.follow(&self.events.watch(view, revision)?, &items).await
     }
 
-    /// Reports changes until the node cannot vouch for them. An idle watcher learns the last revision before that.
+    /// Reports changes until the state of the node may be stale. A last report then gives the watcher the revision from
+    /// which it can resume at another node.
     async fn follow(&self, watcher: &Watcher, items: &ItemSender<Changes>) -> RpcResult<()> {
-        let (mut outdated, mut progress) = (self.node.outdated(), self.events.progress());
-        let (mut reported, mut is_due, mut end) = (Instant::now(), false, None);
+        let mut outdated = self.node.outdated();
+        let mut progress = self.events.progress();
+        let mut reported_at = Instant::now();
+        // Whether the next round reports the revision even if there are no changes.
+        let mut is_progress_due = false;
+        let mut closing_error = None;
         loop {
-            let looked = Instant::now();
-            // All changes up to this revision are known by now.
-            let current = if is_due { self.node.revision() } else { 0 };
+            let looked_at = Instant::now();
+            // This is read before the page, so that the page has all changes up to this revision.
+            let current = if is_progress_due { self.node.revision() } else { 0 };
             let Page { changes, revision, is_full, watchers } = watcher.next_page()?;
             let is_idle = changes.is_empty();
-            if std::mem::take(&mut is_due) || !is_idle {
-                let revision = Some(if is_idle { revision.max(current) } else { revision });
+            if is_progress_due || !is_idle {
+                is_progress_due = false;
+                let revision = if is_idle { revision.max(current) } else { revision };
                 progress.mark_unchanged();
-                items.send(Changes { revision, restart: false, changes }).await?;
-                reported = Instant::now();
+                items.send(Changes { revision: Some(revision), restart: false, changes }).await?;
+                reported_at = Instant::now();
             }
-            end.map_or(Ok(()), Err)?;
+            if let Some(error) = closing_error {
+                return Err(error);
+            }
+            // After a full page, more changes may be waiting, so the next round begins at once.
             let wait = async {
                 if is_idle {
                     tokio::select! {
                         biased;
                         () = watcher.changed() => {}
-                        () = progress_is_due(&mut progress, reported) => is_due = true,
+                        () = progress_is_due(&mut progress, reported_at) => is_progress_due = true,
                     }
                 } else if !is_full {
-                    let each = GATHER_TIME_EACH.saturating_mul(u32::try_from(watchers).unwrap_or(u32::MAX));
-                    sleep_until(looked + each.clamp(GATHER_TIME, GATHER_TIME_MAX)).await;
+                    sleep_until(looked_at + gather_time(watchers)).await;
                 }
             };
-            end = tokio::select! {
+            closing_error = tokio::select! {
                 biased;
                 error = &mut outdated => Some(error),
                 () = wait => None,
             };
-            is_due |= end.is_some();
+            if closing_error.is_some() {
+                is_progress_due = true;
+            }
         }
     }
+}
+
+/// How long changes that wake this many watchers are gathered: 2 ms for up to 20 watchers, 10 ms for 100, and 15 ms
+/// from 150 on.
+fn gather_time(watchers: usize) -> Duration {
+    let watchers = u32::try_from(watchers).unwrap_or(u32::MAX);
+    GATHER_TIME_EACH.saturating_mul(watchers).clamp(GATHER_TIME, GATHER_TIME_MAX)
 }
 
 /// Waits until a watcher that has had no changes since `reported` should learn the revision.
 async fn progress_is_due(progress: &mut watch::Receiver<()>, reported: Instant) {
     let much_has_changed = async {
-        let _the_events_outlive_their_watchers = progress.changed().await;
-        // This wait is dropped if the watcher is woken for another reason.
+        // This cannot fail, because the events outlive their watchers.
+        let _ = progress.changed().await;
+        // The sleep is cancelled if the watcher is woken for another reason. The next wait must still see the change.
         progress.mark_changed();
         sleep_until(reported + PROGRESS_TIME_MIN).await;
     };
-    let _either = timeout_at(reported + PROGRESS_TIME, much_has_changed).await;
+    // Progress is due either way.
+    let _ = timeout_at(reported + PROGRESS_TIME, much_has_changed).await;
 }
 
-/// Reads the state of a node.
+/// Calls `look` with the revision and the state of a node. Fails while the state is being restored.
 pub(crate) fn look<T>(node: &dyn ReadState, look: impl FnOnce(u64, &KvState) -> T) -> RpcResult<T> {
-    let (mut look, mut seen) = (Some(look), None);
+    // `try_read` takes an `FnMut`, which can call an `FnOnce` only by taking it out of an option.
+    let mut look = Some(look);
+    let mut seen = None;
     node.try_read(&mut |revision, state| seen = look.take().map(|look| look(revision, state)));
     seen.ok_or_else(|| RpcError::unavailable("this node is restoring its state").not_executed())
 }
 
-fn current_key((key, Found { value, version, revision }): (&str, Found<'_>)) -> Change {
-    let (key, value) = (key.to_owned(), Some(value.to_owned()));
+/// An existing key, reported as the put that wrote it.
+fn current_key(key: &str, Found { value, version, revision }: Found<'_>) -> Change {
+    let key = key.to_owned();
+    let value = Some(value.to_owned());
     Change { revision, kind: ChangeKind::Put, key, value, version, previous: None }
 }
 

@@ -191,10 +191,11 @@ pub(crate) fn check_ttl(ttl_ms: &u64) -> RpcResult<()> {
 fn check_owner(owner: &Option<String>) -> RpcResult<()> {
     /// The longest name of a caller.
     const OWNER_BYTES_MAX: usize = 1_024;
-    match owner.as_ref().map_or(0, String::len) {
-        ..=OWNER_BYTES_MAX => Ok(()),
-        bytes => Err(RpcError::invalid_argument(format!("`owner` may have {OWNER_BYTES_MAX} bytes, not {bytes}"))),
+    let bytes = owner.as_ref().map_or(0, String::len);
+    if bytes > OWNER_BYTES_MAX {
+        return Err(RpcError::invalid_argument(format!("`owner` may have {OWNER_BYTES_MAX} bytes, not {bytes}")));
     }
+    Ok(())
 }
 
 pub(crate) fn check_txn(txn: &Txn) -> RpcResult<()> {
@@ -214,8 +215,9 @@ pub(crate) fn check_txn(txn: &Txn) -> RpcResult<()> {
 
 /// Checks the operations of `then` or of `else`.
 fn check_branch(operations: &[Operation]) -> RpcResult<()> {
+    // The size of the new value of each key that the branch has written so far.
     let mut written: BTreeMap<&str, usize> = BTreeMap::new();
-    // The state counts only the values that it has before the transaction.
+    // Reads of those new values are limited here, because the state counts only the values from before the transaction.
     let mut read_bytes = 0_usize;
     for operation in operations {
         let key = operation.key();

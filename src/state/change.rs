@@ -10,10 +10,11 @@ use crate::services::watch::{Change, ChangeKind};
 pub(super) struct Event<Text = String> {
     pub(super) revision: u64,
     pub(super) head: Head,
-    /// The key, the value, and the value before.
+    /// The key, the value and the previous value, joined so that an event needs only one allocation.
     pub(super) text: Text,
 }
 
+/// The fixed-size part of an event. Its lengths say where the parts of the text end.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
     /// 0 if the key was removed.
@@ -26,16 +27,20 @@ pub(super) struct Head {
 /// What has become of the value before a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Previous {
+    /// The key did not exist.
     Absent,
+    /// It is at the end of the text.
     Kept,
+    /// It was freed to save memory, so a watcher that wants it cannot continue.
     Dropped,
 }
 
 impl Event {
     /// A change of a key, with its new value and the one before. Without a new one, it was removed.
-    pub(super) fn new(revision: u64, key: &str, version: Version, [value, previous]: [Option<&str>; 2]) -> Self {
+    pub(super) fn new(revision: u64, key: &str, version: Version, value: Option<&str>, previous: Option<&str>) -> Self {
         let value = value.unwrap_or_default();
-        let [key_bytes, value_bytes] = [key, value].map(|text| text.len() as u32);
+        let key_bytes = key.len() as u32;
+        let value_bytes = value.len() as u32;
         let text = [key, value, previous.unwrap_or_default()].concat();
         let previous = if previous.is_some() { Previous::Kept } else { Previous::Absent };
         Self { revision, head: Head { version, key_bytes, value_bytes, previous }, text }
@@ -52,6 +57,7 @@ impl Event {
 }
 
 impl<Text: AsRef<str>> Event<Text> {
+    /// Whether the key had a value before, which is no longer known.
     pub(super) fn lacks_previous(&self) -> bool {
         self.head.previous == Previous::Dropped
     }
@@ -65,6 +71,7 @@ impl<Text: AsRef<str>> Event<Text> {
         EventLog::<Head>::OVERHEAD_BYTES + self.text.as_ref().len()
     }
 
+    /// The event as it is reported to a watcher.
     pub(super) fn change(&self, with_previous: bool) -> Change {
         let Head { version, key_bytes, value_bytes, previous } = self.head;
         let (value, before) = self.text.as_ref()[key_bytes as usize..].split_at(value_bytes as usize);

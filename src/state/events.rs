@@ -1,5 +1,7 @@
 //! The latest changes, for watchers. Each node keeps them as it keeps the events of any service, but outside its
 //! snapshots, and each watcher sees only those of its keys.
+//!
+//! They do not pass through `cx.emit`, which would encode each put as JSON and keep it in snapshots.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -26,8 +28,8 @@ pub const KEPT_BYTES_MAX: usize = 16 << 20;
 /// A larger revision keeps only those previous values that a watcher waits for, so that it displaces little.
 const REVISION_BYTES_MAX: usize = KEPT_BYTES_MAX / 2;
 
-/// After this many bytes of changes, watchers of other keys learn the revision, or they could soon not continue from
-/// their last one.
+/// After this many bytes of changes, watchers of other keys learn the current revision. Otherwise their last revision
+/// would soon be older than all kept changes, and they could not resume after a broken connection.
 const PROGRESS_BYTES: usize = KEPT_BYTES_MAX / 4;
 
 /// A page ends after the revision with which it reaches this size.
@@ -62,20 +64,22 @@ pub struct View {
     pub previous: bool,
 }
 
+/// The kept changes and their watchers, under one lock.
 #[derive(Default)]
 struct Ring {
     log: EventLog<Head>,
     /// The bytes of the changes since the last notice of progress.
-    untold_bytes: usize,
+    unannounced_bytes: usize,
     watchers: Watchers,
     /// The views of those that want previous values.
     with_previous: Vec<Arc<View>>,
     /// The latest pages, so that watchers with the same view share them.
-    pages: VecDeque<MadePage>,
+    pages: VecDeque<SharedPage>,
 }
 
-/// A page, by its first change and by the view that it is for.
-struct MadePage {
+/// A page that other watchers with the same view can reuse.
+struct SharedPage {
+    /// The revision of its first change.
     first: u64,
     view: Arc<View>,
     page: Page,
@@ -103,16 +107,16 @@ impl Events {
         let mut ring = self.ring.lock();
         let is_large = changes.iter().map(Event::bytes).sum::<usize>() > REVISION_BYTES_MAX;
         for mut event in changes.drain(..) {
-            if is_large && !ring.with_previous.iter().any(|view| KeyRange::any_contains(&view.ranges, event.key())) {
+            if is_large && !ring.wants_previous(event.key()) {
                 event.drop_previous();
             }
-            ring.untold_bytes += event.bytes();
+            ring.unannounced_bytes += event.bytes();
             ring.watchers.notify(event.key(), event.revision);
             ring.log.push(event.revision, event.head, event.text);
         }
         ring.log.trim(KEPT_BYTES_MAX);
-        if ring.untold_bytes >= PROGRESS_BYTES {
-            ring.untold_bytes = 0;
+        if ring.unannounced_bytes >= PROGRESS_BYTES {
+            ring.unannounced_bytes = 0;
             self.progress.send_replace(());
             self.scans.end_before(ring.log.complete_after());
         }
@@ -132,10 +136,11 @@ impl Events {
     /// Forgets all changes, because the state was replaced by that of `revision`.
     pub(crate) fn restart(&self, revision: u64) {
         let mut ring = self.ring.lock();
-        // A node that restarts from a snapshot admits that it lacks the changes before it.
-        ring.log = EventLog::beginning_at(if !ServiceBug::RestartHidesChanges.is_seeded() { revision } else { 0 });
+        // The changes before a snapshot are unknown. A watch from before it must fail, or it would silently miss them.
+        let complete_after = if ServiceBug::RestartHidesChanges.is_seeded() { 0 } else { revision };
+        ring.log = EventLog::beginning_at(complete_after);
         ring.pages.clear();
-        ring.watchers.tell_all();
+        ring.watchers.wake_all();
         self.scans.end_before(revision);
     }
 
@@ -165,16 +170,24 @@ impl Events {
 }
 
 impl Ring {
+    /// Whether any watcher of a key has asked for previous values.
+    fn wants_previous(&self, key: &str) -> bool {
+        self.with_previous.iter().any(|view| KeyRange::any_contains(&view.ranges, key))
+    }
+
+    /// Fails if the changes after a revision are no longer all there.
     fn check(&self, revision: u64) -> RpcResult<()> {
         let oldest = self.log.complete_after();
         if revision >= oldest { Ok(()) } else { Err(gone(revision, oldest)) }
     }
 
+    /// The changes of this revision and of later ones.
     fn since(&self, revision: u64) -> impl Iterator<Item = Event<&str>> {
         self.log.since(revision).map(|(revision, head, text)| Event { revision, head, text })
     }
 }
 
+/// The error for a watch after `revision`, if watches can begin only after `oldest`.
 fn gone(revision: u64, oldest: u64) -> RpcError {
     events_gone("changes", [revision, oldest], "begin again with `initial`")
 }
@@ -200,6 +213,7 @@ impl Watcher {
             }
             None => None,
         };
+        // Without a change of its keys, the watcher has seen everything up to the last revision.
         let page = page.unwrap_or_else(|| Page { revision: ring.log.last().max(inbox.seen()), ..Page::default() });
         inbox.set_seen(page.revision);
         if page.revision < ring.log.last() {
@@ -221,19 +235,22 @@ impl Ring {
         let Some(Event { revision: first, .. }) = self.since(first).find(|event| view.shows(event)) else {
             return Ok(None);
         };
-        let made =
-            self.pages.iter().find(|made| made.first == first && (Arc::ptr_eq(&made.view, view) || made.view == *view));
-        if let Some(MadePage { page, .. }) = made {
+        let is_same_view = |other: &Arc<View>| Arc::ptr_eq(other, view) || other == view;
+        let shared = self.pages.iter().find(|shared| shared.first == first && is_same_view(&shared.view));
+        if let Some(SharedPage { page, .. }) = shared {
             return Ok(Some(page.clone()));
         }
         let watchers = self.watchers.count(&view.ranges);
-        let (mut changes, mut bytes) = (Vec::new(), 0);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         let mut page = Page { revision: first, watchers, ..Page::default() };
         for event in self.since(first) {
-            // The changes of one revision stay together.
-            // A report ends only between revisions. A watcher resumes after a revision, and would miss the rest of it.
-            let splits = ServiceBug::ReportSplitsRevision.is_seeded() && bytes > 0;
-            page.is_full = splits || (bytes >= PAGE_BYTES && event.revision > page.revision);
+            // A page ends only between revisions. A watcher resumes after a revision, and would miss the rest of it.
+            let begins_revision = event.revision > page.revision;
+            page.is_full = bytes >= PAGE_BYTES && begins_revision;
+            if ServiceBug::ReportSplitsRevision.is_seeded() && bytes > 0 {
+                page.is_full = true;
+            }
             if page.is_full {
                 break;
             }
@@ -249,7 +266,7 @@ impl Ring {
         page.changes = changes.into();
         if watchers > 1 {
             self.pages.truncate(SHARED_PAGES_MAX - 1);
-            self.pages.push_front(MadePage { first, view: view.clone(), page: page.clone() });
+            self.pages.push_front(SharedPage { first, view: view.clone(), page: page.clone() });
         }
         Ok(Some(page))
     }
@@ -294,8 +311,8 @@ mod tests {
         assert_eq!(ahead.next_page(), Ok(nothing_up_to(9)));
         let some = events.watch(only(KeyRange::with_prefix("a/")), 5).unwrap();
         for revision in 6..100 {
-            let changed = Event::new(revision, &format!("a/{revision}"), 1, [Some("v"), None]);
-            events.add(&mut vec![changed, Event::new(revision, "b", 0, [None, Some("old")])]);
+            let changed = Event::new(revision, &format!("a/{revision}"), 1, Some("v"), None);
+            events.add(&mut vec![changed, Event::new(revision, "b", 0, None, Some("old"))]);
         }
         let seen = some.next_page().unwrap();
         assert!(seen.changes.iter().map(|change| change.revision).eq(6..100));
@@ -313,7 +330,7 @@ mod tests {
         let view = || only(KeyRange::with_prefix("a/"));
         let with_previous = View { previous: true, ..view() };
         let [one, late, other] = [view(), view(), with_previous].map(|view| events.watch(view, 0).unwrap());
-        let put = |revision, key| events.add(&mut vec![Event::new(revision, key, 2, [Some("new"), Some("old")])]);
+        let put = |revision, key| events.add(&mut vec![Event::new(revision, key, 2, Some("new"), Some("old"))]);
         put(1, "b");
         put(2, "a/1");
         let first = one.next_page().unwrap();
@@ -334,9 +351,9 @@ mod tests {
         let with_previous = |key| View { previous: true, ..only(KeyRange::only(key)) };
         let views = [only(KeyRange::only("small")), View::default(), with_previous("big/0")];
         let [small, all, one] = views.map(|view| events.watch(view, 0).unwrap());
-        let put = |revision| Event::new(revision, "small", revision, [Some("v"), None]);
+        let put = |revision| Event::new(revision, "small", revision, Some("v"), None);
         let old = "v".repeat(KEPT_BYTES_MAX / 5);
-        let removed = (0..7).map(|key| Event::new(2, &format!("big/{key}"), 0, [None, Some(&old)]));
+        let removed = (0..7).map(|key| Event::new(2, &format!("big/{key}"), 0, None, Some(&old)));
         events.add(&mut vec![put(1)]);
         events.add(&mut removed.chain([put(2)]).collect());
         events.add(&mut vec![put(3)]);
@@ -348,7 +365,7 @@ mod tests {
         assert_eq!(late.next_page().unwrap_err().details()[0]["oldest"], 2);
 
         let everything = events.watch(View { previous: true, ..View::default() }, 3).unwrap();
-        events.add(&mut (0..7).map(|key| Event::new(4, &format!("big/{key}"), 0, [None, Some(&old)])).collect());
+        events.add(&mut (0..7).map(|key| Event::new(4, &format!("big/{key}"), 0, None, Some(&old))).collect());
         assert_eq!(everything.next_page().unwrap().changes.iter().filter(|it| it.previous.is_some()).count(), 7);
     }
 
@@ -362,7 +379,7 @@ mod tests {
             assert_eq!(watcher.next_page(), Ok(nothing_up_to(0)));
         }
         for revision in 1..=last {
-            events.add(&mut ["a", "b"].map(|key| Event::new(revision, key, 1, [Some(&value), None])).into());
+            events.add(&mut ["a", "b"].map(|key| Event::new(revision, key, 1, Some(&value), None)).into());
         }
         assert!(events.ring.lock().log.bytes() <= KEPT_BYTES_MAX);
         assert_eq!(slow.next_page().unwrap_err().code(), Code::OutOfRange);

@@ -1,4 +1,4 @@
-//! Leases by the time of the log. Pure, and the same on every node.
+//! Leases, which expire by log time. Pure, and the same on every node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +24,7 @@ pub(super) struct Leases {
     by_id: BTreeMap<u64, Lease>,
     /// When each lease ends, and its id.
     due: BTreeSet<(u64, u64)>,
+    /// The lease of each key that has one.
     by_key: BTreeMap<Arc<str>, u64>,
     /// How many leases each owner has.
     by_owner: BTreeMap<Arc<str>, usize>,
@@ -90,7 +91,9 @@ impl Leases {
     pub(super) fn set_owner(&mut self, lease: u64, owner: &str) {
         if let Some(lease) = self.by_id.get_mut(&lease) {
             self.text_bytes += json_bytes(owner);
-            *self.by_owner.entry(lease.owner.insert(owner.into()).clone()).or_default() += 1;
+            let owner = Arc::<str>::from(owner);
+            lease.owner = Some(owner.clone());
+            *self.by_owner.entry(owner).or_default() += 1;
         }
     }
 
@@ -122,9 +125,10 @@ impl Leases {
         Some(lease.keys)
     }
 
-    /// An expired lease.
+    /// The lease that has expired first, if any has.
     pub(super) fn first_due(&self, now_ms: u64) -> Option<u64> {
-        self.due.first().filter(|(due_ms, _)| *due_ms <= now_ms).map(|(_, lease)| *lease)
+        let &(due_ms, lease) = self.due.first()?;
+        (due_ms <= now_ms).then_some(lease)
     }
 
     /// When the next lease ends.
@@ -141,10 +145,10 @@ impl Leases {
         self.by_key.get(key).copied()
     }
 
-    /// Whether the lease of a key is over.
-    pub(super) fn is_over(&self, key: &str, now_ms: u64) -> bool {
-        !self.by_key.is_empty()
-            && self.lease_of(key).and_then(|id| self.by_id.get(&id)).is_some_and(|lease| lease.due_ms <= now_ms)
+    /// Whether a key has a lease that has expired.
+    pub(super) fn has_expired_lease(&self, key: &str, now_ms: u64) -> bool {
+        let Some(id) = self.lease_of(key) else { return false };
+        self.by_id.get(&id).is_some_and(|lease| lease.due_ms <= now_ms)
     }
 
     /// Gives a key this lease, or none, in place of the one that it has.
@@ -152,11 +156,16 @@ impl Leases {
         if lease.is_none() && self.by_key.is_empty() {
             return;
         }
-        if let Some(before) = self.by_key.remove(key).and_then(|id| self.by_id.get_mut(&id)) {
+        let previous_id = self.by_key.remove(key);
+        if let Some(id) = previous_id
+            && let Some(before) = self.by_id.get_mut(&id)
+        {
             before.keys.remove(key);
             self.text_bytes -= json_bytes(key);
         }
-        if let Some((id, lease)) = lease.and_then(|id| Some((id, self.by_id.get_mut(&id)?))) {
+        if let Some(id) = lease
+            && let Some(lease) = self.by_id.get_mut(&id)
+        {
             self.text_bytes += json_bytes(key);
             let key = Arc::<str>::from(key);
             lease.keys.insert(key.clone());
@@ -180,9 +189,12 @@ impl Leases {
         self.by_id.iter().map(|(id, lease)| (*id, lease.ttl_ms, lease.due_ms))
     }
 
-    /// What nodes compare of each lease: its id, its times, the number of its keys and its owner.
-    pub(super) fn outline(&self) -> Vec<(u64, u64, u64, usize, Option<&str>)> {
-        self.by_id.iter().map(|(id, it)| (*id, it.ttl_ms, it.due_ms, it.keys.len(), it.owner.as_deref())).collect()
+    /// What the consistency check compares of each lease: its id, its times, the number of its keys and its owner.
+    pub(super) fn digest_input(&self) -> Vec<(u64, u64, u64, usize, Option<&str>)> {
+        self.by_id
+            .iter()
+            .map(|(id, lease)| (*id, lease.ttl_ms, lease.due_ms, lease.keys.len(), lease.owner.as_deref()))
+            .collect()
     }
 
     /// The owner of each lease that has one.

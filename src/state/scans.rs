@@ -18,9 +18,17 @@ const SCANS_MAX: usize = 32;
 /// How long a further watcher waits for one of them to end.
 const SCAN_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// The parts that are not read yet. `None` once they were taken from their reader.
-type Unread = Mutex<Option<(Box<dyn Iterator<Item = FrozenPart> + Send>, OwnedSemaphorePermit)>>;
+/// The rest of a copy. `None` once it was taken from its reader.
+type Unread = Mutex<Option<Frozen>>;
 
+/// The parts of a copy that are not read yet.
+struct Frozen {
+    parts: Box<dyn Iterator<Item = FrozenPart> + Send>,
+    /// Counts toward [`SCANS_MAX`] until the copy is freed.
+    _permit: OwnedSemaphorePermit,
+}
+
+/// The copies of one node.
 pub(super) struct Scans {
     places: Arc<Semaphore>,
     /// Each copy with its revision.
@@ -44,7 +52,8 @@ impl Scans {
             return Err(RpcError::unavailable(message).not_executed());
         };
         Ok(move |store: &Store, revision| {
-            let unread: Arc<Unread> = Arc::new(Mutex::new(Some((Box::new(store.freeze()), place))));
+            let frozen = Frozen { parts: Box::new(store.freeze()), _permit: place };
+            let unread = Arc::new(Mutex::new(Some(frozen)));
             let mut open = self.open.lock();
             open.retain(|(_, unread)| unread.strong_count() > 0);
             open.push((revision, Arc::downgrade(&unread)));
@@ -55,19 +64,23 @@ impl Scans {
     /// Frees the copies of earlier revisions.
     pub(super) fn end_before(&self, revision: u64) {
         for (_, unread) in self.open.lock().extract_if(.., |(frozen_at, _)| *frozen_at < revision) {
-            drop(unread.upgrade().and_then(|unread| unread.lock().take()));
+            let Some(unread) = unread.upgrade() else { continue };
+            // The copy is freed after its lock is released.
+            let frozen = unread.lock().take();
+            drop(frozen);
         }
     }
 }
 
 impl Scan {
-    /// The next part of the keys.
+    /// The next part of the keys, or `None` after the last one. Fails if the copy was taken from this reader.
     pub(crate) fn next_part(&self) -> RpcResult<Option<FrozenPart>> {
-        let overtaken = || {
+        let mut unread = self.0.lock();
+        let Some(frozen) = unread.as_mut() else {
             let message = "the keys have changed faster than they were read: begin again with `initial`";
-            RpcError::new(Code::OutOfRange, message)
+            return Err(RpcError::new(Code::OutOfRange, message));
         };
-        self.0.lock().as_mut().map(|(parts, _)| parts.next()).ok_or_else(overtaken)
+        Ok(frozen.parts.next())
     }
 }
 

@@ -50,27 +50,36 @@ impl KvState {
     /// # Errors
     /// If it is not one.
     pub fn count_keys(snapshot: &mut dyn Read) -> io::Result<u64> {
-        let (mut lines, mut keys) = (Lines::new(snapshot), 0);
+        let mut lines = Lines::new(snapshot);
+        let mut keys = 0;
         while let Some(line) = lines.read()? {
-            keys += u64::from(matches!(line, Line::Key(_)));
+            if matches!(line, Line::Key(_)) {
+                keys += 1;
+            }
         }
         Ok(keys)
+    }
+
+    /// The lines of a snapshot that follow the keys, as they are now.
+    fn other_lines(&self) -> impl Iterator<Item = OtherLine> + Send + use<> {
+        // The texts are shared, and each is copied only when its line is read.
+        let leases: Vec<_> = self.leases.all().collect();
+        let owners: Vec<_> = self.leases.owners().collect();
+        let leased_keys: Vec<_> = self.leases.keys().collect();
+        std::iter::once(OtherLine::Revision(self.revision))
+            .chain(leases.into_iter().map(|(id, ttl_ms, due_ms)| OtherLine::Lease(id, ttl_ms, due_ms)))
+            .chain(owners.into_iter().map(|(id, owner)| OtherLine::Owner(id, owner.to_string())))
+            .chain(leased_keys.into_iter().map(|(id, key)| OtherLine::Leased(id, key.to_string())))
     }
 }
 
 impl Snapshot for KvState {
     fn snapshot(&self) -> Box<dyn Read + Send> {
-        // The texts are shared, and each is copied only when its line is read.
-        let leases = Vec::from_iter(self.leases.all()).into_iter().map(|(id, ttl, due)| OtherLine::Lease(id, ttl, due));
-        let owners =
-            Vec::from_iter(self.leases.owners()).into_iter().map(|(id, it)| OtherLine::Owner(id, it.to_string()));
-        let leased =
-            Vec::from_iter(self.leases.keys()).into_iter().map(|(id, it)| OtherLine::Leased(id, it.to_string()));
-        let mut others = [OtherLine::Revision(self.revision)].into_iter().chain(leases).chain(owners).chain(leased);
+        let mut other_lines = self.other_lines();
         let others = std::iter::from_fn(move || {
             let mut lines = Vec::new();
             while lines.len() < PIECE_BYTES
-                && let Some(line) = others.next()
+                && let Some(line) = other_lines.next()
             {
                 write_line(&mut lines, &line);
             }
@@ -79,7 +88,9 @@ impl Snapshot for KvState {
         let keys = self.store.freeze().map(|part| {
             // The allocator reserves megabytes for each size that a thread asks for, so these have few sizes.
             let mut lines = Vec::with_capacity(part.bytes().next_power_of_two());
-            part.entries().for_each(|(key, found)| write_key(&mut lines, key, found));
+            for (key, found) in part.entries() {
+                write_key(&mut lines, key, found);
+            }
             lines
         });
         // The leases come after their keys.
@@ -87,12 +98,8 @@ impl Snapshot for KvState {
     }
 
     fn snapshot_bytes_estimate(&self) -> Option<u64> {
-        Some(
-            self.store.bytes()
-                + self.escape_bytes
-                + self.leases.bytes()
-                + (KEY_OVERHEAD_BYTES * self.store.len()) as u64,
-        )
+        let key_overhead = (KEY_OVERHEAD_BYTES * self.store.len()) as u64;
+        Some(self.store.bytes() + self.escape_bytes + self.leases.bytes() + key_overhead)
     }
 
     fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
@@ -104,7 +111,8 @@ impl Snapshot for KvState {
     }
 
     fn note_restored(&mut self, revision: u64) {
-        // The revisions in between are those of another cluster, whose changes this one never had.
+        // Revisions jump when a cluster is restored from a backup. Those in between belong to the old cluster, whose
+        // changes this one never had.
         if revision.saturating_sub(self.revision) >= REVISION_JUMP_MIN {
             self.events.restart(revision);
         }
@@ -121,7 +129,7 @@ impl Snapshot for KvState {
 
     fn add_to_digest(&self, digest: &mut Digest) {
         digest.add("keys", &self.sum);
-        digest.add("leases", &self.leases.outline());
+        digest.add("leases", &self.leases.digest_input());
     }
 }
 
@@ -157,10 +165,12 @@ impl<'a> Lines<'a> {
         Self { snapshot: BufReader::new(snapshot), line: Vec::new() }
     }
 
+    /// The next line, or `None` at the end of the snapshot.
     fn read(&mut self) -> io::Result<Option<Line<'_>>> {
         let Self { snapshot, line } = self;
         line.clear();
-        if snapshot.take(LINE_BYTES_MAX).read_until(b'\n', line)? as u64 == LINE_BYTES_MAX {
+        let line_bytes = snapshot.take(LINE_BYTES_MAX).read_until(b'\n', line)?;
+        if line_bytes as u64 == LINE_BYTES_MAX {
             let message = format!("a key takes more than {LINE_BYTES_MAX} bytes");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }

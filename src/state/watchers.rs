@@ -23,8 +23,10 @@ pub(super) struct Inbox {
 pub(super) struct Watchers {
     keys: HashMap<Box<str>, Vec<Arc<Inbox>>>,
     prefixes: HashMap<Box<str>, Vec<Arc<Inbox>>>,
-    /// How many entries of `prefixes` have each length.
+    /// How many entries of `prefixes` have each length. A change looks up only the prefixes of its key with these
+    /// lengths.
     lengths: BTreeMap<usize, usize>,
+    /// The ranges that are neither one key nor a prefix. Each change is compared with all of them.
     others: Vec<(KeyRange, Arc<Inbox>)>,
 }
 
@@ -43,9 +45,10 @@ impl Inbox {
         Arc::new(inbox)
     }
 
-    /// The revision of the first change to look at, if there is one.
+    /// Empties the inbox. Returns the revision of the first change to look at, if there is one.
     pub(super) fn take(&self) -> Option<u64> {
-        Some(self.first.swap(0, Ordering::Relaxed)).filter(|first| *first > 0)
+        let first = self.first.swap(0, Ordering::Relaxed);
+        (first > 0).then_some(first)
     }
 
     /// Everything up to a revision was seen.
@@ -57,11 +60,12 @@ impl Inbox {
         self.seen.load(Ordering::Relaxed)
     }
 
-    /// There may be changes after what was seen.
+    /// Wakes the watcher to look for changes after what it has seen.
     pub(super) fn notify_of_unseen(&self) {
         self.notify(self.seen().saturating_add(1));
     }
 
+    /// Notes a change and wakes the watcher, unless an earlier change is waiting: the watcher reads on from that one.
     fn notify(&self, revision: u64) {
         if self.first.load(Ordering::Relaxed) == 0 {
             self.first.store(revision, Ordering::Relaxed);
@@ -77,10 +81,11 @@ impl Watchers {
             match kind(range) {
                 Kind::Key(key) => self.keys.entry(key.into()).or_default().push(inbox.clone()),
                 Kind::Prefix(prefix) => {
-                    let watchers = self.prefixes.entry(prefix.into()).or_insert_with(|| {
+                    let watchers = self.prefixes.entry(prefix.into()).or_default();
+                    // An empty list is new, because `leave` removes a list with its last watcher.
+                    if watchers.is_empty() {
                         *self.lengths.entry(prefix.len()).or_default() += 1;
-                        Vec::new()
-                    });
+                    }
                     watchers.push(inbox.clone());
                 }
                 Kind::Other => self.others.push((range.clone(), inbox.clone())),
@@ -92,11 +97,12 @@ impl Watchers {
     pub(super) fn remove(&mut self, ranges: &[KeyRange], inbox: &Arc<Inbox>) {
         for range in or_all(ranges) {
             match kind(range) {
-                Kind::Key(key) => drop(leave(&mut self.keys, key, inbox)),
+                Kind::Key(key) => {
+                    leave(&mut self.keys, key, inbox);
+                }
                 Kind::Prefix(prefix) => {
-                    if leave(&mut self.prefixes, prefix, inbox)
-                        && let Some(count) = self.lengths.get_mut(&prefix.len())
-                    {
+                    let was_last = leave(&mut self.prefixes, prefix, inbox);
+                    if was_last && let Some(count) = self.lengths.get_mut(&prefix.len()) {
                         *count -= 1;
                         if *count == 0 {
                             self.lengths.remove(&prefix.len());
@@ -108,13 +114,32 @@ impl Watchers {
         }
     }
 
-    /// Tells the watchers of a key about its change.
+    /// Notifies the watchers of a key of its change.
     pub(super) fn notify(&self, key: &str, revision: u64) {
-        let prefixes = self.lengths.keys().map_while(|length| (*length <= key.len()).then(|| key.get(..*length)));
-        let by_prefix = prefixes.flatten().filter_map(|prefix| self.prefixes.get(prefix));
-        let by_name = self.keys.get(key).into_iter().chain(by_prefix).flatten();
-        let others = self.others.iter().filter(|(range, _)| range.contains(key)).map(|(_, inbox)| inbox);
-        by_name.chain(others).for_each(|inbox| inbox.notify(revision));
+        let notify_all = |inboxes: &[Arc<Inbox>]| {
+            for inbox in inboxes {
+                inbox.notify(revision);
+            }
+        };
+        if let Some(inboxes) = self.keys.get(key) {
+            notify_all(inboxes);
+        }
+        for &length in self.lengths.keys() {
+            if length > key.len() {
+                break;
+            }
+            // There is no such prefix if the length ends within a character.
+            if let Some(prefix) = key.get(..length)
+                && let Some(inboxes) = self.prefixes.get(prefix)
+            {
+                notify_all(inboxes);
+            }
+        }
+        for (range, inbox) in &self.others {
+            if range.contains(key) {
+                inbox.notify(revision);
+            }
+        }
     }
 
     /// How many watchers a change in one of these ranges wakes, at least.
@@ -128,13 +153,18 @@ impl Watchers {
     }
 
     /// Lets all watchers look again.
-    pub(super) fn tell_all(&self) {
-        let named = self.keys.values().chain(self.prefixes.values()).flatten();
-        named.chain(self.others.iter().map(|(_, inbox)| inbox)).for_each(|inbox| inbox.notify_of_unseen());
+    pub(super) fn wake_all(&self) {
+        for inbox in self.keys.values().chain(self.prefixes.values()).flatten() {
+            inbox.notify_of_unseen();
+        }
+        for (_, inbox) in &self.others {
+            inbox.notify_of_unseen();
+        }
     }
 }
 
-fn or_all(ranges: &[KeyRange]) -> &[KeyRange] {
+/// These ranges, or the range of all keys if there are none.
+pub(super) fn or_all(ranges: &[KeyRange]) -> &[KeyRange] {
     const ALL: &[KeyRange] = &[KeyRange { prefix: None, start: None, end: None }];
     if ranges.is_empty() { ALL } else { ranges }
 }
@@ -143,6 +173,7 @@ fn kind(KeyRange { prefix, start, end }: &KeyRange) -> Kind<'_> {
     match (prefix, start, end) {
         (Some(prefix), _, _) => Kind::Prefix(prefix),
         (None, None, None) => Kind::Prefix(""),
+        // This is how `KeyRange::only` writes a single key.
         (None, Some(start), Some(end)) if end.strip_suffix('\0') == Some(start) => Kind::Key(start),
         _ => Kind::Other,
     }

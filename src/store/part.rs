@@ -39,7 +39,8 @@ impl Part {
     /// Sets a key, or removes it if the version is 0.
     pub(super) fn write(&mut self, hasher: &RandomState, hash: u64, record: Record<'_>) {
         let overlay_bytes = self.overlay.as_ref().map_or(0, |overlay| overlay.bytes());
-        if self.is_shared() && overlay_bytes + record.bytes() <= self.base.bytes() / 2 {
+        let fits_overlay = overlay_bytes + record.bytes() <= self.base.bytes() / 2;
+        if self.is_shared() && fits_overlay {
             Arc::make_mut(self.overlay.get_or_insert_default()).set(hasher, hash, record);
         } else {
             self.merge(hasher);
@@ -65,21 +66,25 @@ impl Part {
         self.layers().map(Records::bytes).sum()
     }
 
+    /// Whether a clone of the store, such as that of a snapshot, still reads `base`.
     fn is_shared(&self) -> bool {
         Arc::strong_count(&self.base) > 1
     }
 
+    /// Moves the overlay into `base`, which is copied first if it is shared.
     fn merge(&mut self, hasher: &RandomState) {
         let Some(overlay) = self.overlay.take() else { return };
         let base = Arc::make_mut(&mut self.base);
         let hashed: Vec<_> = overlay.iter().map(|record| (hasher.hash_one(record.key), record)).collect();
-        prefetch(&hashed.iter().map(|(hash, _)| (&*base, *hash)).collect::<Vec<_>>());
+        let lookups: Vec<_> = hashed.iter().map(|(hash, _)| (&*base, *hash)).collect();
+        prefetch(&lookups);
         for (hash, record) in hashed {
             write(base, hasher, hash, record);
         }
     }
 }
 
+/// Writes to a base, which keeps no record of a removed key.
 fn write(base: &mut Records, hasher: &RandomState, hash: u64, record: Record<'_>) {
     if record.version == 0 { base.remove(hash, record.key) } else { base.set(hasher, hash, record) }
 }

@@ -85,7 +85,9 @@ impl Records {
         };
         let place = &mut self.bytes[*at as usize..];
         let Head { key_bytes, room, .. } = Head::read(place);
-        if record.value.len() <= room && room <= ROOM_MAX * record.value.len() {
+        let fits = record.value.len() <= room;
+        let wastes_room = room > ROOM_MAX * record.value.len();
+        if fits && !wastes_room {
             place[..Head::BYTES].copy_from_slice(&Head::new(record, room).bytes());
             place[Head::BYTES + key_bytes..][..record.value.len()].copy_from_slice(record.value);
         } else {
@@ -102,6 +104,7 @@ impl Records {
         }
     }
 
+    /// Adds a record whose key is not in the table.
     fn add(&mut self, hasher: &RandomState, hash: u64, record: Record<'_>) {
         let Self { table, bytes, .. } = self;
         let at = append(bytes, record);
@@ -115,12 +118,14 @@ impl Records {
         }
     }
 
+    /// Copies all records to a new buffer, without holes or spare room.
     fn close_holes(&mut self) {
         let mut bytes = Vec::with_capacity(self.bytes());
         for at in &mut self.table {
             *at = append(&mut bytes, read(&self.bytes, *at));
         }
-        (self.bytes, self.hole_bytes) = (bytes, 0);
+        self.bytes = bytes;
+        self.hole_bytes = 0;
     }
 
     #[cfg(test)]
@@ -185,15 +190,14 @@ impl Head {
         let mut bytes = [0; Self::BYTES];
         bytes[..8].copy_from_slice(&self.version.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.revision.to_le_bytes());
-        for (place, length) in
-            bytes[16..].as_chunks_mut().0.iter_mut().zip([self.key_bytes, self.value_bytes, self.room])
-        {
-            *place = small(length).to_le_bytes();
-        }
+        bytes[16..20].copy_from_slice(&to_u32(self.key_bytes).to_le_bytes());
+        bytes[20..24].copy_from_slice(&to_u32(self.value_bytes).to_le_bytes());
+        bytes[24..].copy_from_slice(&to_u32(self.room).to_le_bytes());
         bytes
     }
 }
 
+/// The record at a position.
 fn read(bytes: &[u8], at: u32) -> Record<'_> {
     let record = &bytes[at as usize..];
     let Head { version, revision, key_bytes, value_bytes, .. } = Head::read(record);
@@ -203,7 +207,7 @@ fn read(bytes: &[u8], at: u32) -> Record<'_> {
 
 /// Appends a record without spare room, and returns its position.
 fn append(bytes: &mut Vec<u8>, record: Record<'_>) -> u32 {
-    let at = small(bytes.len());
+    let at = to_u32(bytes.len());
     if bytes.capacity() - bytes.len() < record.bytes() {
         // A vector would double its memory by itself, and leave up to half of it unused.
         bytes.reserve_exact(record.bytes().max(bytes.len() / 4));
@@ -215,6 +219,6 @@ fn append(bytes: &mut Vec<u8>, record: Record<'_>) -> u32 {
 }
 
 /// A length or a position within a part. Keys are spread evenly over the parts, which therefore stay small.
-fn small(bytes: usize) -> u32 {
+fn to_u32(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("a part has less than 4 GiB")
 }

@@ -72,7 +72,8 @@ impl Condition {
             check_key(&fence.lock)?;
         }
         let is_lock = fence.as_ref().is_some_and(|fence| fence.lock == *key);
-        if *absent && (is_lock || version.unwrap_or(0) > 0 || revision.unwrap_or(0) > 0) {
+        let must_exist = is_lock || version.unwrap_or(0) > 0 || revision.unwrap_or(0) > 0;
+        if *absent && must_exist {
             return Err(RpcError::invalid_argument(format!(
                 "`{}` cannot be `absent` and have a `version`, `revision` or `fence`: remove one of them",
                 Excerpt(key)
@@ -105,6 +106,7 @@ impl UnknownFields {
         self.0.extend(nested.0.into_keys().map(|name| (format!("{part}.{name}"), Skipped)));
     }
 
+    /// Refuses the first unknown field, if there is any.
     pub(super) fn check(&self, advice: &str) -> RpcResult<()> {
         let Some(name) = self.0.keys().next() else { return Ok(()) };
         Err(RpcError::invalid_argument(format!("unknown field `{}`: {advice}", Excerpt(name))))

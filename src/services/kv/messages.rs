@@ -265,13 +265,15 @@ impl KeyRange {
 
     /// Refuses a range that can hold no key.
     pub(crate) fn check(&self) -> RpcResult<()> {
-        let refused = |message: &str| Err(RpcError::invalid_argument(message));
-        match (&self.prefix, self.start.as_deref().unwrap_or_default(), &self.end) {
-            (Some(_), _, Some(_)) => refused("use either `prefix`, or `start` and `end`"),
-            (Some(_), _, None) if self.start.is_some() => refused("use either `prefix`, or `start` and `end`"),
-            (None, start, Some(end)) if start >= end.as_str() => refused("`start` must come before `end`"),
-            _ => Ok(()),
+        let has_bounds = self.start.is_some() || self.end.is_some();
+        if self.prefix.is_some() && has_bounds {
+            return Err(RpcError::invalid_argument("use either `prefix`, or `start` and `end`"));
         }
+        let start = self.start.as_deref().unwrap_or_default();
+        if self.end.as_deref().is_some_and(|end| start >= end) {
+            return Err(RpcError::invalid_argument("`start` must come before `end`"));
+        }
+        Ok(())
     }
 }
 

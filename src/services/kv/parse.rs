@@ -56,7 +56,8 @@ impl<'de> Deserialize<'de> for messages::Txn {
                 messages::Operation::Delete { key }
             }
         };
-        let [then, otherwise] = [then, otherwise].map(|branch| branch.into_iter().map(&mut convert).collect());
+        let then = then.into_iter().map(&mut convert).collect();
+        let otherwise = otherwise.into_iter().map(&mut convert).collect();
         Ok(Self { conditions, then, otherwise, fence, unknown: all })
     }
 }

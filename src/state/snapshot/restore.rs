@@ -24,16 +24,24 @@ const PREFETCHED_KEYS: usize = 128;
 
 /// Reads a snapshot into an empty state.
 pub(super) fn restore(snapshot: &mut dyn Read, state: &mut KvState) -> io::Result<()> {
-    let (mut reader, mut store) = (Reader { lines: Lines::new(snapshot), state, names: Vec::new() }, Store::new());
+    let mut reader = Reader { lines: Lines::new(snapshot), state, names: Vec::new() };
+    let mut store = Store::new();
     reader.group()?.insert_into(&mut store);
     let mut next = reader.group()?;
     if !next.keys.is_empty() {
         thread::scope(|scope| {
             let (sender, groups) = sync_channel::<Group>(GROUPS_MAX);
-            let fill = || groups.into_iter().for_each(|group| group.insert_into(&mut store));
+            let fill = || {
+                for group in groups {
+                    group.insert_into(&mut store);
+                }
+            };
             thread::Builder::new().name("restore".to_owned()).spawn_scoped(scope, fill)?;
-            // Sending fails only after a panic of that thread, which the scope passes on.
-            while !next.keys.is_empty() && sender.send(next).is_ok() {
+            while !next.keys.is_empty() {
+                // Sending fails only after a panic of that thread, which the scope passes on.
+                if sender.send(next).is_err() {
+                    break;
+                }
                 next = reader.group()?;
             }
             io::Result::Ok(())
@@ -56,7 +64,8 @@ impl Reader<'_> {
     /// Reads on until it has a group, which is empty at the end of the snapshot.
     fn group(&mut self) -> io::Result<Group> {
         let Self { lines, state, names } = self;
-        let (mut group, sorted) = (Group::default(), names.len());
+        let mut group = Group::default();
+        let first_new_name = names.len();
         while group.text.len() + KEY_OVERHEAD_BYTES * group.keys.len() < GROUP_BYTES
             && let Some(line) = lines.read()?
         {
@@ -67,7 +76,8 @@ impl Reader<'_> {
                     state.sum = state.sum.wrapping_add(record_hash(&key, &value, version));
                     state.escape_bytes += escapes(&key) + escapes(&value);
                     names.push(CompactString::new(&key));
-                    let (key, value) = (group.keep(&key), group.keep(&value));
+                    let key = group.keep(&key);
+                    let value = group.keep(&value);
                     group.keys.push(Key { key, value, version, revision });
                 }
                 Line::Other(OtherLine::Revision(last)) => state.revision = last,
@@ -76,7 +86,7 @@ impl Reader<'_> {
                 Line::Other(OtherLine::Leased(id, key)) => state.leases.attach(&key, Some(id)),
             }
         }
-        names[sorted..].sort_unstable();
+        names[first_new_name..].sort_unstable();
         Ok(group)
     }
 }
@@ -88,6 +98,7 @@ struct Group {
     keys: Vec<Key>,
 }
 
+/// A key whose name and value are ranges of the text of its group.
 struct Key {
     key: Range<usize>,
     value: Range<usize>,
@@ -96,18 +107,20 @@ struct Key {
 }
 
 impl Group {
+    /// Appends a text to the buffer, and returns where it is.
     fn keep(&mut self, text: &str) -> Range<usize> {
+        let start = self.text.len();
         self.text.push_str(text);
-        self.text.len() - text.len()..self.text.len()
+        start..self.text.len()
     }
 
     fn insert_into(&self, store: &mut Store) {
         let text = |range: &Range<usize>| &self.text[range.clone()];
         for keys in self.keys.chunks(PREFETCHED_KEYS) {
-            store.prefetch(keys.iter().map(|it| text(&it.key)));
-            for it in keys {
-                let found = Found { value: text(&it.value), version: it.version, revision: it.revision };
-                store.insert(text(&it.key), found);
+            store.prefetch(keys.iter().map(|entry| text(&entry.key)));
+            for entry in keys {
+                let found = Found { value: text(&entry.value), version: entry.version, revision: entry.revision };
+                store.insert(text(&entry.key), found);
             }
         }
     }
