@@ -35,7 +35,7 @@ pub enum CallError {
     Rpc(#[from] RpcError),
 }
 
-/// Why a call ended without success. The deadline decides whether `Missed` can happen.
+/// Why a call ended without success. `Missed` is the error at the deadline, or `Infallible` for a call without one.
 #[derive(Debug)]
 pub(crate) enum Failure<Missed> {
     Kv(KVError),
@@ -71,10 +71,12 @@ impl From<Failure<Infallible>> for KVError {
             Failure::Kv(error) => error,
             Failure::OtherVersion(_) => Self::Version,
             Failure::Invalid(error) => {
+                // An earlier copy of the put has had no answer.
+                if error.executed() == Executed::Unknown {
+                    return Self::Maybe;
+                }
                 match error.code() {
-                    // An earlier copy of the put has had no answer.
-                    _ if error.executed() == Executed::Unknown => Self::Maybe,
-                    // The lease has ended, or the lock is lost: somebody else has been at work.
+                    // The lease has expired, or the lock is lost. `KVError` has no closer variant.
                     Code::NotFound | Code::FailedPrecondition => Self::Version,
                     // The key is invalid.
                     _ => Self::NoKey,
@@ -94,10 +96,7 @@ where
     static THROTTLE: LogThrottle = LogThrottle::new(Duration::from_secs(10));
     loop {
         match call().await {
-            Err(Failure::Invalid(error))
-                if matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated)
-                    && error.executed() != Executed::Unknown =>
-            {
+            Err(Failure::Invalid(error)) if is_certainly_denied(&error) => {
                 if let Some(suppressed) = THROTTLE.permit() {
                     tracing::warn!(suppressed, %error, "a denied call waits: `try_get` and `try_put` would report it");
                 }
@@ -108,12 +107,17 @@ where
     }
 }
 
+/// Whether a call was denied, and no earlier attempt can have been executed.
+fn is_certainly_denied(error: &RpcError) -> bool {
+    matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated) && error.executed() != Executed::Unknown
+}
+
 /// The calls of a client, which are repeated until there is an answer.
 #[derive(Clone)]
 pub(crate) struct Calls {
     stub: KvStub,
     /// Whether the transport repeats calls itself until the deadline.
-    is_persistent: bool,
+    transport_retries: bool,
     /// The lease and the lock of all puts.
     pub(crate) lease: Option<u64>,
     pub(crate) fence: Option<Fence>,
@@ -122,14 +126,14 @@ pub(crate) struct Calls {
 impl Calls {
     /// Calls through a client that sends each call once.
     pub(crate) fn through_client(client: RpcClient) -> Self {
-        Self { stub: KvStub::new(client), is_persistent: false, lease: None, fence: None }
+        Self { stub: KvStub::new(client), transport_retries: false, lease: None, fence: None }
     }
 
     /// Calls the leader of a cluster through a client with a `ClusterTransport`.
     pub(crate) fn through_cluster(client: &RpcClient) -> Self {
         let without_deadline = CallOptions::new().timeout(Duration::MAX);
         let stub = KvStub::new(client.with(without_deadline));
-        Self { stub, is_persistent: true, lease: None, fence: None }
+        Self { stub, transport_retries: true, lease: None, fence: None }
     }
 
     /// The same calls, with this lease and fence on every put. `None` keeps the current setting.
@@ -140,7 +144,7 @@ impl Calls {
     /// The stub for a call that may take until `end`.
     fn stub(&self, end: Option<Instant>) -> Cow<'_, KvStub> {
         match end {
-            Some(end) if self.is_persistent => {
+            Some(end) if self.transport_retries => {
                 let left = end.saturating_duration_since(Instant::now());
                 Cow::Owned(self.stub.with(CallOptions::new().timeout(left)))
             }
@@ -148,14 +152,15 @@ impl Calls {
         }
     }
 
-    /// The deadline of an attempt, unless the stub keeps it.
+    /// When to cancel an attempt. A transport that repeats calls enforces the deadline itself, through [`Self::stub`].
     fn timer(&self, end: Option<Instant>) -> Option<Instant> {
-        end.filter(|_| !self.is_persistent)
+        if self.transport_retries { None } else { end }
     }
 
+    /// The backoff between the attempts of one call.
     fn pause(&self) -> Pause {
         // The transport has used up the time if it could not wait before another attempt.
-        if self.is_persistent { Pause::after_others() } else { Pause::default() }
+        if self.transport_retries { Pause::after_others() } else { Pause::default() }
     }
 
     /// Reads a key.

@@ -3,7 +3,7 @@
 //! The value of the key is empty while the lock is free. While it is held, the value is `traitwire-lock:` followed by
 //! the id of the acquisition. Each acquisition has a new id, so that a read after a put of unknown outcome reveals
 //! whether that put has taken the lock. The prefix distinguishes a held lock from an ordinary value: [`break_lock`] and
-//! [`Lock::acquire_until`] refuse a key with an ordinary value. Earlier versions wrote only the id. Such a lock counts
+//! [`Lock::acquire_until`] refuse a key with an ordinary value. Earlier releases wrote only the id. Such a lock counts
 //! as held, but [`break_lock`] does not free it, because an ordinary value may look the same.
 //!
 //! A [`Lock`] works with any store that has versions. It has no lease: a holder that dies keeps it until somebody
@@ -128,7 +128,7 @@ pub struct NotALock {
     pub version: Version,
     /// The length of its value.
     pub bytes: usize,
-    /// Whether a lock can look the same: one that an earlier version holds, or a [`Lock`] that is free.
+    /// Whether a lock can look the same: one that an earlier release holds, or a [`Lock`] that is free.
     pub may_be_lock: bool,
 }
 
@@ -165,7 +165,7 @@ impl Lock {
         let mut attempt = Attempt::new(self.kv.clone(), &self.name);
         loop {
             match attempt.step().await {
-                Step::Won(version) => return self.holds(&attempt, version),
+                Step::Won(version) => return self.record_win(&attempt, version),
                 Step::Again => {}
                 Step::Occupied { .. } => attempt.pause().await,
             }
@@ -199,9 +199,11 @@ impl Lock {
             () = cancelled => Err(LockError::Cancelled),
         };
         match outcome {
-            Ok(version) => Ok(self.holds(&attempt, version)),
-            Err(_) if !attempt.withdraw().await => Err(LockError::Unsettled),
-            Err(error) => Err(error),
+            Ok(version) => Ok(self.record_win(&attempt, version)),
+            Err(error) => {
+                let is_withdrawn = attempt.withdraw().await;
+                if is_withdrawn { Err(error) } else { Err(LockError::Unsettled) }
+            }
         }
     }
 
@@ -225,22 +227,25 @@ impl Lock {
         // One put suffices: it cannot take effect after somebody else has written the key. A second put could free a
         // lock that somebody else has taken meanwhile.
         let freed = self.kv.put(&self.name, "", version).await;
-        // A release writes only once. A second put could free the lock of the next holder.
         if ServiceBug::LockFreedByForce.is_seeded()
             && freed == Err(KVError::Maybe)
             && let Ok((_, version)) = self.kv.get(&self.name).await
         {
-            let _forced = self.kv.put(&self.name, "", version).await;
+            let _ = self.kv.put(&self.name, "", version).await;
         }
         match freed {
             Ok(()) => Released::Freed,
-            // Only the holder writes the key while the lock is held. If it has changed, the first copy was applied.
-            Err(KVError::Maybe) if self.kv.get(&self.name).await.is_ok_and(|(_, now)| now > version) => Released::Freed,
-            Err(KVError::Maybe | KVError::Version | KVError::NoKey) => Released::Lost,
+            Err(KVError::Maybe) => {
+                // Only the holder writes the key while the lock is held. If it has changed, the first copy was applied.
+                let has_changed = self.kv.get(&self.name).await.is_ok_and(|(_, current)| current > version);
+                if has_changed { Released::Freed } else { Released::Lost }
+            }
+            Err(KVError::Version | KVError::NoKey) => Released::Lost,
         }
     }
 
-    fn holds(&self, attempt: &Attempt, version: Version) -> FencingToken {
+    /// Records that an attempt has won. The version of the key is the fencing token, since it grows with each put.
+    fn record_win(&self, attempt: &Attempt, version: Version) -> FencingToken {
         *self.held() = Some(Holding { value: attempt.value().to_owned(), version });
         version
     }
@@ -262,12 +267,13 @@ pub async fn break_lock(kv: &dyn KvClient, name: &str) -> Result<Broken, NotALoc
             Ok((value, version)) => match KeyState::parse(&value) {
                 KeyState::Free => return Ok(Broken::WasFree),
                 KeyState::Held => {
-                    if kv.put(name, "", version).await == Ok(()) {
+                    let freed = kv.put(name, "", version).await;
+                    if freed.is_ok() {
                         return Ok(Broken::WasHeld);
                     }
                     // Either the holder has changed, or this put was applied all the same. The next read shows which.
                 }
-                KeyState::Ordinary | KeyState::HeldByEarlierVersion => {
+                KeyState::Ordinary | KeyState::HeldByEarlierRelease => {
                     return Err(NotALock::new(name, &value, version));
                 }
             },
@@ -289,8 +295,8 @@ impl NotALock {
 enum KeyState {
     Free,
     Held,
-    /// The value is an id, as earlier versions wrote it. It may also be an ordinary value.
-    HeldByEarlierVersion,
+    /// The value is an id, as earlier releases wrote it. It may also be an ordinary value.
+    HeldByEarlierRelease,
     Ordinary,
 }
 
@@ -301,7 +307,7 @@ impl KeyState {
         match value.strip_prefix(HELD_MARKER) {
             Some(id) if is_id(id) => Self::Held,
             None if value.is_empty() => Self::Free,
-            None if is_id(value) => Self::HeldByEarlierVersion,
+            None if is_id(value) => Self::HeldByEarlierRelease,
             Some(_) | None => Self::Ordinary,
         }
     }

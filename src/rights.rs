@@ -2,6 +2,8 @@
 //!
 //! [`Rights::check`] is the one place that decides. It runs each call on a state that only notes which keys the call
 //! reads and changes. So the arguments are read by the same code as in the store, and a new method cannot be forgotten.
+//! That also holds inside transactions and submitted commands. Before a put enters the log, a node that has applied the
+//! grant of its lease checks who owns that lease.
 
 mod needs;
 
@@ -71,13 +73,7 @@ impl Rights {
         }
         for (access, range) in &keys {
             if !self.allow(*access, range) {
-                return denied(&match access {
-                    Access::Read => format!("read {}{}", described(range), hint(self.read.iter().chain(&self.write))),
-                    Access::Write => format!("change {}{}", described(range), hint(self.write.iter())),
-                    Access::Lease | Access::Attach(_) | Access::Revoke(_) => {
-                        "use leases, because it may not change any key".to_owned()
-                    }
-                });
+                return denied(&self.denied_action(*access, range));
             }
             if let Access::Attach(lease) = *access
                 && !Box::pin(may_attach(node, name, lease)).await?
@@ -93,7 +89,7 @@ impl Rights {
         Ok(arguments)
     }
 
-    /// Whether the caller may change all keys of its lease. It may have lost that right since it wrote them.
+    /// Whether the caller may change all keys of its lease. It may have lost that permission since it wrote them.
     async fn may_revoke(&self, node: &dyn ReadState, name: &str, lease: u64) -> RpcResult<bool> {
         catch_up(node).await?;
         let may_change = |key: &str| self.write.iter().any(|prefix| key.starts_with(prefix));
@@ -101,13 +97,25 @@ impl Rights {
         look(node, |_, state| !state.is_lease_of(lease, name) || state.keys_of(lease).all(may_change))
     }
 
+    /// Whether the prefixes permit this access to all keys of a range.
     fn allow(&self, access: Access, range: &KeyRange) -> bool {
-        let read = match access {
-            Access::Read => self.read.as_slice(),
-            Access::Write => &[],
-            Access::Lease | Access::Attach(_) | Access::Revoke(_) => return !self.write.is_empty(),
-        };
-        read.iter().chain(&self.write).any(|prefix| is_within(range, prefix))
+        let is_covered_by = |prefixes: &[String]| prefixes.iter().any(|prefix| is_within(range, prefix));
+        match access {
+            Access::Read => is_covered_by(&self.read) || is_covered_by(&self.write),
+            Access::Write => is_covered_by(&self.write),
+            Access::Lease | Access::Attach(_) | Access::Revoke(_) => !self.write.is_empty(),
+        }
+    }
+
+    /// Completes the sentence "the caller may not ..." for an access that is not allowed.
+    fn denied_action(&self, access: Access, range: &KeyRange) -> String {
+        match access {
+            Access::Read => format!("read {}{}", described(range), hint(self.read.iter().chain(&self.write))),
+            Access::Write => format!("change {}{}", described(range), hint(self.write.iter())),
+            Access::Lease | Access::Attach(_) | Access::Revoke(_) => {
+                "use leases, because it may not change any key".to_owned()
+            }
+        }
     }
 }
 
@@ -126,10 +134,12 @@ async fn may_attach(node: &dyn ReadState, name: &str, lease: u64) -> RpcResult<b
 
 /// Whether all keys of a range begin with `prefix`.
 fn is_within(range: &KeyRange, prefix: &str) -> bool {
+    if prefix.is_empty() {
+        return true;
+    }
     match range {
-        _ if prefix.is_empty() => true,
         KeyRange { prefix: Some(own), .. } => own.starts_with(prefix),
-        // No key with another beginning lies between the prefix and the prefix with the last character.
+        // Every key from `orders/` up to `orders/` followed by the greatest character begins with `orders/`.
         KeyRange { prefix: None, start: Some(start), end: Some(end) } => {
             start.starts_with(prefix) && *end <= format!("{prefix}{}", char::MAX)
         }
@@ -144,6 +154,7 @@ fn hint<'a>(prefixes: impl Iterator<Item = &'a String>) -> String {
     if shown.is_empty() { String::new() } else { format!(": use the prefix {}", shown.join(" or ")) }
 }
 
+/// A range as an error message names it.
 fn described(range: &KeyRange) -> String {
     match range {
         KeyRange { prefix: Some(prefix), .. } if !prefix.is_empty() => format!("`{}`", Excerpt(prefix)),

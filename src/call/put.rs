@@ -25,15 +25,20 @@ impl PutAttempts {
     /// The result of the put, given the answer to its last attempt.
     pub(crate) fn result(self, answer: Result<(), KVError>) -> Result<(), KVError> {
         match answer {
+            Err(_) if ServiceBug::MaybeAsVersion.is_seeded() => answer,
             // A refused put is `Maybe` if an earlier copy may have been executed: that copy may be why it was refused.
-            Err(_) if self.maybe_executed && !ServiceBug::MaybeAsVersion.is_seeded() => Err(KVError::Maybe),
+            Err(_) if self.maybe_executed => Err(KVError::Maybe),
             definite => definite,
         }
     }
 
     /// The result of the put, given the reply to its last attempt.
     pub(crate) fn answered<Missed>(self, reply: PutReply) -> Result<(), Failure<Missed>> {
-        self.result(reply.err.map_or(Ok(()), Err)).map_err(|error| match error {
+        let answer = match reply.err {
+            None => Ok(()),
+            Some(error) => Err(error),
+        };
+        self.result(answer).map_err(|error| match error {
             KVError::Version => Failure::OtherVersion(reply.version),
             KVError::NoKey | KVError::Maybe => Failure::Kv(error),
         })
@@ -41,8 +46,11 @@ impl PutAttempts {
 
     /// The error of a put whose last attempt has failed with `last`. It speaks for all attempts.
     pub(crate) fn final_error(self, last: RpcError) -> RpcError {
-        // The error at the deadline speaks for all copies of a put, and not only for the last one.
-        if self.maybe_executed && !ServiceBug::LastErrorCounts.is_seeded() { last.maybe_executed() } else { last }
+        if ServiceBug::LastErrorCounts.is_seeded() {
+            return last;
+        }
+        // Even if the last copy was certainly not executed, an earlier one may have been.
+        if self.maybe_executed { last.maybe_executed() } else { last }
     }
 }
 

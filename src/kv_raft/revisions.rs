@@ -36,7 +36,8 @@ impl ClusterKvClient {
     }
 
     async fn change_if_revision(&self, change: Operation, revision: u64) -> RpcResult<Option<u64>> {
-        let (conditions, fence) = (vec![Condition::revision(change.key(), revision)], self.calls.fence.clone());
+        let conditions = vec![Condition::revision(change.key(), revision)];
+        let fence = self.calls.fence.clone();
         let reply = self.stub().txn(Txn { conditions, then: vec![change], fence, ..Txn::default() }).await?;
         Ok(reply.succeeded.then_some(reply.revision))
     }

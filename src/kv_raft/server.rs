@@ -10,7 +10,7 @@ use traitwire_raft::node::LeaderClient;
 use traitwire_raft::replicated::Machine;
 use traitwire_schema::Catalogue;
 
-use super::old_leases::end_leases_until_upgraded;
+use super::old_leases::expire_leases_until_upgraded;
 use super::rsm::{NodeConfig, OpenError, RsmHandle};
 use crate::index::SERVICES;
 use crate::services::kv::{KvCalls, KvReplica};
@@ -22,7 +22,7 @@ use crate::watch::{ReadState, Watching};
 /// two round trips, which may be slow.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
-/// The fingerprint of this program's services. Nodes compare it, and `schema probe` shows it.
+/// The fingerprint of this binary's services. Nodes compare it, and `schema probe` shows it.
 static SCHEMA: LazyLock<HeaderValue> = LazyLock::new(|| {
     let catalogue = Catalogue::new(SERVICES).expect("a test creates this catalogue");
     HeaderValue::from_str(&catalogue.fingerprint()).expect("hexadecimal digits are valid in a header")
@@ -45,11 +45,11 @@ pub type KvMachine = Machine<KvCalls<KvState>>;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let folder = tempfile::tempdir()?;
-/// # let data = folder.path().to_owned();
+/// # let directory = tempfile::tempdir()?;
+/// # let data = directory.path().to_owned();
 /// let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
 /// let url = format!("http://{}", listener.local_addr()?);
-/// // With these peers, the node founds a cluster of one.
+/// // With these peers, the node bootstraps a cluster of one.
 /// let node = server::start(&NodeConfig::new("example", 1, data).peer(1, &url))?;
 /// tokio::spawn(node.serve(listener, std::future::pending()));
 ///
@@ -65,7 +65,7 @@ pub type KvMachine = Machine<KvCalls<KvState>>;
 pub fn start(config: &NodeConfig) -> Result<KvNode, OpenError> {
     let machine = KvMachine::default().with_prefetch(KvState::prefetch).with_frees_space(KvState::frees_space);
     let node = KvNode::open_machine(&config.clone().schema(SCHEMA.clone()), machine)?;
-    tokio::spawn(end_leases_until_upgraded(Arc::downgrade(node.node().rsm())));
+    tokio::spawn(expire_leases_until_upgraded(Arc::downgrade(node.node().rsm())));
     Ok(with_watch(node))
 }
 
@@ -76,7 +76,8 @@ pub fn http(node: &KvNode) -> HttpServer {
         let registry = registry.sub_registry_with_prefix("traitwire_kv");
         let mut gauge = |name: &str, help: &str, read: fn(&KvState) -> u64| {
             // During a restore, a gauge keeps its last value.
-            let (rsm, last) = (rsm.clone(), AtomicU64::new(0));
+            let last = AtomicU64::new(0);
+            let rsm = rsm.clone();
             #[expect(clippy::cast_precision_loss, reason = "there are fewer than 2^53")]
             let read = move || {
                 rsm.try_peek(|_, machine| last.store(read(machine.state()), Ordering::Relaxed));

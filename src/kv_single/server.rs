@@ -34,7 +34,7 @@ pub fn services() -> Services {
 
 /// Like [`services`], for a store that the caller also reads itself.
 pub fn services_of(kv: Arc<SingleKvServer>) -> Services {
-    // Nothing is known of what an earlier process has had in memory.
+    // A watcher cannot resume from a revision of an earlier process, whose changes are lost.
     kv.peek_at(|revision, state| state.events().restart(revision));
     tokio::spawn(kv.run_timers());
     Services::new().mount(kv.clone()).mount(KvWatchServer::new(Watching::new(kv)))

@@ -27,8 +27,8 @@ pub(super) struct Attempt {
     pending: Option<Version>,
     /// The number of pauses so far.
     pauses: u32,
-    /// Whether the caller has dropped the attempt. If the runtime then ends before the attempt is settled, no further
-    /// task is started.
+    /// Whether this is the copy that settles a dropped attempt in the background. If the runtime shuts down and drops
+    /// it too, it must not start another task.
     is_abandoned: bool,
 }
 
@@ -74,16 +74,18 @@ impl Attempt {
         }
         // Puts for an earlier version can only be refused. If the version has gone back, the server has restarted
         // without its keys, and the messages to the old server are lost too.
-        self.pending = self.pending.filter(|pending| *pending == version);
+        if self.pending != Some(version) {
+            self.pending = None;
+        }
         if !value.is_empty() {
             return Step::Occupied { value, version };
         }
-        let is_repeated = self.pending.replace(version).is_some();
+        let is_repeated = self.pending.is_some();
+        self.pending = Some(version);
         match self.kv.put(&self.name, &self.value, version).await {
             Ok(()) => self.won(version + 1),
-            // An attempt to take a lock finds out what a `Maybe` has done. A rival may have won.
             Err(KVError::Maybe) if ServiceBug::LockBelievesMaybe.is_seeded() => self.won(version + 1),
-            // The next look shows whether the put was applied.
+            // `Maybe` is not a win, because a rival may have been first. The next look shows who was.
             Err(KVError::Maybe) if !is_repeated => Step::Again,
             // Somebody else was faster, or the puts do not get through.
             Err(KVError::Maybe | KVError::Version | KVError::NoKey) => Step::Occupied { value, version },
@@ -119,12 +121,19 @@ impl Attempt {
             let is_own = value == self.value;
             // `step` explains why another version suffices.
             let is_past = !is_own && version != pending;
-            let may_write = is_own || value.is_empty();
-            if is_past || (may_write && self.kv.put(&self.name, "", version).await == Ok(())) {
+            if is_past {
                 self.pending = None;
-            } else {
-                tokio::time::sleep(RETRY_PAUSE).await;
+                return;
             }
+            // Any other value belongs to somebody else, and must not be overwritten.
+            if is_own || value.is_empty() {
+                let freed = self.kv.put(&self.name, "", version).await;
+                if freed.is_ok() {
+                    self.pending = None;
+                    return;
+                }
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 

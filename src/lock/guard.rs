@@ -53,12 +53,12 @@ impl Held {
     }
 
     /// Reads the key of the lock, and waits for the answer.
-    async fn read_patiently(&self) -> Seen {
+    async fn read_until_answered(&self) -> Seen {
         let mut has_warned = false;
         loop {
             match self.read().await {
                 Ok(found) => return found,
-                // The rights may come back in time. If not, this is the only hint why the lock was lost.
+                // The permissions may come back in time. If not, this is the only hint why the lock was lost.
                 Err(error) if !has_warned && matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated) => {
                     tracing::warn!(%error, "cannot confirm a lock");
                     has_warned = true;
@@ -105,10 +105,10 @@ impl LockGuard {
 
     /// Asks the store whether this guard still holds the lock. Waits for the answer without a time limit.
     pub async fn confirm(&self) -> bool {
-        self.is_own(&self.held.read_patiently().await)
+        self.is_own(&self.held.read_until_answered().await)
     }
 
-    /// Whether the key is as this acquisition has written it. Any other put makes the token void.
+    /// Whether the key is as this acquisition has written it. Any other put invalidates the fencing token.
     fn is_own(&self, seen: &Seen) -> bool {
         seen.value == self.held.value && seen.revision == self.fence.token
     }
@@ -118,20 +118,20 @@ impl LockGuard {
         let freed = async {
             // The revocation cannot replace this read. The lease outlives a lock that was broken, and a store that has
             // lost its keys may have given the number of the lease to somebody else.
-            let seen = self.held.read_patiently().await;
+            let seen = self.held.read_until_answered().await;
             if !self.is_own(&seen) {
                 // Somebody has put the same value again, perhaps without the lease, and nobody else would remove it.
                 if seen.value == self.held.value {
-                    let _gone = Box::pin(self.kv.delete_if_revision(&self.held.name, seen.revision)).await;
+                    let _ = Box::pin(self.kv.delete_if_revision(&self.held.name, seen.revision)).await;
                 }
                 return Released::Lost;
             }
             // The key of the lock disappears with the lease.
-            self.lease.let_end();
+            self.lease.stop_renewing();
             let mut is_repeated = false;
             loop {
                 match self.held.kv.revoke_lease(self.lease.id(), None).await {
-                    // The first time, it was carried out, and only the answer was lost.
+                    // A missing lease counts too if an earlier attempt, whose answer was lost, may have revoked it.
                     Ok(was_held) if was_held || is_repeated => return Released::Freed,
                     Ok(_) => return Released::Lost,
                     Err(error) => is_repeated |= error.executed() == Executed::Unknown,

@@ -51,6 +51,7 @@ impl Lease {
         Ok(Self::renewed_from(sent, kv, id, Duration::from_millis(ttl_ms)))
     }
 
+    /// Starts the renewals. The time counts from when the call was sent, since the store cannot have run it sooner.
     fn renewed_from(sent: Instant, kv: &KvStub, id: u64, ttl: Duration) -> Self {
         let (valid, valid_until) = watch::channel(sent + ttl.mul_f64(RELIED_ON));
         let renewal = tokio::spawn(renew(kv.clone(), id, ttl, sent, valid)).abort_handle();
@@ -76,7 +77,7 @@ impl Lease {
     }
 
     /// Stops renewing the lease.
-    pub(super) fn let_end(&self) {
+    pub(super) fn stop_renewing(&self) {
         self.renewal.abort();
     }
 
@@ -85,11 +86,12 @@ impl Lease {
     /// # Errors
     /// If the store does not answer. The lease ends by itself then.
     pub async fn revoke(self) -> RpcResult<()> {
-        self.let_end();
+        self.stop_renewing();
         self.kv.revoke_lease(self.id, None).await.map(drop)
     }
 }
 
+/// Renews a lease until the store no longer has it, and publishes in `valid` how long it is certain to last.
 async fn renew(kv: KvStub, id: u64, ttl: Duration, mut renewed: Instant, valid: watch::Sender<Instant>) {
     loop {
         sleep_until(renewed + ttl.mul_f64(RENEW_AFTER)).await;
@@ -100,6 +102,7 @@ async fn renew(kv: KvStub, id: u64, ttl: Duration, mut renewed: Instant, valid: 
                 valid.send_replace(sent + ttl.mul_f64(RELIED_ON));
             }
             Err(error) if error.code() == Code::NotFound => {
+                // The lease is gone. A time in the past wakes everybody in `ends_within`.
                 valid.send_replace(sent);
                 return;
             }

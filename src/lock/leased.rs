@@ -10,7 +10,7 @@ use traitwire::CallOptions;
 
 use super::attempt::{HELD_MARKER, RETRY_PAUSE, WITHDRAW_TIME};
 use super::guard::{Held, LockGuard};
-use super::waiter::{Waiter, given_up, is_silence};
+use super::waiter::{Waiter, is_transient, lock_error};
 use super::{ANSWER_TIME, Broken, KeyState, Lease, LockError, NotALock};
 use crate::kv_raft::client::ClusterKvClient;
 use crate::services::kv::{Condition, KeyEntry, KeyRange, Operation, Range, Txn};
@@ -110,15 +110,16 @@ impl LeasedLock {
     ) -> Result<LockGuard, LockError> {
         let began = Instant::now();
         let stopped = async move {
-            timeout(time.saturating_add(OVERTIME), cancelled)
-                .await
-                .map_or(LockError::NoAnswer, |()| LockError::Cancelled)
+            match timeout(time.saturating_add(OVERTIME), cancelled).await {
+                Ok(()) => LockError::Cancelled,
+                Err(_) => LockError::NoAnswer,
+            }
         };
         let mut stopped = std::pin::pin!(stopped);
         let kv = self.kv.stub().with(CallOptions::new().timeout(ANSWER_TIME));
         let lease = tokio::select! {
             biased;
-            lease = Lease::grant(&kv, self.ttl) => lease.map_err(given_up)?,
+            lease = Lease::grant(&kv, self.ttl) => lease.map_err(lock_error)?,
             // If it was granted all the same, nobody renews it.
             error = &mut stopped => return Err(error),
         };
@@ -133,7 +134,10 @@ impl LeasedLock {
         };
         match taken {
             Ok(token) => Ok(LockGuard::new(self.kv.clone(), lease, held, token)),
-            Err(error) => Err(if end(lease).await { error } else { LockError::Unsettled }),
+            Err(error) => {
+                let is_revoked = revoke_in_time(lease).await;
+                if is_revoked { Err(error) } else { Err(LockError::Unsettled) }
+            }
         }
     }
 
@@ -148,18 +152,20 @@ impl LeasedLock {
         let mut target = None;
         loop {
             match self.try_break(&mut target).await {
-                Err(LockError::Refused(error)) if is_silence(&error) => sleep(RETRY_PAUSE).await,
+                Err(LockError::Refused(error)) if is_transient(&error) => sleep(RETRY_PAUSE).await,
                 ended => return ended,
             }
         }
     }
 
-    /// `target` is the acquisition to end, by the revision of the key. The one after it keeps the lock.
+    /// One attempt to break the lock. The first attempt stores the revision of the key in `target`, so that a retry
+    /// breaks only that acquisition, and not the next holder's.
     async fn try_break(&self, target: &mut Option<u64>) -> Result<Broken, LockError> {
         let kv = self.kv.stub();
         let mut found = kv.range(Range::new(KeyRange::only(&self.name))).await.map_err(LockError::Refused)?;
         let found = found.entries.pop();
-        if target.is_some_and(|target| found.as_ref().is_none_or(|found| found.revision != target)) {
+        let current_revision = found.as_ref().map(|found| found.revision);
+        if target.is_some() && current_revision != *target {
             // The answer to an earlier attempt was lost.
             return Ok(Broken::WasHeld);
         }
@@ -168,7 +174,7 @@ impl LeasedLock {
         match KeyState::parse(&value) {
             KeyState::Free => return Ok(Broken::WasFree),
             KeyState::Held => {}
-            KeyState::HeldByEarlierVersion | KeyState::Ordinary => {
+            KeyState::HeldByEarlierRelease | KeyState::Ordinary => {
                 return Err(NotALock::new(&key, &value, version).into());
             }
         }
@@ -186,7 +192,7 @@ impl LeasedLock {
     }
 }
 
-/// Ends a lease. Returns whether that is certain; if not, it ends by itself.
-async fn end(lease: Lease) -> bool {
+/// Revokes a lease. Returns whether that is certain; if not, it expires by itself.
+async fn revoke_in_time(lease: Lease) -> bool {
     timeout(WITHDRAW_TIME, lease.revoke()).await.is_ok_and(|revoked| revoked.is_ok())
 }

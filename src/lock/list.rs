@@ -28,7 +28,8 @@ pub struct LockInfo {
 /// If the store does not answer, or refuses the caller.
 pub async fn list_locks(kv: &KvStub, prefix: &str) -> RpcResult<Vec<LockInfo>> {
     let mut range = Range { limit: RANGE_KEYS_MAX, ..Range::new(KeyRange::with_prefix(prefix)) };
-    let (mut locks, mut waiters) = (BTreeMap::<String, LockInfo>::new(), Vec::new());
+    let mut locks = BTreeMap::<String, LockInfo>::new();
+    let mut waiters = Vec::new();
     loop {
         let page = kv.range(range.clone()).await?;
         range.after = page.entries.last().map(|last| last.key.clone());
@@ -38,13 +39,16 @@ pub async fn list_locks(kv: &KvStub, prefix: &str) -> RpcResult<Vec<LockInfo>> {
             } else if matches!(KeyState::parse(entry.value.as_deref().unwrap_or_default()), KeyState::Held) {
                 let lock = locks.entry(entry.key).or_default();
                 // A lock without a lease counts its acquisitions by the version.
-                (lock.token, lock.lease) = (Some(entry.lease.map_or(entry.version, |_| entry.revision)), entry.lease);
+                let token = if entry.lease.is_some() { entry.revision } else { entry.version };
+                lock.token = Some(token);
+                lock.lease = entry.lease;
             }
         }
         if !page.more || range.after.is_none() {
             break;
         }
     }
+    // Waiters get a lock in the order of the revisions at which they joined.
     waiters.sort();
     for (_, name, lease) in waiters {
         locks.entry(name).or_default().waiters.extend(lease);

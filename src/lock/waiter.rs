@@ -22,8 +22,10 @@ const LINE: &str = "/waiting/";
 
 /// The lock for which a key waits, if it is that of a waiter. Others are somebody's data, or locks with longer names.
 pub(super) fn waited_for(entry: &KeyEntry) -> Option<&str> {
-    let name = entry.key.strip_suffix(&entry.lease?.to_string())?.strip_suffix(LINE)?;
-    entry.value.as_deref().is_some_and(str::is_empty).then_some(name)
+    let lease = entry.lease?.to_string();
+    let name = entry.key.strip_suffix(&lease)?.strip_suffix(LINE)?;
+    let has_empty_value = entry.value.as_deref() == Some("");
+    has_empty_value.then_some(name)
 }
 
 /// One attempt to take a lock.
@@ -37,14 +39,17 @@ pub(super) struct Waiter<'a> {
 }
 
 impl Waiter<'_> {
+    /// Waits for this waiter's turn, and then until the lock is free, and takes it.
     pub(super) async fn take(&self) -> Result<FencingToken, LockError> {
         let line = format!("{}{LINE}", self.held.name);
         let place = format!("{line}{}", self.lease);
-        self.join(&place).await.map_err(given_up)?;
+        self.join(&place).await.map_err(lock_error)?;
+        // The key of the lock, if a wait has already shown it. That saves a read.
         let mut changed = match self.wait_in_line(&line, &place).await {
             Err(LockError::Busy) => {
-                // The others may be in line for a key that is not a lock.
-                self.is_held(&self.held.read().await.map_err(given_up)?)?;
+                // The others may be in line for a key that is not a lock. That is the more useful error.
+                let seen = self.held.read().await.map_err(lock_error)?;
+                self.is_held(&seen)?;
                 return Err(LockError::Busy);
             }
             waited => waited?,
@@ -52,7 +57,7 @@ impl Waiter<'_> {
         loop {
             let seen = match changed.take() {
                 Some(seen) => seen,
-                None => self.held.read().await.map_err(given_up)?,
+                None => self.held.read().await.map_err(lock_error)?,
             };
             if seen.value == self.held.value {
                 // The answer to an earlier transaction was lost.
@@ -67,7 +72,7 @@ impl Waiter<'_> {
                 Ok(None) => {}
                 // The next look shows whether it was carried out.
                 Err(error) if is_unanswered(&error) => {}
-                Err(error) => return Err(given_up(error)),
+                Err(error) => return Err(lock_error(error)),
             }
         }
     }
@@ -77,13 +82,14 @@ impl Waiter<'_> {
         let mut free = None;
         while let Some((last, revision)) = self.last_before(line, place).await? {
             let Some(left) = self.in_time(self.change_of(&last, revision)).await? else { continue };
-            let lock = self.held.read().await.map_err(given_up)?;
+            let lock = self.held.read().await.map_err(lock_error)?;
             // The last one has left the line with the lock, so nobody is ahead of this waiter any more.
             if left.revision == lock.revision {
                 return Ok(Some(lock));
             }
             // This needs no second look: the claim fails if the lock is no longer free.
-            free = (lock.version == 0).then_some(lock);
+            let is_free = lock.version == 0;
+            free = if is_free { Some(lock) } else { None };
         }
         Ok(free)
     }
@@ -101,7 +107,7 @@ impl Waiter<'_> {
     /// Whether somebody holds the lock. Fails if its key is not a lock.
     fn is_held(&self, seen: &Seen) -> Result<bool, NotALock> {
         match KeyState::parse(&seen.value) {
-            KeyState::Held | KeyState::HeldByEarlierVersion => Ok(true),
+            KeyState::Held | KeyState::HeldByEarlierRelease => Ok(true),
             KeyState::Free if seen.version == 0 => Ok(false),
             // An empty value is somebody's data, or a lock without a lease has left it.
             KeyState::Free | KeyState::Ordinary => Err(NotALock::new(&self.held.name, &seen.value, seen.version)),
@@ -126,20 +132,25 @@ impl Waiter<'_> {
         let all = KeyRange::with_prefix(line);
         // With values, which are empty: etcd 3.7 leaves out the leases otherwise.
         let mut range = Range { limit: RANGE_KEYS_MAX, ..Range::new(all) };
-        let (mut waiting, mut revision) = (Vec::new(), u64::MAX);
+        let mut waiting = Vec::new();
+        // The revision of the oldest page, so that a watch from there misses no change of any waiter.
+        let mut revision = u64::MAX;
         loop {
-            let page = self.held.kv.range(range.clone()).await.map_err(given_up)?;
+            let page = self.held.kv.range(range.clone()).await.map_err(lock_error)?;
             revision = revision.min(page.revision);
             range.after = page.entries.last().map(|last| last.key.clone());
             let in_line = page.entries.into_iter().filter(|entry| waited_for(entry) == Some(&self.held.name));
             waiting.extend(in_line.map(|entry| (entry.revision, entry.key)));
             if !page.more {
-                // The key is gone if the lease has ended.
-                let own = waiting.iter().find(|(_, key)| key == place).ok_or(LockError::NoAnswer)?.0;
-                let before = waiting.into_iter().filter(|(joined, _)| *joined < own).max();
-                return Ok(before.map(|(_, key)| (key, revision)));
+                break;
             }
         }
+        // This waiter's key is gone if its lease has expired.
+        let Some(&(own_joined, _)) = waiting.iter().find(|(_, key)| key == place) else {
+            return Err(LockError::NoAnswer);
+        };
+        let directly_ahead = waiting.into_iter().filter(|(joined, _)| *joined < own_joined).max();
+        Ok(directly_ahead.map(|(_, key)| (key, revision)))
     }
 
     /// Takes the lock, and leaves the line, unless somebody was faster.
@@ -165,11 +176,12 @@ impl Waiter<'_> {
         }
     }
 
-    /// Waits until a key that existed at a revision has changed. Returns `None` if it may have changed.
+    /// Waits until a key that existed at a revision has changed, and returns its new state. `None` means that the
+    /// caller must read the key: the watch has failed, or has stayed silent about a change.
     async fn change_of(&self, key: &str, revision: u64) -> Option<Seen> {
         let changed = async {
             // A waiter watches from the revision that it has read. The lock may be free before the watch begins.
-            let after = (!LockBug::WaiterWatchesFromNow.is_seeded()).then_some(revision);
+            let after = if LockBug::WaiterWatchesFromNow.is_seeded() { None } else { Some(revision) };
             let mut reports = self.kv.watcher().watch(vec![KeyRange::only(key)], after, false, false).await?;
             while let Some(report) = reports.next().await {
                 if let Some(Change { revision, value, version, .. }) = report?.changes.last().cloned() {
@@ -194,7 +206,7 @@ impl Waiter<'_> {
 }
 
 /// What the failure of a call means for an attempt.
-pub(super) fn given_up(error: RpcError) -> LockError {
+pub(super) fn lock_error(error: RpcError) -> LockError {
     // A missing lease means that the store has not heard from this attempt for too long.
     let is_over = matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::NotFound);
     if is_over { LockError::NoAnswer } else { LockError::Refused(error) }
@@ -206,6 +218,6 @@ fn is_unanswered(error: &RpcError) -> bool {
 }
 
 /// Whether the store may answer the next call.
-pub(super) fn is_silence(error: &RpcError) -> bool {
+pub(super) fn is_transient(error: &RpcError) -> bool {
     matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted)
 }

@@ -36,7 +36,7 @@ pub(super) enum Access {
 
 /// What a call needs.
 pub(super) struct Needs {
-    /// The keys. A single one stands for all that begin with it, which makes no difference to rights.
+    /// The keys. A single one stands for all that begin with it, which makes no difference to permissions.
     pub(super) keys: Vec<(Access, KeyRange)>,
     /// The arguments with which the call goes on.
     pub(super) arguments: Bytes,
@@ -63,9 +63,10 @@ pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {
     if let Some(descriptor) = Calls::method(method) {
         let text = std::str::from_utf8(&arguments).map_err(|_| RpcError::invalid_argument("this is not UTF-8"))?;
         Calls::check(method, text)?;
-        let (mut notes, cx) = (Notes::new(owner), context());
-        // What the notes return means nothing.
-        let _meaningless = if descriptor.is_read_only() {
+        let mut notes = Notes::new(owner);
+        let cx = context();
+        // Only the noted keys matter, not the reply.
+        let _ = if descriptor.is_read_only() {
             Calls::answer(&notes, &cx, method, text)?.map(drop)
         } else {
             Calls::run(&mut notes, &cx, method, text)?.map(drop)
@@ -73,21 +74,25 @@ pub(super) async fn needs(owner: &str, call: &Call) -> RpcResult<Needs> {
         let keys = std::mem::take(&mut *notes.keys.lock());
         return Ok(Needs::new(keys, notes.arguments.map_or(arguments, Bytes::from)));
     }
+    // It is not a method of `Kv`. It may be a watch, or a call of `Rsm` that carries commands or queries.
     let recorder = Arc::new(Recorder { owner: owner.to_owned(), noted: Mutex::default() });
-    let (rsm, watch) = (RsmServer::from_arc(recorder.clone()), KvWatchServer::from_arc(recorder.clone()));
+    let rsm = RsmServer::from_arc(recorder.clone());
+    let watch = KvWatchServer::from_arc(recorder.clone());
     let servers: [&dyn Server; 2] = [&rsm, &watch];
     let Some(server) = servers.into_iter().find(|server| server.method(method).is_some()) else {
         return Ok(Needs { keys: Vec::new(), arguments, is_known: false });
     };
     let result = CallContext::from(call).scope(server.try_dispatch(method, arguments.clone())).await;
     match recorder.noted.lock().take() {
-        Some((keys, changed)) => Ok(Needs::new(keys, changed.map_or(arguments, Bytes::from))),
+        Some(Noted { keys, new_arguments }) => Ok(Needs::new(keys, new_arguments.map_or(arguments, Bytes::from))),
+        // The call has failed before anything was noted, for example because its arguments are invalid.
         None => Err(result.err().unwrap_or_else(|| RpcError::internal("nothing was noted"))),
     }
 }
 
 type Calls = KvCalls<Notes>;
 
+/// A context for [`Notes`], which reads nothing from it.
 fn context() -> ApplyContext {
     ApplyContext::new(0, Duration::ZERO, 0)
 }
@@ -98,7 +103,7 @@ struct Notes {
     owner: String,
     #[serde(skip)]
     keys: Mutex<Vec<(Access, KeyRange)>>,
-    /// Replaces the arguments of the call.
+    /// Replaces the arguments of a call of a lease, so that they name the caller as its owner, whatever it has sent.
     arguments: Option<String>,
 }
 
@@ -209,8 +214,12 @@ impl Kv for Notes {
     }
 }
 
-/// The keys that a call needs, and its arguments if they change.
-type Noted = (Vec<(Access, KeyRange)>, Option<String>);
+/// What a [`Recorder`] has found out about a call.
+struct Noted {
+    keys: Vec<(Access, KeyRange)>,
+    /// The arguments with which the call goes on, if they differ from its own.
+    new_arguments: Option<String>,
+}
 
 /// Takes the calls of the services in front of the state, and notes what they need.
 struct Recorder {
@@ -219,8 +228,12 @@ struct Recorder {
 }
 
 impl Recorder {
+    fn record(&self, keys: Vec<(Access, KeyRange)>, new_arguments: Option<String>) {
+        *self.noted.lock() = Some(Noted { keys, new_arguments });
+    }
+
     fn needs_nothing(&self) {
-        *self.noted.lock() = Some((Vec::new(), None));
+        self.record(Vec::new(), None);
     }
 
     /// Adds the keys of a command to `needed`. Returns whether it has changed the command.
@@ -232,7 +245,8 @@ impl Recorder {
         let mut machine = Machine::<Calls>::new(Notes::new(&self.owner));
         machine.apply_raw(&context(), command.get())?;
         let Notes { keys, arguments, .. } = machine.state();
-        // The node checks the command later. One with too many parts is refused before the rights to each are checked.
+        // The node validates every command later. It is validated here too if its name is needed to rewrite it, or if
+        // it has so many parts that it should be refused before the permissions for each are checked.
         if arguments.is_some() || keys.lock().len() > TXN_PARTS_MAX {
             let name = Machine::<Calls>::check_command(command.get())?.unwrap_or_default();
             if let Some(arguments) = arguments {
@@ -247,9 +261,11 @@ impl Recorder {
     fn note_queries(&self, queries: &[Box<RawValue>]) -> Result<(), ReplyErr> {
         let machine = Machine::<Calls>::new(Notes::new(&self.owner));
         for query in queries {
-            let _meaningless = machine.query_raw(&context(), query.get())?;
+            // Only the noted keys matter, not the reply.
+            let _ = machine.query_raw(&context(), query.get())?;
         }
-        *self.noted.lock() = Some((std::mem::take(&mut *machine.state().keys.lock()), None));
+        let keys = std::mem::take(&mut *machine.state().keys.lock());
+        self.record(keys, None);
         Ok(())
     }
 }
@@ -268,7 +284,7 @@ impl Rsm for Recorder {
     async fn submit(&self, mut args: SubmitArgs) -> Result<SubmitReply, ReplyErr> {
         let mut keys = Vec::new();
         let is_changed = self.note_command(&mut args.command, &mut keys)?;
-        *self.noted.lock() = Some((keys, is_changed.then(|| encoded(&args))));
+        self.record(keys, is_changed.then(|| encoded(&args)));
         Ok(SubmitReply { reply: RawValue::NULL.to_owned() })
     }
 
@@ -278,11 +294,12 @@ impl Rsm for Recorder {
     }
 
     async fn submit_batch(&self, mut args: SubmitBatchArgs) -> Result<BatchReply, ReplyErr> {
-        let (mut keys, mut is_changed) = (Vec::new(), false);
+        let mut keys = Vec::new();
+        let mut is_changed = false;
         for numbered in &mut args.commands {
             is_changed |= self.note_command(&mut numbered.command, &mut keys)?;
         }
-        *self.noted.lock() = Some((keys, is_changed.then(|| encoded(&args))));
+        self.record(keys, is_changed.then(|| encoded(&args)));
         Ok(BatchReply { outcomes: Vec::new() })
     }
 
@@ -306,7 +323,8 @@ impl Rsm for Recorder {
 impl KvWatch for Recorder {
     async fn watch(&self, ranges: Vec<KeyRange>, _: Option<u64>, _: bool, _: bool) -> RpcResult<RpcStream<Changes>> {
         let ranges = if ranges.is_empty() { vec![KeyRange::default()] } else { ranges };
-        *self.noted.lock() = Some((ranges.into_iter().map(|range| (Access::Read, range)).collect(), None));
+        let keys = ranges.into_iter().map(|range| (Access::Read, range)).collect();
+        self.record(keys, None);
         Err(RpcError::new(Code::Unavailable, "these are only notes"))
     }
 }
