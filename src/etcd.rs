@@ -1,7 +1,7 @@
 //! The store and the lock on etcd (3.4 or later) in place of this project's nodes.
 //!
 //! [`EtcdTransport`] answers the calls of the store with requests to etcd's JSON gateway. So every client of the store
-//! works with etcd as well, and so does the lock.
+//! works with etcd as well, and so does the lock, without knowing about it.
 //!
 //! What is different:
 //!
@@ -73,7 +73,7 @@ impl EtcdTransport {
     async fn answer(&self, call: &Call) -> RpcResult<Bytes> {
         let arguments = &call.arguments;
         let is_stale = Consistency::from_headers(&call.headers)? == Consistency::Stale;
-        // A lease that is granted twice ends by itself.
+        // Only writes of keys must not run twice. If a grant does, the spare lease expires by itself.
         let is_repeatable = !matches!(&*call.method, "put" | "delete" | "txn");
         let etcd = Etcd { gateway: &self.gateway, terms: Terms { is_repeatable, deadline: call.deadline } };
         match &*call.method {
@@ -95,6 +95,20 @@ impl EtcdTransport {
 struct Etcd<'a> {
     gateway: &'a Gateway,
     terms: Terms,
+}
+
+/// The result of a write that expects a version.
+struct ConditionalWrite {
+    revision: u64,
+    /// The version of the key if it was not the expected one, so that nothing was written.
+    other_version: Option<u64>,
+}
+
+/// What [`Request::metadata`] has found. Both are 0 if the key does not exist.
+#[derive(Default)]
+struct Metadata {
+    version: u64,
+    revision: u64,
 }
 
 impl Etcd<'_> {
@@ -127,20 +141,20 @@ impl Etcd<'_> {
     async fn get(&self, KvGetArgs { key }: KvGetArgs, serializable: bool) -> RpcResult<GetReply> {
         check_key(&key)?;
         let request = RangeRequest { span: Span::only(&key), serializable, ..RangeRequest::default() };
-        got(&self.call("kv/range", &request).await?)
+        get_reply(&self.call("kv/range", &request).await?)
     }
 
-    /// Carries out `write` if `key` has this version and the lock is still held. Returns the revision, and the version
-    /// of the key if it was another one.
+    /// Runs `write` if `key` has this version and the lock is still held. A lost lock is an error.
     async fn write_if(
         &self,
         write: Request,
         key: &str,
         version: u64,
         fence: Option<Fence>,
-    ) -> RpcResult<(u64, Result<(), u64>)> {
+    ) -> RpcResult<ConditionalWrite> {
         check_key(key)?;
         let mut compare = vec![Compare::version(key, version)];
+        // etcd does not say which comparison has failed, so the `else` branch reads the keys of both.
         let mut reads = vec![Request::metadata(key)];
         if let Some(fence) = &fence {
             compare.push(Compare::fence(fence));
@@ -149,31 +163,42 @@ impl Etcd<'_> {
         let reply = self.commit(compare, vec![write], reads).await?;
         let revision = reply.header.revision.0;
         if reply.succeeded {
-            return Ok((revision, Ok(())));
+            return Ok(ConditionalWrite { revision, other_version: None });
         }
-        let mut found = reply.responses.iter().map(found);
-        let (version, _) = found.next().unwrap_or_default();
-        match (fence, found.next()) {
-            (Some(fence), Some((_, held))) if held == 0 || held != fence.token => Err(fence.broken()),
-            _ => Ok((revision, Err(version))),
+        let mut found = reply.responses.iter().map(metadata);
+        let current = found.next().unwrap_or_default();
+        if let Some(fence) = fence
+            && let Some(lock) = found.next()
+        {
+            let is_held = lock.revision > 0 && lock.revision == fence.token;
+            if !is_held {
+                return Err(fence.broken());
+            }
         }
+        Ok(ConditionalWrite { revision, other_version: Some(current.version) })
     }
 
     async fn put(&self, args: KvPutArgs) -> RpcResult<PutReply> {
         let KvPutArgs { key, value, version, lease, fence } = args;
-        lease.map_or(Ok(()), check_lease)?;
-        let put = Request::put(&key, &value, lease, false);
-        Ok(match self.write_if(put, &key, version, fence).await?.1 {
-            Ok(()) => PutReply { version: version + 1, err: None },
-            Err(version) => PutReply { version, err: Some(missed(version)) },
+        if let Some(lease) = lease {
+            check_lease(lease)?;
+        }
+        let put = Request::put(&key, &value, lease);
+        let written = self.write_if(put, &key, version, fence).await?;
+        Ok(match written.other_version {
+            None => PutReply { version: version + 1, err: None },
+            Some(version) => PutReply { version, err: Some(version_error(version)) },
         })
     }
 
     async fn delete(&self, KvDeleteArgs { key, version, fence }: KvDeleteArgs) -> RpcResult<DeleteReply> {
-        Ok(match self.write_if(Request::delete(&key), &key, version, fence).await? {
-            // Version 0 is that of a key that does not exist.
-            (revision, Ok(())) => DeleteReply { revision, version: 0, err: (version == 0).then_some(KVError::NoKey) },
-            (revision, Err(version)) => DeleteReply { revision, version, err: Some(missed(version)) },
+        let ConditionalWrite { revision, other_version } =
+            self.write_if(Request::delete(&key), &key, version, fence).await?;
+        Ok(match other_version {
+            // Version 0 matches a key that does not exist, so there was nothing to delete.
+            None if version == 0 => DeleteReply { revision, version: 0, err: Some(KVError::NoKey) },
+            None => DeleteReply { revision, version: 0, err: None },
+            Some(version) => DeleteReply { revision, version, err: Some(version_error(version)) },
         })
     }
 
@@ -182,7 +207,9 @@ impl Etcd<'_> {
         let Range { prefix, start, end, after, limit, keys_only } = range;
         let mut span = Span::from_range(&KeyRange { prefix, start, end });
         if let Some(after) = after {
-            span.key = span.key.max(format!("{after}\0").as_str().into());
+            // No key lies between a key and that key with a zero byte appended.
+            let successor = format!("{after}\0");
+            span.key = span.key.max(successor.as_str().into());
         }
         let limit = Int(limit.into());
         let mut request = RangeRequest { span, limit, keys_only, serializable, ..RangeRequest::default() };
@@ -190,12 +217,16 @@ impl Etcd<'_> {
         request.revision = page.header.revision;
         loop {
             let entries: Vec<_> = page.kvs.iter().filter_map(|found| found.entry(keys_only)).collect();
-            // A caller continues after the last key, so a page with more to come needs one that is text.
-            let Some(next) = page.next_key().filter(|_| entries.is_empty()) else {
-                return Ok(RangeReply { revision: request.revision.0, entries, more: page.more });
-            };
-            request.span.key = next;
-            page = self.gateway.page(&request, self.terms).await?;
+            // A caller continues after the last key of a page. If all keys were left out because they are not text, it
+            // would have none, so the next page is read here.
+            if entries.is_empty()
+                && let Some(next) = page.next_key()
+            {
+                request.span.key = next;
+                page = self.gateway.page(&request, self.terms).await?;
+                continue;
+            }
+            return Ok(RangeReply { revision: request.revision.0, entries, more: page.more });
         }
     }
 
@@ -211,18 +242,9 @@ impl Etcd<'_> {
         let compare = conditions.iter().flat_map(Compare::all_of).collect();
         let request = TxnRequest { compare, success: operations(&then), failure: operations(&otherwise) };
         let reply = self.commit_fenced(request, fence).await?;
-        let results = reply.responses.iter().map(|response| {
-            Ok(match response {
-                Response::Range(found) => OperationResult::Get(got(found)?),
-                Response::Put { prev_kv } => OperationResult::Put { version: prev_kv.version.0 + 1 },
-                Response::Delete { prev_kvs } => {
-                    OperationResult::Delete { version: prev_kvs.first().map_or(0, |deleted| deleted.version.0) }
-                }
-                Response::Txn { .. } => return Err(RpcError::internal("etcd has sent an unexpected result")),
-            })
-        });
-        // It was carried out, whether or not the reply can be shown.
-        let results = results.collect::<RpcResult<_>>().map_err(RpcError::maybe_executed)?;
+        let results: RpcResult<Vec<_>> = reply.responses.iter().map(operation_result).collect();
+        // The transaction has run, even if its results cannot be converted.
+        let results = results.map_err(RpcError::maybe_executed)?;
         Ok(TxnReply { revision: reply.header.revision.0, succeeded: reply.succeeded, results })
     }
 
@@ -252,7 +274,7 @@ impl Etcd<'_> {
         let revoked: RpcResult<serde_json::Value> = self.call("lease/revoke", &json!({ "ID": Int(lease) })).await;
         match revoked {
             Ok(_) => Ok(true),
-            // Otherwise an earlier attempt whose answer was lost may have revoked it.
+            // This is certain only if no earlier attempt, whose answer was lost, can have revoked the lease.
             Err(error) if error.code() == Code::NotFound && error.executed() == Executed::No => Ok(false),
             Err(error) => Err(error),
         }
@@ -260,22 +282,27 @@ impl Etcd<'_> {
 
     async fn list_leases(&self) -> RpcResult<Vec<LeaseInfo>> {
         let all: LeasesReply = self.call("lease/leases", &json!({})).await?;
-        let infos = stream::iter(all.leases).map(|lease| async move {
-            let request = json!({ "ID": lease.id, "keys": true });
-            let found: messages::LeaseReply = self.call("lease/timetolive", &request).await?;
-            RpcResult::Ok((found.granted_ttl > Int(0)).then(|| LeaseInfo {
-                lease: found.id.0,
-                ttl_ms: found.granted_ttl.0 * 1_000,
-                left_ms: found.ttl.0 * 1_000,
-                keys: found.keys.len() as u64,
-                owner: None,
-            }))
-        });
+        let infos = stream::iter(all.leases).map(|lease| self.lease_info(lease.id));
         let infos: Vec<Option<LeaseInfo>> = infos.buffered(LEASE_CALLS_MAX).try_collect().await?;
-        // Some may have ended meanwhile.
         let mut infos: Vec<_> = infos.into_iter().flatten().collect();
         infos.sort_unstable_by_key(|info| info.lease);
         Ok(infos)
+    }
+
+    /// The details of a lease, or `None` if it has expired since it was listed.
+    async fn lease_info(&self, id: Int) -> RpcResult<Option<LeaseInfo>> {
+        let request = json!({ "ID": id, "keys": true });
+        let found: messages::LeaseReply = self.call("lease/timetolive", &request).await?;
+        if found.granted_ttl == Int(0) {
+            return Ok(None);
+        }
+        Ok(Some(LeaseInfo {
+            lease: found.id.0,
+            ttl_ms: found.granted_ttl.0 * 1_000,
+            left_ms: found.ttl.0 * 1_000,
+            keys: found.keys.len() as u64,
+            owner: None,
+        }))
     }
 }
 
@@ -312,25 +339,36 @@ fn check_lease(lease: u64) -> RpcResult<()> {
     if is_possible { Ok(()) } else { Err(no_lease(lease)) }
 }
 
-fn got(reply: &FoundKeys) -> RpcResult<GetReply> {
+fn get_reply(reply: &FoundKeys) -> RpcResult<GetReply> {
     match reply.kvs.first() {
         Some(found) => Ok(GetReply { value: found.value()?, version: found.version.0, err: None }),
         None => Ok(GetReply { value: String::new(), version: 0, err: Some(KVError::NoKey) }),
     }
 }
 
-/// The version and the revision of a key that was looked at; 0 if it does not exist.
-fn found(response: &Response) -> (u64, u64) {
+fn operation_result(response: &Response) -> RpcResult<OperationResult> {
     match response {
-        Response::Range(FoundKeys { kvs, .. }) => {
-            kvs.first().map_or((0, 0), |found| (found.version.0, found.mod_revision.0))
+        Response::Range(found) => Ok(OperationResult::Get(get_reply(found)?)),
+        Response::Put { prev_kv } => Ok(OperationResult::Put { version: prev_kv.version.0 + 1 }),
+        Response::Delete { prev_kvs } => {
+            let version = prev_kvs.first().map_or(0, |deleted| deleted.version.0);
+            Ok(OperationResult::Delete { version })
         }
-        Response::Put { .. } | Response::Delete { .. } | Response::Txn { .. } => (0, 0),
+        Response::Txn { .. } => Err(RpcError::internal("etcd has sent an unexpected result")),
     }
 }
 
+fn metadata(response: &Response) -> Metadata {
+    if let Response::Range(FoundKeys { kvs, .. }) = response
+        && let Some(found) = kvs.first()
+    {
+        return Metadata { version: found.version.0, revision: found.mod_revision.0 };
+    }
+    Metadata::default()
+}
+
 /// The error for a write that did not expect the key to have this version.
-fn missed(version: u64) -> KVError {
+fn version_error(version: u64) -> KVError {
     if version == 0 { KVError::NoKey } else { KVError::Version }
 }
 

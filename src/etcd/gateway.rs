@@ -109,7 +109,10 @@ impl Gateway {
                 .tcp_keepalive_retries(KEEPALIVE_PROBES)
                 .build()
         };
-        let client = http.cloned().map_or_else(default, Ok);
+        let client = match http {
+            Some(http) => Ok(http.clone()),
+            None => default(),
+        };
         let client = client.map_err(|error| RpcError::internal(format!("cannot set up an HTTP client: {error}")));
         let preferred = AtomicUsize::new(if urls.len() == 1 { 0 } else { UNKNOWN });
         Self { client, urls, user, preferred, finding: Mutex::new(()), pages: Pages::default() }
@@ -128,7 +131,9 @@ impl Gateway {
 
     /// Lets the next request log in again. Returns whether there is a user who can.
     pub(super) fn forget_token(&self) -> bool {
-        self.user.as_ref().map(|user| user.token.lock().take()).is_some()
+        let Some(user) = &self.user else { return false };
+        *user.token.lock() = None;
+        true
     }
 
     /// Sends a request, and returns the beginning of the response and the index of the member that has sent it. Repeats
@@ -141,31 +146,34 @@ impl Gateway {
         terms: Terms,
     ) -> RpcResult<(Response, usize)> {
         let body = serde_json::to_vec(request).map_err(|error| RpcError::internal(error.to_string()))?;
-        let mut is_doubtful = false;
+        let mut maybe_executed = false;
         for tries in 0_u32.. {
-            let doubled = 1 << tries.min(DOUBLED_MAX);
-            let place = self.member().await;
-            let mut attempt = Attempt { gateway: self, place, is_good: false };
-            let sent = self.post(place, path, body.clone());
+            let backoff_factor = 1 << tries.min(DOUBLED_MAX);
+            let member = self.choose_member().await;
+            let mut attempt = Attempt { gateway: self, member, has_answered: false };
+            let sent = self.post(member, path, body.clone());
+            // Giving up on a slow member helps only if the request may be sent to another one.
             let answered = if terms.is_repeatable && self.urls.len() > 1 {
-                let late = |_| Err(RpcError::unavailable(format!("{} does not answer", self.urls[place])));
-                timeout(TRY_TIME * doubled, sent).await.unwrap_or_else(late)
+                timeout(TRY_TIME * backoff_factor, sent).await.unwrap_or_else(|_| Err(self.no_answer_from(member)))
             } else {
                 sent.await
             };
             let error = match answered {
                 Ok(response) => {
-                    attempt.is_good = true;
-                    return Ok((response, place));
+                    attempt.has_answered = true;
+                    return Ok((response, member));
                 }
-                Err(error) if is_doubtful => error.maybe_executed(),
+                Err(error) if maybe_executed => error.maybe_executed(),
                 Err(error) => error,
             };
-            is_doubtful = error.executed() != Executed::No;
-            attempt.is_good = !matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded);
-            let pause = PAUSE.mul_f64(f64::from(doubled) * (0.5 + fastrand::f64()));
+            maybe_executed = error.executed() != Executed::No;
+            attempt.has_answered = !matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded);
+            let jitter = 0.5 + fastrand::f64();
+            let pause = PAUSE.mul_f64(f64::from(backoff_factor) * jitter);
             let has_time = terms.deadline.is_none_or(|end| Instant::now() + pause < end);
-            if attempt.is_good || !has_time || !(terms.is_repeatable || error.executed() == Executed::No) {
+            let is_safe_to_repeat = terms.is_repeatable || error.executed() == Executed::No;
+            // The refusal of a working member is final.
+            if attempt.has_answered || !has_time || !is_safe_to_repeat {
                 return Err(error);
             }
             drop(attempt);
@@ -176,29 +184,30 @@ impl Gateway {
 
     /// Sends a request to a member. Logs in first if there is a user without a token, and again if etcd has forgotten
     /// it.
-    async fn post(&self, place: usize, path: &str, body: Vec<u8>) -> RpcResult<Response> {
-        let Some(user) = &self.user else { return self.post_as(None, place, path, body).await };
+    async fn post(&self, member: usize, path: &str, body: Vec<u8>) -> RpcResult<Response> {
+        let Some(user) = &self.user else { return self.post_as(None, member, path, body).await };
         let known = user.token.lock().clone();
         if let Some(token) = known {
-            match self.post_as(Some(&token), place, path, body.clone()).await {
+            match self.post_as(Some(&token), member, path, body.clone()).await {
                 Err(error) if is_outdated_token(&error) => {}
                 answered => return answered,
             }
         }
         let log_in = json!({ "name": user.name, "password": user.password }).to_string().into_bytes();
-        let logged_in = async { read(self.post_as(None, place, "auth/authenticate", log_in).await?).await };
+        let logged_in = async { read(self.post_as(None, member, "auth/authenticate", log_in).await?).await };
         let token = match logged_in.await {
             Ok(LoggedIn { token }) => token,
             Err(error) if error.message().contains("authentication is not enabled") => String::new(),
             Err(error) => return Err(error.not_executed()),
         };
         *user.token.lock() = Some(token.clone());
-        self.post_as(Some(&token), place, path, body).await
+        self.post_as(Some(&token), member, path, body).await
     }
 
-    async fn post_as(&self, token: Option<&str>, place: usize, path: &str, body: Vec<u8>) -> RpcResult<Response> {
+    /// Sends a request to a member once, with this token unless it is empty.
+    async fn post_as(&self, token: Option<&str>, member: usize, path: &str, body: Vec<u8>) -> RpcResult<Response> {
         let client = self.client.as_ref().map_err(Clone::clone)?;
-        let url = format!("{}/v3/{path}", self.urls[place].trim_end_matches('/'));
+        let url = format!("{}/v3/{path}", self.urls[member].trim_end_matches('/'));
         let mut request = client.post(url).header(NEEDS_LEADER.0, NEEDS_LEADER.1).body(body);
         if let Some(token) = token.filter(|token| !token.is_empty()) {
             request = request.header(AUTHORIZATION, token);
@@ -211,53 +220,69 @@ impl Gateway {
         }
     }
 
-    /// Whether a member answers, and has a leader.
-    pub(super) async fn check(&self, place: usize) -> RpcResult<usize> {
-        let asked = async { read(self.post(place, "maintenance/status", b"{}".to_vec()).await?).await };
-        let late = |_| Err(RpcError::unavailable(format!("{} does not answer", self.urls[place])));
-        match timeout(TRY_TIME, asked).await.unwrap_or_else(late) {
-            Ok(Status { leader: Some(_) }) => Ok(place),
+    /// Fails unless a member answers and has a leader. Returns its index, so that a race of checks names the winner.
+    pub(super) async fn check(&self, member: usize) -> RpcResult<usize> {
+        let asked = async { read(self.post(member, "maintenance/status", b"{}".to_vec()).await?).await };
+        let Ok(answer) = timeout(TRY_TIME, asked).await else { return Err(self.no_answer_from(member)) };
+        match answer {
+            Ok(Status { leader: Some(_) }) => Ok(member),
             Ok(Status { leader: None }) => Err(RpcError::unavailable("the member has no leader")),
             // Some releases tell their status only to root. A member without a leader would have said that first.
-            Err(error) if error.code() == Code::PermissionDenied => Ok(place),
+            Err(error) if error.code() == Code::PermissionDenied => Ok(member),
             Err(error) => Err(error),
         }
     }
 
     /// The member to ask: the one that has answered last, or the one that answers first now.
-    async fn member(&self) -> usize {
-        let known = || Some(self.preferred.load(Ordering::Relaxed)).filter(|place| *place != UNKNOWN);
-        if let Some(place) = known() {
-            return place;
+    async fn choose_member(&self) -> usize {
+        if let Some(member) = self.preferred_member() {
+            return member;
         }
         let _finding = self.finding.lock().await;
-        if let Some(place) = known() {
-            return place;
+        // Another call may have found one while this one waited for the lock.
+        if let Some(member) = self.preferred_member() {
+            return member;
         }
-        let found = select_ok((0..self.urls.len()).map(|place| self.check(place).boxed())).await;
-        let place = found.map_or_else(|_| fastrand::usize(..self.urls.len()), |(place, _)| place);
-        self.preferred.store(place, Ordering::Relaxed);
-        place
+        let checks = (0..self.urls.len()).map(|member| self.check(member).boxed());
+        let found = select_ok(checks).await;
+        let member = match found {
+            Ok((member, _)) => member,
+            Err(_) => fastrand::usize(..self.urls.len()),
+        };
+        self.preferred.store(member, Ordering::Relaxed);
+        member
+    }
+
+    fn preferred_member(&self) -> Option<usize> {
+        let member = self.preferred.load(Ordering::Relaxed);
+        (member != UNKNOWN).then_some(member)
+    }
+
+    fn no_answer_from(&self, member: usize) -> RpcError {
+        RpcError::unavailable(format!("{} does not answer", self.urls[member]))
     }
 }
 
-/// Whether etcd has forgotten a token, or has got or changed its users since it gave it.
+/// Whether etcd has forgotten a token, or has enabled or changed its users since it issued it.
 fn is_outdated_token(error: &RpcError) -> bool {
-    let is_about_users = ["revision of auth store is old", "user name is empty"].map(|it| error.message().contains(it));
-    error.code() == Code::Unauthenticated || is_about_users.contains(&true)
+    error.code() == Code::Unauthenticated
+        || error.message().contains("revision of auth store is old")
+        || error.message().contains("user name is empty")
 }
 
-/// Takes the user out of a URL. The last one counts.
+/// Moves the user of a URL, if it has one, into `user`. So of several URLs, the last one with a user counts.
 fn without_user(url: String, user: &mut Option<User>) -> String {
     let Ok(mut parsed) = Url::parse(&url) else { return url };
     if parsed.username().is_empty() {
         return url;
     }
     let text = |part: &str| percent_decode_str(part).decode_utf8_lossy().into_owned();
-    let (name, password) = (text(parsed.username()), text(parsed.password().unwrap_or_default()));
+    let name = text(parsed.username());
+    let password = text(parsed.password().unwrap_or_default());
     *user = Some(User { name, password, token: traitwire::sync::Mutex::default() });
     // Neither can fail for a URL that had both.
-    let _cleared = (parsed.set_username(""), parsed.set_password(None));
+    let _ = parsed.set_username("");
+    let _ = parsed.set_password(None);
     parsed.into()
 }
 
@@ -265,15 +290,17 @@ fn without_user(url: String, user: &mut Option<User>) -> String {
 /// That is also so if the caller stops waiting.
 struct Attempt<'a> {
     gateway: &'a Gateway,
-    place: usize,
-    is_good: bool,
+    member: usize,
+    /// Whether the member has answered, even if with a refusal. "Unavailable" and a timeout do not count.
+    has_answered: bool,
 }
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         let Gateway { preferred, urls, .. } = self.gateway;
-        if !self.is_good && urls.len() > 1 {
-            let _moved = preferred.compare_exchange(self.place, UNKNOWN, Ordering::Relaxed, Ordering::Relaxed);
+        if !self.has_answered && urls.len() > 1 {
+            // If this fails, another call has already moved on from this member.
+            let _ = preferred.compare_exchange(self.member, UNKNOWN, Ordering::Relaxed, Ordering::Relaxed);
         }
     }
 }

@@ -91,16 +91,18 @@ impl KeyValue {
         })
     }
 
+    /// The key as an entry of a list. `None` if its name is not text.
     pub(super) fn entry(&self, keys_only: bool) -> Option<KeyEntry> {
         Some(KeyEntry {
             key: self.listed_key()?,
             value: if keys_only { None } else { self.listed_value() },
             version: self.version.0,
             revision: self.mod_revision.0,
-            lease: Some(self.lease.0).filter(|lease| *lease > 0),
+            lease: (self.lease.0 > 0).then_some(self.lease.0),
         })
     }
 
+    /// The bytes as text. Otherwise logs that they are left out, as `what` and the name of the key.
     fn listed(&self, bytes: &Bytes, what: &str) -> Option<String> {
         static LOG: LogThrottle = LogThrottle::new(Duration::from_secs(10));
         let text = String::from_utf8(bytes.0.clone()).ok();
@@ -130,21 +132,22 @@ impl Span {
     }
 
     pub(super) fn from_range(KeyRange { prefix, start, end }: &KeyRange) -> Self {
-        let first = prefix.as_ref().or(start.as_ref()).map(|it| it.as_bytes().to_vec());
-        let end = match (prefix, end) {
-            // No byte of a text is 255, so the last one has a successor.
-            (Some(prefix), _) => prefix.as_bytes().split_last().map(|(last, rest)| [rest, &[last + 1]].concat()),
-            (None, end) => end.as_ref().map(|end| end.as_bytes().to_vec()),
+        let first = prefix.as_deref().or(start.as_deref()).unwrap_or_default();
+        let end = match prefix {
+            // No byte of a text is 255, so only the empty prefix has no end.
+            Some(prefix) => prefix_end(prefix.as_bytes()).unwrap_or_default(),
+            None => end.as_deref().unwrap_or_default().into(),
         };
-        let or_open = |bytes: Option<Vec<u8>>| Bytes(bytes.filter(|it| !it.is_empty()).unwrap_or(OPEN.to_vec()));
-        Self { key: or_open(first), range_end: or_open(end) }
+        let or_open = |bytes: Bytes| if bytes.0.is_empty() { Bytes(OPEN.to_vec()) } else { bytes };
+        Self { key: or_open(first.into()), range_end: or_open(end) }
     }
 
     /// The part of this span whose keys begin with the same `bytes` as its first one, unless that is all of it.
     pub(super) fn within_prefix(&self, bytes: usize) -> Option<Self> {
-        let (last, rest) = self.key.0.get(..bytes)?.split_last()?;
-        let end = Bytes([rest, &[last.checked_add(1)?]].concat());
-        (self.range_end.0 == OPEN || end < self.range_end).then(|| Self { key: self.key.clone(), range_end: end })
+        let prefix = self.key.0.get(..bytes)?;
+        let end = prefix_end(prefix)?;
+        let is_narrower = self.range_end.0 == OPEN || end < self.range_end;
+        is_narrower.then(|| Self { key: self.key.clone(), range_end: end })
     }
 
     /// One span around all of these.
@@ -152,15 +155,27 @@ impl Span {
         let spans = ranges.iter().map(Self::from_range);
         let both = |one: Self, other: Self| Self {
             key: one.key.min(other.key),
-            // The open end comes after all others, although its byte comes first.
-            range_end: if one.range_end.0 == OPEN { one.range_end } else { later(one.range_end, other.range_end) },
+            range_end: later_end(one.range_end, other.range_end),
         };
         spans.reduce(both).unwrap_or_else(|| Self::from_range(&KeyRange::default()))
     }
 }
 
-fn later(one: Bytes, other: Bytes) -> Bytes {
-    if other.0 == OPEN { other } else { one.max(other) }
+/// The first key after all keys with a prefix: `ac` for `ab`. `None` if the prefix is empty or ends with byte 255.
+fn prefix_end(prefix: &[u8]) -> Option<Bytes> {
+    let (last, rest) = prefix.split_last()?;
+    Some(Bytes([rest, &[last.checked_add(1)?]].concat()))
+}
+
+/// The later of two ends. The open end comes after all others, although its byte sorts first.
+fn later_end(one: Bytes, other: Bytes) -> Bytes {
+    if one.0 == OPEN {
+        one
+    } else if other.0 == OPEN {
+        other
+    } else {
+        one.max(other)
+    }
 }
 
 /// Reads keys.
@@ -189,7 +204,11 @@ pub(super) struct RangeReply {
 impl RangeReply {
     /// Where the next page begins, if there is one.
     pub(super) fn next_key(&self) -> Option<Bytes> {
-        let mut key = self.kvs.last().filter(|_| self.more)?.key.clone();
+        if !self.more {
+            return None;
+        }
+        // The smallest key after the last one is that key with a zero byte appended.
+        let mut key = self.kvs.last()?.key.clone();
         key.0.push(0);
         Some(key)
     }
@@ -225,12 +244,12 @@ pub(super) struct Compare {
 
 impl Compare {
     pub(super) fn version(key: &str, version: Version) -> Self {
-        let (result, version) = possible(version);
+        let (result, version) = equal_to(version);
         Self { key: key.into(), result, target: "VERSION", version: Some(version), mod_revision: None }
     }
 
     fn revision(key: &str, revision: u64) -> Self {
-        let (result, revision) = possible(revision);
+        let (result, revision) = equal_to(revision);
         Self { key: key.into(), result, target: "MOD", version: None, mod_revision: Some(revision) }
     }
 
@@ -243,7 +262,7 @@ impl Compare {
         Self::revision(&fence.lock, if fence.token == 0 { u64::MAX } else { fence.token })
     }
 
-    /// A condition can ask for several things.
+    /// One comparison for each thing that a condition asks. If it asks nothing, the key must exist.
     pub(super) fn all_of(Condition { key, version, revision, absent, fence, unknown: _ }: &Condition) -> Vec<Self> {
         let asked = [
             version.map(|version| Self::version(key, version)),
@@ -257,7 +276,7 @@ impl Compare {
 }
 
 /// The comparison with a number. One that etcd's signed integers cannot hold never matches.
-fn possible(number: u64) -> (&'static str, Int) {
+fn equal_to(number: u64) -> (&'static str, Int) {
     if i64::try_from(number).is_ok() { ("EQUAL", Int(number)) } else { ("LESS", Int(0)) }
 }
 
@@ -280,8 +299,8 @@ impl Request {
         Self::Range(RangeRequest { span: Span::only(key), keys_only: true, ..RangeRequest::default() })
     }
 
-    pub(super) fn put(key: &str, value: &str, lease: Option<u64>, prev_kv: bool) -> Self {
-        Self::Put { key: key.into(), value: value.into(), lease: Int(lease.unwrap_or(0)), prev_kv }
+    pub(super) fn put(key: &str, value: &str, lease: Option<u64>) -> Self {
+        Self::Put { key: key.into(), value: value.into(), lease: Int(lease.unwrap_or(0)), prev_kv: false }
     }
 
     pub(super) fn delete(key: &str) -> Self {
@@ -293,8 +312,13 @@ impl From<&Operation> for Request {
     fn from(operation: &Operation) -> Self {
         match operation {
             Operation::Get { key } => Self::Range(RangeRequest { span: Span::only(key), ..RangeRequest::default() }),
-            // The reply contains only the key's previous version, not the new one.
-            Operation::Put { key, value, lease } => Self::put(key, value, *lease, true),
+            // etcd does not report the new version, so it is computed from the previous one.
+            Operation::Put { key, value, lease } => Self::Put {
+                key: key.as_str().into(),
+                value: value.as_str().into(),
+                lease: Int(lease.unwrap_or(0)),
+                prev_kv: true,
+            },
             Operation::Delete { key } => Self::delete(key),
         }
     }

@@ -49,9 +49,13 @@ struct Lineage {
 }
 
 impl Lineage {
+    /// Takes note of the cluster and the revision of a reply.
     fn note(&mut self, header: Header) {
-        if header.cluster_id != Int(0) && std::mem::replace(&mut self.cluster, header.cluster_id) != header.cluster_id {
-            self.doubtful_until = Some(self.highest).filter(|highest| *highest > 0);
+        let names_cluster = header.cluster_id != Int(0);
+        if names_cluster && header.cluster_id != self.cluster {
+            self.cluster = header.cluster_id;
+            // Before the first reply there is no revision to doubt.
+            self.doubtful_until = (self.highest > 0).then_some(self.highest);
         }
         self.highest = self.highest.max(header.revision.0);
     }
@@ -88,7 +92,9 @@ impl KvWatch for Watching {
             }));
         }
         let (mut reports, current) = watch.begin(after).await?;
-        if let Some(after) = after.filter(|after| *after > current) {
+        if let Some(after) = after
+            && after > current
+        {
             // The member may only be behind. A linearizable read has the revision of the cluster.
             let first_key = Span { key: watch.span.key.clone(), ..Span::default() };
             let request = RangeRequest { span: first_key, keys_only: true, ..RangeRequest::default() };
@@ -108,6 +114,7 @@ impl KvWatch for Watching {
     }
 }
 
+/// One call of `watch`.
 struct Watch {
     gateway: Arc<Gateway>,
     lineage: Arc<Mutex<Lineage>>,
@@ -135,13 +142,15 @@ impl Watch {
             let mut changes = Vec::new();
             for found in &page.kvs {
                 if let Some(key) = found.listed_key().filter(|key| self.has(key)) {
-                    let (revision, version) = (found.mod_revision.0, found.version.0);
+                    let revision = found.mod_revision.0;
+                    let version = found.version.0;
                     let value = found.listed_value();
                     changes.push(Change { revision, kind: ChangeKind::Put, key, value, version, previous: None });
                 }
             }
             let next = page.next_key();
-            let revision = next.is_none().then_some(request.revision.0);
+            let is_last_page = next.is_none();
+            let revision = is_last_page.then_some(request.revision.0);
             items.send(Changes { revision, restart, changes: changes.into() }).await?;
             let Some(next) = next else { return Ok(request.revision.0) };
             restart = false;
@@ -152,7 +161,11 @@ impl Watch {
 
     /// Begins to watch after a revision, or now. Returns the revision of the member, too.
     async fn begin(&self, after: Option<u64>) -> RpcResult<(Reports, u64)> {
-        let start_revision = Int(after.map_or(0, |after| after.saturating_add(1).min(i64::MAX.cast_unsigned())));
+        // etcd takes the first revision to report as a signed integer, and 0 for "from now on".
+        let start_revision = match after {
+            Some(after) => Int(after.saturating_add(1).min(i64::MAX.cast_unsigned())),
+            None => Int(0),
+        };
         let Span { key, range_end } = &self.span;
         let request = json!({
             "key": key, "range_end": range_end, "start_revision": start_revision, "progress_notify": true,
@@ -164,20 +177,39 @@ impl Watch {
             let mut reports = Reports { response, member, read: Vec::new() };
             let created = reports.next().await?;
             self.lineage.lock().note(created.header);
-            if after.is_some() && after <= self.lineage.lock().doubtful_until {
+            if let Some(after) = after
+                && let Some(doubtful_until) = self.lineage.lock().doubtful_until
+                && after <= doubtful_until
+            {
                 let message =
                     "another etcd cluster has taken the place of the one that was watched: begin with `initial`";
                 return Err(RpcError::new(Code::OutOfRange, message));
             }
             RpcResult::Ok((reports, created.header.revision.0))
         };
-        match create().await {
-            // Older releases give this answer also for a token that they have forgotten.
-            Err(error) if error.code() == Code::PermissionDenied && self.gateway.forget_token() => create().await,
-            created => created,
+        let created = create().await;
+        // Older releases of etcd also deny a token that they have forgotten, so a new login may help.
+        if created.as_ref().is_err_and(|error| error.code() == Code::PermissionDenied) {
+            let can_log_in = self.gateway.forget_token();
+            if can_log_in {
+                return create().await;
+            }
         }
+        created
     }
 
+    /// The change for an event, unless its key is not watched or is not text.
+    fn change(&self, WatchEvent { kind, kv, prev_kv }: WatchEvent) -> Option<Change> {
+        let key = kv.listed_key().filter(|key| self.has(key))?;
+        let is_put = kind.is_none_or(|kind| kind == "PUT");
+        let value = if is_put { kv.listed_value() } else { None };
+        let previous = prev_kv.and_then(|previous| previous.listed_value());
+        let version = kv.version.0;
+        let kind = ChangeKind::from_version(version);
+        Some(Change { revision: kv.mod_revision.0, kind, key, value, version, previous })
+    }
+
+    /// Forwards etcd's reports until one fails. It holds back a revision that comes in fragments until it is complete.
     async fn report(&self, reports: &mut Reports, items: &ItemSender<Changes>) -> RpcResult<()> {
         // The changes so far of a revision that continues in the next report.
         let mut changes: Vec<Change> = Vec::new();
@@ -193,23 +225,16 @@ impl Watch {
             self.lineage.lock().note(header);
             // A report without events only says how far the member has come.
             let last = events.last().map_or(header.revision.0, |last| last.kv.mod_revision.0);
-            let revision = last.saturating_sub(fragment.into());
+            // The last revision that is complete.
+            let revision = if fragment { last.saturating_sub(1) } else { last };
             let is_progress = events.is_empty();
-            for WatchEvent { kind, kv, prev_kv } in events {
-                if let Some(key) = kv.listed_key().filter(|key| self.has(key)) {
-                    let value = kind.is_none_or(|kind| kind == "PUT").then(|| kv.listed_value()).flatten();
-                    let previous = prev_kv.and_then(|previous| previous.listed_value());
-                    let (version, kind) = (kv.version.0, ChangeKind::from_version(kv.version.0));
-                    changes.push(Change { revision: kv.mod_revision.0, kind, key, value, version, previous });
-                }
-            }
-            let whole: Vec<_> = changes.drain(..changes.partition_point(|it| it.revision <= revision)).collect();
+            changes.extend(events.into_iter().filter_map(|event| self.change(event)));
+            let complete = changes.partition_point(|change| change.revision <= revision);
+            let whole: Vec<_> = changes.drain(..complete).collect();
             if is_progress || !whole.is_empty() {
                 items.send(Changes { revision: Some(revision), restart: false, changes: whole.into() }).await?;
             }
-            let bytes =
-                |it: &Change| it.key.len() + it.value.iter().chain(&it.previous).map(String::len).sum::<usize>();
-            if changes.iter().map(bytes).sum::<usize>() > REPLY_BYTES_MAX {
+            if changes.iter().map(text_bytes).sum::<usize>() > REPLY_BYTES_MAX {
                 let message = format!("revision {last} has more than {REPLY_BYTES_MAX} bytes: begin with `initial`");
                 return Err(RpcError::new(Code::OutOfRange, message));
             }
@@ -217,15 +242,24 @@ impl Watch {
     }
 }
 
+/// The size of the key and the values of a change.
+fn text_bytes(change: &Change) -> usize {
+    let value_bytes = change.value.as_ref().map_or(0, String::len);
+    let previous_bytes = change.previous.as_ref().map_or(0, String::len);
+    change.key.len() + value_bytes + previous_bytes
+}
+
 /// The reports of a watch, one in each line.
 struct Reports {
     response: Response,
     /// The index of the member that sends them.
     member: usize,
+    /// What has been received, but not parsed yet.
     read: Vec<u8>,
 }
 
 impl Reports {
+    /// The next report. One that closes the watch becomes an error.
     async fn next(&mut self) -> RpcResult<WatchReply> {
         let mut searched = 0;
         let end = loop {

@@ -21,8 +21,15 @@ const LONG_RANGE_KEYS: u64 = 20_000;
 pub(super) struct Pages {
     /// The most keys of a page. Large values need fewer.
     keys: AtomicU64,
-    /// Where the next page of a long range begins, and how many first bytes the keys of the last page had in common.
-    next: Mutex<Option<(Bytes, usize)>>,
+    next: Mutex<Option<NextPage>>,
+}
+
+/// Where the next page of a long range is expected.
+#[derive(Debug)]
+struct NextPage {
+    first_key: Bytes,
+    /// The length of the prefix that all keys of the page before had in common.
+    shared_bytes: usize,
 }
 
 impl Default for Pages {
@@ -34,19 +41,27 @@ impl Default for Pages {
 impl Gateway {
     /// Reads a page of keys. It has fewer than the request allows if their values are large.
     pub(in crate::etcd) async fn page(&self, request: &RangeRequest, terms: Terms) -> RpcResult<RangeReply> {
-        let shared = self.pages.next.lock().take_if(|(key, _)| *key == request.span.key).map(|(_, shared)| shared);
-        // A full page of a shorter range is also that of the whole range.
-        for span in shared.into_iter().flat_map(shorter_prefixes).filter_map(|bytes| request.span.within_prefix(bytes))
-        {
-            let page = self.fitting_page(&RangeRequest { span, ..request.clone() }, terms).await?;
-            if page.more {
-                return Ok(self.pages.follow(page));
+        let expected = self.pages.next.lock().take_if(|next| next.first_key == request.span.key);
+        // The next keys probably share a prefix almost as long as the last ones did. Shorter and shorter prefixes are
+        // tried until one fills a page, which is then also the page of the whole range.
+        if let Some(NextPage { shared_bytes, .. }) = expected {
+            for prefix_bytes in shorter_prefixes(shared_bytes) {
+                let Some(span) = request.span.within_prefix(prefix_bytes) else { continue };
+                let page = self.fitting_page(&RangeRequest { span, ..request.clone() }, terms).await?;
+                if page.more {
+                    self.pages.expect_after(&page);
+                    return Ok(page);
+                }
             }
         }
         let page = self.fitting_page(request, terms).await?;
-        Ok(if page.count.0 >= LONG_RANGE_KEYS { self.pages.follow(page) } else { page })
+        if page.count.0 >= LONG_RANGE_KEYS {
+            self.pages.expect_after(&page);
+        }
+        Ok(page)
     }
 
+    /// Reads a page, with fewer and fewer keys until its reply is small enough.
     async fn fitting_page(&self, request: &RangeRequest, terms: Terms) -> RpcResult<RangeReply> {
         let keys = &self.pages.keys;
         loop {
@@ -57,6 +72,7 @@ impl Gateway {
                     keys.fetch_min(limit.div_ceil(PAGE_SHRINK), Ordering::Relaxed);
                 }
                 page => {
+                    // The limit grows again by a quarter with each page that has used all of it.
                     if limit == allowed {
                         keys.store((allowed + allowed / 4 + 1).min(RANGE_KEYS_MAX.into()), Ordering::Relaxed);
                     }
@@ -68,17 +84,20 @@ impl Gateway {
 }
 
 impl Pages {
-    /// Notes a page of a long range.
-    fn follow(&self, page: RangeReply) -> RangeReply {
-        if let (Some(first), Some(last), Some(next)) = (page.kvs.first(), page.kvs.last(), page.next_key()) {
-            let shared = first.key.0.iter().zip(&last.key.0).take_while(|(one, other)| one == other).count();
-            *self.next.lock() = Some((next, shared));
+    /// Remembers where a long range continues after this page, if it does.
+    fn expect_after(&self, page: &RangeReply) {
+        if let Some(first) = page.kvs.first()
+            && let Some(last) = page.kvs.last()
+            && let Some(first_key) = page.next_key()
+        {
+            let shared_bytes = first.key.0.iter().zip(&last.key.0).take_while(|(one, other)| one == other).count();
+            *self.next.lock() = Some(NextPage { first_key, shared_bytes });
         }
-        page
     }
 }
 
-/// The lengths of the prefixes in which to look for the next page: 1, 2, 4 and so on less than `shared`.
+/// The lengths of the prefixes in which to look for the next page: 1, 2, 4 and so on less than `shared`. For 10, they
+/// are 9, 8, 6 and 2.
 fn shorter_prefixes(shared: usize) -> impl Iterator<Item = usize> {
     (0..usize::BITS).map_while(move |doubled| shared.checked_sub(1 << doubled).filter(|bytes| *bytes > 0))
 }

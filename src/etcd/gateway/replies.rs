@@ -28,7 +28,8 @@ pub(super) async fn read<T: DeserializeOwned>(mut response: Response) -> RpcResu
 }
 
 pub(in crate::etcd) async fn next_chunk(response: &mut Response) -> RpcResult<Option<Vec<u8>>> {
-    response.chunk().await.map(|chunk| chunk.map(|chunk| chunk.to_vec())).map_err(|error| unreachable(&error))
+    let chunk = response.chunk().await.map_err(|error| unreachable(&error))?;
+    Ok(chunk.map(|chunk| chunk.to_vec()))
 }
 
 /// Adds a chunk to what has been read of a message.
@@ -45,6 +46,7 @@ pub(in crate::etcd) fn unreadable(error: &serde_json::Error) -> RpcError {
     RpcError::internal(format!("etcd's reply cannot be read: {error}"))
 }
 
+/// The error for a failed connection, with all its causes.
 pub(super) fn unreachable(error: &reqwest::Error) -> RpcError {
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);
@@ -55,6 +57,7 @@ pub(super) fn unreachable(error: &reqwest::Error) -> RpcError {
     RpcError::unavailable(text)
 }
 
+/// The error for a response whose status is not 200.
 pub(super) async fn refusal(mut response: Response) -> RpcError {
     let status = response.status();
     let mut body = Vec::new();
@@ -63,21 +66,23 @@ pub(super) async fn refusal(mut response: Response) -> RpcError {
             break;
         }
     }
-    let described = serde_json::from_slice(&body).ok().and_then(|body| error_from(&body));
-    // Some other server, or a proxy in front of it.
-    described.unwrap_or_else(|| match status.as_u16() {
-        429 | 502 | 503 | 504 => RpcError::unavailable(format!("the server answered HTTP {status}")),
-        _ => {
-            let text = String::from_utf8_lossy(&body);
-            if text.contains("CommonName") {
-                let message = "etcd with users refuses a certificate that has a common name: leave out --cert and \
-                               --key, or use a certificate without one";
-                return RpcError::new(Code::Unauthenticated, message).not_executed();
-            }
-            let text = Excerpt(text.trim());
-            RpcError::internal(format!("this is not the JSON gateway of etcd: it answered HTTP {status} ({text})"))
-        }
-    })
+    if let Ok(json) = serde_json::from_slice(&body)
+        && let Some(error) = error_from(&json)
+    {
+        return error;
+    }
+    // The response is not in the gateway's format, so it may come from a proxy or from some other server.
+    if matches!(status.as_u16(), 429 | 502 | 503 | 504) {
+        return RpcError::unavailable(format!("the server answered HTTP {status}"));
+    }
+    let text = String::from_utf8_lossy(&body);
+    if text.contains("CommonName") {
+        let message = "etcd with users refuses a certificate that has a common name: leave out --cert and \
+                       --key, or use a certificate without one";
+        return RpcError::new(Code::Unauthenticated, message).not_executed();
+    }
+    let text = Excerpt(text.trim());
+    RpcError::internal(format!("this is not the JSON gateway of etcd: it answered HTTP {status} ({text})"))
 }
 
 /// Whether a reply was too large for the gateway, or for this client.
