@@ -1,4 +1,4 @@
-//! The allocator of the program.
+//! The allocator of the binary.
 
 use std::hint::black_box;
 use std::time::Duration;

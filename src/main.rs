@@ -1,4 +1,4 @@
-//! The program `traitwire`.
+//! The binary `traitwire`.
 
 mod allocator;
 mod cli;

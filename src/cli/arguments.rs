@@ -21,7 +21,7 @@ pub(super) const ETCD: Foreign = Foreign {
     refusal: "only `kv`, `lease` and `lock` work with etcd: use `etcdctl`",
 };
 
-/// The store that some servers have.
+/// Makes clients of the store at `--endpoints`, whether that is a cluster of nodes or etcd.
 pub(super) trait Store {
     fn kv(&self) -> ClusterKvClient;
 
@@ -72,6 +72,7 @@ pub(super) fn lock_name(text: &str) -> Result<String, String> {
     within("the name of a lock", LEASED_NAME_BYTES_MAX, text)
 }
 
+/// Checks that a text has 1 to `bytes_max` bytes. `what` names it in the error.
 fn within(what: &str, bytes_max: usize, text: &str) -> Result<String, String> {
     let bytes = text.len();
     if (1..=bytes_max).contains(&bytes) {

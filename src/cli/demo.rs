@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use traitwire::{KvClient, RpcClient};
+use traitwire::{KVError, KvClient, RpcClient};
 use traitwire_kv::call::CallError;
 use traitwire_kv::index::SERVICES;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
@@ -25,8 +25,8 @@ const WORKERS: usize = 8;
 const PUTS: u64 = 100;
 
 pub(super) async fn run() -> Result<u8, Failure> {
-    let folder = tempfile::tempdir().map_err(Failure::new)?;
-    let mut nodes = Nodes::start_anywhere(NODES, folder.path()).await?;
+    let directory = tempfile::tempdir().map_err(Failure::new)?;
+    let mut nodes = Nodes::start_anywhere(NODES, directory.path()).await?;
     print_line(format_args!("1. a cluster of {NODES} nodes, each in its own process:"))?;
     for (id, child) in nodes.running() {
         print_line(format_args!("   node {id} (pid {}) listens at {}", child.pid(), child.url()))?;
@@ -106,20 +106,11 @@ async fn leader(nodes: &Nodes) -> Result<u64, Failure> {
 
 /// Lets workers increment a counter under the lock. If two of them held the lock at once, an increment would be lost.
 async fn lock(nodes: &Nodes) -> Result<(), Failure> {
-    let workers: Vec<_> = (0..WORKERS)
-        .map(|worker| {
-            let kv: Arc<dyn KvClient> = Arc::new(ClusterKvClient::new(nodes.urls(), worker));
-            tokio::spawn(async move {
-                let lock = Lock::new(Arc::clone(&kv), "demo-lock");
-                lock.acquire().await;
-                let (count, version) = kv.get("count").await.unwrap_or(("0".to_owned(), 0));
-                let next = count.parse::<usize>().unwrap_or_default() + 1;
-                let written = kv.put("count", &next.to_string(), version).await;
-                lock.release().await;
-                written
-            })
-        })
-        .collect();
+    let mut workers = Vec::new();
+    for worker in 0..WORKERS {
+        let kv = Arc::new(ClusterKvClient::new(nodes.urls(), worker));
+        workers.push(tokio::spawn(increment_under_lock(kv)));
+    }
     for worker in workers {
         let written = tokio::time::timeout(STEP_TIME, worker)
             .await
@@ -134,6 +125,17 @@ async fn lock(nodes: &Nodes) -> Result<(), Failure> {
     }
     print_line(format_args!("5. {WORKERS} workers take the lock in turn and count to {count}"))?;
     Ok(())
+}
+
+/// The put fails if somebody else has written the counter since the get.
+async fn increment_under_lock(kv: Arc<dyn KvClient>) -> Result<(), KVError> {
+    let lock = Lock::new(Arc::clone(&kv), "demo-lock");
+    lock.acquire().await;
+    let (count, version) = kv.get("count").await.unwrap_or(("0".to_owned(), 0));
+    let next = count.parse::<usize>().unwrap_or_default() + 1;
+    let written = kv.put("count", &next.to_string(), version).await;
+    lock.release().await;
+    written
 }
 
 fn schema() -> Result<(), Failure> {

@@ -32,6 +32,10 @@ use super::arguments::{Endpoints, Store, key, seconds};
 use super::failure::{Failure, MAYBE, USAGE};
 use super::output::{note, print_line, print_text};
 
+/// The exit code if the key does not exist.
+const NO_KEY: u8 = 3;
+/// The exit code if the key has another version or revision, or a condition of a transaction is not met.
+const CONFLICT: u8 = 4;
 /// Stands for standard input in place of a value.
 const STANDARD_INPUT: &str = "-";
 /// The most bytes of JSON that a caller can choose in a call. The rest is for the names around them.
@@ -109,16 +113,15 @@ impl Options {
 impl Kv {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         match self {
-            Self::Get { key, with_revision, options } => get(&key, with_revision, &options).await?,
-            Self::Put(put) => put.run().await?,
-            Self::List(list) => return list.run().await,
-            Self::Delete(delete) => return delete.run().await,
-            Self::Watch(watch) => return watch.run().await,
-            Self::Txn(txn) => return txn.run().await,
-            Self::Export(export) => return export.run().await,
-            Self::Import(import) => return import.run().await,
+            Self::Get { key, with_revision, options } => get(&key, with_revision, &options).await.map(|()| 0),
+            Self::Put(put) => put.run().await.map(|()| 0),
+            Self::List(list) => list.run().await,
+            Self::Delete(delete) => delete.run().await,
+            Self::Watch(watch) => watch.run().await,
+            Self::Txn(txn) => txn.run().await,
+            Self::Export(export) => export.run().await,
+            Self::Import(import) => import.run().await,
         }
-        Ok(0)
     }
 }
 
@@ -132,7 +135,9 @@ async fn get(key: &str, with_revision: bool, options: &Options) -> Result<(), Fa
     };
     if options.json {
         let mut line = json!({ "value": value, "version": version });
-        revision.iter().for_each(|revision| line["revision"] = json!(revision));
+        if let Some(revision) = revision {
+            line["revision"] = json!(revision);
+        }
         return print_line(line);
     }
     if io::stdout().is_terminal() {
@@ -140,16 +145,18 @@ async fn get(key: &str, with_revision: bool, options: &Options) -> Result<(), Fa
     } else {
         print_text(value)?;
     }
-    let revision = revision.map_or_else(String::new, |revision| format!(", revision {revision}"));
-    note(format_args!("version {version}{revision}"));
+    match revision {
+        Some(revision) => note(format_args!("version {version}, revision {revision}")),
+        None => note(format_args!("version {version}")),
+    }
     Ok(())
 }
 
 /// The failure of a call of the store, with the exit codes of `kv`.
 pub(super) fn failure(error: CallError) -> Failure {
     let (code, name) = match &error {
-        CallError::Kv(KVError::NoKey) => (3, "no_key"),
-        CallError::Kv(KVError::Version) | CallError::OtherVersion { .. } => (4, "version"),
+        CallError::Kv(KVError::NoKey) => (NO_KEY, "no_key"),
+        CallError::Kv(KVError::Version) | CallError::OtherVersion { .. } => (CONFLICT, "version"),
         CallError::Kv(KVError::Maybe) => (MAYBE, "maybe"),
         CallError::Rpc(error) if error.code() == Code::InvalidArgument => {
             return Failure::rpc(error).with_exit_code(USAGE);
@@ -179,6 +186,7 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
 /// Reads no more than a server accepts.
 fn read_bounded(name: &str, from: impl Read) -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
+    // One byte more shows that the input is too long.
     let read = from.take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
     read.map_err(|error| Failure::new(format!("cannot read {name}: {error}")))?;
     if bytes.len() > TEXT_BYTES_MAX {

@@ -15,7 +15,7 @@ use traitwire_kv::call::CallError;
 use traitwire_kv::kv_raft::client::ClusterKvClient;
 use traitwire_kv::lock::{Broken, LeasedLock, LockError, LockGuard, NotALock, Released};
 
-use self::command::{Event, GRACE, OWN_FAILURE, Running, own_failure};
+use self::command::{Event, GRACE, OWN_FAILURE, Running, Suspension, own_failure};
 use self::signals::Signals;
 use self::terminal::from_background;
 use super::arguments::{Endpoints, Store, lock_name, seconds, seconds_or_zero};
@@ -103,7 +103,7 @@ impl LockCommand {
         let client = self.endpoints.kv();
         tokio::select! {
             reached = self.reach(&client) => reached?,
-            signal = signals.ending() => return Ok(signals::exit_code(signal)),
+            signal = signals.termination() => return Ok(signals::exit_code(signal)),
         }
         let lock = LeasedLock::new(client, self.name(), self.ttl);
         if self.break_it {
@@ -134,7 +134,10 @@ impl LockCommand {
 
     /// The time limit of `--break`, which waits for no holder. Only there does `--timeout` limit calls to the store.
     fn break_time(&self) -> Option<Duration> {
-        self.timeout.filter(|time| self.break_it && !time.is_zero())
+        if !self.break_it {
+            return None;
+        }
+        self.timeout.filter(|time| !time.is_zero())
     }
 
     /// Waits for the lock. The inner error is the signal that has ended the wait.
@@ -145,7 +148,7 @@ impl LockCommand {
         began: Instant,
     ) -> Result<Result<LockGuard, i32>, Failure> {
         let mut signalled = None;
-        let cancelled = async { signalled = Some(signals.ending().await) };
+        let cancelled = async { signalled = Some(signals.termination().await) };
         let time = self.timeout.map_or(Duration::MAX, |time| time.saturating_sub(began.elapsed()));
         let acquired = lock.acquire_within_or_until(time, cancelled).await;
         let name = Excerpt(self.name());
@@ -157,7 +160,10 @@ impl LockCommand {
                      for {:?}",
                     self.ttl
                 ));
-                signal.map(Err).ok_or_else(|| Failure::silent(OWN_FAILURE))
+                match signal {
+                    Some(signal) => Ok(Err(signal)),
+                    None => Err(Failure::silent(OWN_FAILURE)),
+                }
             }
             (Err(_), Some(signal)) => Ok(Err(signal)),
             (Err(LockError::Busy), None) => Err(own_failure(match self.timeout.filter(|time| !time.is_zero()) {
@@ -171,29 +177,30 @@ impl LockCommand {
         }
     }
 
-    /// Waits until the command has ended, or stops it if the lock is lost. Then releases the lock.
+    /// Waits until the command has exited, or stops it if the lock is lost. Then releases the lock.
     async fn hold(&self, guard: LockGuard, mut running: Running, signals: &mut Signals) -> Result<u8, Failure> {
         let mut signalled = None;
         let ended = supervise(&guard, &mut running, signals, &mut signalled).await;
         let name = Excerpt(self.name());
         let (code, time) = match ended {
-            Ok(code) => (code, if signalled.is_some() { HASTY_RELEASE_TIME } else { UNCONFIRMED_MAX }),
+            Ok(code) if signalled.is_some() => (code, HASTY_RELEASE_TIME),
+            Ok(code) => (code, UNCONFIRMED_MAX),
             Err(loss) => {
                 from_background(|| note(format_args!("traitwire: {}: stopping the command", loss.text(&name))));
                 running.stop(signals, &mut signalled).await;
                 if matches!(loss, Loss::Taken) {
-                    let _cleaned_up = timeout(HASTY_RELEASE_TIME, guard.release()).await;
+                    // The loss is already reported, so this only cleans up, and its result does not matter.
+                    let _ = timeout(HASTY_RELEASE_TIME, guard.release()).await;
                     return Ok(signalled.map_or(LOST, signals::exit_code));
                 }
                 (LOST, HASTY_RELEASE_TIME)
             }
         };
         let released = self.release(guard, signals, signalled, time).await;
-        match (released.signalled, released.is_certain) {
-            (Some(signal), _) => Ok(signals::exit_code(signal)),
-            (None, true) => Ok(code),
-            (None, false) => Ok(LOST),
+        if let Some(signal) = released.signalled {
+            return Ok(signals::exit_code(signal));
         }
+        Ok(if released.is_certain { code } else { LOST })
     }
 
     /// Releases the lock within `time`, or sooner if a signal arrives.
@@ -209,9 +216,13 @@ impl LockCommand {
         let mut signalled_now = None;
         let outcome = tokio::select! {
             outcome = &mut released => outcome.ok(),
-            signal = signals.ending() => {
+            signal = signals.termination() => {
                 signalled_now = Some(signal);
-                timeout(HASTY_RELEASE_TIME, released).await.ok().and_then(Result::ok)
+                match timeout(HASTY_RELEASE_TIME, released).await {
+                    Ok(Ok(outcome)) => Some(outcome),
+                    // One of the two time limits has passed.
+                    Ok(Err(_)) | Err(_) => None,
+                }
             }
         };
         match outcome {
@@ -250,12 +261,15 @@ impl LockCommand {
 struct Release {
     /// Whether the lock was certainly held until its release.
     is_certain: bool,
+    /// The first termination signal that `lock` has received, before or during the release.
     signalled: Option<i32>,
 }
 
 /// Why a lock counts as lost.
 enum Loss {
+    /// The store says that this process no longer holds it.
     Taken,
+    /// The store has not confirmed it, or renewed its lease, in time.
     Unconfirmed,
 }
 
@@ -268,7 +282,7 @@ impl Loss {
     }
 }
 
-/// Forwards signals until the command has ended, and returns its exit code. Fails once the lock is lost.
+/// Forwards signals until the command has exited, and returns its exit code. Fails once the lock is lost.
 async fn supervise(
     guard: &LockGuard,
     running: &mut Running,
@@ -277,7 +291,7 @@ async fn supervise(
 ) -> Result<u8, Loss> {
     let mut lost = std::pin::pin!(lost(guard));
     loop {
-        let whole_job = tokio::select! {
+        let suspension = tokio::select! {
             // Signals come first: one that has also reached the command may be the reason for its end.
             biased;
             signal = signals.next() => {
@@ -285,20 +299,25 @@ async fn supervise(
                 if signal != SIGTSTP {
                     continue;
                 }
-                false
+                Suspension::OwnProcess
             }
             event = running.next() => match event {
-                Event::Ended(code) => return Ok(code),
-                Event::Suspended => true,
+                Event::Exited(code) => return Ok(code),
+                Event::Suspended => Suspension::WholeJob,
             },
             loss = &mut lost => return Err(loss),
         };
-        running.suspend(whole_job);
-        tokio::select! {
+        running.suspend(suspension);
+        // The lease was not renewed during the suspension, so the command continues only if the lock is still held.
+        let is_held = tokio::select! {
             biased;
             loss = &mut lost => return Err(loss),
-            is_held = guard.confirm() => if is_held { running.resume() } else { return Err(Loss::Taken) },
+            is_held = guard.confirm() => is_held,
+        };
+        if !is_held {
+            return Err(Loss::Taken);
         }
+        running.resume();
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a node of the store has beyond that of any service: watches, rights to keys, and its part of the console.
+//! What a node of the store has beyond that of any service: watches, permissions for keys, and its part of the console.
 
 use std::sync::{Arc, OnceLock};
 
@@ -38,6 +38,7 @@ pub(super) fn extras() -> Extras {
     }
 }
 
+/// Starts a node, or a server in memory if there is no `config`.
 fn start(config: Option<&NodeConfig>) -> Result<Started, OpenError> {
     tokio::spawn(crate::allocator::keep_purging());
     let Some(config) = config else {
@@ -50,6 +51,7 @@ fn start(config: Option<&NodeConfig>) -> Result<Started, OpenError> {
     Ok(Started::node(node.node(), server::http(&node)))
 }
 
+/// The permissions of one bearer token.
 struct Prefixes(Rights);
 
 #[traitwire::async_trait]

@@ -35,7 +35,7 @@ impl Call {
     }
 }
 
-/// The processor time that the processes of a measurement have used.
+/// The CPU time that the processes of a measurement have used.
 #[derive(Clone, Copy, Debug)]
 pub struct CpuTime {
     /// Of the process that calls.
@@ -55,9 +55,9 @@ pub struct Figures {
     pub p99_us: f64,
     /// How many calls failed.
     pub errors: u64,
-    /// Processor time of this process per call.
+    /// CPU time of this process per call.
     pub client_cpu_us: f64,
-    /// Processor time of all servers together per call.
+    /// CPU time of all servers together per call.
     pub servers_cpu_us: f64,
 }
 
@@ -105,9 +105,11 @@ pub async fn run_after<W: Worker, E>(
     let work = |worker| work(worker, period, Arc::clone(&counts), on_success.clone());
     let workers: JoinSet<()> = workers.into_iter().map(work).collect();
     tokio::time::sleep_until(period.begin.into()).await;
-    let (measured_from, before) = (Instant::now(), cpu_time()?);
+    let measured_from = Instant::now();
+    let before = cpu_time()?;
     tokio::time::sleep_until(period.end.into()).await;
-    let (seconds, after) = (measured_from.elapsed().as_secs_f64(), cpu_time()?);
+    let seconds = measured_from.elapsed().as_secs_f64();
+    let after = cpu_time()?;
     workers.join_all().await;
     let counts = counts.lock().unwrap_or_else(PoisonError::into_inner);
     let calls = counts.calls.total() as f64;

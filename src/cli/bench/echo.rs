@@ -61,11 +61,12 @@ impl Echo for Echoing {
     }
 }
 
-/// Serves the echo until this process is killed or the one that started it ends.
+/// Serves the echo until this process is killed or the one that started it exits.
 pub(super) async fn serve(case: Case) -> std::io::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
-    let _unread = print_line(json!({ "event": "listening", "url": url }));
+    // If nobody reads this line, the parent is gone, and the server stops with its standard input.
+    let _ = print_line(json!({ "event": "listening", "url": url }));
     let closed = stdin_closed(true)?;
     match case {
         Case::Traitwire => traitwire::serve(listener, EchoServer::new(Echoing), closed).await,

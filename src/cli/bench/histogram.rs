@@ -33,11 +33,15 @@ impl Histogram {
 
     /// The latency in microseconds that this fraction of the calls does not exceed; NaN if there are no calls.
     pub fn quantile_us(&self, fraction: f64) -> f64 {
+        if self.total == 0 {
+            return f64::NAN;
+        }
         let wanted = (fraction * self.total as f64).ceil() as u64;
         let mut seen = 0;
         for (bucket, count) in self.counts.iter().enumerate() {
             seen += count;
-            if self.total > 0 && seen >= wanted {
+            if seen >= wanted {
+                // The upper bound of the bucket, so that no latency is understated.
                 return lowest_of(bucket + 1) / 1e3;
             }
         }
@@ -45,11 +49,15 @@ impl Histogram {
     }
 }
 
+/// The bucket of a latency. Below 256 ns, each nanosecond has its own. From there on, each doubling has 128 buckets:
+/// they are 2 ns wide up to 512 ns, 4 ns wide up to 1,024 ns, and so on.
 fn bucket_of(ns: u64) -> usize {
+    // How often the width has doubled. The extra bit makes that 0 for latencies below 128 ns too.
     let doublings = (ns | (1 << BUCKETS_LOG2)).ilog2() - BUCKETS_LOG2;
     ((doublings as usize) << BUCKETS_LOG2) + (ns >> doublings) as usize
 }
 
+/// The lowest latency of a bucket in nanoseconds: the inverse of [`bucket_of`].
 fn lowest_of(bucket: usize) -> f64 {
     let buckets = 1 << BUCKETS_LOG2;
     if bucket < 2 * buckets {

@@ -67,11 +67,12 @@ impl Kv {
     }
 
     async fn round(&self, op: Op, concurrency: usize) -> Result<Figures, Failure> {
-        let server = match self.endpoints.is_empty() {
-            true => Some(Server::start_cluster(usize::from(self.nodes)).await?),
-            false => None,
+        let server =
+            if self.endpoints.is_empty() { Some(Server::start_cluster(usize::from(self.nodes)).await?) } else { None };
+        let urls = match &server {
+            Some(server) => server.urls(),
+            None => items(&self.endpoints).cloned().collect(),
         };
-        let urls = server.as_ref().map_or_else(|| items(&self.endpoints).cloned().collect(), Server::urls);
         // The certificates and the token are for the nodes at --endpoints, not for those that are started here.
         let http = if server.is_none() { self.http.clone() } else { HttpClient::default() };
         let connect = move |url: &str| http.apply(ClusterTransport::node_client(url)).client_id(1).build();

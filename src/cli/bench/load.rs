@@ -46,7 +46,7 @@ impl Load {
         let progress = ProgressBar::new(rounds)
             .with_style(ProgressStyle::with_template("{bar:30} {pos}/{len} {msg}").map_err(Failure::new)?);
         if !self.json {
-            print_line(HEAD)?;
+            print_line(HEADER)?;
         }
         for &concurrency in items(&self.concurrency) {
             let mut measured: Vec<Vec<Figures>> = vec![Vec::new(); cases.len()];
@@ -75,7 +75,7 @@ impl Load {
 }
 
 /// The header of the table whose rows come from [`row`].
-const HEAD: &str = "case          concurrency   calls/s  p50 us  p99 us  errors  client us  server us";
+const HEADER: &str = "case          concurrency   calls/s  p50 us  p99 us  errors  client us  server us";
 
 /// A row of the table.
 fn row(figures: &Figures, case: &str, concurrency: u32) -> String {
@@ -100,7 +100,7 @@ fn json(figures: &Figures, case: &str, concurrency: u32) -> Value {
     })
 }
 
-/// Runs the workers for `time`. The processor time of a server that was not started here is unknown and shown as 0.
+/// Runs the workers for `time`. The CPU time of a server that was not started here is unknown and shown as 0.
 pub(super) async fn run<W: Worker>(
     workers: Vec<W>,
     server: Option<&Server>,

@@ -42,33 +42,49 @@ pub(in crate::cli) struct Delete {
     options: Options,
 }
 
+/// The result of a transaction that deletes keys.
+struct Deleted {
+    revision: u64,
+    /// How many of the keys existed.
+    keys: usize,
+}
+
 impl Delete {
     pub(super) async fn run(self) -> Result<u8, Failure> {
         let kv = self.options.kv();
-        let (object, text) = if self.prefix {
+        if self.prefix {
             let deleted = self.delete_all(&kv).await?;
-            (json!({ "deleted": deleted }), format!("deleted {deleted} keys"))
+            if self.options.json {
+                print_line(json!({ "deleted": deleted }))?;
+            } else {
+                note(format_args!("deleted {deleted} keys"));
+            }
         } else {
             let revision = self.delete_one(kv).await?;
-            (json!({ "revision": revision }), format!("deleted at revision {revision}"))
-        };
-        if self.options.json {
-            print_line(object)?;
-        } else {
-            note(text);
+            if self.options.json {
+                print_line(json!({ "revision": revision }))?;
+            } else {
+                note(format_args!("deleted at revision {revision}"));
+            }
         }
         Ok(0)
     }
 
-    /// Returns the revision.
+    /// Deletes the key, and returns the revision of the delete.
     async fn delete_one(&self, kv: ClusterKvClient) -> Result<u64, Failure> {
         let Self { key, fence, .. } = self;
         if self.force {
-            let (revision, deleted) = self.delete_keys(&kv, vec![key.clone()]).await?;
-            return if deleted == 0 { Err(failure(KVError::NoKey.into())) } else { Ok(revision) };
+            let deleted = self.delete_keys(&kv, vec![key.clone()]).await?;
+            if deleted.keys == 0 {
+                return Err(failure(KVError::NoKey.into()));
+            }
+            return Ok(deleted.revision);
         }
         if let Some(revision) = self.revision {
-            let kv = fence.clone().map_or(kv.clone(), |fence| kv.with_fence(fence));
+            let kv = match fence {
+                Some(fence) => kv.with_fence(fence.clone()),
+                None => kv,
+            };
             let deleted = kv.delete_if_revision(key, revision).await.map_err(write_failed)?;
             return deleted.ok_or_else(|| changed_since(revision));
         }
@@ -80,7 +96,7 @@ impl Delete {
         }
     }
 
-    /// Returns the number of keys.
+    /// Deletes the keys with the prefix, one page in each transaction, and returns their number.
     async fn delete_all(&self, kv: &ClusterKvClient) -> Result<usize, Failure> {
         // A fence counts as a part.
         let limit = TXN_PARTS_MAX as u32 - 1;
@@ -90,17 +106,17 @@ impl Delete {
             let page = kv.stub().range(range.clone()).await.map_err(failed)?;
             let keys: Vec<_> = page.entries.into_iter().map(|entry| entry.key).collect();
             let Some(last) = keys.last().cloned() else { return Ok(deleted) };
-            deleted += self.delete_keys(kv, keys).await?.1;
+            deleted += self.delete_keys(kv, keys).await?.keys;
             range.after = Some(last);
         }
     }
 
-    /// Returns the revision, and how many of the keys existed.
-    async fn delete_keys(&self, kv: &ClusterKvClient, keys: Vec<String>) -> Result<(u64, usize), Failure> {
+    /// Deletes keys in one transaction, whatever their versions.
+    async fn delete_keys(&self, kv: &ClusterKvClient, keys: Vec<String>) -> Result<Deleted, Failure> {
         let then = keys.into_iter().map(|key| Operation::Delete { key }).collect();
         let txn = Txn { then, fence: self.fence.clone(), ..Txn::default() };
         let reply = kv.stub().txn(txn).await.map_err(write_failed)?;
         let existed = |result: &&OperationResult| matches!(result, OperationResult::Delete { version: 1.. });
-        Ok((reply.revision, reply.results.iter().filter(existed).count()))
+        Ok(Deleted { revision: reply.revision, keys: reply.results.iter().filter(existed).count() })
     }
 }

@@ -46,15 +46,19 @@ struct Leased {
 
 impl Export {
     pub(super) async fn run(self) -> Result<u8, Failure> {
-        let (kv, keys) = (self.options.kv(), self.keys.range());
-        let leases = Leased::list(&kv, &keys).await.map_err(failed)?;
-        let mut reports = kv.watcher().watch(vec![keys], None, true, false).await.map_err(failed)?;
+        let kv = self.options.kv();
+        let range = self.keys.range();
+        let leases = Leased::list(&kv, &range).await.map_err(failed)?;
+        // A watch begins with all keys at one revision, whereas each page of a list has its own.
+        let mut reports = kv.watcher().watch(vec![range], None, true, false).await.map_err(failed)?;
         let progress = progress();
-        let (mut keys, mut leased) = (0_u64, 0_u64);
+        let mut keys = 0_u64;
+        let mut leased = 0_u64;
         let incomplete =
             || Failure::new(format!("the connection broke, or the output was not read for too long: {ADVICE}"));
         let revision = loop {
             let report = reports.next().await.ok_or_else(incomplete)?.map_err(interrupted)?;
+            // After a broken connection the watch begins again, but what is printed cannot be taken back.
             if report.restart && keys + leased > 0 {
                 return Err(incomplete());
             }
@@ -64,13 +68,10 @@ impl Export {
                     leased += 1;
                     continue;
                 }
-                let key = &change.key;
-                let binary = || Failure::new(format!("the value of `{}` is not UTF-8 text", Excerpt(key)));
-                lines += &format!(
-                    "{{\"key\":{},\"value\":{}}}\n",
-                    json!(key),
-                    json!(change.value.as_ref().ok_or_else(binary)?)
-                );
+                let Some(value) = &change.value else {
+                    return Err(Failure::new(format!("the value of `{}` is not UTF-8 text", Excerpt(&change.key))));
+                };
+                lines += &format!("{{\"key\":{},\"value\":{}}}\n", json!(change.key), json!(value));
                 keys += 1;
             }
             print_text(escaped(&lines))?;
@@ -94,8 +95,9 @@ impl Leased {
         // With values, because etcd 3.7 leaves out the leases otherwise.
         let mut range = Range { limit: 1, ..Range::new(keys.clone()) };
         let mut leased = Self { keys: HashSet::new(), known_until: kv.stub().range(range.clone()).await?.revision };
-        // Not every caller may list the leases.
-        if kv.stub().list_leases().await.is_ok_and(|leases| leases.iter().all(|lease| lease.keys == 0)) {
+        // If no lease has a key, the keys need not be read. Not every caller may list the leases, though.
+        let leases = kv.stub().list_leases().await;
+        if leases.is_ok_and(|leases| leases.iter().all(|lease| lease.keys == 0)) {
             return Ok(leased);
         }
         range.limit = RANGE_KEYS_MAX;
@@ -109,11 +111,16 @@ impl Leased {
         }
     }
 
+    /// Whether a key has a lease. The store is asked about a key that was written after the list.
     async fn has(&self, kv: &ClusterKvClient, change: &Change) -> RpcResult<bool> {
         if change.revision <= self.known_until {
             return Ok(self.keys.contains(&change.key));
         }
-        Ok(kv.entry(&change.key).await?.map_or_else(|| self.keys.contains(&change.key), |entry| entry.lease.is_some()))
+        match kv.entry(&change.key).await? {
+            Some(entry) => Ok(entry.lease.is_some()),
+            // The key is gone by now, so the list is the best that is known.
+            None => Ok(self.keys.contains(&change.key)),
+        }
     }
 }
 

@@ -62,7 +62,13 @@ struct Remarks {
 }
 
 /// A file, or standard input.
-type Input = Box<dyn Read + Send>;
+struct Input {
+    reader: Box<dyn Read + Send>,
+    /// What errors call it.
+    name: String,
+    /// Its size, if it is a regular file.
+    bytes: Option<u64>,
+}
 
 /// The puts of one transaction.
 #[derive(Default)]
@@ -82,7 +88,7 @@ struct Writer<'a> {
 
 impl Import {
     pub(super) async fn run(self) -> Result<u8, Failure> {
-        let (input, name, bytes) = self.open()?;
+        let Input { reader: input, name, bytes } = self.open()?;
         let progress = progress(bytes);
         let input = progress.wrap_read(input);
         let (sender, mut batches) = mpsc::channel(1);
@@ -105,37 +111,48 @@ impl Import {
         let written = written.await;
         progress.finish_and_clear();
         let keys = writer.written;
-        match written.map(|remarks| remarks.print()) {
+        match written {
+            Ok(remarks) => remarks.print(),
             Err(failure) if self.options.json => return Err(failure.with("keys", keys)),
             Err(failure) => {
                 note(format_args!("imported the first {keys} keys"));
                 return Err(failure);
             }
-            Ok(()) if self.options.json => print_line(json!({ "keys": keys }))?,
-            Ok(()) => note(format_args!("imported {keys} keys")),
+        }
+        if self.options.json {
+            print_line(json!({ "keys": keys }))?;
+        } else {
+            note(format_args!("imported {keys} keys"));
         }
         Ok(0)
     }
 
-    /// The input with its name and its size. A regular file is checked first.
-    fn open(&self) -> Result<(Input, String, Option<u64>), Failure> {
+    /// Opens the input. A regular file, which can be read twice, is checked completely first.
+    fn open(&self) -> Result<Input, Failure> {
         if self.file.as_os_str() == STANDARD_INPUT {
-            return Ok((Box::new(io::stdin()), "standard input".to_owned(), None));
+            return Ok(Input { reader: Box::new(io::stdin()), name: "standard input".to_owned(), bytes: None });
         }
         let name = self.file.display().to_string();
         let open = || File::open(&self.file).map_err(|error| Failure::new(format!("cannot read {name}: {error}")));
         let bytes = self.file.metadata().ok().filter(|file| file.is_file()).map(|file| file.len());
-        if bytes.is_some() && read_batches(&name, open()?, |_| true)?.is_blank {
-            let advice = "its export may have failed. If it is meant to have no keys, pass it on standard input";
-            return Err(Failure::usage(format!("{name} is empty: {advice}")));
+        let is_regular_file = bytes.is_some();
+        if is_regular_file {
+            let remarks = read_batches(&name, open()?, |_| true)?;
+            if remarks.is_blank {
+                let advice = "its export may have failed. If it is meant to have no keys, pass it on standard input";
+                return Err(Failure::usage(format!("{name} is empty: {advice}")));
+            }
         }
-        Ok((Box::new(open()?), name, bytes))
+        Ok(Input { reader: Box::new(open()?), name, bytes })
     }
 }
 
-/// Passes the entries to `take` in batches, for as long as that returns true.
+/// Passes the entries to `take` in batches, for as long as that returns true. The entries before an invalid one are
+/// passed on too.
 fn read_batches(name: &str, input: impl Read, mut take: impl FnMut(Batch) -> bool) -> Result<Remarks, Failure> {
-    let (mut entries, mut batch, mut remarks) = (Entries::new(name, input), Batch::default(), Remarks::default());
+    let mut entries = Entries::new(name, input);
+    let mut batch = Batch::default();
+    let mut remarks = Remarks::default();
     let ended = loop {
         let Entry { key, value, lease, flags, bytes, .. } = match entries.read() {
             Ok(Some(entry)) => entry,
@@ -147,10 +164,17 @@ fn read_batches(name: &str, input: impl Read, mut take: impl FnMut(Batch) -> boo
             remarks.leased += 1;
             continue;
         }
-        remarks.flagged += usize::from(flags == Some(true));
+        if flags == Some(true) {
+            remarks.flagged += 1;
+        }
         let is_full = batch.puts.len() == TXN_PARTS_MAX || batch.bytes + bytes > BATCH_BYTES_MAX;
-        if (is_full || batch.keys.contains(&key)) && !batch.puts.is_empty() && !take(std::mem::take(&mut batch)) {
-            return Ok(remarks);
+        // A transaction may write each key only once.
+        let needs_new_batch = is_full || batch.keys.contains(&key);
+        if needs_new_batch && !batch.puts.is_empty() {
+            let wants_more = take(std::mem::take(&mut batch));
+            if !wants_more {
+                return Ok(remarks);
+            }
         }
         batch.bytes += bytes;
         batch.keys.insert(key.clone());
@@ -177,27 +201,32 @@ impl Remarks {
 }
 
 impl Writer<'_> {
+    /// Starts the transaction of a batch once there is room for it.
     async fn write(&mut self, Batch { puts, keys, bytes }: Batch) -> Result<(), Failure> {
         if let [Operation::Put { key, value, .. }] = &puts[..]
             && bytes > TRANSACTED_BYTES_MAX
         {
             self.wait_until_pending(0).await?;
-            let named = |_: &RpcError| note(format_args!("cannot import `{}`", Excerpt(key)));
-            self.write_large(key, value).await.inspect_err(named).map_err(write_failed)?;
+            if let Err(error) = self.write_large(key, value).await {
+                note(format_args!("cannot import `{}`", Excerpt(key)));
+                return Err(write_failed(error));
+            }
             self.written += 1;
             return Ok(());
         }
-        // Transactions may overtake each other.
-        let repeats = self.pending.iter().any(|(earlier, _)| !earlier.is_disjoint(&keys));
-        self.wait_until_pending(if repeats { 0 } else { BATCHES_MAX - 1 }).await?;
+        // Transactions may overtake each other, but the later of two lines with the same key must win.
+        let repeats_a_key = self.pending.iter().any(|(earlier, _)| !earlier.is_disjoint(&keys));
+        let pending_max = if repeats_a_key { 0 } else { BATCHES_MAX - 1 };
+        self.wait_until_pending(pending_max).await?;
         let kv = self.kv.clone();
         let written = tokio::spawn(async move { kv.txn(Txn { then: puts, ..Txn::default() }).await.map(drop) });
         self.pending.push_back((keys, written));
         Ok(())
     }
 
-    /// Falls back to the smallest command that there is, with which the value may have been written: a put without a
-    /// session. A follower adds one, so each endpoint is tried.
+    /// Writes a value that may be too large for a transaction. If it is, this falls back to the smallest command that
+    /// can have written it: a put without a session. Only the leader takes that as it is, because a follower forwards
+    /// it with a session. So each endpoint is tried.
     async fn write_large(&self, key: &str, value: &str) -> RpcResult<()> {
         let put = Operation::Put { key: key.to_owned(), value: value.to_owned(), lease: None };
         let refusal = match self.kv.txn(Txn { then: vec![put], ..Txn::default() }).await {
@@ -216,6 +245,7 @@ impl Writer<'_> {
         Err(RpcError::invalid_argument(format!("{}: {advice}", refusal.message())).not_executed())
     }
 
+    /// Waits for the oldest transactions until at most `count` are under way.
     async fn wait_until_pending(&mut self, count: usize) -> Result<(), Failure> {
         while self.pending.len() > count
             && let Some((keys, written)) = self.pending.pop_front()
@@ -231,8 +261,11 @@ impl Writer<'_> {
 async fn overwrite(node: &RpcClient, key: &str, value: &str) -> RpcResult<()> {
     let mut put = json!({ "key": key, "value": value, "version": 0 });
     for _ in 0..PUTS_MAX {
-        let PutReply { version, err: Some(_) } = node.try_call("put", &put).await? else { return Ok(()) };
-        put["version"] = version.into();
+        let reply: PutReply = node.try_call("put", &put).await?;
+        if reply.err.is_none() {
+            return Ok(());
+        }
+        put["version"] = reply.version.into();
     }
     Err(RpcError::new(Code::Aborted, "others keep changing the key"))
 }

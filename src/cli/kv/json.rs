@@ -4,14 +4,20 @@
 #[derive(Default)]
 pub(super) struct Strings {
     is_open: bool,
+    /// Whether the last byte was a backslash that escapes the next one.
     is_escaped: bool,
 }
 
 impl Strings {
     /// Takes the next byte, and returns whether a string is open after it.
-    pub(super) fn contain(&mut self, byte: u8) -> bool {
-        self.is_open ^= byte == b'"' && !self.is_escaped;
-        self.is_escaped = self.is_open && byte == b'\\' && !self.is_escaped;
+    pub(super) fn advance(&mut self, byte: u8) -> bool {
+        if self.is_escaped {
+            self.is_escaped = false;
+        } else if byte == b'"' {
+            self.is_open = !self.is_open;
+        } else if byte == b'\\' && self.is_open {
+            self.is_escaped = true;
+        }
         self.is_open
     }
 }
@@ -19,11 +25,16 @@ impl Strings {
 /// Writes `3.0` as `3`: JSON Schema calls both an integer, but serde only the second. A detour through a parsed value
 /// would round large numbers, and hide duplicate fields.
 pub(super) fn without_zero_fractions(json: &str) -> String {
-    let (mut plain, mut copied, mut strings) = (String::new(), 0, Strings::default());
+    let mut plain = String::new();
+    // The text before this position has been copied or skipped.
+    let mut copied = 0;
+    let mut strings = Strings::default();
     for (place, byte) in json.bytes().enumerate() {
-        if !strings.contain(byte) && byte == b'.' {
+        let is_in_string = strings.advance(byte);
+        if byte == b'.' && !is_in_string {
             let rest = json[place + 1..].trim_start_matches('0');
-            if rest.trim_start().starts_with([',', '}', ']']) {
+            let has_only_zeros = rest.trim_start().starts_with([',', '}', ']']);
+            if has_only_zeros {
                 plain += &json[copied..place];
                 copied = json.len() - rest.len();
             }

@@ -12,7 +12,7 @@ use traitwire_kv::services::watch::{Changes, KvWatch as _};
 use traitwire_schema::{Catalogue, SchemaViolation, check, text};
 
 use super::json::without_zero_fractions;
-use super::{Options, failure, lock_and_token, read_bounded, read_file};
+use super::{CONFLICT, Options, failure, lock_and_token, read_bounded, read_file};
 use crate::cli::failure::Failure;
 use crate::cli::output::print_line;
 
@@ -81,6 +81,7 @@ fn violations(value: &serde_json::Value) -> Vec<SchemaViolation> {
     check(&document, value).unwrap_or_default()
 }
 
+/// The failure of a call, with the exit codes of `kv`.
 pub(super) fn failed(error: RpcError) -> Failure {
     failure(CallError::Rpc(error))
 }
@@ -90,20 +91,27 @@ pub(super) fn write_failed(error: RpcError) -> Failure {
     if error.executed() == Executed::Unknown { Failure::write(&error) } else { failed(error) }
 }
 
-/// A condition whose number is null, which jq writes for a field that is missing. It would ask only that the key
-/// exists.
+/// The error for the first condition whose only guards are null, as jq writes for a field that is missing. Such a
+/// condition would ask only that the key exists.
 fn null_guard(txn: &serde_json::Value) -> Option<String> {
-    txn["if"].as_array()?.iter().enumerate().find_map(|(place, condition)| {
-        let guards = ["version", "revision", "fence"];
-        let is_guarded = guards.iter().any(|guard| !condition[guard].is_null()) || condition["absent"] == true;
-        let guard = guards.into_iter().find(|guard| !is_guarded && condition.get(guard).is_some())?;
-        Some(format!("`if[{place}].{guard}` is null: give it a value, or leave it out if the key must only exist"))
-    })
+    const GUARDS: [&str; 3] = ["version", "revision", "fence"];
+    for (place, condition) in txn["if"].as_array()?.iter().enumerate() {
+        let is_guarded = GUARDS.iter().any(|guard| !condition[guard].is_null()) || condition["absent"] == true;
+        if is_guarded {
+            continue;
+        }
+        if let Some(guard) = GUARDS.iter().find(|guard| condition.get(guard).is_some()) {
+            return Some(format!(
+                "`if[{place}].{guard}` is null: give it a value, or leave it out if the key must only exist"
+            ));
+        }
+    }
+    None
 }
 
 /// The failure of a change that depends on the revision of its key.
 pub(super) fn changed_since(revision: u64) -> Failure {
-    Failure::with_code(4, format!("the key does not have revision {revision}")).with("code", "revision")
+    Failure::with_code(CONFLICT, format!("the key does not have revision {revision}")).with("code", "revision")
 }
 
 impl Watch {
@@ -113,7 +121,9 @@ impl Watch {
         let mut changes = watcher.watch(vec![keys.range()], after, initial, previous).await.map_err(failed)?;
         while let Some(report) = changes.next().await {
             let Changes { changes, .. } = report.map_err(failed)?;
-            changes.iter().try_for_each(|change| print_line(json!(change)))?;
+            for change in changes.iter() {
+                print_line(json!(change))?;
+            }
         }
         Ok(0)
     }
@@ -129,7 +139,7 @@ impl Transaction {
         let invalid = |why: &dyn fmt::Display| Failure::usage(format!("this is not a transaction: {why}"));
         let text = text::decode(&bytes).map_err(|error| invalid(&error))?;
         let json = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
-        // This comes first, because it names the place.
+        // The schema is checked before serde parses the text, because its errors name the field.
         if let Some(violation) = violations(&json).first() {
             return Err(invalid(violation));
         }
@@ -143,6 +153,6 @@ impl Transaction {
         txn.fence = txn.fence.or(self.fence);
         let reply = self.options.kv().stub().txn(txn).await.map_err(write_failed)?;
         print_line(json!(reply))?;
-        Ok(if reply.succeeded { 0 } else { 4 })
+        Ok(if reply.succeeded { 0 } else { CONFLICT })
     }
 }

@@ -95,7 +95,8 @@ impl Lease {
                 return Err(Failure::new(format_args!("lease {lease} was revoked, or could not be renewed in time")));
             }
             Self::Revoke { lease, options } => {
-                if !options.kv().stub().revoke_lease(lease, None).await.map_err(write_failed)? {
+                let existed = options.kv().stub().revoke_lease(lease, None).await.map_err(write_failed)?;
+                if !existed {
                     return Err(Failure::new(format_args!("lease {lease} does not exist, or has ended")));
                 }
             }
@@ -105,7 +106,8 @@ impl Lease {
                         print_line(json!(info))?;
                         continue;
                     }
-                    let [ttl, left] = [info.ttl_ms, info.left_ms].map(Duration::from_millis);
+                    let ttl = Duration::from_millis(info.ttl_ms);
+                    let left = Duration::from_millis(info.left_ms);
                     print_line(format_args!("{}\t{ttl:?}\t{left:?}\t{}", info.lease, info.keys))?;
                 }
             }

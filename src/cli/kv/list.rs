@@ -45,41 +45,70 @@ pub(in crate::cli) struct List {
     options: Options,
 }
 
+/// What the pages of a list have shown.
+struct Listed {
+    /// The entries that are not printed yet.
+    held: Vec<KeyEntry>,
+    /// The number of all entries.
+    count: u64,
+    /// Whether the entries were too large to hold, so that they are already printed.
+    is_too_large: bool,
+    first_revision: u64,
+    last_revision: u64,
+}
+
 impl List {
     pub(super) async fn run(self) -> Result<u8, Failure> {
-        let (kv, keys) = (self.options.kv(), self.keys.range());
-        let mut range = Range { keys_only: self.keys_only || self.count, ..Range::new(keys.clone()) };
-        let (mut held, mut bytes, mut first) = (Vec::new(), 0, None);
-        let (mut count, limit) = (0, self.limit.unwrap_or(u64::MAX));
-        let (first, last) = loop {
-            range.limit = (limit - count).min(RANGE_KEYS_MAX.into()) as u32;
-            let page = kv.stub().range(range.clone()).await.map_err(failed)?;
-            let first = *first.get_or_insert(page.revision);
-            range.after = page.entries.last().map(|last| last.key.clone());
-            bytes += page.entries.iter().map(|entry| size(&entry.key, entry.value.as_deref())).sum::<usize>();
-            count += page.entries.len() as u64;
-            held.extend(page.entries.into_iter().filter(|_| !self.count));
-            if bytes > HELD_BYTES_MAX {
-                self.print(&std::mem::take(&mut held))?;
-            }
-            if !page.more || range.after.is_none() || count >= limit {
-                break (first, page.revision);
-            }
-        };
+        let kv = self.options.kv();
+        let Listed { mut held, count, is_too_large, first_revision, last_revision } = self.read_pages(&kv).await?;
         if self.count {
-            return if self.options.json { print_line(json!({ "count": count })) } else { print_line(count) }
-                .map(|()| 0);
+            if self.options.json {
+                print_line(json!({ "count": count }))?;
+            } else {
+                print_line(count)?;
+            }
+            return Ok(0);
         }
-        if first != last {
-            let whole = if bytes > HELD_BYTES_MAX { Ok(None) } else { at_one_revision(&kv, keys, &self).await };
-            let mixes = format!("this list may mix the revisions {first} to {last}");
+        // The store has changed between the pages, so the keys are read again at one revision if that is possible.
+        if first_revision != last_revision {
+            let whole = if is_too_large { Ok(None) } else { at_one_revision(&kv, self.keys.range(), &self).await };
+            let mixes = format!("this list may mix the revisions {first_revision} to {last_revision}");
             match whole {
                 Ok(Some(whole)) => held = self.entries(&kv, whole, &held).await.map_err(failed)?,
                 Ok(None) => note(format_args!("{mixes}: it is too large to hold; `kv export` always has one revision")),
                 Err(error) => note(format_args!("{mixes}: {}", Excerpt(&error.to_string()))),
             }
         }
-        self.print(&held).map(|()| 0)
+        self.print(&held)?;
+        Ok(0)
+    }
+
+    /// Reads the keys page by page. Beyond [`HELD_BYTES_MAX`], it prints them instead of holding them.
+    async fn read_pages(&self, kv: &ClusterKvClient) -> Result<Listed, Failure> {
+        let mut range = Range { keys_only: self.keys_only || self.count, ..Range::new(self.keys.range()) };
+        let limit = self.limit.unwrap_or(u64::MAX);
+        let mut held = Vec::new();
+        let mut bytes = 0;
+        let mut count = 0;
+        let mut first_revision = None;
+        loop {
+            range.limit = (limit - count).min(RANGE_KEYS_MAX.into()) as u32;
+            let page = kv.stub().range(range.clone()).await.map_err(failed)?;
+            let first_revision = *first_revision.get_or_insert(page.revision);
+            range.after = page.entries.last().map(|last| last.key.clone());
+            bytes += page.entries.iter().map(|entry| size(&entry.key, entry.value.as_deref())).sum::<usize>();
+            count += page.entries.len() as u64;
+            if !self.count {
+                held.extend(page.entries);
+            }
+            let is_too_large = bytes > HELD_BYTES_MAX;
+            if is_too_large {
+                self.print(&std::mem::take(&mut held))?;
+            }
+            if !page.more || range.after.is_none() || count >= limit {
+                return Ok(Listed { held, count, is_too_large, first_revision, last_revision: page.revision });
+            }
+        }
     }
 
     /// Adds the leases, which a watch does not report. They are those of `listed`, unless a key has changed since.
@@ -93,8 +122,10 @@ impl List {
         let mut entries = Vec::new();
         for Change { key, value, version, revision, .. } in keys.into_values() {
             let lease = match listed.get(&(&key, revision)).copied() {
+                Some(lease) => lease,
+                // Only JSON shows the lease, so only then is it worth another call.
                 None if self.options.json => kv.entry(&key).await?.and_then(|entry| entry.lease),
-                lease => lease.flatten(),
+                None => None,
             };
             entries.push(KeyEntry { key, value, version, revision, lease });
         }
@@ -102,13 +133,16 @@ impl List {
     }
 
     fn print(&self, entries: &[KeyEntry]) -> Result<(), Failure> {
-        entries.iter().try_for_each(|entry| {
+        for entry in entries {
             if self.options.json {
-                return print_line(json!(entry));
+                print_line(json!(entry))?;
+            } else if let Some(value) = &entry.value {
+                print_line(format_args!("{}\t{}\t{}", cell(&entry.key), entry.version, cell(value)))?;
+            } else {
+                print_line(format_args!("{}\t{}", cell(&entry.key), entry.version))?;
             }
-            let value = entry.value.as_deref().map(|value| format!("\t{}", cell(value)));
-            print_line(format_args!("{}\t{}{}", cell(&entry.key), entry.version, value.unwrap_or_default()))
-        })
+        }
+        Ok(())
     }
 }
 
@@ -119,16 +153,24 @@ async fn at_one_revision(
     list: &List,
 ) -> RpcResult<Option<BTreeMap<String, Change>>> {
     let mut reports = kv.watcher().watch(vec![keys], None, true, false).await?;
-    let (mut keys, mut bytes) = (BTreeMap::new(), 0);
-    while let Some(report) = reports.next().await.transpose()?.filter(|_| bytes <= HELD_BYTES_MAX) {
+    let mut keys = BTreeMap::new();
+    let mut bytes = 0;
+    while let Some(report) = reports.next().await {
+        let report = report?;
+        if bytes > HELD_BYTES_MAX {
+            break;
+        }
         if report.restart {
-            (keys, bytes) = (BTreeMap::new(), 0);
+            keys.clear();
+            bytes = 0;
         }
         for mut change in report.changes {
-            change.value = change.value.filter(|_| !list.keys_only);
+            if list.keys_only {
+                change.value = None;
+            }
             bytes += size(&change.key, change.value.as_deref());
             keys.insert(change.key.clone(), change);
-            // They come in any order.
+            // The keys come in any order, so the limit is kept by dropping the greatest one so far.
             if list.limit.is_some_and(|limit| keys.len() as u64 > limit)
                 && let Some((key, last)) = keys.pop_last()
             {
@@ -142,6 +184,7 @@ async fn at_one_revision(
     Ok(None)
 }
 
+/// About how much memory an entry takes.
 fn size(key: &str, value: Option<&str>) -> usize {
     size_of::<KeyEntry>() + key.len() + value.map_or(0, str::len)
 }

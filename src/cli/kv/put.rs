@@ -56,7 +56,7 @@ pub(in crate::cli) struct Put {
 impl Put {
     pub(super) async fn run(self) -> Result<(), Failure> {
         let (key, value) = self.key_and_value()?;
-        // If the put fails, this lease has no key, and ends by itself.
+        // If the put fails, this lease has no key, and expires by itself.
         let granted = match self.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)) {
             Some(ttl_ms) => Some(self.options.kv().stub().grant_lease(ttl_ms, None).await.map_err(failed)?.lease),
             None => None,
@@ -76,14 +76,20 @@ impl Put {
         let Self { version, ref options, ref fence, .. } = *self;
         if self.force {
             let txn = Txn { then: vec![Operation::Put { key, value, lease }], fence: fence.clone(), ..Txn::default() };
-            return match options.kv().stub().txn(txn).await.map_err(write_failed)?.results[..] {
+            let reply = options.kv().stub().txn(txn).await.map_err(write_failed)?;
+            return match reply.results[..] {
                 [OperationResult::Put { version }] => Ok(("version", version)),
                 _ => Err(Failure::new("the reply has no result for the put")),
             };
         }
-        let kv = if self.revision.is_some() { options.kv() } else { options.endpoints.kv() };
-        let kv = lease.map_or(kv.clone(), |lease| kv.with_lease(lease));
-        let kv = fence.clone().map_or(kv.clone(), |fence| kv.with_fence(fence));
+        // `try_put` takes the time limit as an argument, whereas `put_if_revision` uses that of the client.
+        let mut kv = if self.revision.is_some() { options.kv() } else { options.endpoints.kv() };
+        if let Some(lease) = lease {
+            kv = kv.with_lease(lease);
+        }
+        if let Some(fence) = fence {
+            kv = kv.with_fence(fence.clone());
+        }
         if let Some(revision) = self.revision {
             let written = kv.put_if_revision(&key, &value, revision).await.map_err(write_failed)?;
             return Ok(("revision", written.ok_or_else(|| changed_since(revision))?));
@@ -95,6 +101,7 @@ impl Put {
         }
     }
 
+    /// Collects the key and the value from the arguments before and after `--`, a file, or standard input.
     fn key_and_value(&self) -> Result<(String, String), Failure> {
         let mut literal = self.literal.iter();
         let key = match &self.key {

@@ -16,14 +16,14 @@ use tokio::signal::unix;
 use tokio::time::{Instant, timeout_at};
 use traitwire::log::Excerpt;
 
-use super::signals::{Signals, exit_code, is_ending};
+use super::signals::{Signals, exit_code, is_termination};
 use super::terminal::{Terminal, from_background, has_job_control};
 use crate::cli::failure::Failure;
 use crate::cli::output::note;
 
 /// The time between TERM and KILL for a command that has lost its lock.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
-/// How often to check whether a process group has ended. The system does not report that.
+/// How often to check whether a process group has exited. The system does not report that.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A note appears if processes outlive the first one by this much.
 const NOTE_AFTER: Duration = Duration::from_secs(1);
@@ -37,32 +37,40 @@ const NOT_EXECUTABLE: u8 = 126;
 /// A running command: a process group, whose id is that of its first process.
 pub(super) struct Running {
     group: Pid,
-    /// The exit code of the first process and the time of its end, once it has ended.
-    first_ended: Option<(u8, Instant)>,
+    /// The exit code of the first process and the time of its exit, once it has exited.
+    first_exited: Option<(u8, Instant)>,
     has_noted_others: bool,
     terminal: Option<Terminal>,
-    /// Reports that a child has ended or stopped.
+    /// Reports that a child has exited or stopped.
     children: unix::Signal,
 }
 
 /// What has become of a command.
 pub(super) enum Event {
-    /// All its processes have ended. The exit code is that of the first one.
-    Ended(u8),
+    /// All its processes have exited. The exit code is that of the first one.
+    Exited(u8),
     /// The terminal has suspended it.
     Suspended,
+}
+
+/// What is suspended together with the command.
+pub(super) enum Suspension {
+    /// Only `lock`, which has received the signal itself.
+    OwnProcess,
+    /// The whole process group of `lock`, such as a pipeline, because the terminal has signalled only the command.
+    WholeJob,
 }
 
 impl Running {
     /// Starts the command.
     pub(super) fn start(command: &[OsString], token: u64, signals: &Signals) -> Result<Self, Failure> {
-        let deaf = |error| own_failure(format!("cannot receive signals: {error}"));
-        let children = unix::signal(unix::SignalKind::child()).map_err(deaf)?;
-        signals.listen_for_suspension().map_err(deaf)?;
-        // An orphan stays in its group until somebody has waited for it, and the first process of a container may
-        // never.
+        let cannot_listen = |error| own_failure(format!("cannot receive signals: {error}"));
+        let children = unix::signal(unix::SignalKind::child()).map_err(cannot_listen)?;
+        signals.listen_for_suspension().map_err(cannot_listen)?;
+        // This process adopts the command's orphans. An orphan stays in its group until somebody has waited for it, and
+        // the first process of a container may never do that.
         #[cfg(target_os = "linux")]
-        let _adopts = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+        let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
         let mut process = Command::new(&command[0]);
         process.args(&command[1..]).env("TRAITWIRE_LOCK_TOKEN", token.to_string()).process_group(0);
         let group = process.spawn().map(|child| Pid::from_child(&child)).map_err(|error| {
@@ -75,37 +83,38 @@ impl Running {
             let program = command[0].to_string_lossy();
             Failure::with_code(code, format!("cannot run `{}`: {error}", Excerpt(&program)))
         })?;
-        let mut running =
-            Self { group, first_ended: None, has_noted_others: false, terminal: Terminal::open(), children };
-        running.lend_terminal(false);
+        let running = Self { group, first_exited: None, has_noted_others: false, terminal: Terminal::open(), children };
+        running.lend_terminal();
         Ok(running)
     }
 
-    /// Waits until the command has ended, or the terminal has suspended it.
+    /// Waits until the command has exited, or the terminal has suspended it.
     pub(super) async fn next(&mut self) -> Event {
         loop {
             while let Ok(Some((process, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-                match status.stopping_signal() {
-                    Some(signal) if getpgid(Some(process)) == Ok(self.group) && self.is_suspension(signal) => {
+                if let Some(signal) = status.stopping_signal() {
+                    let is_of_command = getpgid(Some(process)) == Ok(self.group);
+                    if is_of_command && self.handle_stop(signal) {
                         return Event::Suspended;
                     }
-                    None if process == self.group => {
-                        let code = status.exit_status().and_then(|code| u8::try_from(code).ok());
-                        let code = code.or(status.terminating_signal().map(exit_code)).unwrap_or(OWN_FAILURE);
-                        self.first_ended = Some((code, Instant::now()));
-                    }
-                    Some(_) | None => {}
+                } else if process == self.group {
+                    let own_code = status.exit_status().and_then(|code| u8::try_from(code).ok());
+                    let signal_code = status.terminating_signal().map(exit_code);
+                    let code = own_code.or(signal_code).unwrap_or(OWN_FAILURE);
+                    self.first_exited = Some((code, Instant::now()));
                 }
             }
-            let Some((code, since)) = self.first_ended else {
+            let Some((code, since)) = self.first_exited else {
                 self.children.recv().await;
                 continue;
             };
-            if test_kill_process_group(self.group) == Err(Errno::SRCH) {
+            let is_group_gone = test_kill_process_group(self.group) == Err(Errno::SRCH);
+            if is_group_gone {
                 self.take_terminal_back();
-                return Event::Ended(code);
+                return Event::Exited(code);
             }
-            if since.elapsed() >= NOTE_AFTER && !std::mem::replace(&mut self.has_noted_others, true) {
+            if since.elapsed() >= NOTE_AFTER && !self.has_noted_others {
+                self.has_noted_others = true;
                 from_background(|| {
                     note("traitwire: the lock stays held until the command's other processes have exited");
                 });
@@ -114,12 +123,17 @@ impl Running {
         }
     }
 
-    /// Whether the signal that has stopped a process suspends the whole job. If the process only needs the terminal,
-    /// it gets that and continues.
-    fn is_suspension(&mut self, signal: i32) -> bool {
-        if [SIGTTIN, SIGTTOU].contains(&signal) && self.lend_terminal(true) {
-            self.send(Number::CONT);
-            return false;
+    /// Handles a signal that has stopped a process of the command, and returns whether it suspends the whole job. If
+    /// the process only needs the terminal, it gets that and continues.
+    fn handle_stop(&mut self, signal: i32) -> bool {
+        let needs_terminal = [SIGTTIN, SIGTTOU].contains(&signal);
+        if needs_terminal && let Some(terminal) = &mut self.terminal {
+            terminal.note_request();
+            terminal.lend(self.group);
+            if terminal.is_with(self.group) {
+                self.send(Number::CONT);
+                return false;
+            }
         }
         // Some editors answer Ctrl-Z with STOP. The terminal must not stay with them.
         let is_from_terminal = [SIGTSTP, SIGTTIN, SIGTTOU].contains(&signal);
@@ -127,29 +141,34 @@ impl Running {
     }
 
     /// Suspends the command and this process, and returns when this process has been continued. The command waits for
-    /// [`Running::resume`], because the lock is not renewed meanwhile. With `whole_job`, the other processes in the
-    /// group of `lock` are suspended too.
-    pub(super) fn suspend(&mut self, whole_job: bool) {
-        // Some processes ignore a request.
+    /// [`Running::resume`], because the lock is not renewed meanwhile.
+    pub(super) fn suspend(&mut self, suspension: Suspension) {
+        // Some processes ignore TSTP, but none can ignore STOP.
         self.send(Number::STOP);
         self.take_terminal_back();
         if has_job_control() {
-            let _stopped =
-                if whole_job { kill_current_process_group(Number::STOP) } else { kill_process(getpid(), Number::STOP) };
+            let _ = match suspension {
+                Suspension::OwnProcess => kill_process(getpid(), Number::STOP),
+                Suspension::WholeJob => kill_current_process_group(Number::STOP),
+            };
         }
     }
 
     /// Continues a suspended command.
     pub(super) fn resume(&mut self) {
-        self.lend_terminal(false);
+        self.lend_terminal();
         self.send(Number::CONT);
     }
 
     /// Forwards a signal. Stores the first termination signal in `first`.
     pub(super) fn forward(&self, signal: i32, first: &mut Option<i32>) {
-        let Some(number) = Number::from_named_raw(signal).filter(|_| signal != SIGTSTP) else { return };
+        // A suspension is the job of `suspend`.
+        if signal == SIGTSTP {
+            return;
+        }
+        let Some(number) = Number::from_named_raw(signal) else { return };
         self.send(number);
-        if is_ending(signal) {
+        if is_termination(signal) {
             first.get_or_insert(signal);
         }
         if signal != SIGWINCH {
@@ -168,7 +187,7 @@ impl Running {
                 tokio::select! {
                     signal = signals.next() => self.forward(signal, first),
                     event = timeout_at(end, self.next()) => match event {
-                        Ok(Event::Ended(_)) => return,
+                        Ok(Event::Exited(_)) => return,
                         Ok(Event::Suspended) => {}
                         Err(_) => break,
                     },
@@ -179,17 +198,21 @@ impl Running {
         note("traitwire: a process of the command has survived KILL");
     }
 
-    fn lend_terminal(&mut self, has_asked: bool) -> bool {
-        self.terminal.as_mut().is_some_and(|terminal| terminal.lend(self.group, has_asked))
+    fn lend_terminal(&self) {
+        if let Some(terminal) = &self.terminal {
+            terminal.lend(self.group);
+        }
     }
 
     fn take_terminal_back(&self) {
-        self.terminal.iter().for_each(|terminal| terminal.take_back(self.group));
+        if let Some(terminal) = &self.terminal {
+            terminal.take_back(self.group);
+        }
     }
 
     fn send(&self, signal: Number) {
-        // This fails if the command has just ended, which is fine.
-        let _sent = kill_process_group(self.group, signal);
+        // This fails if the command has just exited, which is fine.
+        let _ = kill_process_group(self.group, signal);
     }
 }
 

@@ -19,7 +19,9 @@ pub(super) async fn print(kv: &ClusterKvClient, prefix: &str, json: bool) -> Res
             [] => "-".to_owned(),
             _ => numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
         };
-        let [token, lease, waiters] = [token.as_slice(), lease.as_slice(), &waiters].map(joined);
+        let token = joined(token.as_slice());
+        let lease = joined(lease.as_slice());
+        let waiters = joined(&waiters);
         print_line(format_args!("{}\t{token}\t{lease}\t{waiters}", cell(&name)))?;
     }
     Ok(0)

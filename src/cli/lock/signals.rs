@@ -8,8 +8,8 @@ use tokio::sync::mpsc;
 
 use crate::cli::signals::ignores_hangups;
 
-/// The signals that ask a process to end.
-const ENDING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
+/// The signals that ask a process to exit.
+const TERMINATION: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 /// The signals that are only for the command. Without a handler, most would end `lock` and leave the lock held.
 const FORWARDED_ONLY: [i32; 4] = [SIGUSR1, SIGUSR2, SIGALRM, SIGWINCH];
 /// The number of signals that can wait to be forwarded. Further ones are dropped, as the kernel drops a signal that is
@@ -22,24 +22,25 @@ pub(super) struct Signals {
     handle: Handle,
 }
 
-/// Whether a signal asks the process to end.
-pub(super) fn is_ending(signal: i32) -> bool {
-    ENDING.contains(&signal)
+/// Whether a signal asks the process to exit.
+pub(super) fn is_termination(signal: i32) -> bool {
+    TERMINATION.contains(&signal)
 }
 
 impl Signals {
-    /// Handles the signals from now on, until the process ends.
+    /// Handles the signals from now on, until the process exits.
     pub(super) fn listen() -> io::Result<Self> {
         // A shell makes background processes of a script ignore INT and QUIT. They are handled all the same: somebody
         // who sends one to `lock` wants it to end.
         let is_handled = |number: &i32| *number != SIGHUP || !ignores_hangups();
-        let numbers = ENDING.into_iter().chain(FORWARDED_ONLY).filter(is_handled);
+        let numbers = TERMINATION.into_iter().chain(FORWARDED_ONLY).filter(is_handled);
         let mut signals = signal_hook::iterator::Signals::new(numbers)?;
         let handle = signals.handle();
         let (sender, queue) = mpsc::channel(QUEUE_LEN);
         std::thread::Builder::new().name("signals".into()).spawn(move || {
             for signal in signals.forever() {
-                let _dropped = sender.try_send(signal);
+                // A full queue drops the signal.
+                let _ = sender.try_send(signal);
             }
         })?;
         Ok(Self { queue, handle })
@@ -60,10 +61,10 @@ impl Signals {
     }
 
     /// Waits for the next termination signal, and returns its number.
-    pub(super) async fn ending(&mut self) -> i32 {
+    pub(super) async fn termination(&mut self) -> i32 {
         loop {
             let signal = self.next().await;
-            if is_ending(signal) {
+            if is_termination(signal) {
                 return signal;
             }
         }

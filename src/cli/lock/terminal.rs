@@ -24,14 +24,16 @@ impl Terminal {
         Some(Self { file, is_wanted })
     }
 
-    /// Lends the terminal to a group if that wants it, or has just asked for it, and if `lock` has it. Returns whether
-    /// the group has it now.
-    pub(super) fn lend(&mut self, group: Pid, has_asked: bool) -> bool {
-        self.is_wanted |= has_asked;
+    /// Notes that the command has tried to use the terminal, and so wants it from now on.
+    pub(super) fn note_request(&mut self) {
+        self.is_wanted = true;
+    }
+
+    /// Lends the terminal to the command's group if that wants it, and if `lock` has it.
+    pub(super) fn lend(&self, group: Pid) {
         if self.is_wanted && self.is_with(getpgrp()) {
             self.give(group);
         }
-        self.is_with(group)
     }
 
     /// Whether a group has the terminal.
@@ -41,7 +43,8 @@ impl Terminal {
 
     /// Takes the terminal back from a group, or from one that this has passed it to and that has ended.
     pub(super) fn take_back(&self, group: Pid) {
-        if self.foreground().is_some_and(|owner| owner == group || test_kill_process_group(owner).is_err()) {
+        let Some(owner) = self.foreground() else { return };
+        if owner == group || test_kill_process_group(owner).is_err() {
             self.give(getpgrp());
         }
     }
@@ -52,20 +55,21 @@ impl Terminal {
 
     fn give(&self, group: Pid) {
         // This fails if the group has just ended or the terminal has hung up, and nobody needs it then.
-        let _given = from_background(|| tcsetpgrp(&self.file, group));
+        let _ = from_background(|| tcsetpgrp(&self.file, group));
     }
 }
 
 /// Uses the terminal while another group may have it. Otherwise that would suspend this process.
 pub(super) fn from_background<T>(action: impl FnOnce() -> T) -> T {
     let output = SigSet::from(Signal::SIGTTOU);
-    let _blocked = output.thread_block();
+    let _ = output.thread_block();
     let result = action();
-    let _unblocked = output.thread_unblock();
+    let _ = output.thread_unblock();
     result
 }
 
-/// Whether there can be a shell that continues this process after a suspension.
+/// Whether there can be a shell that continues this process after a suspension. Such a shell gives each job a process
+/// group other than that of the session's leader.
 pub(super) fn has_job_control() -> bool {
     getsid(None).is_ok_and(|session| session != getpgrp())
 }

@@ -84,9 +84,12 @@ impl<'a, R: Read> Entries<'a, R> {
             match byte {
                 b'\n' => self.line += 1,
                 b' ' | b'\t' | b'\r' | b'\x0c' | b',' => {}
-                b'[' if !self.is_in_array => (self.is_in_array, self.is_blank) = (true, false),
+                b'[' if !self.is_in_array => {
+                    self.is_in_array = true;
+                    self.is_blank = false;
+                }
                 b']' if self.is_in_array => self.is_in_array = false,
-                // Files that were joined have the mark in the middle.
+                // Files that were joined have a byte order mark in the middle.
                 _ if BYTE_ORDER_MARK.contains(&byte) => {}
                 _ => return Ok(Some(byte)),
             }
@@ -97,28 +100,36 @@ impl<'a, R: Read> Entries<'a, R> {
 
     /// The text up to the brace that closes an object. It stops early at the end of the input, and beyond the limit.
     fn object(&mut self) -> io::Result<Vec<u8>> {
-        let (mut text, mut strings, mut depth) = (Vec::new(), Strings::default(), 0_usize);
+        let mut text = Vec::new();
+        let mut strings = Strings::default();
+        let mut depth = 0_usize;
         loop {
             let bytes = self.input.fill_buf()?;
-            let last = bytes.iter().position(|&byte| {
-                self.line += u64::from(byte == b'\n');
-                match (strings.contain(byte), byte) {
-                    (false, b'{') => depth += 1,
-                    (false, b'}') => depth -= 1,
+            let is_end_of_input = bytes.is_empty();
+            let mut count = 0;
+            for &byte in bytes {
+                count += 1;
+                let is_in_string = strings.advance(byte);
+                match byte {
+                    b'\n' => self.line += 1,
+                    b'{' if !is_in_string => depth += 1,
+                    b'}' if !is_in_string => depth -= 1,
                     _ => {}
                 }
-                depth == 0
-            });
-            let count = last.map_or(bytes.len(), |last| last + 1);
+                if depth == 0 {
+                    break;
+                }
+            }
             text.extend_from_slice(&bytes[..count]);
             self.input.consume(count);
-            if last.is_some() || count == 0 || text.len() > OBJECT_BYTES_MAX {
+            if depth == 0 || is_end_of_input || text.len() > OBJECT_BYTES_MAX {
                 return Ok(text);
             }
         }
     }
 }
 
+/// Parses and checks one object. The error is a message for the user.
 fn parse(text: &[u8]) -> Result<Entry, String> {
     if is_utf16(text) {
         return Err(other_format(text));
@@ -128,6 +139,7 @@ fn parse(text: &[u8]) -> Result<Entry, String> {
     }
     let text = std::str::from_utf8(text).map_err(|_| "this is not UTF-8: save it as UTF-8")?;
     let mut entry: Entry = serde_json::from_str(text).map_err(|error| {
+        // Serde's position counts from the start of this object, not of the input, so it is cut off.
         let error = error.to_string();
         format!("{}: {EXPECTED}", error.split(" at line ").next().unwrap_or_default())
     })?;
@@ -143,7 +155,7 @@ fn parse(text: &[u8]) -> Result<Entry, String> {
     Ok(entry)
 }
 
-/// Never `None`: null flags also mark a value as base64.
+/// Reads Consul's `flags` as whether any is set. Never `None`, because even null flags mark a value as base64.
 fn are_set<'de, D: Deserializer<'de>>(flags: D) -> Result<Option<bool>, D::Error> {
     Ok(Some(Option::<f64>::deserialize(flags)?.is_some_and(|flags| flags > 0.0)))
 }
