@@ -31,7 +31,9 @@ impl Counter for Counters {
 
     fn upgrade(&mut self, to: u32) {
         if to == 2 {
-            self.0.values_mut().for_each(|count| *count = (*count).max(0));
+            for count in self.0.values_mut() {
+                *count = (*count).max(0);
+            }
         }
     }
 }

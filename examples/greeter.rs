@@ -40,7 +40,9 @@ impl Greeter for Friendly {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
-    let stop = async { drop(tokio::signal::ctrl_c().await) };
+    let stop = async {
+        let _ = tokio::signal::ctrl_c().await;
+    };
     let serving = tokio::spawn(traitwire::serve(listener, GreeterServer::new(Friendly), stop));
     let greeter = GreeterStub::connect(&url);
     println!("{}", greeter.greet(Person { name: "Ada".to_owned() }).await?.text);

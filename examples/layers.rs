@@ -46,9 +46,11 @@ struct SendToken;
 impl Layer for SendToken {
     async fn call(&self, mut call: Call, next: Next<'_>) -> RpcResult<Bytes> {
         call.set_header(header::AUTHORIZATION, TOKEN);
-        let (method, began) = (call.method.clone(), Instant::now());
+        let method = call.method.clone();
+        let began = Instant::now();
         let result = next.run(call).await;
-        println!("{method}: {} after {:?}", if result.is_ok() { "ok" } else { "failed" }, began.elapsed());
+        let outcome = if result.is_ok() { "ok" } else { "failed" };
+        println!("{method}: {outcome} after {:?}", began.elapsed());
         result
     }
 }

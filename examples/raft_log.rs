@@ -114,10 +114,6 @@ struct Node {
     records: Arc<Mutex<Records>>,
 }
 
-fn locked(records: &Mutex<Records>) -> std::sync::MutexGuard<'_, Records> {
-    records.lock()
-}
-
 #[traitwire::service]
 impl Log for Node {
     async fn append(&self, record: Value) -> RpcResult<Option<Place>> {
@@ -132,11 +128,11 @@ impl Log for Node {
     }
 
     async fn get(&self, index: u64) -> RpcResult<Option<Value>> {
-        Ok(locked(&self.records).by_index.get(&index).cloned())
+        Ok(self.records.lock().by_index.get(&index).cloned())
     }
 
     async fn list(&self, after: u64, limit: u64) -> RpcResult<Page> {
-        let records = locked(&self.records);
+        let records = self.records.lock();
         let up_to = after.saturating_add(limit).min(records.applied).max(after);
         let page = records.by_index.range((Bound::Excluded(after), Bound::Included(up_to)));
         Ok(Page { up_to, records: page.map(|(index, record)| (*index, record.clone())).collect() })
@@ -152,14 +148,14 @@ impl Log for Node {
             leads: status.role == RaftRole::Leader,
             leader: status.leader,
             commit_index: status.commit_index,
-            applied_index: locked(&self.records).applied,
+            applied_index: self.records.lock().applied,
             base_index,
             last_index: status.last_index,
         })
     }
 }
 
-/// ApplyStream what is committed, and saves a snapshot each time the log has grown by `snapshot_every` entries.
+/// Applies what is committed, and saves a snapshot each time the log has grown by `snapshot_every` entries.
 async fn apply_all(
     raft: Arc<RaftHandle>,
     mut apply_stream: ApplyStream,
@@ -170,7 +166,7 @@ async fn apply_all(
     while let Some(committed) = apply_stream.next().await {
         match committed {
             Committed::Entries { first, entries } => {
-                let mut records = locked(&records);
+                let mut records = records.lock();
                 for (index, entry) in (first..).zip(&entries) {
                     records.apply(index, entry)?;
                 }
@@ -181,16 +177,16 @@ async fn apply_all(
                 let mut reader = raft.read_snapshot(meta);
                 let superseded = reader.superseded();
                 match reader.read_to_end(&mut state) {
-                    Ok(_) => *locked(&records) = serde_json::from_slice(&state)?,
-                    // The next batch brings the newer one.
+                    Ok(_) => *records.lock() = serde_json::from_slice(&state)?,
+                    // A newer snapshot has replaced this one, and comes next in the stream.
                     Err(_) if superseded.get() => {}
                     Err(error) => return Err(error.into()),
                 }
             }
         }
-        let applied = locked(&records).applied;
+        let applied = records.lock().applied;
         if applied - snapshot_index >= snapshot_every {
-            let state = serde_json::to_vec(&*locked(&records))?;
+            let state = serde_json::to_vec(&*records.lock())?;
             raft.save_snapshot(applied, std::io::Cursor::new(state)).await?;
             snapshot_index = applied;
         }

@@ -21,10 +21,12 @@ const USAGE: &str = "usage: seats DIR ID URL.. [--release=first|reworded|second|
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (options, arguments): (Vec<_>, Vec<_>) = std::env::args().skip(1).partition(|it| it.starts_with("--"));
-    let [folder, id, urls @ ..] = &arguments[..] else { return Err(USAGE.into()) };
-    let config = NodeConfig::new("seats", id.parse()?, folder);
-    let mut config = (1..).zip(urls).fold(config, |config, (id, url)| config.peer(id, url));
+    let (options, arguments): (Vec<_>, Vec<_>) = std::env::args().skip(1).partition(|word| word.starts_with("--"));
+    let [directory, id, urls @ ..] = &arguments[..] else { return Err(USAGE.into()) };
+    let mut config = NodeConfig::new("seats", id.parse()?, directory);
+    for (peer, url) in (1..).zip(urls) {
+        config = config.peer(peer, url);
+    }
     let mut release = "first";
     for option in &options {
         match option.as_str() {
@@ -45,7 +47,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 async fn serve<R: Replicated<State: Default>>(config: &NodeConfig) -> Result<(), Box<dyn Error>> {
-    let (id, mut terminate) = (config.id, signal(SignalKind::terminate())?);
+    let id = config.id;
+    let mut terminate = signal(SignalKind::terminate())?;
     let url = config.peers.get(&id).ok_or("there is no URL for this id")?;
     let node = Replica::<R>::open(config, R::State::default())?;
     let listener = tokio::net::TcpListener::bind(url.trim_start_matches("http://")).await?;

@@ -54,7 +54,8 @@ impl Guest {
 
 impl Seats for Hall {
     fn book(&mut self, cx: &ApplyContext, name: String, seats: u32) -> Result<Booking, BookError> {
-        if seats > if cx.version() >= 2 { 4 } else { 10 } {
+        let limit = if cx.version() >= 2 { 4 } else { 10 };
+        if seats > limit {
             return Err(BookError::TooMany);
         }
         if cx.version() >= 3 {
@@ -75,7 +76,10 @@ impl Seats for Hall {
     }
 
     fn booked(&self, name: &str) -> u32 {
-        self.guests.get(name).map(|guest| guest.seats).or(self.booked.get(name).copied()).unwrap_or_default()
+        match self.guests.get(name) {
+            Some(guest) => guest.seats,
+            None => self.booked.get(name).copied().unwrap_or_default(),
+        }
     }
 
     fn guests(&self) -> usize {
