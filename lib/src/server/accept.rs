@@ -31,9 +31,9 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
                 Some(open) => {
                     let socket =
                         Socket::new(socket, open.connection.clone(), limits.write_timeout).movable(L::register_here);
-                    if let Some(seat) = pool.seat() {
+                    if let Some(worker) = pool.pick_worker() {
                         open.connection.note_move();
-                        seat.serve(serve_connection(socket, info, open, state.clone(), Some(Handle::current())));
+                        worker.serve(serve_connection(socket, info, open, state.clone(), Some(Handle::current())));
                     } else {
                         tokio::spawn(serve_connection(socket, info, open, state.clone(), None));
                     }

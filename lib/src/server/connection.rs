@@ -1,5 +1,7 @@
 //! One connection: HTTP on a socket, until the caller closes it, another one needs its place, or the server shuts down.
 
+#[cfg(feature = "grpc")]
+mod fair_socket;
 mod farewell;
 mod header_timer;
 #[cfg(feature = "grpc")]
@@ -9,11 +11,9 @@ mod inbox;
 #[cfg(feature = "grpc")]
 mod malformed;
 #[cfg(feature = "grpc")]
+mod pending_writes;
+#[cfg(feature = "grpc")]
 mod responder;
-#[cfg(feature = "grpc")]
-mod turns;
-#[cfg(feature = "grpc")]
-mod unsent;
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -54,14 +54,14 @@ const HEADER_BYTES_MIN: usize = 8 << 10;
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// What all requests of a connection share.
-struct Served {
+struct ConnectionContext {
     state: ServerState,
     address: LocalAddress,
     connection: Arc<Connection>,
     extensions: Arc<Extensions>,
 }
 
-impl Served {
+impl ConnectionContext {
     fn respond(&self, request: Request<Body>) -> impl Future<Output = Response<Body>> {
         let (connection, extensions) = (Some(&self.connection), Some(&self.extensions));
         router::respond(&self.state, RequestSource { address: self.address, connection, extensions }, request)
@@ -80,30 +80,30 @@ pub(super) async fn serve_connection<S>(
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let connection = &open.connection;
-    let served = Arc::new(Served {
+    let context = Arc::new(ConnectionContext {
         state: state.for_connection(connection, &info.extensions),
         address: info.local_address.map_or(LocalAddress::Other, Into::into),
         connection: Arc::clone(connection),
         extensions: Arc::new(info.extensions),
     });
-    match speaks_http2(&mut socket, &served).await {
+    match speaks_http2(&mut socket, &context).await {
         #[cfg(feature = "grpc")]
-        Some(true) => Box::pin(http2::serve(socket, served)).await,
-        Some(_) => serve_http1(socket, &served, open, for_peers).await,
+        Some(true) => Box::pin(http2::serve(socket, context)).await,
+        Some(_) => serve_http1(socket, &context, open, for_peers).await,
         None => {}
     }
 }
 
 /// Looks at the first bytes of a connection. `None` if it has ended before they came.
-async fn speaks_http2<S: AsyncRead + Unpin>(socket: &mut Socket<S>, served: &Served) -> Option<bool> {
-    let mut begun = pin!(timeout(served.state.limits().header_timeout, socket.begins_with(HTTP2_PREFACE)));
+async fn speaks_http2<S: AsyncRead + Unpin>(socket: &mut Socket<S>, context: &ConnectionContext) -> Option<bool> {
+    let mut begun = pin!(timeout(context.state.limits().header_timeout, socket.begins_with(HTTP2_PREFACE)));
     let begun = tokio::select! {
         begun = &mut begun => begun,
-        request = served.connection.close_requested() => match request {
+        request = context.connection.close_requested() => match request {
             CloseRequest::Abort => return None,
             // A first request that is on its way gets an error, in its own protocol.
             CloseRequest::Graceful => {
-                served.connection.request_close();
+                context.connection.request_close();
                 timeout(SHUTDOWN_STALL_MAX, begun).await.ok()?
             }
         },
@@ -111,21 +111,25 @@ async fn speaks_http2<S: AsyncRead + Unpin>(socket: &mut Socket<S>, served: &Ser
     begun.ok()?.ok()
 }
 
-async fn serve_http1<S>(socket: Socket<S>, served: &Arc<Served>, open: OpenConnection, for_peers: Option<Handle>)
-where
+async fn serve_http1<S>(
+    socket: Socket<S>,
+    context: &Arc<ConnectionContext>,
+    open: OpenConnection,
+    for_peers: Option<Handle>,
+) where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let wants_farewell = AtomicBool::new(false);
     let respond = service_fn(|request: Request<hyper::body::Incoming>| {
         wants_farewell.store(farewell::is_requested(request.headers()), Ordering::Relaxed);
-        let served = Arc::clone(served);
+        let context = Arc::clone(context);
         async move {
-            let active = served.connection.begin_request();
-            let response = served.respond(request.map(Body::new)).await;
+            let active = context.connection.begin_request();
+            let response = context.respond(request.map(Body::new)).await;
             Ok::<_, Infallible>(response.map(|body| ResponseBody { body, _active: active }))
         }
     });
-    let (connection, limits) = (&served.connection, served.state.limits());
+    let (connection, limits) = (&context.connection, context.state.limits());
     let mut http = http1::Builder::new();
     http.timer(header_timer::HeaderTimer::default())
         .header_read_timeout(limits.header_timeout)
@@ -208,11 +212,8 @@ impl hyper::body::Body for ResponseBody {
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        Pin::new(&mut self.body).poll_frame(context)
+    fn poll_frame(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        Pin::new(&mut self.body).poll_frame(task)
     }
 
     fn is_end_stream(&self) -> bool {

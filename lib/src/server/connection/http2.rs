@@ -18,11 +18,11 @@ use http::{Method, Request, StatusCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
+use super::fair_socket::FairSocket;
 use super::inbox::RequestBody;
+use super::pending_writes::{self, PendingWrites, Piece, WatchedBody};
 use super::responder::Responder;
-use super::turns::InTurns;
-use super::unsent::{self, Piece, Unsent, WatchedBody};
-use super::{HEADER_BYTES_MIN, HTTP2_PREFACE, SHUTDOWN_STALL_MAX, Served};
+use super::{ConnectionContext, HEADER_BYTES_MIN, HTTP2_PREFACE, SHUTDOWN_STALL_MAX};
 use crate::error::RpcError;
 use crate::server::admission::limits::Limits;
 use crate::server::protocols::router;
@@ -49,20 +49,26 @@ const SMALL_FRAMES_BYTES: usize = 4 << 20;
 const OWN_REQUESTS: usize = 4;
 
 /// Serves a connection until it closes.
-pub(super) async fn serve(socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, served: Arc<Served>) {
-    if let Err(error) = try_serve(InTurns::new(socket, HTTP2_PREFACE.len()), served).await {
+pub(super) async fn serve(
+    socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    context: Arc<ConnectionContext>,
+) {
+    if let Err(error) = try_serve(FairSocket::new(socket, HTTP2_PREFACE.len()), context).await {
         tracing::debug!(%error, "a connection ended");
     }
 }
 
-async fn try_serve(socket: InTurns<impl AsyncRead + AsyncWrite + Unpin>, served: Arc<Served>) -> Result<(), h2::Error> {
-    let (connection, limits, has_read) = (&served.connection, served.state.limits(), socket.has_read());
+async fn try_serve(
+    socket: FairSocket<impl AsyncRead + AsyncWrite + Unpin>,
+    context: Arc<ConnectionContext>,
+) -> Result<(), h2::Error> {
+    let (connection, limits, has_read) = (&context.connection, context.state.limits(), socket.has_read());
     // The preface has arrived, so this does not wait for the caller.
     let mut http = settings(limits).handshake(socket).await?;
     let pings = http.ping_pong().expect("nothing else has taken it");
     let mut keep_alive = KeepAlive { pings, has_read, since: Instant::now(), has_pinged: false };
     let mut requests =
-        Requests { served: Arc::clone(&served), unsent: Arc::default(), arriving: FuturesUnordered::new() };
+        Requests { context: Arc::clone(&context), pending_writes: Arc::default(), arriving: FuturesUnordered::new() };
     let shortest = limits.write_timeout.min(limits.header_timeout).min(limits.http2_ping_interval);
     let period = (shortest / 2).clamp(Duration::from_millis(1), CHECK_INTERVAL);
     let mut checks = interval_at(Instant::now() + period, period);
@@ -90,10 +96,10 @@ async fn try_serve(socket: InTurns<impl AsyncRead + AsyncWrite + Unpin>, served:
         let gives_up = is_shutting_down && stalled >= SHUTDOWN_STALL_MAX;
         if gives_up {
             // The other calls of the connection still get their replies.
-            requests.unsent.reset_after(SHUTDOWN_STALL_MAX);
+            requests.pending_writes.reset_after(SHUTDOWN_STALL_MAX);
         }
         if (is_done && (stalled.is_zero() || gives_up))
-            || !requests.unsent.check(connection, limits.write_timeout)
+            || !requests.pending_writes.check(connection, limits.write_timeout)
             || !keep_alive.check(limits.http2_ping_interval)
         {
             return Ok(());
@@ -103,8 +109,8 @@ async fn try_serve(socket: InTurns<impl AsyncRead + AsyncWrite + Unpin>, served:
 
 /// The requests of a connection.
 struct Requests {
-    served: Arc<Served>,
-    unsent: Arc<Unsent>,
+    context: Arc<ConnectionContext>,
+    pending_writes: Arc<PendingWrites>,
     /// One future for each body that has not ended.
     arriving: FuturesUnordered<BoxFuture<'static, ()>>,
 }
@@ -126,31 +132,32 @@ impl Requests {
 
     /// Answers a request on a task of its own.
     fn begin(&mut self, request: Request<RecvStream>, mut sender: SendResponse<Piece>) {
-        let (served, unsent, (head, body)) = (Arc::clone(&self.served), Arc::clone(&self.unsent), request.into_parts());
+        let (context, pending_writes, (head, body)) =
+            (Arc::clone(&self.context), Arc::clone(&self.pending_writes), request.into_parts());
         let target = head.uri.path_and_query().map_or("", |target| target.as_str());
         let text = target.len() + head.headers.iter().map(|(name, it)| name.as_str().len() + it.len()).sum::<usize>();
-        let room = served.state.reserve_request(REQUEST_BYTES + text + HEADER_BYTES * head.headers.len());
-        if room.is_none() && served.connection.requests() >= OWN_REQUESTS {
+        let room = context.state.reserve_request(REQUEST_BYTES + text + HEADER_BYTES * head.headers.len());
+        if room.is_none() && context.connection.requests() >= OWN_REQUESTS {
             // Clients know from this that the request was not executed.
             return sender.send_reset(Reason::REFUSED_STREAM);
         }
-        let held = (served.connection.begin_request(), room);
+        let held = (context.connection.begin_request(), room);
         let mut body = RequestBody::new(body, &head.headers);
-        let answering = body.rest(&served.state).map(|(rest, answering)| {
+        let answering = body.rest(&context.state).map(|(rest, answering)| {
             self.arriving.push(rest);
             answering
         });
-        let (limit, is_head) = (header_bytes(served.state.limits()), head.method == Method::HEAD);
+        let (limit, is_head) = (header_bytes(context.state.limits()), head.method == Method::HEAD);
         // The future is large, and tokio moves that of a task several times.
         let response = Box::pin(async move {
             if text + LISTED_HEADER_BYTES * head.headers.len() > limit {
-                return router::refuse(&served.state, &head, large_headers(limit));
+                return router::refuse(&context.state, &head, large_headers(limit));
             }
-            served.respond(Request::from_parts(head, Body::new(body))).await
+            context.respond(Request::from_parts(head, Body::new(body))).await
         });
-        unsent::spawn(async move {
+        pending_writes::spawn(async move {
             let (_answering, mut responder) = (answering, Responder::new(sender, is_head));
-            if let Err(error) = responder.send(response, |body| WatchedBody::new(body, unsent, held)).await {
+            if let Err(error) = responder.send(response, |body| WatchedBody::new(body, pending_writes, held)).await {
                 tracing::debug!(%error, "a response was not sent");
             }
         });

@@ -10,7 +10,7 @@ use h2::{Reason, SendStream};
 use http::{HeaderMap, Response, header};
 use http_body_util::BodyExt;
 
-use super::unsent::{Piece, WatchedBody};
+use super::pending_writes::{Piece, WatchedBody};
 use crate::server::response::HTTP1_HEADERS;
 
 /// The sending half of a stream. It is reset if this is dropped before the response is complete.

@@ -21,14 +21,14 @@ const DESCRIPTORS_PER_THREAD: usize = 4;
 
 /// The threads end with their tasks when this is dropped.
 pub(in crate::server) struct Pool {
-    threads: Vec<(Seat, oneshot::Sender<()>)>,
+    threads: Vec<(WorkerHandle, oneshot::Sender<()>)>,
     /// Where the search for a thread begins, so that short connections take turns.
     turn: AtomicUsize,
 }
 
 /// Assigns a connection to a thread. The clones count the connections of that thread.
 #[derive(Clone)]
-pub(in crate::server) struct Seat(Arc<Handle>);
+pub(in crate::server) struct WorkerHandle(Arc<Handle>);
 
 impl Pool {
     pub(in crate::server) fn start(threads: usize) -> io::Result<Self> {
@@ -44,7 +44,7 @@ impl Pool {
                 Err(error) => _ = started.send(Err(error)),
             };
             std::thread::Builder::new().name(format!("connections-{number}")).stack_size(STACK_BYTES).spawn(run)?;
-            Ok((Seat(Arc::new(runtime.recv().map_err(io::Error::other)??)), running))
+            Ok((WorkerHandle(Arc::new(runtime.recv().map_err(io::Error::other)??)), running))
         };
         let threads = (0..threads.min(THREADS_MAX)).map(start).collect::<io::Result<_>>();
         let explain = |error: io::Error| {
@@ -57,15 +57,15 @@ impl Pool {
         self.threads.len() * DESCRIPTORS_PER_THREAD
     }
 
-    /// A seat on the thread with the fewest connections, if there are threads.
-    pub(in crate::server) fn seat(&self) -> Option<Seat> {
+    /// A handle of the thread with the fewest connections, if there are threads.
+    pub(in crate::server) fn pick_worker(&self) -> Option<WorkerHandle> {
         let first = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(self.threads.len())?;
-        let seats = self.threads[first..].iter().chain(&self.threads[..first]).map(|(seat, _)| seat);
-        seats.min_by_key(|seat| Arc::strong_count(&seat.0)).cloned()
+        let workers = self.threads[first..].iter().chain(&self.threads[..first]).map(|(worker, _)| worker);
+        workers.min_by_key(|worker| Arc::strong_count(&worker.0)).cloned()
     }
 }
 
-impl Seat {
+impl WorkerHandle {
     /// Runs a connection on its thread.
     pub(in crate::server) fn serve(self, connection: impl Future<Output = ()> + Send + 'static) {
         let connection = Box::pin(connection);

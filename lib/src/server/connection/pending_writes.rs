@@ -41,7 +41,7 @@ pub(super) fn spawn(stream: impl Future<Output = ()> + Send + 'static) {
 
 /// The pieces of one connection that have not left yet.
 #[derive(Default)]
-pub(super) struct Unsent(Mutex<Pieces>);
+pub(super) struct PendingWrites(Mutex<Pieces>);
 
 #[derive(Default)]
 struct Pieces {
@@ -52,7 +52,7 @@ struct Pieces {
     oldest: Option<u64>,
 }
 
-impl Unsent {
+impl PendingWrites {
     /// Resets the streams that have waited for `timeout`, and tells the connection whether any waits. Returns `false`
     /// if a piece has outlasted the reset of its stream.
     pub(super) fn check(&self, connection: &Connection, timeout: Duration) -> bool {
@@ -78,7 +78,7 @@ impl Unsent {
 pub(super) struct Piece {
     bytes: Bytes,
     id: u64,
-    unsent: Arc<Unsent>,
+    pending_writes: Arc<PendingWrites>,
     /// Its receiver learns when the piece has left.
     _sent: Option<oneshot::Sender<()>>,
 }
@@ -99,14 +99,14 @@ impl Buf for Piece {
 
 impl Drop for Piece {
     fn drop(&mut self) {
-        self.unsent.0.lock().waiting.remove(&self.id);
+        self.pending_writes.0.lock().waiting.remove(&self.id);
     }
 }
 
 /// The body of a response, in pieces.
 pub(super) struct WatchedBody {
     body: Body,
-    unsent: Arc<Unsent>,
+    pending_writes: Arc<PendingWrites>,
     /// What is left of the last chunk.
     rest: Bytes,
     total_bytes: usize,
@@ -118,8 +118,12 @@ pub(super) struct WatchedBody {
 }
 
 impl WatchedBody {
-    pub(super) fn new(body: Body, unsent: Arc<Unsent>, held: (ActiveRequest, Option<Reservation>)) -> Self {
-        Self { body, unsent, rest: Bytes::new(), total_bytes: 0, sent: None, end: None, _held: held }
+    pub(super) fn new(
+        body: Body,
+        pending_writes: Arc<PendingWrites>,
+        held: (ActiveRequest, Option<Reservation>),
+    ) -> Self {
+        Self { body, pending_writes, rest: Bytes::new(), total_bytes: 0, sent: None, end: None, _held: held }
     }
 
     /// It is empty after the end of the body.
@@ -128,11 +132,11 @@ impl WatchedBody {
         self.total_bytes = self.total_bytes.saturating_add(bytes.len());
         let (sender, receiver) = (self.total_bytes > SMALL_BYTES).then(oneshot::channel).unzip();
         self.sent = receiver;
-        let mut pieces = self.unsent.0.lock();
+        let mut pieces = self.pending_writes.0.lock();
         pieces.made += 1;
         let id = pieces.made;
         pieces.waiting.insert(id, (Instant::now(), TASK.try_with(Clone::clone).ok()));
-        Piece { bytes, id, unsent: Arc::clone(&self.unsent), _sent: sender }
+        Piece { bytes, id, pending_writes: Arc::clone(&self.pending_writes), _sent: sender }
     }
 }
 

@@ -23,7 +23,7 @@ const SETTINGS: u8 = 4;
 const SETTINGS_PER_SECOND: u32 = 50;
 
 /// A socket that does not keep its thread, however much its caller sends.
-pub(super) struct InTurns<S> {
+pub(super) struct FairSocket<S> {
     socket: S,
     /// What was read since the last pause.
     turn_bytes: usize,
@@ -59,7 +59,7 @@ impl Wake for Pause {
     }
 }
 
-impl<S> InTurns<S> {
+impl<S> FairSocket<S> {
     pub(super) fn new(socket: S, preface_bytes: usize) -> Self {
         Self {
             socket,
@@ -109,7 +109,7 @@ impl<S> InTurns<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for InTurns<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for FairSocket<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -132,7 +132,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for InTurns<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for InTurns<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for FairSocket<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.note_write(bytes);
         Pin::new(&mut self.socket).poll_write(context, bytes)
@@ -170,7 +170,7 @@ mod tests {
         // Data that looks like settings does not count.
         let allowed = [frame(SETTINGS, &[0; 6]), frame(0, &frame(SETTINGS, &[]))].concat().repeat(50);
         for size in 1..40 {
-            let mut socket = InTurns::new((), 3);
+            let mut socket = FairSocket::new((), 3);
             socket.count_frames(b"PRI").unwrap();
             for _ in 0..2 {
                 tokio::time::advance(Duration::from_secs(1)).await;
