@@ -1,4 +1,24 @@
 //! The server's side of a call: from an HTTP request to a handler and back.
+//!
+//! A call passes these modules on its way in:
+//!
+//! 1. `sockets` accepts the connection, and `connection` speaks HTTP/1.1 or HTTP/2 on it.
+//! 2. `admission` decides, within named limits, which requests are read.
+//! 3. `protocols` turns a request into ordinary calls with JSON arguments, whatever its protocol.
+//! 4. `state` runs the layers and the handler.
+//!
+//! `pages` answers what is not a call: API descriptions, health checks and metrics. `routes` has the paths of gRPC.
+//!
+//! # Invariants
+//!
+//! - `executed: no` is a promise that the request never takes effect. A server that cannot be certain answers
+//!   `unknown`.
+//! - A handler that may change state runs to completion even if its caller disconnects, and a shutdown waits for it.
+//! - Every body, batch, queue, connection and wait has a named bound: a field of [`Limits`], or a constant beside the
+//!   code that enforces it.
+//! - A stream that is cut off ends with an error, in both directions.
+//! - Peers have limits of their own, so that clients cannot depose a leader by crowding out its messages. Anybody can
+//!   claim to be a peer, unless the server checks that, as a node with mutual TLS (mTLS) does.
 
 mod accept;
 mod admission;

@@ -22,8 +22,12 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Accepts connections without end, and serves each in a task of its own.
 pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &ServerState, pool: &Pool) {
     let limits = state.limits();
-    let (reserved, pending) = (limits.reserved_descriptors.saturating_add(pool.descriptors()), listener.max_pending());
-    let max_connections = limits.connections.min(descriptors::for_connections(reserved).saturating_sub(pending).max(1));
+    let reserved = limits.reserved_descriptors.saturating_add(pool.descriptors());
+    // Pending connections, such as TLS handshakes, have file descriptors of their own. So they never take those of
+    // clients or of the rest of the process.
+    let pending = listener.max_pending();
+    let available = descriptors::for_connections(reserved).saturating_sub(pending).max(1);
+    let max_connections = limits.connections.min(available);
     descriptors::preallocate(max_connections.saturating_add(pending).saturating_add(reserved));
     loop {
         match listener.accept().await {
@@ -43,7 +47,8 @@ pub(super) async fn accept_connections<L: Listener>(listener: &L, state: &Server
             // Either the peer has gone already, or the process has no file descriptors left. Both are temporary.
             Err(error) => {
                 log_refused(&error.to_string());
-                if !is_out_of_descriptors(&error) || !state.connections().make_room() {
+                let has_made_room = is_out_of_descriptors(&error) && state.connections().make_room();
+                if !has_made_room {
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -60,7 +65,9 @@ fn log_refused(why: &str) {
     }
 }
 
-/// Whether the process or the system has no file descriptors left (EMFILE or ENFILE).
+/// Whether the process or the system has no file descriptors left.
 fn is_out_of_descriptors(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(24 | 23))
+    const ENFILE: i32 = 23;
+    const EMFILE: i32 = 24;
+    matches!(error.raw_os_error(), Some(EMFILE | ENFILE))
 }

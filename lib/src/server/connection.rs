@@ -1,4 +1,7 @@
 //! One connection: HTTP on a socket, until the caller closes it, another one needs its place, or the server shuts down.
+//!
+//! hyper serves HTTP/1.1 directly, because `axum::serve` has no time limit for the head of a request, and its
+//! connections cannot be asked to close. `http2` serves HTTP/2.
 
 #[cfg(feature = "grpc")]
 mod fair_socket;
@@ -37,6 +40,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::admission::access::LocalAddress;
+use super::admission::limits::Limits;
 use super::admission::source::RequestSource;
 use super::protocols::router;
 use super::sockets::listener::ConnectionInfo;
@@ -63,8 +67,12 @@ struct ConnectionContext {
 
 impl ConnectionContext {
     fn respond(&self, request: Request<Body>) -> impl Future<Output = Response<Body>> {
-        let (connection, extensions) = (Some(&self.connection), Some(&self.extensions));
-        router::respond(&self.state, RequestSource { address: self.address, connection, extensions }, request)
+        let source = RequestSource {
+            address: self.address,
+            connection: Some(&self.connection),
+            extensions: Some(&self.extensions),
+        };
+        router::respond(&self.state, source, request)
     }
 }
 
@@ -103,14 +111,20 @@ async fn speaks_http2<S: AsyncRead + Unpin>(socket: &mut Socket<S>, context: &Co
             CloseRequest::Abort => return None,
             // A first request that is on its way gets an error, in its own protocol.
             CloseRequest::Graceful => {
+                // This wait has used up the request to close, which the protocol must see too.
                 context.connection.request_close();
                 timeout(SHUTDOWN_STALL_MAX, begun).await.ok()?
             }
         },
     };
-    begun.ok()?.ok()
+    match begun {
+        Ok(Ok(is_http2)) => Some(is_http2),
+        // The socket has failed, or the caller has sent nothing in time.
+        Ok(Err(_)) | Err(_) => None,
+    }
 }
 
+/// Serves HTTP/1.1, and then the WebSocket that the connection may have become.
 async fn serve_http1<S>(
     socket: Socket<S>,
     context: &Arc<ConnectionContext>,
@@ -129,11 +143,8 @@ async fn serve_http1<S>(
             Ok::<_, Infallible>(response.map(|body| ResponseBody { body, _active: active }))
         }
     });
-    let (connection, limits) = (&context.connection, context.state.limits());
-    let mut http = http1::Builder::new();
-    http.timer(header_timer::HeaderTimer::default())
-        .header_read_timeout(limits.header_timeout)
-        .max_buf_size(limits.header_bytes.max(HEADER_BYTES_MIN));
+    let connection = &context.connection;
+    let http = http1_settings(context.state.limits());
     let mut serving = http.serve_connection(TokioIo::new(socket), respond).with_upgrades();
     // Only between two requests is it true that the next one is not executed.
     let is_farewell_due = || wants_farewell.load(Ordering::Relaxed) && connection.is_idle();
@@ -142,7 +153,7 @@ async fn serve_http1<S>(
         tokio::select! {
             biased;
             // No request may begin whose reply would be dropped.
-            ended = poll_fn(|cx| if connection.is_aborted() { Poll::Pending } else { serving.poll_unpin(cx) }) => {
+            ended = poll_fn(|task| if connection.is_aborted() { Poll::Pending } else { serving.poll_unpin(task) }) => {
                 if let Err(error) = ended {
                     tracing::debug!(%error, "a connection ended");
                 }
@@ -160,6 +171,7 @@ async fn serve_http1<S>(
                     }
                     return;
                 }
+                // The branch that waits for `is_farewell_due` closes the connection as soon as it is idle.
                 CloseRequest::Graceful if wants_farewell.load(Ordering::Relaxed) => is_closing = true,
                 CloseRequest::Graceful => {
                     is_closing = true;
@@ -178,19 +190,30 @@ async fn serve_http1<S>(
             }
         }
     }
-    match (connection.take_continuation(), for_peers.filter(|_| connection.is_peer())) {
-        (Some(continuation), Some(runtime)) => {
-            connection.note_move();
-            runtime.spawn(continue_connection(open, continuation));
-        }
-        (Some(continuation), None) => continue_connection(open, continuation).await,
-        (None, _) => {}
+    let Some(continuation) = connection.take_continuation() else { return };
+    if let Some(runtime) = for_peers
+        && connection.is_peer()
+    {
+        connection.note_move();
+        runtime.spawn(continue_connection(open, continuation));
+    } else {
+        continue_connection(open, continuation).await;
     }
+}
+
+fn http1_settings(limits: &Limits) -> http1::Builder {
+    let mut settings = http1::Builder::new();
+    settings
+        .timer(header_timer::HeaderTimer::default())
+        .header_read_timeout(limits.header_timeout)
+        .max_buf_size(limits.header_bytes.max(HEADER_BYTES_MIN));
+    settings
 }
 
 /// Runs another protocol until it ends, which it does by itself when the server shuts down.
 async fn continue_connection(open: OpenConnection, mut continuation: BoxFuture<'static, ()>) {
-    let (connection, _active) = (&open.connection, open.connection.begin_request());
+    let connection = &open.connection;
+    let _active = connection.begin_request();
     loop {
         tokio::select! {
             () = &mut continuation => return,

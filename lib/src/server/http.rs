@@ -64,7 +64,7 @@ pub async fn serve(
 ///     .limits(Limits::default().connections(500))
 ///     .health_check(Probe::Ready, "clock", || Ok(()))
 ///     .json_endpoint("version", || env!("CARGO_PKG_VERSION"));
-/// // A program would wait for Ctrl-C here. This example stops at once.
+/// // An application would wait for Ctrl-C here. This example stops at once.
 /// server.serve(listener, async {}).await
 /// # }
 /// ```
@@ -337,8 +337,10 @@ impl HttpServer {
             () = monitoring => {}
             () = &mut shutdown => {}
         }
-        drop((listener, self.monitoring));
+        drop(listener);
+        drop(self.monitoring);
         state.begin_shutdown();
+        // Handlers that may change state outlive their connections, so both are awaited.
         let finished = async {
             state.connections().finish().await;
             state.calls_ended().await;

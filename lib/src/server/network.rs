@@ -45,6 +45,6 @@ async fn send_all(mut body: Body, chunks: UnboundedSender<RpcResult<Bytes>>) {
             Some(Err(error)) => Err(RpcError::unavailable(error.to_string())),
         };
         // The client may give up at this very moment.
-        let _gone = chunks.send(chunk);
+        let _ = chunks.send(chunk);
     }
 }

@@ -97,7 +97,8 @@ impl Access {
     /// Accepts or rejects a request by its headers.
     pub(in crate::server) fn check(&self, address: LocalAddress, head: &Parts) -> Result<CorsHeaders, Rejection> {
         let hosts = hosts(head)?;
-        if hosts == [None; 2] && head.version == Version::HTTP_11 && address != LocalAddress::Unknown {
+        let lacks_host = hosts == [None; 2];
+        if lacks_host && head.version == Version::HTTP_11 && address != LocalAddress::Unknown {
             return Err(malformed("the header `Host` is missing"));
         }
         let foreign_host = || hosts.iter().flatten().find(|host| !self.allows_host(address, host));
@@ -117,7 +118,12 @@ impl Access {
                 Excerpt(host)
             )));
         }
-        self.check_origin(head, || hosts[0].or(hosts[1]).filter(|_| foreign_host().is_none()))
+        // A page under a foreign name is not one of this server, even if its origin matches that name.
+        let own_host = || {
+            let [in_target, in_header] = hosts;
+            if foreign_host().is_some() { None } else { in_target.or(in_header) }
+        };
+        self.check_origin(head, own_host)
     }
 
     /// Like [`Access::check`], for a call in native gRPC, whose host and metadata can be anything.
@@ -126,12 +132,11 @@ impl Access {
     /// `POST`, so the rules apply to every call with a header that a browser may have written.
     pub(in crate::server) fn check_grpc(&self, address: LocalAddress, head: &Parts) -> Result<CorsHeaders, Rejection> {
         let is_page = |origin: &HeaderValue| origin.is_empty() || origin == "null" || origin.as_bytes().contains(&b':');
-        if head.method != Method::POST
-            || head.version != Version::HTTP_2
-            || head.headers.get_all(header::ORIGIN).iter().any(is_page)
+        let is_http2_post = head.method == Method::POST && head.version == Version::HTTP_2;
+        let has_browser_header = head.headers.get_all(header::ORIGIN).iter().any(is_page)
             || head.headers.contains_key(header::REFERER)
-            || head.headers.contains_key(&SEC_FETCH_SITE)
-        {
+            || head.headers.contains_key(&SEC_FETCH_SITE);
+        if !is_http2_post || has_browser_header {
             return self.check(address, head);
         }
         Ok(CorsHeaders { allow_origin: None, varies: false })
@@ -151,7 +156,8 @@ impl Access {
         };
         let text = origin.to_str().unwrap_or_default();
         let parsed: Option<AllowedOrigin> = text.parse().ok();
-        if let Some(parsed) = parsed.filter(|_| origins.next().is_none()) {
+        let is_only_origin = origins.next().is_none();
+        if is_only_origin && let Some(parsed) = parsed {
             if self.origins.contains(&parsed) {
                 return Ok(CorsHeaders { allow_origin: Some(origin.clone()), varies: true });
             }
@@ -170,11 +176,15 @@ impl Access {
     /// Whether `text` is a name of this server, and not one that a page has pointed at it.
     fn allows_host(&self, address: LocalAddress, text: &str) -> bool {
         let Some(host) = Authority::parse(text) else { return false };
-        self.hosts.iter().any(|allowed| allowed.matches(&host))
-            || host.is_safe()
-            // An application that serves the router under its own name need not repeat that name here.
-            || (address == LocalAddress::Unknown && self.hosts.is_empty())
-            || self.dynamic_hosts.as_ref().is_some_and(|hosts| (hosts.0)().iter().any(|it| it.matches(&host)))
+        if self.hosts.iter().any(|allowed| allowed.matches(&host)) || host.is_safe() {
+            return true;
+        }
+        // An application that serves the router under its own name need not repeat that name here.
+        if address == LocalAddress::Unknown && self.hosts.is_empty() {
+            return true;
+        }
+        let Some(DynamicHosts(current_hosts)) = &self.dynamic_hosts else { return false };
+        current_hosts().iter().any(|allowed| allowed.matches(&host))
     }
 }
 
@@ -211,12 +221,13 @@ fn hosts(head: &Parts) -> Result<[Option<&str>; 2], Rejection> {
 /// Refuses requests that other pages make without an `Origin`, such as for images. A person who follows a link is
 /// welcome.
 fn check_fetch_metadata(head: &Parts) -> Result<(), Rejection> {
-    let is = |name: &HeaderName, words: &[&str]| {
+    let has_any = |name: &HeaderName, words: &[&str]| {
         let values = head.headers.get_all(name).iter();
         values.filter_map(|value| value.to_str().ok()).any(|value| words.contains(&value.trim()))
     };
-    let is_navigation = || [Method::GET, Method::HEAD].contains(&head.method) && is(&SEC_FETCH_MODE, &["navigate"]);
-    if is(&SEC_FETCH_SITE, &["cross-site", "same-site"]) && !is_navigation() {
+    let is_navigation =
+        || [Method::GET, Method::HEAD].contains(&head.method) && has_any(&SEC_FETCH_MODE, &["navigate"]);
+    if has_any(&SEC_FETCH_SITE, &["cross-site", "same-site"]) && !is_navigation() {
         return Err(denied("pages of other origins may not use this server".to_owned()));
     }
     Ok(())

@@ -100,7 +100,10 @@ impl fmt::Display for Authority {
             Host::Ip(IpAddr::V4(address)) => write!(f, "{address}")?,
             Host::Name(name) => f.write_str(name)?,
         }
-        self.port.map_or(Ok(()), |port| write!(f, ":{port}"))
+        if let Some(port) = self.port {
+            write!(f, ":{port}")?;
+        }
+        Ok(())
     }
 }
 
@@ -108,8 +111,9 @@ impl AllowedOrigin {
     /// Whether pages of this origin come from the server with the name `host`, possibly through a proxy that adds TLS.
     pub(super) fn is_served_by(&self, host: &Authority) -> bool {
         let Some(origin) = &self.0 else { return false };
-        let port = default_port(&origin.scheme);
-        port.is_some() && origin.host == host.host && origin.port == host.port.or(port)
+        // This server has no pages of other schemes than HTTP and HTTPS.
+        let Some(default_port) = default_port(&origin.scheme) else { return false };
+        origin.host == host.host && origin.port == Some(host.port.unwrap_or(default_port))
     }
 }
 
@@ -142,13 +146,15 @@ fn default_port(scheme: &str) -> Option<u16> {
 }
 
 impl Authority {
+    /// Reads `host`, `host:port` or `[IPv6 address]:port`. Returns `None` for any other text.
     pub(in crate::server) fn parse(text: &str) -> Option<Self> {
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => {
                 let (address, port) = rest.split_once(']')?;
                 // A zone, as in `fe80::1%eth0`, names a network interface and is not part of the address.
                 let address = address.split_once('%').map_or(address, |(address, _)| address);
-                (Host::Ip(address.parse::<Ipv6Addr>().ok().map(IpAddr::from)?.to_canonical()), port)
+                let address: Ipv6Addr = address.parse().ok()?;
+                (Host::Ip(address.to_canonical()), port)
             }
             None => {
                 let end = text.find(':').unwrap_or(text.len());

@@ -60,7 +60,7 @@ impl Bodies {
         ))
     }
 
-    /// Makes room for a body that arrives in one chunk.
+    /// Makes room for a body that arrives in one chunk. Returns `None` if there is none, even without slow bodies.
     pub(in crate::server) fn reserve(&self, bytes: usize) -> Option<Reservation> {
         let mut reservation = self.budget.reserve(bytes);
         if reservation.is_none() {
@@ -88,14 +88,15 @@ impl Bodies {
     }
 
     /// Gives up bodies that have been arriving for too long, the oldest first, until `has_room`. Spares the body
-    /// `except`, which needs the room.
+    /// `except`, which needs the room. Returns whether there is room now.
     fn make_room(&self, mut has_room: impl FnMut() -> bool, except: Option<u64>) -> bool {
         let mut arriving = self.arriving();
         while !has_room() {
             let oldest = arriving.iter().find(|(id, _)| Some(**id) != except);
-            let Some((&id, body)) = oldest.filter(|(_, body)| body.since.elapsed() >= ARRIVING_MAX) else {
+            let Some((&id, body)) = oldest else { return false };
+            if body.since.elapsed() < ARRIVING_MAX {
                 return false;
-            };
+            }
             drop(body.buffer.lock().take());
             arriving.remove(&id);
         }
@@ -118,21 +119,26 @@ pub(in crate::server) struct BodyBuffer<'a> {
 impl BodyBuffer<'_> {
     /// Adds a chunk. Returns `false` if there is no room for it.
     pub(in crate::server) fn push(&self, chunk: &[u8]) -> bool {
-        self.try_push(chunk) || self.bodies.make_room(|| self.try_push(chunk), Some(self.id))
+        if self.try_push(chunk) {
+            return true;
+        }
+        self.bodies.make_room(|| self.try_push(chunk), Some(self.id))
     }
 
+    /// Adds a chunk if the budget has room for it as it is, and this body has not been given up.
     fn try_push(&self, chunk: &[u8]) -> bool {
         let mut buffer = self.body.buffer.lock();
         let Some(Buffer { bytes, reservation }) = buffer.as_mut() else { return false };
         let needed = bytes.len() + chunk.len();
         if needed > bytes.capacity() {
-            // Doubling keeps chunks of one byte from being copied over and over. A body never gets more than it
-            // announced.
-            let doubled = needed.max(bytes.capacity() * 2);
-            let capacity = match self.announced {
-                0 => doubled,
-                announced => doubled.max(announced.min(ALLOCATED_BYTES_MAX)).min(announced.max(needed)),
-            };
+            // Doubling keeps chunks of one byte from being copied over and over.
+            let mut capacity = needed.max(bytes.capacity() * 2);
+            if self.announced > 0 {
+                // A body gets what it has announced at once, up to a bound, and never more unless it needs that.
+                let at_least = self.announced.min(ALLOCATED_BYTES_MAX);
+                let at_most = self.announced.max(needed);
+                capacity = capacity.clamp(at_least, at_most);
+            }
             if !reservation.grow(capacity.saturating_sub(reservation.bytes())) {
                 return false;
             }

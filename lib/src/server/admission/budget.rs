@@ -59,13 +59,19 @@ impl Budget {
 
     /// Whether the part that large reservations may use is used up, here or in the whole.
     pub(in crate::server) fn is_full(&self) -> bool {
-        self.used() >= self.limit - self.limit / 4 || self.whole.as_ref().is_some_and(|whole| whole.is_full())
+        self.used() >= self.limit_for_large() || self.whole.as_ref().is_some_and(|whole| whole.is_full())
+    }
+
+    /// What large reservations may use: 48 MiB of a budget of 64 MiB. See [`SMALL_BYTES`].
+    fn limit_for_large(&self) -> usize {
+        self.limit - self.limit / 4
     }
 
     /// Reserves `bytes`, if there is room for them.
     pub(in crate::server) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
         let mut reservation = Reservation { budget: Arc::clone(self), bytes: 0 };
-        reservation.grow(bytes).then_some(reservation)
+        let has_room = reservation.grow(bytes);
+        has_room.then_some(reservation)
     }
 
     /// Reserves `bytes` even if that exceeds the limit. Only for small replies that must not be withheld, such as
@@ -82,14 +88,14 @@ impl Budget {
         }
     }
 
-    /// Takes bytes, if there is room for them here and in the whole.
-    fn take(&self, bytes: usize, is_small: bool) -> bool {
-        let room = if is_small { self.limit } else { self.limit - self.limit / 4 };
+    /// Takes `bytes` for a reservation that then has `total_bytes`, if there is room for them here and in the whole.
+    fn take(&self, bytes: usize, total_bytes: usize) -> bool {
+        let room = if total_bytes <= SMALL_BYTES { self.limit } else { self.limit_for_large() };
         let add = |used: usize| used.checked_add(bytes).filter(|used| *used <= room);
         if self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
             return false;
         }
-        let has_room = self.whole.as_ref().is_none_or(|whole| whole.take(bytes, is_small));
+        let has_room = self.whole.as_ref().is_none_or(|whole| whole.take(bytes, total_bytes));
         // No reservation will own these bytes, so nothing else would return them.
         if !has_room {
             self.used.fetch_sub(bytes, Ordering::Relaxed);
@@ -109,7 +115,7 @@ impl Reservation {
     /// Reserves `more` bytes, if there is room for them.
     pub(in crate::server) fn grow(&mut self, more: usize) -> bool {
         // The total size counts, so that a large message cannot take the last quarter in small steps.
-        let has_room = self.budget.take(more, self.bytes.saturating_add(more) <= SMALL_BYTES);
+        let has_room = self.budget.take(more, self.bytes.saturating_add(more));
         if has_room {
             self.bytes += more;
         }

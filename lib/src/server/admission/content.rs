@@ -85,7 +85,8 @@ pub(in crate::server) fn lists_gzip(headers: &HeaderMap, name: &HeaderName) -> b
 pub(in crate::server) fn deadline(headers: &HeaderMap) -> RpcResult<Option<Instant>> {
     let Some(value) = headers.get(&TIMEOUT_MS) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default();
-    if text.is_empty() || text.len() > 10 || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_number || text.len() > 10 {
         return Err(RpcError::invalid_argument("`connect-timeout-ms` must be a whole number of at most 10 digits"));
     }
     let left = Duration::from_millis(text.parse().expect("ten digits fit into 64 bits"));
@@ -110,6 +111,7 @@ pub(in crate::server) fn list_items<'a>(headers: &'a HeaderMap, name: &HeaderNam
     headers.get_all(name).iter().flat_map(|value| value.to_str().unwrap_or("\u{fffd}").split(',')).map(str::trim)
 }
 
+/// Whether a body of this content type may be plain JSON in UTF-8.
 pub(in crate::server) fn is_json(content_type: &str) -> bool {
     let is_json = match media_type(content_type).as_str() {
         // By default, curl describes a body as a form, and `fetch` describes it as text.
@@ -119,12 +121,17 @@ pub(in crate::server) fn is_json(content_type: &str) -> bool {
         other if other.starts_with("application/connect+") || other.starts_with("application/grpc") => false,
         other => other.starts_with("application/") && other.ends_with("+json"),
     };
-    is_json
-        && content_type.split(';').skip(1).filter_map(|parameter| parameter.split_once('=')).all(|(name, value)| {
-            let value = value.trim().trim_matches('"').to_ascii_lowercase();
-            !name.trim().eq_ignore_ascii_case("charset")
-                || ["utf-8", "utf8", "us-ascii", "ascii"].contains(&value.as_str())
-        })
+    is_json && allows_utf8(content_type)
+}
+
+/// Whether a content type names no character set, or only UTF-8 and its subset ASCII.
+fn allows_utf8(content_type: &str) -> bool {
+    let parameters = content_type.split(';').skip(1).filter_map(|parameter| parameter.split_once('='));
+    let mut charsets = parameters.filter(|(name, _)| name.trim().eq_ignore_ascii_case("charset"));
+    charsets.all(|(_, charset)| {
+        let charset = charset.trim().trim_matches('"').to_ascii_lowercase();
+        ["utf-8", "utf8", "us-ascii", "ascii"].contains(&charset.as_str())
+    })
 }
 
 /// The arguments in the query of a GET request; `None` if there are none (Connect protocol, "Unary-Get-Request").
@@ -146,7 +153,8 @@ pub(in crate::server) fn query_message_in(
     let Some(message) = query_value(query, "message") else { return Ok(None) };
     for (name, supported) in [("encoding", encodings), ("compression", compressions), ("connect", &["v1"])] {
         if let Some(other) = query_value(query, name).filter(|value| !supported.contains(value)) {
-            let (other, supported) = (Excerpt(other), supported.join("` or `"));
+            let other = Excerpt(other);
+            let supported = supported.join("` or `");
             let message = format!("`{name}={other}` is not supported: use `{supported}`");
             return Err(match name {
                 "encoding" => Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, RpcError::invalid_argument(message)),
@@ -159,10 +167,10 @@ pub(in crate::server) fn query_message_in(
     if query_value(query, "base64") != Some("1") {
         return Ok(Some(message.into()));
     }
-    let decoded = URL_SAFE_NO_PAD.decode(message.trim_end_matches('='));
-    decoded
-        .map(|message| Some(message.into()))
-        .map_err(|_| RpcError::invalid_argument("`message` is not valid base64url").into())
+    match URL_SAFE_NO_PAD.decode(message.trim_end_matches('=')) {
+        Ok(decoded) => Ok(Some(decoded.into())),
+        Err(_) => Err(RpcError::invalid_argument("`message` is not valid base64url").into()),
+    }
 }
 
 /// A path without its leading slashes and with percent-encoded characters decoded.
@@ -170,6 +178,7 @@ pub(in crate::server) fn decode_path(path: &str) -> Result<Cow<'_, str>, RpcErro
     decode(path.trim_start_matches('/'), "path")
 }
 
+/// Decodes percent-encoded characters. `what` names the text in the error.
 fn decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, RpcError> {
     if !text.contains('%') {
         return Ok(Cow::Borrowed(text));
@@ -184,10 +193,10 @@ fn decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, RpcError> {
     let mut bytes = text.bytes();
     while let Some(byte) = bytes.next() {
         if byte == b'%' {
-            let mut digit = || bytes.next().and_then(|digit| char::from(digit).to_digit(16));
-            let (high, low) = (digit(), digit());
-            let value = high.zip(low).and_then(|(high, low)| u8::try_from(high * 16 + low).ok());
-            decoded.push(value.ok_or_else(invalid)?);
+            let mut next_digit = || bytes.next().and_then(|digit| char::from(digit).to_digit(16));
+            let high = next_digit().ok_or_else(invalid)?;
+            let low = next_digit().ok_or_else(invalid)?;
+            decoded.push(u8::try_from(high * 16 + low).map_err(|_| invalid())?);
         } else {
             decoded.push(byte);
         }
@@ -254,8 +263,8 @@ mod tests {
     fn a_query_can_hold_the_arguments() {
         let message = |query| {
             query_message(query)
-                .map_err(|it| it.status().as_u16())
-                .map(|message| message.map(|it| String::from_utf8(it.into()).unwrap()))
+                .map_err(|rejection| rejection.status().as_u16())
+                .map(|message| message.map(|bytes| String::from_utf8(bytes.into()).unwrap()))
         };
         for query in [
             "message=%7B%22a%22%3A%22b+c%22%7D",

@@ -23,7 +23,9 @@ impl RequestSource<'_> {
     /// The response to a request whose caller may still be sending the body. A connection of HTTP/1.1 ends then, and
     /// the response says so.
     pub(in crate::server) fn leave_unread(self, body: &Body, mut response: Response<Body>) -> Response<Body> {
-        if let Some(connection) = self.connection.filter(|_| !body.is_end_stream()) {
+        if let Some(connection) = self.connection
+            && !body.is_end_stream()
+        {
             connection.set_unread_body();
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }

@@ -17,6 +17,7 @@ const TURN_BYTES: usize = 16 << 10;
 
 /// The length, the type, the flags and the stream of a frame.
 const HEAD_BYTES: usize = 9;
+/// The type of a frame of settings.
 const SETTINGS: u8 = 4;
 
 /// A connection ends if it sends more frames of settings in a second. Each can change the windows of all its streams.
@@ -31,11 +32,13 @@ pub(super) struct FairSocket<S> {
     has_read: Arc<AtomicBool>,
     /// Whether any request has been answered.
     has_answered: bool,
-    /// The bytes before the next frame, and what has arrived of its head.
-    skipped: usize,
+    /// How many bytes are still to come before the next frame: the rest of the preface, or of a payload.
+    bytes_to_skip: usize,
+    /// What has arrived of the head of the next frame.
     head: Vec<u8>,
-    /// The frames of settings since this time.
-    settings: (u32, Instant),
+    /// How many frames of settings have arrived since `settings_since`.
+    settings_count: u32,
+    settings_since: Instant,
 }
 
 /// Lasts until the runtime has looked at the other sockets, however often the connection is polled meanwhile.
@@ -45,10 +48,13 @@ struct Pause {
 }
 
 impl Pause {
+    /// Asks the runtime to end the pause when it would continue a task that has yielded. Returns `None` if there is
+    /// nothing to wait for.
     fn begin(context: &Context<'_>) -> Option<Arc<Self>> {
         let pause = Arc::new(Self { is_over: AtomicBool::new(false), connection: context.waker().clone() });
         let waker = Waker::from(Arc::clone(&pause));
-        pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&waker)).is_pending().then_some(pause)
+        let yielded = pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&waker));
+        yielded.is_pending().then_some(pause)
     }
 }
 
@@ -67,9 +73,10 @@ impl<S> FairSocket<S> {
             pause: None,
             has_read: Arc::default(),
             has_answered: false,
-            skipped: preface_bytes,
+            bytes_to_skip: preface_bytes,
             head: Vec::new(),
-            settings: (0, Instant::now()),
+            settings_count: 0,
+            settings_since: Instant::now(),
         }
     }
 
@@ -78,34 +85,47 @@ impl<S> FairSocket<S> {
         Arc::clone(&self.has_read)
     }
 
+    /// Looks at what the server writes until it has answered a request, so that a malformed first one is logged.
     fn note_write(&mut self, frames: &[u8]) {
-        self.has_answered = self.has_answered || malformed::check_first_answer(frames);
+        if !self.has_answered {
+            self.has_answered = malformed::check_first_answer(frames);
+        }
     }
 
+    /// Follows the frames through the bytes of one read, which may begin and end anywhere in a frame. Fails if the
+    /// caller sends too many settings.
     fn count_frames(&mut self, mut bytes: &[u8]) -> io::Result<()> {
-        while let Some(rest) = bytes.get(self.skipped..).filter(|rest| !rest.is_empty()) {
-            let part;
-            (part, bytes) = rest.split_at(rest.len().min(HEAD_BYTES - self.head.len()));
+        while bytes.len() > self.bytes_to_skip {
+            bytes = &bytes[self.bytes_to_skip..];
+            self.bytes_to_skip = 0;
+            let missing = HEAD_BYTES - self.head.len();
+            let (part, rest) = bytes.split_at(bytes.len().min(missing));
             self.head.extend_from_slice(part);
-            self.skipped = 0;
-            let Ok([high, middle, low, kind, ..]) = <[u8; HEAD_BYTES]>::try_from(&self.head[..]) else { continue };
+            bytes = rest;
+            let Ok([high, middle, low, kind, ..]) = <[u8; HEAD_BYTES]>::try_from(&self.head[..]) else {
+                // The rest of the head comes with the next read.
+                continue;
+            };
             self.head.clear();
-            self.skipped = u32::from_be_bytes([0, high, middle, low]) as usize;
+            self.bytes_to_skip = u32::from_be_bytes([0, high, middle, low]) as usize;
             if kind == SETTINGS {
                 self.count_settings()?;
             }
         }
-        self.skipped -= bytes.len();
+        self.bytes_to_skip -= bytes.len();
         Ok(())
     }
 
     fn count_settings(&mut self) -> io::Result<()> {
-        let (count, since) = &mut self.settings;
-        if since.elapsed() >= Duration::from_secs(1) {
-            (*count, *since) = (0, Instant::now());
+        if self.settings_since.elapsed() >= Duration::from_secs(1) {
+            self.settings_count = 0;
+            self.settings_since = Instant::now();
         }
-        *count += 1;
-        if *count > SETTINGS_PER_SECOND { Err(io::Error::other("the caller sends too many settings")) } else { Ok(()) }
+        self.settings_count += 1;
+        if self.settings_count > SETTINGS_PER_SECOND {
+            return Err(io::Error::other("the caller sends too many settings"));
+        }
+        Ok(())
     }
 }
 
@@ -116,19 +136,23 @@ impl<S: AsyncRead + Unpin> AsyncRead for FairSocket<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.turn_bytes >= TURN_BYTES {
-            (self.turn_bytes, self.pause) = (0, Pause::begin(context));
+            self.turn_bytes = 0;
+            self.pause = Pause::begin(context);
         }
         if self.pause.as_ref().is_some_and(|pause| !pause.is_over.load(Ordering::Acquire)) {
             return Poll::Pending;
         }
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.socket).poll_read(context, buffer)?;
+        if read.is_pending() {
+            // Others have their turn while this socket waits.
+            self.turn_bytes = 0;
+            return Poll::Pending;
+        }
         let bytes = &buffer.filled()[before..];
-        self.turn_bytes = if read.is_ready() { self.turn_bytes + bytes.len() } else { 0 };
-        read.map(|()| {
-            self.has_read.store(true, Ordering::Relaxed);
-            self.count_frames(bytes)
-        })
+        self.turn_bytes += bytes.len();
+        self.has_read.store(true, Ordering::Relaxed);
+        Poll::Ready(self.count_frames(bytes))
     }
 }
 

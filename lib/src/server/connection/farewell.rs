@@ -24,19 +24,22 @@ pub(super) fn is_requested(headers: &HeaderMap) -> bool {
 /// Closes a connection for a shutdown. A caller that is still sending gets time to read the response.
 pub(super) async fn at_shutdown(mut socket: impl AsyncRead + AsyncWrite + Unpin) {
     let closing = async {
-        // After a response with `Connection: close`, only reading is left.
-        let _closed = send(&mut socket, &shutting_down()).await;
+        // This fails after a response with `Connection: close`. Then only reading is left.
+        let _ = send(&mut socket, &shutting_down()).await;
         tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
     };
-    let _gone = tokio::time::timeout(SHUTDOWN_STALL_MAX, closing).await;
+    // The connection closes either way, so neither an error nor the timeout matters.
+    let _ = tokio::time::timeout(SHUTDOWN_STALL_MAX, closing).await;
 }
 
 /// Closes a connection whose file descriptor is needed now.
 pub(super) fn at_once(mut socket: impl AsyncWrite + Unpin) {
     let error = RpcError::unavailable("the server has closed an idle connection").not_executed();
-    let _gone = futures_util::FutureExt::now_or_never(send(&mut socket, &error));
+    // The caller gets only what the socket takes without waiting.
+    let _ = futures_util::FutureExt::now_or_never(send(&mut socket, &error));
 }
 
+/// Writes `error` as a complete response, and closes the sending half of the socket.
 async fn send(socket: &mut (impl AsyncWrite + Unpin), error: &RpcError) -> io::Result<()> {
     let body = error_json(error);
     let head = format!(

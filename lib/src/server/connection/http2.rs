@@ -14,6 +14,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{Ping, PingPong, Reason, RecvStream};
+use http::request::Parts;
 use http::{Method, Request, StatusCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -62,18 +63,23 @@ async fn try_serve(
     socket: FairSocket<impl AsyncRead + AsyncWrite + Unpin>,
     context: Arc<ConnectionContext>,
 ) -> Result<(), h2::Error> {
-    let (connection, limits, has_read) = (&context.connection, context.state.limits(), socket.has_read());
+    let connection = &context.connection;
+    let limits = context.state.limits();
+    let has_read = socket.has_read();
     // The preface has arrived, so this does not wait for the caller.
     let mut http = settings(limits).handshake(socket).await?;
     let pings = http.ping_pong().expect("nothing else has taken it");
     let mut keep_alive = KeepAlive { pings, has_read, since: Instant::now(), has_pinged: false };
     let mut requests =
         Requests { context: Arc::clone(&context), pending_writes: Arc::default(), arriving: FuturesUnordered::new() };
+    // The checks run twice within the shortest time limit that they enforce.
     let shortest = limits.write_timeout.min(limits.header_timeout).min(limits.http2_ping_interval);
     let period = (shortest / 2).clamp(Duration::from_millis(1), CHECK_INTERVAL);
     let mut checks = interval_at(Instant::now() + period, period);
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut closing_since, mut is_shutting_down) = (None, false);
+    // When the server sent GOAWAY.
+    let mut closing_since = None;
+    let mut is_shutting_down = false;
     loop {
         let serving = poll_fn(|task| connection.queued_headers.flush(task, |task| requests.poll(&mut http, task)));
         tokio::select! {
@@ -98,10 +104,16 @@ async fn try_serve(
             // The other calls of the connection still get their replies.
             requests.pending_writes.reset_after(SHUTDOWN_STALL_MAX);
         }
-        if (is_done && (stalled.is_zero() || gives_up))
-            || !requests.pending_writes.check(connection, limits.write_timeout)
-            || !keep_alive.check(limits.http2_ping_interval)
-        {
+        let has_sent_all = stalled.is_zero();
+        if is_done && (has_sent_all || gives_up) {
+            return Ok(());
+        }
+        let is_reading = requests.pending_writes.check(connection, limits.write_timeout);
+        if !is_reading {
+            return Ok(());
+        }
+        let is_alive = keep_alive.check(limits.http2_ping_interval);
+        if !is_alive {
             return Ok(());
         }
     }
@@ -124,39 +136,52 @@ impl Requests {
     ) -> Poll<Result<(), h2::Error>> {
         loop {
             let accepted = http.poll_accept(task)?;
-            while !self.arriving.is_empty() && self.arriving.poll_next_unpin(task).is_ready() {}
+            self.poll_bodies(task);
             let Some((request, sender)) = ready!(accepted) else { return Poll::Ready(Ok(())) };
             self.begin(request, sender);
         }
     }
 
+    /// Moves the frames that h2 has just read into the inboxes of their requests.
+    fn poll_bodies(&mut self, task: &mut Context<'_>) {
+        while !self.arriving.is_empty() {
+            if self.arriving.poll_next_unpin(task).is_pending() {
+                return;
+            }
+        }
+    }
+
     /// Answers a request on a task of its own.
     fn begin(&mut self, request: Request<RecvStream>, mut sender: SendResponse<Piece>) {
-        let (context, pending_writes, (head, body)) =
-            (Arc::clone(&self.context), Arc::clone(&self.pending_writes), request.into_parts());
-        let target = head.uri.path_and_query().map_or("", |target| target.as_str());
-        let text = target.len() + head.headers.iter().map(|(name, it)| name.as_str().len() + it.len()).sum::<usize>();
-        let room = context.state.reserve_request(REQUEST_BYTES + text + HEADER_BYTES * head.headers.len());
+        let context = Arc::clone(&self.context);
+        let pending_writes = Arc::clone(&self.pending_writes);
+        let (head, body) = request.into_parts();
+        let text_bytes = text_bytes(&head);
+        let room = context.state.reserve_request(REQUEST_BYTES + text_bytes + HEADER_BYTES * head.headers.len());
         if room.is_none() && context.connection.requests() >= OWN_REQUESTS {
             // Clients know from this that the request was not executed.
             return sender.send_reset(Reason::REFUSED_STREAM);
         }
         let held = (context.connection.begin_request(), room);
         let mut body = RequestBody::new(body, &head.headers);
-        let answering = body.rest(&context.state).map(|(rest, answering)| {
-            self.arriving.push(rest);
-            answering
-        });
-        let (limit, is_head) = (header_bytes(context.state.limits()), head.method == Method::HEAD);
+        let mut body_in_use = None;
+        if let Some((receiving, in_use)) = body.receive_rest(&context.state) {
+            self.arriving.push(receiving);
+            body_in_use = Some(in_use);
+        }
+        let limit = header_bytes(context.state.limits());
+        let is_head = head.method == Method::HEAD;
         // The future is large, and tokio moves that of a task several times.
         let response = Box::pin(async move {
-            if text + LISTED_HEADER_BYTES * head.headers.len() > limit {
+            if text_bytes + LISTED_HEADER_BYTES * head.headers.len() > limit {
                 return router::refuse(&context.state, &head, large_headers(limit));
             }
             context.respond(Request::from_parts(head, Body::new(body))).await
         });
         pending_writes::spawn(async move {
-            let (_answering, mut responder) = (answering, Responder::new(sender, is_head));
+            // The rest of the request's body is discarded only after the response is complete.
+            let _body_in_use = body_in_use;
+            let mut responder = Responder::new(sender, is_head);
             if let Err(error) = responder.send(response, |body| WatchedBody::new(body, pending_writes, held)).await {
                 tracing::debug!(%error, "a response was not sent");
             }
@@ -177,19 +202,33 @@ impl KeepAlive {
     /// Sends a ping after `interval` of silence. Returns `false` after as much silence again.
     fn check(&mut self, interval: Duration) -> bool {
         if self.has_read.swap(false, Ordering::Relaxed) {
-            (self.since, self.has_pinged) = (Instant::now(), false);
-        } else if self.since.elapsed() >= interval {
-            // h2 sends no ping until the answer to the last one has been taken.
-            let _answer = self.pings.poll_pong(&mut Context::from_waker(Waker::noop()));
-            let _unanswered = self.pings.send_ping(Ping::opaque());
             self.since = Instant::now();
-            return !std::mem::replace(&mut self.has_pinged, true);
+            self.has_pinged = false;
+            return true;
         }
-        true
+        if self.since.elapsed() < interval {
+            return true;
+        }
+        // h2 sends no ping until the answer to the last one has been taken.
+        let _ = self.pings.poll_pong(&mut Context::from_waker(Waker::noop()));
+        // This fails while the last ping is unanswered.
+        let _ = self.pings.send_ping(Ping::opaque());
+        self.since = Instant::now();
+        let is_first_ping = !self.has_pinged;
+        self.has_pinged = true;
+        is_first_ping
     }
 }
 
+/// The bytes of a request's path and query, and of the names and values of its headers.
+fn text_bytes(head: &Parts) -> usize {
+    let target = head.uri.path_and_query().map_or("", |target| target.as_str());
+    let headers: usize = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    target.len() + headers
+}
+
 fn settings(limits: &Limits) -> Builder {
+    // A window of HTTP/2 has at most 31 bits (RFC 9113, 6.9.1), and with 0 nothing could be sent.
     let clamped = |limit: usize| i32::try_from(limit).unwrap_or(i32::MAX).cast_unsigned().max(1);
     let mut settings = Builder::new();
     settings

@@ -57,7 +57,9 @@ impl Inbox {
     }
 
     fn wake_reader(&mut self) {
-        self.reader.take().into_iter().for_each(Waker::wake);
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
     }
 
     fn is_empty(&self) -> bool {
@@ -66,13 +68,18 @@ impl Inbox {
 
     /// Takes the next chunk, and lets the caller send as much again.
     fn take(&mut self) -> Option<Bytes> {
-        let chunk = match (self.first.len(), self.later.len()) {
-            (0, 0) => return None,
-            (0, ..=CHUNK_BYTES) => std::mem::take(&mut self.later).freeze(),
-            (0, _) => self.later.split_to(CHUNK_BYTES).freeze(),
-            _ => std::mem::take(&mut self.first),
+        if self.is_empty() {
+            return None;
+        }
+        let chunk = if !self.first.is_empty() {
+            std::mem::take(&mut self.first)
+        } else if self.later.len() <= CHUNK_BYTES {
+            std::mem::take(&mut self.later).freeze()
+        } else {
+            self.later.split_to(CHUNK_BYTES).freeze()
         };
-        let _closed = self.stream.flow_control().release_capacity(chunk.len());
+        // If the stream has closed, its window no longer matters.
+        let _ = self.stream.flow_control().release_capacity(chunk.len());
         Some(chunk)
     }
 }
@@ -97,13 +104,15 @@ impl RequestBody {
 
     /// Takes what has arrived. Unless that is all, returns a future that receives the rest, and a guard to hold until
     /// the response is complete.
-    pub(super) fn rest(&mut self, state: &ServerState) -> Option<(BoxFuture<'static, ()>, InUse)> {
+    pub(super) fn receive_rest(&mut self, state: &ServerState) -> Option<(BoxFuture<'static, ()>, InUse)> {
         if self.inbox.lock().poll_fill(&mut Context::from_waker(Waker::noop())).is_ready() {
             return None;
         }
         let (in_use, unused) = oneshot::channel();
         let rest = Receiver(Arc::clone(&self.inbox)).run(state.clone(), unused);
-        Some((Box::pin(rest), Arc::clone(self.in_use.insert(Arc::new(in_use)))))
+        let in_use = Arc::new(in_use);
+        self.in_use = Some(Arc::clone(&in_use));
+        Some((Box::pin(rest), in_use))
     }
 }
 
@@ -118,11 +127,14 @@ impl hyper::body::Body for RequestBody {
             *announced = announced.map(|left| left.saturating_sub(chunk.len() as u64));
             return Poll::Ready(Some(Ok(Frame::data(chunk))));
         }
-        let Some(end) = inbox.end else {
-            inbox.reader = Some(task.waker().clone());
-            return Poll::Pending;
-        };
-        Poll::Ready(end.err().map(|reason| Err(reason.into())))
+        match inbox.end {
+            Some(Ok(())) => Poll::Ready(None),
+            Some(Err(reason)) => Poll::Ready(Some(Err(reason.into()))),
+            None => {
+                inbox.reader = Some(task.waker().clone());
+                Poll::Pending
+            }
+        }
     }
 
     fn is_end_stream(&self) -> bool {
@@ -139,6 +151,8 @@ impl hyper::body::Body for RequestBody {
 struct Receiver(Arc<Mutex<Inbox>>);
 
 impl Receiver {
+    /// Fills the inbox until the body ends. If `unused` completes first, nobody reads the body any more. Then the rest
+    /// is discarded, for a limited time and up to a limited size.
     async fn run(self, state: ServerState, unused: oneshot::Receiver<()>) {
         tokio::select! {
             biased;
@@ -146,7 +160,10 @@ impl Receiver {
             // With a budget, many bodies would wake the connection again and again.
             _ = tokio::task::coop::unconstrained(unused) => {}
         }
-        let Some(_room) = state.reserve_request(DISCARDING_BYTES).filter(|_| !state.is_shutting_down()) else { return };
+        let Some(_room) = state.reserve_request(DISCARDING_BYTES) else { return };
+        if state.is_shutting_down() {
+            return;
+        }
         let mut left = state.limits().discarded_body_bytes;
         let discarded = poll_fn(|task| {
             let mut inbox = self.0.lock();
@@ -156,7 +173,8 @@ impl Receiver {
             }
             if left == 0 { Poll::Ready(()) } else { ended }
         });
-        let _either = tokio::task::coop::unconstrained(timeout(DISCARD_TIME, discarded)).await;
+        // The stream is dropped next, whether or not the time has run out.
+        let _ = tokio::task::coop::unconstrained(timeout(DISCARD_TIME, discarded)).await;
     }
 }
 

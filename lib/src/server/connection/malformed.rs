@@ -32,10 +32,12 @@ pub(super) fn check_first_answer(frames: &[u8]) -> bool {
 fn is_refusal(mut frames: &[u8]) -> Option<bool> {
     loop {
         let (&[high, middle, low, kind, ..], rest) = frames.split_first_chunk::<9>()?;
+        // The head of a frame has 9 bytes. It begins with the length of the payload in 24 bits, and the type.
+        let payload_bytes = u32::from_be_bytes([0, high, middle, low]) as usize;
         match kind {
             HEADERS => return Some(false),
             RST_STREAM => return Some(rest.starts_with(&PROTOCOL_ERROR)),
-            _ => frames = rest.get(u32::from_be_bytes([0, high, middle, low]) as usize..)?,
+            _ => frames = rest.get(payload_bytes..)?,
         }
     }
 }

@@ -13,6 +13,7 @@ use axum::body::Body;
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, abortable};
+use http::HeaderMap;
 use hyper::body::Frame;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -45,11 +46,17 @@ pub(super) struct PendingWrites(Mutex<Pieces>);
 
 #[derive(Default)]
 struct Pieces {
-    /// The oldest first, each with the time when it was made and the task of its stream.
-    waiting: BTreeMap<u64, (Instant, Option<AbortHandle>)>,
-    made: u64,
-    /// The oldest at the last check.
+    /// By their ids, and so the oldest first.
+    waiting: BTreeMap<u64, WaitingPiece>,
+    last_id: u64,
+    /// The id of the oldest at the last check.
     oldest: Option<u64>,
+}
+
+struct WaitingPiece {
+    since: Instant,
+    /// The task of its stream, until that is aborted.
+    task: Option<AbortHandle>,
 }
 
 impl PendingWrites {
@@ -59,18 +66,25 @@ impl PendingWrites {
         self.reset_after(timeout);
         let mut pieces = self.0.lock();
         let oldest = pieces.waiting.keys().next().copied();
-        let has_changed = std::mem::replace(&mut pieces.oldest, oldest) != oldest;
-        if has_changed || (oldest.is_some() && connection.stalled_for().is_zero()) {
+        let has_progressed = pieces.oldest != oldest;
+        pieces.oldest = oldest;
+        // The socket ends a stall of its own at a flush, even if pieces still wait for the window.
+        let is_stall_unnoted = oldest.is_some() && connection.stalled_for().is_zero();
+        if has_progressed || is_stall_unnoted {
             connection.set_stalled(oldest.is_some());
         }
-        pieces.waiting.values().next().is_none_or(|(since, _)| since.elapsed() < timeout.saturating_mul(2))
+        // A stream is reset after one timeout. Its piece gets another one to disappear.
+        pieces.waiting.values().next().is_none_or(|piece| piece.since.elapsed() < timeout.saturating_mul(2))
     }
 
     /// Resets the streams that have waited for `timeout`.
     pub(super) fn reset_after(&self, timeout: Duration) {
         let mut pieces = self.0.lock();
-        let late = pieces.waiting.values_mut().take_while(|(since, _)| since.elapsed() >= timeout);
-        late.filter_map(|(_, task)| task.take()).for_each(|task| task.abort());
+        for piece in pieces.waiting.values_mut().take_while(|piece| piece.since.elapsed() >= timeout) {
+            if let Some(task) = piece.task.take() {
+                task.abort();
+            }
+        }
     }
 }
 
@@ -112,8 +126,11 @@ pub(super) struct WatchedBody {
     total_bytes: usize,
     /// Completes when the last piece has left, unless the response is small.
     sent: Option<oneshot::Receiver<()>>,
-    /// The trailers or the end, while they wait for that.
-    end: Option<Option<Frame<Piece>>>,
+    /// Whether `body` has ended.
+    has_ended: bool,
+    /// The trailers of `body`, while they wait for `sent`.
+    trailers: Option<HeaderMap>,
+    /// Keeps the request active, and its memory reserved, until the response has been sent.
     _held: (ActiveRequest, Option<Reservation>),
 }
 
@@ -123,19 +140,29 @@ impl WatchedBody {
         pending_writes: Arc<PendingWrites>,
         held: (ActiveRequest, Option<Reservation>),
     ) -> Self {
-        Self { body, pending_writes, rest: Bytes::new(), total_bytes: 0, sent: None, end: None, _held: held }
+        Self {
+            body,
+            pending_writes,
+            rest: Bytes::new(),
+            total_bytes: 0,
+            sent: None,
+            has_ended: false,
+            trailers: None,
+            _held: held,
+        }
     }
 
-    /// It is empty after the end of the body.
+    /// Cuts the next piece from the last chunk, and registers it. It is empty after the end of the body.
     pub(super) fn next_piece(&mut self) -> Piece {
         let bytes = self.rest.split_to(self.rest.len().min(PIECE_BYTES));
         self.total_bytes = self.total_bytes.saturating_add(bytes.len());
+        // Only a large response holds back its end until the last piece has left: see `SMALL_BYTES`.
         let (sender, receiver) = (self.total_bytes > SMALL_BYTES).then(oneshot::channel).unzip();
         self.sent = receiver;
         let mut pieces = self.pending_writes.0.lock();
-        pieces.made += 1;
-        let id = pieces.made;
-        pieces.waiting.insert(id, (Instant::now(), TASK.try_with(Clone::clone).ok()));
+        pieces.last_id += 1;
+        let id = pieces.last_id;
+        pieces.waiting.insert(id, WaitingPiece { since: Instant::now(), task: TASK.try_with(Clone::clone).ok() });
         Piece { bytes, id, pending_writes: Arc::clone(&self.pending_writes), _sent: sender }
     }
 }
@@ -148,24 +175,30 @@ impl hyper::body::Body for WatchedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Piece>, axum::Error>>> {
-        while self.rest.is_empty() && self.end.is_none() {
-            match ready!(Pin::new(&mut self.body).poll_frame(context)).transpose()?.map(Frame::into_data) {
+        while self.rest.is_empty() && !self.has_ended {
+            let frame = ready!(Pin::new(&mut self.body).poll_frame(context)).transpose()?;
+            match frame.map(Frame::into_data) {
                 Some(Ok(chunk)) => self.rest = chunk,
-                Some(Err(frame)) => self.end = Some(frame.into_trailers().ok().map(Frame::trailers)),
-                None => self.end = Some(None),
+                Some(Err(not_data)) => {
+                    self.trailers = not_data.into_trailers().ok();
+                    self.has_ended = true;
+                }
+                None => self.has_ended = true,
             }
         }
         if !self.rest.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(self.next_piece()))));
         }
         if let Some(sent) = &mut self.sent {
-            let _dropped = ready!(sent.poll_unpin(context));
+            // Nothing is ever sent on the channel: it closes when h2 drops the piece.
+            let _ = ready!(sent.poll_unpin(context));
             self.sent = None;
         }
-        Poll::Ready(self.end.replace(None).flatten().map(Ok))
+        Poll::Ready(self.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.sent.is_none() && self.end.is_none() && self.body.is_end_stream()
+        let holds_nothing_back = self.rest.is_empty() && self.sent.is_none() && !self.has_ended;
+        holds_nothing_back && self.body.is_end_stream()
     }
 }

@@ -18,6 +18,7 @@ pub(super) struct Responder {
     sender: SendResponse<Piece>,
     /// Whether the request has the method `HEAD`.
     omits_body: bool,
+    /// The reason with which dropping this resets the stream. `None` once the response is complete.
     reset: Option<Reason>,
 }
 
@@ -26,6 +27,8 @@ impl Responder {
         Self { sender, omits_body, reset: Some(Reason::CANCEL) }
     }
 
+    /// Waits for `response` and sends it, with the body that `watch` makes of its own. Gives up as soon as the caller
+    /// resets the stream.
     pub(super) async fn send(
         &mut self,
         mut response: impl Future<Output = Response<Body>> + Unpin,
@@ -45,8 +48,12 @@ impl Responder {
         let is_complete = self.omits_body || body.is_end_stream();
         let stream = self.sender.send_response(Response::from_parts(head, ()), is_complete)?;
         if !is_complete {
+            // If the task is aborted from here on, it is because the caller does not read.
             self.reset = Some(Reason::CANCEL);
-            send_body(stream, watch(body)).await.inspect_err(|_| self.reset = Some(Reason::INTERNAL_ERROR))?;
+            if let Err(error) = send_body(stream, watch(body)).await {
+                self.reset = Some(Reason::INTERNAL_ERROR);
+                return Err(error);
+            }
         }
         self.reset = None;
         Ok(())
@@ -89,12 +96,16 @@ async fn send_body(mut stream: SendStream<Piece>, mut body: WatchedBody) -> Resu
     }
 }
 
+/// The result of `poll_reset` as an error: the caller's reason for the reset, or why the connection has failed.
 fn reset_error<T>(reset: Result<Reason, h2::Error>) -> Result<T, h2::Error> {
     Err(reset?.into())
 }
 
+/// Removes the headers that HTTP/2 forbids.
 fn remove_forbidden(headers: &mut HeaderMap) {
     if headers.keys().any(|name| HTTP1_HEADERS.contains(name)) {
-        HTTP1_HEADERS.iter().for_each(|name| _ = headers.remove(name));
+        for name in &HTTP1_HEADERS {
+            headers.remove(name);
+        }
     }
 }

@@ -3,8 +3,8 @@
 /// Raises the number of files and sockets that this process may open to what the system allows, and returns it; `None`
 /// if there is no limit.
 ///
-/// A program that serves many connections should call this once when it starts. The usual limit of 1,024 only exists
-/// for the sake of programs that use `select`.
+/// An application that serves many connections should call this once when it starts. The usual limit of 1,024 only
+/// exists for the sake of programs that use `select`.
 pub fn raise_descriptor_limit() -> Option<u64> {
     #[cfg(unix)]
     {
@@ -24,23 +24,25 @@ pub fn raise_descriptor_limit() -> Option<u64> {
 pub(crate) fn for_connections(reserved: usize) -> usize {
     let Some(limit) = current() else { return usize::MAX };
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    // Connections keep at least half, so that a low limit does not leave them without any.
     limit.saturating_sub(reserved.min(limit / 2)).max(1)
 }
 
 /// Grows the table of descriptors of the process, so that it holds `count`.
 ///
-/// Linux doubles that table when it is full, and then waits until every processor has passed a quiescent state. This
+/// Linux doubles that table when it is full, and then waits until every CPU has passed a quiescent state. This
 /// would stop a server for tens of milliseconds, again and again, just when many callers arrive.
 pub(in crate::server) fn preallocate(count: usize) {
     /// A larger table would take megabytes.
     const PREALLOCATED_MAX: usize = 65_536;
     let highest = count.min(for_connections(0)).min(PREALLOCATED_MAX).saturating_sub(1);
+    // A copy of any descriptor at a high number grows the table, which stays large when the copy is closed.
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), highest as i32) {
         tracing::debug!(%error, highest, "cannot grow the table of descriptors");
     }
     #[cfg(not(target_os = "linux"))]
-    let _unneeded = highest;
+    let _ = highest;
 }
 
 /// The current limit; `None` if there is none.

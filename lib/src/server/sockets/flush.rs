@@ -7,25 +7,38 @@ use crate::sync::Mutex;
 
 /// The headers that h2 has queued since their connection last ran; at most one entry for each open request.
 #[derive(Debug, Default)]
-pub(in crate::server) struct QueuedHeaders(Mutex<(Vec<EarlyHeaders>, Option<Waker>)>);
+pub(in crate::server) struct QueuedHeaders(Mutex<Queue>);
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// Dropping one tells its handler that the headers have been written.
+    headers: Vec<EarlyHeaders>,
+    /// Wakes the task of the connection.
+    connection: Option<Waker>,
+}
 
 impl QueuedHeaders {
+    /// Notes that h2 has queued the headers of a response.
     pub(in crate::server) fn push(&self, headers: EarlyHeaders) {
-        let mut state = self.0.lock();
-        state.0.push(headers);
+        let mut queue = self.0.lock();
+        queue.headers.push(headers);
         // On another thread, the connection may have written them already, and would not run again.
-        let connection = state.1.take();
-        drop(state);
-        connection.into_iter().for_each(Waker::wake);
+        let connection = queue.connection.take();
+        drop(queue);
+        if let Some(connection) = connection {
+            connection.wake();
+        }
     }
 
     /// Runs `poll`, which writes as much as the socket takes. Then the handlers whose headers were queued go on.
     pub(in crate::server) fn flush<T>(&self, task: &mut Context<'_>, poll: impl FnOnce(&mut Context<'_>) -> T) -> T {
-        let _queued = {
-            let (queued, connection) = &mut *self.0.lock();
-            connection.get_or_insert_with(|| task.waker().clone());
-            std::mem::take(queued)
+        let queued = {
+            let mut queue = self.0.lock();
+            queue.connection.get_or_insert_with(|| task.waker().clone());
+            std::mem::take(&mut queue.headers)
         };
-        poll(task)
+        let polled = poll(task);
+        drop(queued);
+        polled
     }
 }

@@ -32,6 +32,7 @@ pub(in crate::server) struct Socket<S> {
     write_timeout: Duration,
     /// Set while the caller does not read.
     stall: Option<Stall>,
+    /// Set while the socket goes on reading after its shutdown: see [`LINGER`].
     linger: Option<Pin<Box<Sleep>>>,
     /// What was read to learn the protocol, and is read again.
     read_ahead: Vec<u8>,
@@ -62,6 +63,7 @@ impl<S> Socket<S> {
         Self { register_here, ..self }
     }
 
+    /// Registers the socket with the runtime to which its task has moved.
     #[cold]
     fn follow_task(&mut self, context: &Context<'_>) {
         self.connection.has_moved.store(false, Ordering::Relaxed);
@@ -89,6 +91,7 @@ impl<S> Socket<S> {
                     if stall.bytes >= PROGRESS_BYTES {
                         stall.bytes = 0;
                         stall.timer.as_mut().reset(stall_deadline(self.write_timeout));
+                        // The stall goes on until a flush, but its time counts from this progress.
                         self.connection.set_stalled(true);
                     }
                 }
@@ -107,6 +110,7 @@ impl<S> Socket<S> {
     }
 }
 
+/// When `timeout` ends if it begins now. One that is too long for the clock ends in 136 years.
 fn stall_deadline(timeout: Duration) -> Instant {
     let now = Instant::now();
     now.checked_add(timeout).unwrap_or(now + Duration::from_secs(u64::from(u32::MAX)))
@@ -126,7 +130,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
         }
         let count = self.read_ahead.len().min(buffer.remaining());
         let rest = self.read_ahead.split_off(count);
-        buffer.put_slice(&std::mem::replace(&mut self.read_ahead, rest));
+        buffer.put_slice(&self.read_ahead);
+        self.read_ahead = rest;
         Poll::Ready(Ok(()))
     }
 }
@@ -138,7 +143,8 @@ impl<S: AsyncRead + Unpin> Socket<S> {
         // Enough for most requests, which then need no second read.
         self.read_ahead.reserve(1 << 10);
         while self.read_ahead.len() < prefix.len() && prefix.starts_with(&self.read_ahead) {
-            if self.socket.read_buf(&mut self.read_ahead).await? == 0 {
+            let read = self.socket.read_buf(&mut self.read_ahead).await?;
+            if read == 0 {
                 break;
             }
         }
@@ -183,13 +189,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
         if flushed.is_pending() {
             return self.check_progress(context, Poll::Pending).map_ok(drop);
         }
-        if self.stall.take().is_some() {
+        if self.stall.is_some() {
+            self.stall = None;
             self.connection.set_stalled(false);
             self.note_unwritten(0);
         }
         flushed
     }
 
+    /// Closes the sending half. If the caller may still be sending a body, discards that for up to [`LINGER`].
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let lingers = self.connection.has_unread_body();
         if self.linger.is_none() {
@@ -204,6 +212,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
             let mut buffer = ReadBuf::new(&mut scratch);
             match Pin::new(&mut self.socket).poll_read(context, &mut buffer) {
                 Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {}
+                // The caller has closed its half too, or the socket has failed.
                 Poll::Ready(_) => break,
                 Poll::Pending => {
                     self.linger = Some(linger);

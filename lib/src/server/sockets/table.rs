@@ -1,5 +1,7 @@
 //! The open connections: a full server closes those that matter least, and a server that shuts down waits for those
 //! that are in use.
+//!
+//! A full server first closes connections without a successful call; `eviction` has the whole order.
 
 mod eviction;
 #[cfg(feature = "grpc")]
@@ -122,8 +124,11 @@ impl Connections {
     pub(in crate::server) fn add(self: &Arc<Self>, limit: usize) -> Option<OpenConnection> {
         self.limit.store(limit, Ordering::Relaxed);
         let mut open = self.open();
-        if open.len() >= limit && !evict(&mut open, limit / EVICTED_PART) {
-            return None;
+        if open.len() >= limit {
+            let has_made_room = evict(&mut open, limit / EVICTED_PART);
+            if !has_made_room {
+                return None;
+            }
         }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::new(Connection::new(self.since));
@@ -140,8 +145,8 @@ impl Connections {
     /// never closed to make room.
     pub(in crate::server) fn has_room_for_stream(&self, streams: usize) -> bool {
         let limit = self.limit.load(Ordering::Relaxed);
-        // Streams on WebSockets share their connections.
         let streaming_max = limit - limit / CONNECTIONS_PER_RESERVED;
+        // Streams on WebSockets share their connections, so any number fits while there are few connections.
         streams < streaming_max || self.len() <= streaming_max
     }
 
@@ -157,23 +162,28 @@ impl Connections {
     /// reader looks the same until its first progress shows, so it is spared while others hold far more.
     pub(in crate::server) fn close_most_stalled(&self) {
         let open = self.open();
-        let held = |one: &Arc<Connection>| one.unwritten_bytes.load(Ordering::Relaxed);
-        let most = open.values().filter(|one| !one.is_slow_reader.load(Ordering::Relaxed)).map(held).max().unwrap_or(0);
-        let is_spared = |one: &Arc<Connection>| held(one) < most / 2 && one.stalled_for() < SLOW_READER_STALL_MAX;
-        let stalled = open.values().filter(|one| one.is_stuck() && !is_spared(one));
-        if let Some(one) = stalled.max_by_key(|one| (!one.is_slow_reader.load(Ordering::Relaxed), one.stalled_for())) {
-            one.abort();
+        let not_known_to_read = open.values().filter(|connection| !connection.is_slow_reader());
+        let most_bytes = not_known_to_read.map(|connection| connection.unwritten_bytes()).max().unwrap_or(0);
+        let is_spared = |connection: &Connection| {
+            connection.unwritten_bytes() < most_bytes / 2 && connection.stalled_for() < SLOW_READER_STALL_MAX
+        };
+        let candidates = open.values().filter(|connection| connection.is_stuck() && !is_spared(connection));
+        // Callers that have never read go before slow readers. Among equals, the longest stall goes first.
+        let worst = candidates.max_by_key(|connection| (!connection.is_slow_reader(), connection.stalled_for()));
+        if let Some(connection) = worst {
+            connection.abort();
         }
     }
 
     /// Asks all connections to close, and waits until none is in use any more.
     pub(in crate::server) async fn finish(&self) {
-        for one in self.open().values() {
-            one.request_close();
+        for connection in self.open().values() {
+            connection.request_close();
         }
         loop {
+            // This comes before the check, or a wake-up could be lost.
             let closed = self.closed.notified();
-            if self.open().values().all(|one| one.is_released.load(Ordering::Relaxed) && one.is_idle()) {
+            if self.open().values().all(|connection| connection.is_released() && connection.is_idle()) {
                 return;
             }
             closed.await;
@@ -182,8 +192,8 @@ impl Connections {
 
     /// Closes all connections at once.
     pub(in crate::server) fn abort(&self) {
-        for one in self.open().values() {
-            one.abort();
+        for connection in self.open().values() {
+            connection.abort();
         }
     }
 
@@ -245,6 +255,7 @@ impl Connection {
         self.is_peer.store(true, Ordering::Relaxed);
     }
 
+    /// Notes that the task goes to another runtime, so that the socket follows at its next read.
     pub(in crate::server) fn note_move(&self) {
         self.has_moved.store(true, Ordering::Relaxed);
     }
@@ -263,7 +274,8 @@ impl Connection {
 
     /// Notes that a WebSocket has no calls and no streams, or that it has some again.
     pub(in crate::server) fn set_quiet(&self, is_quiet: bool) {
-        if self.is_quiet.swap(is_quiet, Ordering::Relaxed) != is_quiet {
+        let was_quiet = self.is_quiet.swap(is_quiet, Ordering::Relaxed);
+        if was_quiet != is_quiet {
             self.touch();
         }
     }
@@ -273,7 +285,9 @@ impl Connection {
         if self.stalled_for() >= READING_AFTER {
             self.is_slow_reader.store(true, Ordering::Relaxed);
         }
-        self.stalled_us.store(if is_stalled { self.now_us().max(1) } else { 0 }, Ordering::Relaxed);
+        // A stall begins at 1 at the earliest, because 0 stands for none.
+        let stalled_us = if is_stalled { self.now_us().max(1) } else { 0 };
+        self.stalled_us.store(stalled_us, Ordering::Relaxed);
     }
 
     /// How long the caller has not read what is written.
@@ -286,8 +300,20 @@ impl Connection {
 
     /// Whether the caller has not read for so long that it may lose its connection to make room.
     fn is_stuck(&self) -> bool {
-        self.stalled_for()
-            >= if self.is_slow_reader.load(Ordering::Relaxed) { SLOW_READER_STALL_MAX } else { STALL_MAX }
+        let stall_max = if self.is_slow_reader() { SLOW_READER_STALL_MAX } else { STALL_MAX };
+        self.stalled_for() >= stall_max
+    }
+
+    fn is_slow_reader(&self) -> bool {
+        self.is_slow_reader.load(Ordering::Relaxed)
+    }
+
+    fn unwritten_bytes(&self) -> u64 {
+        self.unwritten_bytes.load(Ordering::Relaxed)
+    }
+
+    fn is_released(&self) -> bool {
+        self.is_released.load(Ordering::Relaxed)
     }
 
     /// Whether there is no request to answer and no response to read. This is exact for HTTP/1.1 only.
@@ -314,6 +340,7 @@ impl Connection {
         self.request_close();
     }
 
+    /// Notes that the connection is active now.
     fn touch(&self) {
         self.active_us.store(self.now_us(), Ordering::Relaxed);
     }

@@ -9,22 +9,36 @@ use super::{Connection, PROTECTED_PEERS_MAX, STALL_MAX};
 
 /// Closes up to `count` of the connections that matter least, and at least one. Returns `false` if none may be closed.
 pub(super) fn evict(open: &mut HashMap<u64, Arc<Connection>>, count: usize) -> bool {
-    let peers = open.values().filter(|one| one.is_peer()).count();
+    let peers = open.values().filter(|connection| connection.is_peer()).count();
     let protects_peers = peers <= PROTECTED_PEERS_MAX;
-    // Connections without a successful call go first, so that strangers displace each other and not the clients.
-    let rank = |one: &Connection| Some((one.has_succeeded.load(Ordering::Relaxed), one.eviction_rank(protects_peers)?));
-    let mut candidates: Vec<_> = open.iter().filter_map(|(id, one)| Some((rank(one)?, *id))).collect();
+    let mut candidates = Vec::new();
+    for (id, connection) in open.iter() {
+        if let Some(rank) = connection.eviction_rank(protects_peers) {
+            candidates.push((rank, *id));
+        }
+    }
     if candidates.is_empty() {
         return false;
     }
     let last = count.clamp(1, candidates.len()) - 1;
+    // This moves the lowest ranks to the front, without sorting all.
     candidates.select_nth_unstable(last);
     for (_, id) in &candidates[..=last] {
-        if let Some(one) = open.remove(id) {
-            one.abort();
+        if let Some(connection) = open.remove(id) {
+            connection.abort();
         }
     }
     true
+}
+
+/// What closing a connection would cost. Ranks are compared field by field, and the lowest is closed first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// Connections without a successful call go first, so that strangers displace each other and not the clients.
+    has_succeeded: bool,
+    kind: Evictable,
+    /// Since when it has been of that kind, in microseconds after the server's start.
+    since_us: u64,
 }
 
 /// The kinds of connections that may be closed to make room. The first kinds are closed first.
@@ -41,23 +55,26 @@ enum Evictable {
 }
 
 impl Connection {
-    /// What closing this connection would cost: lower ranks are closed first. `None` if it must not be closed.
-    fn eviction_rank(&self, protects_peers: bool) -> Option<(Evictable, u64)> {
+    /// `None` if this connection must not be closed.
+    fn eviction_rank(&self, protects_peers: bool) -> Option<Rank> {
         if protects_peers && self.is_peer() {
             return None;
         }
+        let has_succeeded = self.has_succeeded.load(Ordering::Relaxed);
         let active_us = self.active_us.load(Ordering::Relaxed);
         let stalled_us = self.stalled_us.load(Ordering::Relaxed);
         if stalled_us > 0 {
-            return self.is_stuck().then_some((Evictable::Stalled, stalled_us));
+            return self.is_stuck().then_some(Rank { has_succeeded, kind: Evictable::Stalled, since_us: stalled_us });
         }
         if self.requests.load(Ordering::Relaxed) > 0 && !self.is_quiet.load(Ordering::Relaxed) {
             let is_long = Duration::from_micros(self.now_us().saturating_sub(active_us)) >= STALL_MAX;
-            let is_slow =
-                is_long && self.arriving_bodies.load(Ordering::Relaxed) >= self.requests.load(Ordering::Relaxed);
-            return is_slow.then_some((Evictable::SlowBody, active_us));
+            // A request whose body has arrived may be running, and must not lose its connection.
+            let only_awaits_bodies =
+                self.arriving_bodies.load(Ordering::Relaxed) >= self.requests.load(Ordering::Relaxed);
+            let is_slow = is_long && only_awaits_bodies;
+            return is_slow.then_some(Rank { has_succeeded, kind: Evictable::SlowBody, since_us: active_us });
         }
-        let has_served = self.has_served.load(Ordering::Relaxed);
-        Some((if has_served { Evictable::Idle } else { Evictable::Unused }, active_us))
+        let kind = if self.has_served.load(Ordering::Relaxed) { Evictable::Idle } else { Evictable::Unused };
+        Some(Rank { has_succeeded, kind, since_us: active_us })
     }
 }

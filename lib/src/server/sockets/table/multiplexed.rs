@@ -11,20 +11,27 @@ const WAITING_REQUESTS_MIN: usize = 16;
 impl Connections {
     /// Closes the connection with the most requests that wait for their bodies, or for their caller to read.
     pub(in crate::server) fn close_most_waiting(&self) {
-        let waiting = |one: &Connection| match one.is_stuck() {
-            _ if one.is_aborted() => 0,
-            true => one.requests(),
-            false => one.arriving_bodies.load(Ordering::Relaxed),
-        };
         let open = self.open();
-        if let Some(one) = open.values().max_by_key(|one| waiting(one)).filter(|it| waiting(it) >= WAITING_REQUESTS_MIN)
-        {
-            one.abort();
+        let Some(connection) = open.values().max_by_key(|connection| connection.waiting_requests()) else { return };
+        if connection.waiting_requests() >= WAITING_REQUESTS_MIN {
+            connection.abort();
         }
     }
 }
 
 impl Connection {
+    /// How many requests wait for the caller: all if it does not read, and otherwise those whose bodies are arriving.
+    fn waiting_requests(&self) -> usize {
+        if self.is_aborted() {
+            // It is closing already, so closing it would free nothing more.
+            0
+        } else if self.is_stuck() {
+            self.requests()
+        } else {
+            self.arriving_bodies.load(Ordering::Relaxed)
+        }
+    }
+
     /// How many requests are open.
     pub(in crate::server) fn requests(&self) -> usize {
         self.requests.load(Ordering::Relaxed)
@@ -33,6 +40,9 @@ impl Connection {
     /// How long it has had no request.
     pub(in crate::server) fn idle_for(&self) -> Duration {
         let since = self.active_us.load(Ordering::Relaxed);
-        Duration::from_micros(if self.requests() == 0 { self.now_us().saturating_sub(since) } else { 0 })
+        if self.requests() > 0 {
+            return Duration::ZERO;
+        }
+        Duration::from_micros(self.now_us().saturating_sub(since))
     }
 }
