@@ -1,4 +1,4 @@
-//! What a server answers besides calls: documents, health checks and metrics.
+//! What a server answers besides calls: API descriptions (documents), health checks and metrics.
 
 #[cfg(feature = "documents")]
 pub(super) mod documents;

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 use crate::call::ReplyHeaders;
 use crate::error::RpcError;
@@ -101,30 +101,45 @@ pub(super) fn page(text: Bytes, policy: HeaderValue) -> Response<Body> {
     response
 }
 
-/// Adds the headers of a handler to its response. `is_whole` says that no trailers follow, so that they become headers.
-pub(super) fn add_headers(response: &mut Response<Body>, added: &ReplyHeaders, is_whole: bool) {
+/// Adds the headers of a handler to a response that has trailers of its own, or is a stream.
+pub(super) fn add_headers(response: &mut Response<Body>, added: &ReplyHeaders) {
+    if !added.is_empty() {
+        extend_headers(response, added.take());
+    }
+}
+
+/// Adds the headers of a handler to a response that has no trailers. So its trailers become headers too, with the
+/// prefix `trailer-`, as in the Connect protocol.
+pub(super) fn add_headers_and_trailers(response: &mut Response<Body>, added: &ReplyHeaders) {
     if added.is_empty() {
         return;
     }
     let mut headers = added.take();
-    if is_whole {
-        for (name, value) in &added.take_trailers() {
-            if let Ok(name) = HeaderName::try_from(format!("trailer-{name}")) {
-                headers.append(name, value.clone());
-            }
+    for (name, value) in &added.take_trailers() {
+        if let Ok(name) = HeaderName::try_from(format!("trailer-{name}")) {
+            headers.append(name, value.clone());
         }
     }
+    extend_headers(response, headers);
+}
+
+/// Adds those of `headers` that a handler may set.
+fn extend_headers(response: &mut Response<Body>, mut headers: HeaderMap) {
     if !headers.is_empty() {
-        SERVER_HEADERS.into_iter().for_each(|name| _ = headers.remove(name));
+        for name in SERVER_HEADERS {
+            headers.remove(name);
+        }
         response.headers_mut().extend(headers);
     }
 }
 
 /// Adds to the trailers of a gRPC call what its handler has added after the headers left.
 #[cfg(feature = "grpc")]
-pub(super) fn add_late_headers(trailers: &mut http::HeaderMap, added: &ReplyHeaders) {
+pub(super) fn add_late_headers(trailers: &mut HeaderMap, added: &ReplyHeaders) {
     for (name, value) in &added.take() {
-        if !SERVER_HEADERS.contains(name) && !HTTP1_HEADERS.contains(name) && !name.as_str().starts_with("grpc-") {
+        let is_reserved =
+            SERVER_HEADERS.contains(name) || HTTP1_HEADERS.contains(name) || name.as_str().starts_with("grpc-");
+        if !is_reserved {
             trailers.append(name, value.clone());
         }
     }

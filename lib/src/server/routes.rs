@@ -1,4 +1,6 @@
 //! The paths of a server in gRPC: those of its services with the option `grpc`, and those of health and reflection.
+//!
+//! Health and reflection are annotated traits like any other service.
 
 mod health;
 mod reflection;
@@ -21,11 +23,12 @@ use crate::mount::Services;
 /// What the paths of health and reflection begin with.
 const STANDARD_PREFIX: &str = "/grpc.";
 
+/// The methods of a server by their paths in gRPC.
 pub(super) struct Routes {
     packages: Vec<Package>,
     own: HashMap<String, Route>,
     health: Arc<HealthChecks>,
-    /// They are derived when the first of them is called.
+    /// The routes of health and reflection. They are derived when the first of them is called.
     standard: OnceLock<HashMap<String, Route>>,
 }
 
@@ -44,9 +47,15 @@ impl Routes {
         Self { own: by_path(&packages, None), packages, health: Arc::clone(health), standard: OnceLock::new() }
     }
 
+    /// The route at a path. The server's own services take precedence over health and reflection.
     pub(super) fn find(&self, path: &str) -> Option<&Route> {
-        let standard = || path.starts_with(STANDARD_PREFIX).then(|| self.standard.get_or_init(|| self.standard()));
-        self.own.get(path).or_else(|| standard()?.get(path))
+        if let Some(route) = self.own.get(path) {
+            return Some(route);
+        }
+        if !path.starts_with(STANDARD_PREFIX) {
+            return None;
+        }
+        self.standard.get_or_init(|| self.derive_standard()).get(path)
     }
 
     /// The paths of the server's own services.
@@ -56,10 +65,12 @@ impl Routes {
 
     /// The path of a method, if its service has the option `grpc`.
     pub(super) fn path_of(&self, method: &MethodDescriptor) -> Option<String> {
-        self.own.values().find(|route| route.method.descriptor().name == method.name)?.method.paths().next()
+        let route = self.own.values().find(|route| route.method.descriptor().name == method.name)?;
+        route.method.paths().next()
     }
 
-    fn standard(&self) -> HashMap<String, Route> {
+    /// Builds the routes of health and reflection, except for packages that the server has itself.
+    fn derive_standard(&self) -> HashMap<String, Route> {
         let services = [&HEALTH_SERVICE, &REFLECTION_SERVICE, &REFLECTION_ALPHA_SERVICE];
         let mut standard = Package::all(&services).expect("all their numbers are explicit and valid");
         standard.retain(|package| self.packages.iter().all(|own| own.name != package.name));
@@ -69,7 +80,8 @@ impl Routes {
             .mount(HealthServer::new(readiness))
             .mount(ReflectionServer::new(Reflector(Arc::clone(&files))))
             .mount(ReflectionAlphaServer::new(Reflector(files)));
-        by_path(&standard, Some(&Arc::new(Handler::new(Arc::new(server), Vec::new()))))
+        let handler = Arc::new(Handler::new(Arc::new(server), Vec::new()));
+        by_path(&standard, Some(&handler))
     }
 }
 

@@ -40,7 +40,7 @@ use crate::error::{RpcError, RpcResult};
 use crate::handler::Handler;
 use crate::layer::Layer;
 
-/// The largest number of permits that a semaphore can have.
+/// The largest number of permits that a semaphore can have on any platform. Tokio keeps three bits for itself.
 const PERMITS_MAX: usize = u32::MAX as usize >> 3;
 
 /// The state of a server. It is cheap to clone.
@@ -75,14 +75,17 @@ struct Shared {
     grpc: grpc::Shared,
     bodies: Bodies,
     peer_bodies: Bodies,
-    /// For clients, and for peers.
-    unfinished_messages: [Arc<Budget>; 2],
+    /// Large messages on WebSockets that are still arriving.
+    unfinished_messages: Arc<Budget>,
+    unfinished_peer_messages: Arc<Budget>,
     unread_replies: Arc<Budget>,
     callers: Callers,
     busy: Arc<BusyCalls>,
+    /// One permit for each long batch that is at work.
     long_batches: Arc<Semaphore>,
-    /// One permit for each thread that decodes large arguments: of clients, and of peers.
-    decoding_threads: [Arc<Semaphore>; 2],
+    /// One permit for each thread that decodes large arguments.
+    decoding_threads: Arc<Semaphore>,
+    peer_decoding_threads: Arc<Semaphore>,
     /// How many requests have arrived.
     requests: AtomicU64,
     since: Instant,
@@ -142,8 +145,11 @@ impl ServerState {
         let ServerParts { server, layers, mut limits, .. } = parts;
         limits.concurrent_calls = limits.concurrent_calls.min(PERMITS_MAX);
         limits.concurrent_peer_calls = limits.concurrent_peer_calls.min(PERMITS_MAX);
-        let (handler, health) = (Handler::new(server, layers), Arc::new(parts.health));
+        let handler = Handler::new(server, layers);
+        let health = Arc::new(parts.health);
         let services = handler.services();
+        // A quarter of the room for bodies, but enough for two of the largest: by default 16 MiB for clients.
+        let unfinished_budget = |total_bytes: usize| Budget::new((total_bytes / 4).max(limits.body_bytes * 2));
         Self {
             only_monitoring: false,
             quota: None,
@@ -152,7 +158,11 @@ impl ServerState {
             shared: Arc::new(Shared {
                 documents: Arc::new(Documents::new(&services, parts.document_info, parts.has_opt_in_tools)),
                 metrics: parts.metrics.map(|registry| Metrics::new(registry, &services)),
-                take_streams: services.iter().flat_map(|it| it.extensions().client_streams()).copied().collect(),
+                take_streams: services
+                    .iter()
+                    .flat_map(|service| service.extensions().client_streams())
+                    .copied()
+                    .collect(),
                 #[cfg(feature = "grpc")]
                 grpc: grpc::Shared::new(&services, &health, &limits),
                 client_streams: Arc::new(Semaphore::new(limits.client_streams.min(PERMITS_MAX))),
@@ -161,14 +171,15 @@ impl ServerState {
                 peer_calls: Arc::new(Semaphore::new(limits.concurrent_peer_calls)),
                 streams: Arc::new(Semaphore::new(limits.streams.min(PERMITS_MAX))),
                 bodies: Bodies::new(limits.total_body_bytes, limits.body_bytes),
-                unfinished_messages: [limits.total_body_bytes, limits.total_peer_body_bytes]
-                    .map(|total| Budget::new((total / 4).max(limits.body_bytes * 2))),
+                unfinished_messages: unfinished_budget(limits.total_body_bytes),
+                unfinished_peer_messages: unfinished_budget(limits.total_peer_body_bytes),
                 peer_bodies: Bodies::new(limits.total_peer_body_bytes, limits.body_bytes),
                 unread_replies: Budget::new(limits.unread_reply_bytes),
                 callers: Callers::default(),
                 busy: Arc::default(),
                 long_batches: Arc::new(Semaphore::new(spare_cores())),
-                decoding_threads: [(); 2].map(|()| Arc::new(Semaphore::new(spare_cores()))),
+                decoding_threads: Arc::new(Semaphore::new(spare_cores())),
+                peer_decoding_threads: Arc::new(Semaphore::new(spare_cores())),
                 requests: AtomicU64::new(0),
                 since: Instant::now(),
                 large_reply_ms: AtomicU64::new(0),
@@ -201,9 +212,13 @@ impl ServerState {
         &self.shared.limits
     }
 
-    /// What notices busy calls among the calls of a request. Those of peers begin in their order.
+    /// What gives the calls of a request tasks of their own after a busy one. `None` if they must share a task.
     pub(super) fn busy(&self, is_peer: bool) -> Option<Arc<BusyCalls>> {
-        self.shared.busy.if_useful().filter(|_| !is_peer)
+        // The calls of a peer must begin in their order, which separate tasks would not keep.
+        if is_peer {
+            return None;
+        }
+        self.shared.busy.if_useful()
     }
 
     pub(super) fn access(&self) -> &Access {
@@ -257,13 +272,14 @@ impl ServerState {
         self.limits().streams.min(PERMITS_MAX).saturating_sub(self.shared.streams.available_permits())
     }
 
-    /// Whether null can be the message of a method, or the value of its only parameter: the message has no fields, or
-    /// one, or its type is not known.
+    /// Whether null can be the message of a method, or the value of its only parameter: the method has one parameter,
+    /// or its message is not an object, or the method is not known.
     pub(super) fn accepts_null(&self, method: Option<&'static MethodDescriptor>) -> bool {
-        method.is_none_or(|method| match method.parameters {
+        let Some(method) = method else { return true };
+        match method.parameters {
             Parameters::Fields(names) => names.len() == 1,
             Parameters::Message => self.shared.positional.fields(method).is_none(),
-        })
+        }
     }
 
     /// Whether any methods are reserved for peers, and this caller may be one. If not, it is a caller like any other.
@@ -279,6 +295,11 @@ impl ServerState {
     /// The bodies of requests, which those of peers do not share with others.
     pub(super) fn bodies(&self, is_peer: bool) -> &Bodies {
         if is_peer { &self.shared.peer_bodies } else { &self.shared.bodies }
+    }
+
+    /// The bodies of requests that are not those of peers.
+    pub(super) fn client_bodies(&self) -> &Bodies {
+        &self.shared.bodies
     }
 
     /// Waits until a batch that has done much work may do more. The permit must not be held while the batch waits for
@@ -311,6 +332,7 @@ impl ServerState {
 
     /// Waits until calls are refused.
     pub(super) async fn shutdown_begun(&self) {
+        // This comes before the check, or a wake-up could be lost.
         let begun = self.shared.shutdown_begun.notified();
         if !self.is_shutting_down() {
             begun.await;
@@ -321,7 +343,7 @@ impl ServerState {
     pub(super) async fn calls_ended(&self) {
         let Limits { concurrent_calls, concurrent_peer_calls, .. } = self.shared.limits;
         let permits = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        // The semaphores are never closed.
+        // Each call holds a permit, so all are free only after the last call. The semaphores are never closed.
         let _all = self.shared.calls.acquire_many(permits(concurrent_calls)).await;
         let _all_of_peers = self.shared.peer_calls.acquire_many(permits(concurrent_peer_calls)).await;
     }

@@ -1,4 +1,4 @@
-//! The documents that a server publishes about itself.
+//! The documents that a server publishes about itself: its API descriptions and schemas, below `/_schema`.
 //!
 //! Their contents are derived when the server starts, which also finds wire names that conflict. Each document is
 //! written when it is requested for the first time: most of them never are.
@@ -56,17 +56,18 @@ impl Documents {
         info: DocumentInfo,
         has_opt_in_tools: bool,
     ) -> Self {
-        match Catalogue::new(services).map(|it| it.with_info(info).with_opt_in_tools(has_opt_in_tools)) {
-            Ok(catalogue) => Self {
-                tools: catalogue.tools(),
-                tool_server: to_raw_value(&catalogue.tool_server()).expect("it is JSON"),
-                catalogue,
-                written: RwLock::default(),
-                writing: tokio::sync::Mutex::default(),
-                protobuf: OnceLock::new(),
-                connect: OnceLock::new(),
-            },
+        let catalogue = match Catalogue::new(services) {
+            Ok(catalogue) => catalogue.with_info(info).with_opt_in_tools(has_opt_in_tools),
             Err(error) => panic!("the services of this server do not fit together: {error}"),
+        };
+        Self {
+            tools: catalogue.tools(),
+            tool_server: to_raw_value(&catalogue.tool_server()).expect("it is JSON"),
+            catalogue,
+            written: RwLock::default(),
+            writing: tokio::sync::Mutex::default(),
+            protobuf: OnceLock::new(),
+            connect: OnceLock::new(),
         }
     }
 
@@ -76,13 +77,14 @@ impl Documents {
         if let Some(document) = self.written(path) {
             return Some(document);
         }
-        let _one_at_a_time = self.writing.lock().await;
+        let _writing_guard = self.writing.lock().await;
         // Another request may have written it while this one waited.
         if let Some(document) = self.written(path) {
             return Some(document);
         }
         // The blocking task stores the document itself, so the work is kept even if this caller leaves.
-        let (documents, path) = (Arc::clone(self), path.to_owned());
+        let documents = Arc::clone(self);
+        let path = path.to_owned();
         let writing = spawn_blocking(move || {
             let document = documents.write(&path)?;
             documents.written.write().insert(path, document.clone());
@@ -95,6 +97,7 @@ impl Documents {
         self.written.read().get(path).cloned()
     }
 
+    /// Generates the document at a path; `None` if there is none.
     fn write(&self, path: &str) -> Option<Document> {
         let catalogue = &self.catalogue;
         Some(match path {
@@ -109,6 +112,7 @@ impl Documents {
             "_schema/docs" => page(catalogue.html()),
             "_schema/client.ts" => plain("text/typescript; charset=utf-8", catalogue.typescript()),
             "_schema/schema.md" => plain("text/markdown; charset=utf-8", catalogue.markdown()),
+            // A directory lists the files below it.
             "_schema/proto" | "_schema/grpc" => {
                 let files = self.protobuf().keys().filter_map(|file| file.strip_prefix(path)?.strip_prefix('/'));
                 plain(PLAIN_TEXT, files.map(|file| format!("{file}\n")).collect::<String>())
@@ -122,16 +126,23 @@ impl Documents {
 
     fn protobuf(&self) -> &BTreeMap<String, String> {
         self.protobuf.get_or_init(|| {
-            let grpc = self.catalogue.grpc_files().ok().filter(|_| cfg!(feature = "grpc")).unwrap_or_default();
-            let modules = [("proto", self.catalogue.proto_files()), ("grpc", grpc)].into_iter();
-            let files = modules.flat_map(|(module, files)| files.into_iter().map(move |file| (module, file)));
-            files.map(|(module, (path, text))| (format!("_schema/{module}/{path}"), text)).collect()
+            let mut files = BTreeMap::new();
+            for (path, text) in self.catalogue.proto_files() {
+                files.insert(format!("_schema/proto/{path}"), text);
+            }
+            if cfg!(feature = "grpc") {
+                for (path, text) in self.catalogue.grpc_files().unwrap_or_default() {
+                    files.insert(format!("_schema/grpc/{path}"), text);
+                }
+            }
+            files
         })
     }
 
     /// The method at a path of the Connect protocol; `None` if there is none.
     pub(in crate::server) fn connect_method(&self, path: &str) -> Option<Arc<ConnectMethod>> {
         let (service, _) = path.split_once('/')?;
+        // A request for a document must not derive all methods.
         if service == "_schema" {
             return None;
         }

@@ -21,17 +21,23 @@ type Run = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
 
 /// The health checks of a server, in the order in which they were added.
 #[derive(Default)]
-pub(in crate::server) struct HealthChecks(Vec<(Probe, String, Run)>);
+pub(in crate::server) struct HealthChecks(Vec<HealthCheck>);
+
+struct HealthCheck {
+    probe: Probe,
+    name: String,
+    run: Run,
+}
 
 impl HealthChecks {
     pub(in crate::server) fn add(&mut self, probe: Probe, name: String, run: Run) {
-        self.0.push((probe, name, run));
+        self.0.push(HealthCheck { probe, name, run });
     }
 
     /// Whether `/readyz` would pass.
     #[cfg(feature = "grpc")]
     pub(in crate::server) fn is_ready(&self) -> bool {
-        self.0.iter().all(|(_, _, run)| run().is_ok())
+        self.0.iter().all(|check| (check.run)().is_ok())
     }
 
     /// The response to `GET /{path}`, or `None` if that is not the path of a probe.
@@ -42,12 +48,14 @@ impl HealthChecks {
             _ => return None,
         };
         let mut lines = String::new();
-        let mut healthy = true;
-        for (_, name, run) in self.0.iter().filter(|(of, ..)| *of == Probe::Live || probe == Probe::Ready) {
+        let mut is_healthy = true;
+        // Readiness includes liveness.
+        let checks = self.0.iter().filter(|check| check.probe == Probe::Live || probe == Probe::Ready);
+        for HealthCheck { name, run, .. } in checks {
             let result = run();
-            healthy &= result.is_ok();
+            is_healthy &= result.is_ok();
             // Writing to a string cannot fail.
-            let _infallible = match result {
+            let _ = match result {
                 Ok(()) => writeln!(lines, "[+]{name} ok"),
                 Err(reason) => writeln!(lines, "[-]{name} failed: {reason}"),
             };
@@ -55,7 +63,7 @@ impl HealthChecks {
         let is_verbose = query.is_some_and(|query| {
             query.split('&').any(|pair| pair.split_once('=').map_or(pair, |(key, _)| key) == "verbose")
         });
-        let (status, body) = match (healthy, is_verbose) {
+        let (status, body) = match (is_healthy, is_verbose) {
             (true, false) => (StatusCode::OK, "ok\n".to_owned()),
             (true, true) => (StatusCode::OK, format!("{lines}{path} check passed\n")),
             (false, _) => (StatusCode::SERVICE_UNAVAILABLE, format!("{lines}{path} check failed\n")),

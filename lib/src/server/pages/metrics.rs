@@ -89,11 +89,16 @@ impl Metrics {
                 handled: handled.clone(),
             })
         };
-        let methods =
-            services.iter().flat_map(|service| service.methods.iter().map(|method| (service.name, method.name)));
-        let methods = methods.map(|(service, method)| (method, metrics_of(service, method))).collect();
+        let mut methods = HashMap::new();
+        for service in services {
+            for method in service.methods {
+                methods.insert(method.name, metrics_of(service.name, method.name));
+            }
+        }
         let other = metrics_of(OTHER, OTHER);
-        let [connections, streams, unread_reply_bytes] = std::array::from_fn(|_| Gauge::default());
+        let connections = Gauge::default();
+        let streams = Gauge::default();
+        let unread_reply_bytes = Gauge::default();
 
         let rpc = registry.sub_registry_with_prefix("traitwire_rpc");
         rpc.register("handled", "Calls that have run or were refused, by their code; ok is a success", handled.clone());
@@ -125,10 +130,12 @@ impl Metrics {
         if encode(&mut text, &self.registry).is_err() {
             return Rejection::from(RpcError::internal("a metric cannot be written")).into_response();
         }
-        let open = weight(headers, OPENMETRICS);
-        let (content_type, text) = match open > 0.0 && open >= weight(headers, "text/plain") {
-            true => (OPENMETRICS_TYPE, text),
-            false => (CLASSIC_TYPE, classic::from_openmetrics(&text)),
+        let openmetrics_weight = weight(headers, OPENMETRICS);
+        let prefers_openmetrics = openmetrics_weight > 0.0 && openmetrics_weight >= weight(headers, "text/plain");
+        let (content_type, text) = if prefers_openmetrics {
+            (OPENMETRICS_TYPE, text)
+        } else {
+            (CLASSIC_TYPE, classic::from_openmetrics(&text))
         };
         let mut response = Response::new(Body::from(text));
         response.headers_mut().insert(header::CONTENT_TYPE, content_type);
@@ -166,7 +173,7 @@ impl<F: Fn() -> f64> Reading<F> {
         Self { read, kind: MetricType::Gauge }
     }
 
-    /// A value that only grows until the process ends.
+    /// A value that only grows until the process exits.
     pub fn counter(read: F) -> Self {
         Self { read, kind: MetricType::Counter }
     }
@@ -202,7 +209,11 @@ pub(in crate::server) struct MeasuredCall {
 impl MeasuredCall {
     /// Ends the call with its result.
     pub(in crate::server) fn end(mut self, result: &RpcResult<Bytes>) {
-        self.code = result.as_ref().map_or_else(|error| error.code().as_str(), |_| "ok");
+        // Dropping `self` records the call.
+        self.code = match result {
+            Ok(_) => "ok",
+            Err(error) => error.code().as_str(),
+        };
     }
 }
 

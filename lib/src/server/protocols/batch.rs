@@ -1,7 +1,7 @@
 //! JSON-RPC 2.0 at `POST /`: a single request, or a batch whose replies are streamed as its calls end.
 //!
 //! The calls of a batch take turns on one task, because a task for each would cost more than most calls do; busy ones
-//! are the exception. Two things follow from that:
+//! are the exception. A slow call delays neither its neighbours nor later calls. Two rules follow from sharing a task:
 //!
 //! - A batch only starts as many calls as its caller can read the replies of. Otherwise a small request could make the
 //!   server hold any number of large replies.
@@ -26,7 +26,9 @@ use tokio::time::timeout;
 use traitwire_schema::MethodDescriptor;
 
 use self::replies::{Answer, Reply, ReplyWriter};
-use self::requests::{BatchItem, Envelope, RunningCall, empty_batch, items, single_item, start, text, texts};
+use self::requests::{
+    BatchItem, RequestContext, RunningCall, StreamReplies, empty_batch, items, single_item, start, text, texts,
+};
 use self::turns::Turns;
 use crate::error::RpcError;
 use crate::jsonrpc::{self, ErrorObject, Request, RequestId, is_array};
@@ -57,22 +59,23 @@ const SLOW_AFTER_CAREFUL: Duration = Duration::from_millis(100);
 /// A batch of more calls is long.
 const SHORT_BATCH_CALLS: usize = 32;
 
-/// Starts a batch whose replies are combined into one message after the last call has ended. If `full` is set, all
-/// calls fail with that error.
+/// Starts a batch whose replies are combined into one message after the last call has ended. If `refusal` is set,
+/// all calls fail with that error.
 pub(super) fn gather(
     state: &ServerState,
     body: &Bytes,
-    envelope: Envelope,
-    full: Option<RpcError>,
+    context: RequestContext,
+    refusal: Option<RpcError>,
 ) -> Result<oneshot::Receiver<ReplyWriter>, ErrorObject> {
     let items = texts(text(body)?, state.limits().batch_calls)?;
     if items.is_empty() {
         return Err(empty_batch());
     }
-    let mut batch = Batch::new(state, envelope, items.len());
+    let mut batch = Batch::new(state, context, items.len());
+    // The caller can read nothing before the last call has ended, so calls must not wait for that.
     batch.max_unread = usize::MAX;
     batch.queue = slices(body, &items);
-    if let Some(error) = full {
+    if let Some(error) = refusal {
         batch.replies.refuse_all(error);
     }
     let (caller, gathered) = oneshot::channel();
@@ -82,11 +85,11 @@ pub(super) fn gather(
 }
 
 /// Answers a request at `/`.
-pub(super) async fn answer(state: &ServerState, body: Bytes, envelope: Envelope) -> Answer {
+pub(super) async fn answer(state: &ServerState, body: Bytes, context: RequestContext) -> Answer {
     let answer = if is_array(&body) {
-        answer_batch(state, &body, envelope).await
+        answer_batch(state, &body, context).await
     } else {
-        answer_single(state, &body, &envelope).await
+        answer_single(state, &body, &context).await
     };
     answer.unwrap_or_else(|error| {
         let mut out = Vec::new();
@@ -95,19 +98,22 @@ pub(super) async fn answer(state: &ServerState, body: Bytes, envelope: Envelope)
     })
 }
 
-async fn answer_single(state: &ServerState, body: &Bytes, envelope: &Envelope) -> Result<Answer, ErrorObject> {
-    let call = start(state, body, single_item(text(body)?)?, envelope, false, None)?;
+async fn answer_single(state: &ServerState, body: &Bytes, context: &RequestContext) -> Result<Answer, ErrorObject> {
+    let item = single_item(text(body)?)?;
+    let call = start(state, body, item, context, StreamReplies::Refused, None)?;
     let mut replies = ReplyWriter::for_single(state);
     replies.write(call.await);
     Ok(replies.into_answer())
 }
 
-async fn answer_batch(state: &ServerState, body: &Bytes, envelope: Envelope) -> Result<Answer, ErrorObject> {
+/// Starts as many calls as may run. If they all end soon, the answer is complete. Otherwise a task of its own runs the
+/// rest of the batch, and streams the replies.
+async fn answer_batch(state: &ServerState, body: &Bytes, context: RequestContext) -> Result<Answer, ErrorObject> {
     let max_calls = state.limits().batch_calls;
     let text = text(body)?;
     let mut items = items(text, max_calls)?;
     let count = items.left();
-    let mut batch = Batch::new(state, envelope, count);
+    let mut batch = Batch::new(state, context, count);
     let mut owes_reply = false;
     while items.left() > 0 {
         if !batch.may_start() {
@@ -129,10 +135,11 @@ async fn answer_batch(state: &ServerState, body: &Bytes, envelope: Envelope) -> 
         }
         return Ok(Answer::Empty);
     }
-    batch.turns.pause();
+    batch.turns.release_permit();
     if items.left() > 0 {
         // The parsed requests borrow from the body, so the task that continues gets slices of the body instead.
-        batch.queue = slices(body, &texts(text, max_calls)?[count - items.left()..]);
+        let started = count - items.left();
+        batch.queue = slices(body, &texts(text, max_calls)?[started..]);
     }
     drop(items);
     if !batch.replies.has_any()
@@ -147,8 +154,7 @@ async fn answer_batch(state: &ServerState, body: &Bytes, envelope: Envelope) -> 
     }
     let (chunks, mut receiver) = mpsc::unbounded_channel();
     tokio::spawn(batch.stream_replies(chunks));
-    let chunks =
-        stream::poll_fn(move |context| receiver.poll_recv(context).map(|chunk| chunk.map(Ok::<_, Infallible>)));
+    let chunks = stream::poll_fn(move |task| receiver.poll_recv(task).map(|chunk| chunk.map(Ok::<_, Infallible>)));
     Ok(Answer::Streamed(Body::from_stream(chunks)))
 }
 
@@ -160,7 +166,7 @@ fn slices(body: &Bytes, items: &[&RawValue]) -> VecDeque<Bytes> {
 /// The calls of a batch.
 struct Batch {
     state: ServerState,
-    envelope: Envelope,
+    context: RequestContext,
     /// Calls that have not been started.
     queue: VecDeque<Bytes>,
     running: FuturesUnordered<RunningCall>,
@@ -170,7 +176,8 @@ struct Batch {
     calls: usize,
     /// Whether a read-only call has had to wait.
     has_reads: bool,
-    /// How many calls have ended, and how often those under way have proved to be slow.
+    /// How many calls have ended, plus how often those under way have proved to be slow. The number of fresh calls
+    /// that may run grows with it.
     proven: usize,
     /// Calls are started while the caller has fewer unread bytes than this.
     max_unread: usize,
@@ -179,11 +186,11 @@ struct Batch {
 }
 
 impl Batch {
-    fn new(state: &ServerState, mut envelope: Envelope, calls: usize) -> Self {
-        envelope.shares_headers |= calls > 1;
+    fn new(state: &ServerState, mut context: RequestContext, calls: usize) -> Self {
+        context.shares_headers |= calls > 1;
         Self {
             state: state.clone(),
-            envelope,
+            context,
             queue: VecDeque::new(),
             running: FuturesUnordered::new(),
             slow: 0,
@@ -198,17 +205,31 @@ impl Batch {
 
     /// Whether another call may be started: only after the caller has read most of the replies so far.
     fn may_start(&self) -> bool {
+        // The remaining calls are only refused, which needs no room.
+        if self.replies.refusal().is_some() {
+            return true;
+        }
         let unread = self.replies.unread_bytes();
+        if unread >= self.max_unread {
+            return false;
+        }
+        // One fresh call may always run, however large its reply is expected to be.
         let fresh = self.running.len().saturating_sub(self.slow);
-        let expected = fresh.saturating_mul(self.replies.average_bytes());
-        let is_within = || fresh < self.max_fresh() && expected < UNREAD_BYTES_MAX.min(self.max_unread - unread);
-        (unread < self.max_unread && (fresh == 0 || is_within())) || self.replies.full().is_some()
+        if fresh == 0 {
+            return true;
+        }
+        let expected_bytes = fresh.saturating_mul(self.replies.average_bytes());
+        let room = UNREAD_BYTES_MAX.min(self.max_unread - unread);
+        fresh < self.max_fresh() && expected_bytes < room
     }
 
+    /// How many calls may be fresh now.
     fn max_fresh(&self) -> usize {
         let allowed = if self.is_careful() {
+            // 1, 2, 3, and so on.
             FRESH_CALLS_CAREFUL.saturating_mul(1 + self.proven)
         } else if self.has_reads && self.calls > FRESH_CALLS_MAX {
+            // 2, 16, and then 128, which is the maximum.
             FRESH_READS_FIRST * FRESH_READS_GROWTH.pow(self.proven.min(2) as u32)
         } else {
             FRESH_CALLS_MAX
@@ -221,38 +242,44 @@ impl Batch {
         self.calls > SHORT_BATCH_CALLS && self.state.expects_large_replies()
     }
 
-    /// Starts a call, or refuses it if there is no room for its reply. Returns whether its caller expects a reply.
+    /// Starts a call, and then lets other tasks run if the turn is over. Returns whether its caller expects a reply.
     async fn start(&mut self, body: &Bytes, item: BatchItem<'_>) -> bool {
         self.turns.add(item.bytes());
-        let owes_reply = match start(&self.state, body, item, &self.envelope, false, self.replies.full()) {
-            Err(error) => {
-                self.replies.write_error(&RequestId::null(), error);
-                true
-            }
-            Ok(mut running) => {
-                let owes_reply = running.id.is_some();
-                // Most calls end the first time they are polled. Only the others are kept.
-                match (&mut running).now_or_never() {
-                    Some(reply) => self.write(reply),
-                    None => {
-                        self.has_reads |= running.method.is_some_and(MethodDescriptor::is_read_only);
-                        self.running.push(running);
-                    }
-                }
-                owes_reply
-            }
-        };
+        let owes_reply = self.start_call(body, item);
         self.turns.end_if_due().await;
         owes_reply
     }
 
+    /// Starts a call, or refuses it if there is no room for its reply. Returns whether its caller expects a reply.
+    fn start_call(&mut self, body: &Bytes, item: BatchItem<'_>) -> bool {
+        let refusal = self.replies.refusal();
+        let mut running = match start(&self.state, body, item, &self.context, StreamReplies::Refused, refusal) {
+            Ok(running) => running,
+            Err(error) => {
+                self.replies.write_error(&RequestId::null(), error);
+                return true;
+            }
+        };
+        let owes_reply = running.id.is_some();
+        // Most calls end the first time they are polled. Only the others are kept.
+        match (&mut running).now_or_never() {
+            Some(reply) => self.write(reply),
+            None => {
+                self.has_reads |= running.method.is_some_and(MethodDescriptor::is_read_only);
+                self.running.push(running);
+            }
+        }
+        owes_reply
+    }
+
+    /// Writes the reply of a call that has ended. If it finds no room, the reads that are under way are given up.
     fn write(&mut self, reply: Reply) {
         self.turns.add(reply.result.as_ref().map_or(0, Bytes::len));
         self.slow = self.slow.min(self.running.len());
         self.proven += 1;
-        let was_full = self.replies.full().is_some();
+        let was_refusing = self.replies.refusal().is_some();
         self.replies.write(reply);
-        if !was_full && let Some(error) = self.replies.full().cloned() {
+        if !was_refusing && let Some(error) = self.replies.refusal().cloned() {
             self.give_up_reads(&error);
         }
     }
@@ -282,7 +309,7 @@ impl Batch {
 
     /// Waits until a call has ended, the caller has read something, or the fresh calls have proved to be slow.
     async fn step(&mut self) {
-        self.turns.pause();
+        self.turns.release_permit();
         let has_fresh = self.running.len() > self.slow;
         let slow_after = if self.is_careful() { SLOW_AFTER_CAREFUL } else { HEADERS_WAIT_MAX };
         tokio::select! {
@@ -298,8 +325,8 @@ impl Batch {
     /// Gives up all calls that cannot change state: their caller has gone.
     fn give_up(&mut self) {
         let is_read_only = |item: &Bytes| {
-            let request = serde_json::from_slice::<Request<'_>>(item).ok();
-            request.and_then(|request| self.state.method(&request.method)).is_some_and(MethodDescriptor::is_read_only)
+            let Ok(request) = serde_json::from_slice::<Request<'_>>(item) else { return false };
+            self.state.method(&request.method).is_some_and(MethodDescriptor::is_read_only)
         };
         self.queue.retain(|item| !is_read_only(item));
         let running = std::mem::take(&mut self.running).into_iter();
@@ -333,12 +360,15 @@ impl Batch {
                 has_caller = false;
                 self.give_up();
             }
+            // Stop when the caller leaves, so that its reads are given up before more calls start.
             self.start_queued(|| !has_caller || !caller.is_closed()).await;
             self.write_ended();
             if self.is_finished() {
                 break;
             }
-            if !self.turns.end_if_due().await {
+            // After the end of a turn, there may be work left that needs no waiting.
+            let has_yielded = self.turns.end_if_due().await;
+            if !has_yielded {
                 tokio::select! {
                     () = self.step() => {}
                     () = caller.closed(), if has_caller => {}
@@ -347,7 +377,8 @@ impl Batch {
         }
         self.replies.close();
         self.replies.join().await;
-        let _gone = caller.send(self.replies);
+        // The caller may have gone.
+        let _ = caller.send(self.replies);
     }
 
     /// Sends the replies as they are made, until the caller has all of them or gives up. Calls that are under way go on
@@ -360,14 +391,20 @@ impl Batch {
             if is_finished {
                 self.replies.close();
             }
-            let is_abandoned = self.replies.take_chunks().any(|chunk| chunks.send(chunk).is_err());
-            if is_finished || is_abandoned {
+            for chunk in self.replies.take_chunks() {
+                if chunks.send(chunk).is_err() {
+                    // The caller has gone.
+                    return;
+                }
+            }
+            if is_finished {
                 return;
             }
-            if self.turns.end_if_due().await {
+            let has_yielded = self.turns.end_if_due().await;
+            if has_yielded {
                 continue;
             }
-            self.turns.pause();
+            self.turns.release_permit();
             if self.queue.is_empty() {
                 tokio::select! {
                     Some(reply) = self.running.next() => self.write(reply),

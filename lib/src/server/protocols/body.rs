@@ -37,11 +37,15 @@ pub(super) async fn receive(
     is_peer: bool,
 ) -> Result<Bytes, Rejection> {
     let _receiving = source.connection.map(|connection| connection.begin_body());
-    if let Some(connection) = source.connection.filter(|_| is_peer) {
+    if is_peer && let Some(connection) = source.connection {
         connection.set_peer();
     }
     let body = read(state, state.bodies(is_peer), headers, body).await?;
-    Ok(if is_peer { body } else { state.count_body(body)? })
+    // The quota of an address does not apply to peers.
+    if is_peer {
+        return Ok(body);
+    }
+    Ok(state.count_body(body)?)
 }
 
 /// Reads a body, and reserves room for it in `bodies`.
@@ -79,6 +83,7 @@ async fn read(state: &ServerState, bodies: &Bodies, headers: &HeaderMap, mut bod
     }
 }
 
+/// Adds a chunk to what has arrived `before`, or rejects the body if there is no room for it.
 fn add<'a>(before: Arrived<'a>, chunk: Bytes, bodies: &'a Bodies, announced: usize, since: Instant) -> Arrived<'a> {
     let buffer = match before {
         Arrived::Rejected(_) => return before,
@@ -102,7 +107,8 @@ fn add<'a>(before: Arrived<'a>, chunk: Bytes, bodies: &'a Bodies, announced: usi
 
 type NextFrame = Option<Result<hyper::body::Frame<Bytes>, axum::Error>>;
 
-/// Waits for more of a body, unless it is too slow or the server shuts down.
+/// Waits for more of a body, unless it is too slow or the server shuts down. The body began to arrive at `since`, and
+/// `total` bytes have come so far.
 pub(super) async fn next_frame(
     state: &ServerState,
     body: &mut Body,
@@ -115,6 +121,7 @@ pub(super) async fn next_frame(
         return Ok(frame);
     }
     let limits = state.limits();
+    // By default a body has 10 s, and one more for each 64 KiB that has arrived.
     let seconds = total / limits.body_bytes_per_second.max(1);
     let time_for_size = Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::MAX));
     let too_slow = async {

@@ -1,4 +1,7 @@
 //! Calls at the paths of gRPC services, in gRPC, gRPC-Web or Connect. They become ordinary calls with JSON here.
+//!
+//! Protobuf is not decoded straight into Rust types, because layers, permissions and the log would then need a second
+//! form of every call. tonic is not used, because it would read bodies outside the server's limits, and lacks Connect.
 
 mod expand;
 mod reply;
@@ -49,20 +52,15 @@ impl<'a> GrpcRequest<'a> {
             return None;
         }
         let is_served = !state.is_only_monitoring() || path.starts_with("/grpc.health.");
-        let (route, wire) = (state.routes().find(path).filter(|_| is_served), Wire::new(head));
-        // JSON can also be meant for a service without the option `grpc`.
-        let is_unknown = || {
-            state.documents().connect_method(&path[1..]).is_none()
-                && state.method(path.trim_start_matches('/')).is_none()
-        };
-        let expects_us = |wire: Wire| {
-            wire.protocol.has_status() || !wire.is_json || (wire.protocol == Protocol::ConnectStream && is_unknown())
-        };
-        (route.is_some() || (head.method == Method::POST && wire.is_some_and(expects_us))).then(|| Self {
-            wire,
-            reply: Wire::for_reply(wire, &head.headers),
-            route,
-        })
+        let route = if is_served { state.routes().find(path) } else { None };
+        let wire = Wire::new(head);
+        // Without a route, the form of the request decides whether it gets its error here.
+        let is_meant_for_grpc =
+            || head.method == Method::POST && wire.is_some_and(|wire| needs_grpc_error(state, path, wire));
+        if route.is_none() && !is_meant_for_grpc() {
+            return None;
+        }
+        Some(Self { wire, reply: Wire::for_reply(wire, &head.headers), route })
     }
 
     /// Whether it is in gRPC itself.
@@ -80,6 +78,7 @@ impl<'a> GrpcRequest<'a> {
         Replies { wire: self.reply, method, metadata: ReplyHeaders::default(), compressed_bytes: None }
     }
 
+    /// Reads the request, runs its call, and answers in the protocol of the request.
     pub(super) async fn answer(
         &self,
         state: &ServerState,
@@ -87,13 +86,13 @@ impl<'a> GrpcRequest<'a> {
         head: Parts,
         body: Body,
     ) -> Response<Body> {
-        let (wire, route) = match self.admit(state, &head) {
+        let Admitted { wire, route } = match self.admit(state, &head) {
             Ok(admitted) => admitted,
             Err(rejection) => return source.leave_unread(&body, self.refuse(rejection)),
         };
         let mut replies = self.replies();
         replies.compressed_bytes = wire.accepts_gzip(&head.headers).then(|| state.limits().compressed_reply_bytes);
-        let mut call = match read_call(state, source, (wire, route), head, body).await {
+        let mut call = match read_call(state, source, Admitted { wire, route }, head, body).await {
             Ok(call) => call,
             Err(rejection) => return replies.refuse(rejection),
         };
@@ -115,11 +114,13 @@ impl<'a> GrpcRequest<'a> {
     }
 
     /// Checks what can be checked before the body is read.
-    fn admit(&self, state: &ServerState, head: &Parts) -> Result<(Wire, &'a Route), Rejection> {
+    fn admit(&self, state: &ServerState, head: &Parts) -> Result<Admitted<'a>, Rejection> {
         let route = self.route.ok_or_else(|| unknown_method(state, head.uri.path()))?;
-        let (descriptor, takes_stream) = (route.method.descriptor(), route.method.mapped.takes_stream);
+        let descriptor = route.method.descriptor();
+        let takes_stream = route.method.mapped.takes_stream;
         let is_unary = !descriptor.is_stream() && !takes_stream;
-        if head.method != Method::POST && !(head.method == Method::GET && is_unary && descriptor.is_read_only()) {
+        let is_allowed_get = head.method == Method::GET && is_unary && descriptor.is_read_only();
+        if head.method != Method::POST && !is_allowed_get {
             let error = RpcError::unimplemented("this path only accepts POST");
             return Err(Rejection::new(StatusCode::METHOD_NOT_ALLOWED, error).accepts(header::ALLOW, "POST"));
         }
@@ -141,10 +142,28 @@ impl<'a> GrpcRequest<'a> {
         if state.is_shutting_down() {
             return Err(shutting_down().into());
         }
-        Ok((wire, route))
+        Ok(Admitted { wire, route })
     }
 }
 
+/// A request whose method exists, and can be called in its protocol.
+struct Admitted<'a> {
+    wire: Wire,
+    route: &'a Route,
+}
+
+/// Whether a POST in the form `wire`, at a path without a route, gets its error here. Otherwise it is left to the
+/// router, because JSON can also be meant for a service without the option `grpc`.
+fn needs_grpc_error(state: &ServerState, path: &str, wire: Wire) -> bool {
+    if wire.protocol.has_status() || !wire.is_json {
+        return true;
+    }
+    wire.protocol == Protocol::ConnectStream
+        && state.documents().connect_method(&path[1..]).is_none()
+        && state.method(path.trim_start_matches('/')).is_none()
+}
+
+/// The rejection of a path without a route, with a guess at what the caller has meant.
 #[cold]
 fn unknown_method(state: &ServerState, path: &str) -> Rejection {
     let error = |hint| RpcError::unimplemented(format!("there is no gRPC method `{}`; {hint}", Excerpt(path)));
@@ -157,10 +176,14 @@ fn unknown_method(state: &ServerState, path: &str) -> Rejection {
         return rejection.accepts(content::ACCEPT_POST.clone(), "application/json");
     }
     // A method of an unrelated service is a bad guess, even if it has the same name.
-    let [package, service, method] = path_parts(path);
-    let related = state.routes().paths().filter(|it| path_parts(it)[0] == package || path_parts(it)[1] == service);
-    let elsewhere = related.clone().filter(|known| path_parts(known)[2] == method);
-    let near = nearest(path, elsewhere.clone()).or_else(|| elsewhere.min()).or_else(|| nearest(path, related));
+    let wanted = PathParts::of(path);
+    let related = state.routes().paths().filter(|known| {
+        let known = PathParts::of(known);
+        known.package == wanted.package || known.service == wanted.service
+    });
+    // A method of the same name is the best guess, however much the rest of its path differs.
+    let same_name = related.clone().filter(|known| PathParts::of(known).method == wanted.method);
+    let near = nearest(path, same_name.clone()).or_else(|| same_name.min()).or_else(|| nearest(path, related));
     let hint = match (near, state.routes().paths().next()) {
         (Some(near), _) => format!("did you mean `{near}`?"),
         (None, Some(_)) => "reflection and /_schema/grpc list the services that have the option `grpc`".to_owned(),
@@ -169,27 +192,39 @@ fn unknown_method(state: &ServerState, path: &str) -> Rejection {
     Rejection::new(StatusCode::NOT_FOUND, error(hint))
 }
 
-/// The package, the service and the method in a path.
-fn path_parts(path: &str) -> [&str; 3] {
-    let (service, method) = path[1..].rsplit_once('/').unwrap_or_default();
-    let (package, service) = service.rsplit_once('.').unwrap_or(("", service));
-    [package, service, method]
+/// The parts of a path such as `/shop.v1.Shop/Order`.
+struct PathParts<'a> {
+    package: &'a str,
+    service: &'a str,
+    method: &'a str,
+}
+
+impl<'a> PathParts<'a> {
+    fn of(path: &'a str) -> Self {
+        let (service, method) = path[1..].rsplit_once('/').unwrap_or_default();
+        let (package, service) = service.rsplit_once('.').unwrap_or(("", service));
+        Self { package, service, method }
+    }
 }
 
 /// The call in a request, with its arguments or its stream as JSON.
 async fn read_call(
     state: &ServerState,
     source: RequestSource<'_>,
-    (wire, route): (Wire, &Route),
+    Admitted { wire, route }: Admitted<'_>,
     head: Parts,
     body: Body,
 ) -> Result<Call, Rejection> {
-    let (method, descriptor) = (&route.method, route.method.descriptor());
+    let method = &route.method;
+    let descriptor = method.descriptor();
     let deadline = wire.deadline(&head.headers)?;
+    // An unknown compression is reported only after a single message has been read.
     let is_gzip = wire.is_gzip(&head);
-    let (mut arguments, mut input) = (Bytes::new(), None);
+    let mut arguments = Bytes::new();
+    let mut input = None;
     if method.mapped.takes_stream {
-        let (method, is_gzip) = (Arc::clone(method), is_gzip?);
+        let is_gzip = is_gzip?;
+        let method = Arc::clone(method);
         let items = Input::new(state, source, descriptor, body)?.into_items(move |mut input| {
             let method = Arc::clone(&method);
             async move {
@@ -201,19 +236,21 @@ async fn read_call(
         });
         input = Some(StreamSlot::filled(items));
     } else {
-        let message = match head.uri.query().filter(|_| head.method == Method::GET) {
-            Some(query) => content::query_message_in(query, &["json", "proto"], &["identity", "gzip"])?,
-            None if head.method == Method::GET => None,
-            None => Some(body::receive(state, source, &head.headers, body, false).await?),
+        let message = if head.method == Method::GET {
+            let query = head.uri.query().unwrap_or_default();
+            let message = content::query_message_in(query, &["json", "proto"], &["identity", "gzip"])?;
+            message.ok_or_else(|| RpcError::invalid_argument("a GET needs the query `?message=...`"))?
+        } else {
+            // A body in these protocols always counts among those of clients.
+            let is_peer = false;
+            body::receive(state, source, &head.headers, body, is_peer).await?
         };
-        let message = message.ok_or_else(|| RpcError::invalid_argument("a GET needs the query `?message=...`"))?;
-        let (is_compressed, message) = match wire.protocol {
-            Protocol::Connect => (is_gzip?, message),
-            protocol => {
-                let is_text = protocol == Protocol::WebText;
-                let (flags, message) = only_message(&if is_text { from_text(&message)? } else { message })?;
-                (is_compressed(flags, is_gzip?)?, message)
-            }
+        let (is_compressed, message) = if wire.protocol == Protocol::Connect {
+            (is_gzip?, message)
+        } else {
+            let enveloped = if wire.protocol == Protocol::WebText { from_text(&message)? } else { message };
+            let (flags, message) = only_message(&enveloped)?;
+            (is_compressed(flags, is_gzip?)?, message)
         };
         arguments = expand::request(state, method, wire, is_compressed, message).await?;
     }
@@ -246,6 +283,7 @@ fn damaged(message: impl Into<String>) -> RpcError {
     RpcError::internal(message).not_executed()
 }
 
+/// Whether the message in an envelope with these flags is compressed. `is_gzip` is what the headers have announced.
 fn is_compressed(flags: u8, is_gzip: bool) -> RpcResult<bool> {
     match flags {
         envelope::MESSAGE => Ok(false),
@@ -257,6 +295,7 @@ fn is_compressed(flags: u8, is_gzip: bool) -> RpcResult<bool> {
 
 /// The bytes of a body in base64. Each piece that a client has sent may have padding of its own.
 fn from_text(text: &[u8]) -> RpcResult<Bytes> {
+    // Four characters of base64 are three bytes.
     let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
     for piece in text.trim_ascii().split(|byte| *byte == b'=').filter(|piece| !piece.is_empty()) {
         let decoded = STANDARD_PAD_INDIFFERENT.decode_vec(piece, &mut bytes);

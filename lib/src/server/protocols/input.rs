@@ -1,5 +1,5 @@
 //! Streams from callers in the body of a request. An item is read when the handler asks for it, so a slow handler slows
-//! down its caller. The limits of a body apply to each item.
+//! down its caller (backpressure). The limits of a body apply to each item.
 
 use std::time::Duration;
 
@@ -12,7 +12,9 @@ use traitwire_schema::MethodDescriptor;
 
 use super::body::{next_frame, too_large};
 use crate::error::{RpcError, RpcResult};
+use crate::server::admission::content;
 use crate::server::admission::source::RequestSource;
+use crate::server::response::Rejection;
 use crate::server::state::{ServerState, StreamPermit, shutting_down};
 use crate::stream::{Items, StreamItem, cut_off};
 
@@ -35,7 +37,9 @@ impl Input {
         body: Body,
     ) -> RpcResult<Self> {
         // The handler may answer before the body has ended.
-        source.connection.inspect(|connection| connection.set_unread_body());
+        if let Some(connection) = source.connection {
+            connection.set_unread_body();
+        }
         // A stream of replies finds out by itself whether its caller is still there.
         let silence_max = if method.is_stream() { Duration::MAX } else { state.limits().client_stream_timeout };
         let permit = state.client_stream_permit()?;
@@ -50,6 +54,7 @@ impl Input {
         Box::pin(stream::try_unfold(self, move |input| {
             let read = next(input);
             async {
+                // Items that have already arrived need no waiting, so without this the task might never yield.
                 tokio::task::coop::consume_budget().await;
                 let read = read.await.map_err(RpcError::maybe_executed)?;
                 Ok(read.map(|(json, input)| (StreamItem { id: None, json: Some(json) }, input)))
@@ -61,9 +66,10 @@ impl Input {
     pub(super) fn into_lines(self) -> Items {
         self.into_items(async |mut input: Self| {
             while input.wait().await? {
+                // The last line needs no line break, so it does not matter whether one was found.
                 let (line, _) = input.take(0, |chunk, _| memchr::memchr(b'\n', chunk).map(|at| at + 1)).await?;
                 if !line.trim_ascii().is_empty() {
-                    return Ok(Some((crate::server::admission::content::text(line)?, input)));
+                    return Ok(Some((content::text(line)?, input)));
                 }
                 tokio::task::coop::consume_budget().await;
             }
@@ -76,19 +82,31 @@ impl Input {
         &self.state
     }
 
-    /// The flags and the message of the next envelope.
+    /// The flags and the message of the next envelope; `None` at the end of the stream.
     #[cfg(feature = "grpc")]
     pub(super) async fn envelope(&mut self) -> RpcResult<Option<(u8, Bytes)>> {
         if !self.wait().await? {
             return Ok(None);
         }
-        let mut exactly = async |length: usize| {
-            let end = |chunk: &[u8], taken: usize| Some(length - taken).filter(|rest| *rest <= chunk.len());
-            let (bytes, is_whole) = self.take(length, end).await?;
-            is_whole.then_some(bytes).ok_or_else(|| RpcError::internal("the stream ends inside a message"))
+        let (flags, length) = {
+            let head = self.take_exactly(crate::envelope::HEAD_BYTES).await?;
+            crate::envelope::head(&head).unwrap_or_default()
         };
-        let (flags, length) = crate::envelope::head(&exactly(crate::envelope::HEAD_BYTES).await?).unwrap_or_default();
-        Ok(Some((flags, exactly(length).await?)))
+        Ok(Some((flags, self.take_exactly(length).await?)))
+    }
+
+    /// Takes `length` bytes. Fails if the body ends before them.
+    #[cfg(feature = "grpc")]
+    async fn take_exactly(&mut self, length: usize) -> RpcResult<Bytes> {
+        let end = |chunk: &[u8], taken: usize| {
+            let missing = length - taken;
+            (missing <= chunk.len()).then_some(missing)
+        };
+        let (bytes, is_whole) = self.take(length, end).await?;
+        if !is_whole {
+            return Err(RpcError::internal("the stream ends inside a message"));
+        }
+        Ok(bytes)
     }
 
     /// Waits until the next item begins. Returns `false` at the end of the stream.
@@ -108,24 +126,33 @@ impl Input {
         Ok(true)
     }
 
-    /// Takes bytes until `end` finds a place in a chunk, given how many came before it. Also returns whether it has
-    /// found one before the body ended. `announced` is the size, if that is known.
+    /// Takes the bytes of one item, whose size is `announced` if that is not 0.
+    ///
+    /// `end` gets each chunk and the number of bytes taken before it. It returns where the item ends in that chunk, or
+    /// `None` if it goes on. The result also says whether the item ended before the body did.
     async fn take(
         &mut self,
         announced: usize,
         end: impl Fn(&[u8], usize) -> Option<usize>,
     ) -> RpcResult<(Bytes, bool)> {
         let Self { state, body, chunk, .. } = self;
-        let check = |bytes: usize| match bytes > state.limits().body_bytes {
-            true => Err(too_large(state.limits()).into_error()),
-            false => Ok(()),
+        let check = |bytes: usize| {
+            if bytes > state.limits().body_bytes {
+                return Err(too_large(state.limits()).into_error());
+            }
+            Ok(())
         };
         check(announced)?;
+        // An item within one chunk needs no copy.
         if let Some(length) = end(chunk, 0) {
-            return check(length).map(|()| (chunk.split_to(length), true));
+            check(length)?;
+            return Ok((chunk.split_to(length), true));
         }
-        let (bodies, since, mut taken) = (state.bodies(false), Instant::now(), 0);
-        let buffer = bodies.begin(bodies.reserve(0).ok_or_else(|| bodies.no_room())?, announced, since);
+        let bodies = state.client_bodies();
+        let since = Instant::now();
+        let reservation = bodies.reserve(0).ok_or_else(|| bodies.no_room())?;
+        let buffer = bodies.begin(reservation, announced, since);
+        let mut taken = 0;
         let is_whole = loop {
             let length = end(chunk, taken);
             let part = chunk.split_to(length.unwrap_or(chunk.len()));
@@ -137,11 +164,12 @@ impl Input {
             if length.is_some() {
                 break true;
             }
-            let Some(frame) = next_frame(state, body, since, taken).await.map_err(|it| it.into_error())? else {
+            let Some(frame) = next_frame(state, body, since, taken).await.map_err(Rejection::into_error)? else {
                 break false;
             };
             *chunk = frame.map_err(|_| cut_off())?.into_data().unwrap_or_default();
         };
-        Ok((state.count_body(buffer.finish().ok_or_else(|| bodies.no_room())?)?, is_whole))
+        let item = buffer.finish().ok_or_else(|| bodies.no_room())?;
+        Ok((state.count_body(item)?, is_whole))
     }
 }

@@ -1,5 +1,5 @@
 //! `/mcp`: tools by the Model Context Protocol, over Streamable HTTP. Each request gets one JSON reply, and nothing is
-//! kept between requests, so any node of a cluster can answer any of them.
+//! kept between requests, so any node of a cluster can answer any of them. A tool call becomes an ordinary call.
 
 mod arguments;
 mod reply;
@@ -16,7 +16,7 @@ use traitwire_schema::{Tool, nearest};
 
 use self::reply::{Failure, Reply};
 use self::request::{HANDSHAKE_REVISIONS, Params, REVISIONS, Request};
-use super::text;
+use super::text::{self, BodyKind};
 use crate::call::{Call, ReplyHeaders, TRACEPARENT};
 use crate::error::{Code, RpcError, RpcResult};
 use crate::idempotency::IDEMPOTENT_REPLAYED;
@@ -24,18 +24,19 @@ use crate::jsonrpc::{INVALID_PARAMS, METHOD_NOT_FOUND};
 use crate::log::Excerpt;
 use crate::server::admission::content;
 use crate::server::admission::source::RequestSource;
-use crate::server::response::{Rejection, add_headers, json};
+use crate::server::response::{Rejection, add_headers_and_trailers, json};
 use crate::server::state::ServerState;
 
-/// How long a client may keep the list of tools, which changes with its rights and with an upgrade.
+/// How long a client may keep the list of tools, which changes with its permissions and with an upgrade.
 const LIST_TTL_MS: u64 = 60_000;
 
-/// Whether a request is one of this protocol.
+/// Whether a request is one of this protocol. A method that is itself named `mcp` keeps its path.
 pub(super) fn is_requested(state: &ServerState, head: &Parts) -> bool {
-    !state.documents().tools.is_empty()
-        && head.uri.path().trim_matches('/') == "mcp"
-        && !state.is_only_monitoring()
-        && state.method("mcp").is_none()
+    let has_tools = !state.documents().tools.is_empty();
+    if !has_tools || head.uri.path().trim_matches('/') != "mcp" {
+        return false;
+    }
+    !state.is_only_monitoring() && state.method("mcp").is_none()
 }
 
 pub(super) fn refuse(rejection: Rejection) -> Response<Body> {
@@ -47,7 +48,7 @@ pub(super) async fn answer(state: &ServerState, source: RequestSource<'_>, head:
         Ok(is_gzip) => is_gzip,
         Err(rejection) => return source.leave_unread(&body, refuse(rejection)),
     };
-    let body = match text::receive(state, source, &head.headers, body, (is_gzip, false)).await {
+    let body = match text::receive(state, source, &head.headers, body, BodyKind { is_gzip, is_peer: false }).await {
         Ok(body) => body,
         Err(rejection) => return refuse(rejection),
     };
@@ -60,7 +61,7 @@ pub(super) async fn answer(state: &ServerState, source: RequestSource<'_>, head:
     }
 }
 
-/// Returns whether the body is in gzip.
+/// Checks what can be checked before the body is read. Returns whether the body is in gzip.
 fn check(head: &Parts) -> Result<bool, Rejection> {
     if head.method != Method::POST {
         let error = RpcError::unimplemented("this MCP server only accepts POST: it has no event stream or sessions");
@@ -78,11 +79,13 @@ async fn serve(
 ) -> Result<Response<Body>, Failure> {
     let is_stateless = request.check_revision(&head.headers)?;
     let Some(id) = request.id else {
+        // A notification has no reply, and this server acts on none.
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::ACCEPTED;
         return Ok(response);
     };
     let reply = Reply { id, server: is_stateless.then_some(&*state.documents().tool_server) };
+    // `to_tool` fills in the method.
     let call = Call {
         method: "".into(),
         descriptor: None,
@@ -104,11 +107,16 @@ async fn serve(
 
 /// The tools that the layers show to the caller of `call`.
 fn listed<'a>(state: &'a ServerState, call: &Call) -> RpcResult<Vec<&'a Tool>> {
-    let listed =
-        |tool: &'a Tool| state.lists_tool(to_tool(call.clone(), tool)).map(|is_listed| is_listed.then_some(tool));
-    state.documents().tools.iter().filter_map(|tool| listed(tool).transpose()).collect()
+    let mut listed = Vec::new();
+    for tool in &state.documents().tools {
+        if state.lists_tool(to_tool(call.clone(), tool))? {
+            listed.push(tool);
+        }
+    }
+    Ok(listed)
 }
 
+/// The same call, of the method behind `tool`.
 fn to_tool(call: Call, tool: &Tool) -> Call {
     Call { method: tool.method.name.into(), descriptor: Some(tool.method), ..call }
 }
@@ -117,7 +125,8 @@ fn to_tool(call: Call, tool: &Tool) -> Call {
 fn describe(state: &ServerState, request: &Request<'_>, tools: &[&Tool], is_stateless: bool) -> Result<Value, Failure> {
     let mut services: Vec<_> = tools.iter().map(|tool| tool.service_docs).filter(|docs| !docs.is_empty()).collect();
     services.dedup();
-    let (capabilities, instructions) = (json!({ "tools": {} }), services.join("\n\n"));
+    let instructions = services.join("\n\n");
+    let capabilities = json!({ "tools": {} });
     let mut result = match (&*request.method, is_stateless) {
         ("ping", false) => json!({}),
         ("initialize", false) => {
@@ -151,6 +160,7 @@ fn describe(state: &ServerState, request: &Request<'_>, tools: &[&Tool], is_stat
     Ok(result)
 }
 
+/// Answers `tools/call`. An error of the method becomes a result with `isError`, which the model gets to read.
 async fn call_tool(
     state: &ServerState,
     call: Call,
@@ -179,21 +189,26 @@ async fn call_tool(
         Err(error) => (false, Err(error)),
     };
     let mut response = json(StatusCode::OK, Body::empty());
-    add_headers(&mut response, &added, true);
+    add_headers_and_trailers(&mut response, &added);
     let is_replayed = has_key && response.headers().contains_key(&IDEMPOTENT_REPLAYED);
-    let written =
-        result.and_then(|value| state.count_reply(reply.success(tool, &state.count_reply(value)?, is_replayed)));
-    *response.body_mut() = Body::from(match written {
+    let written = result.and_then(|value| {
+        // Both the value and the reply around it must be within the limits.
+        let value = state.count_reply(value)?;
+        state.count_reply(reply.success(tool, &value, is_replayed))
+    });
+    let written = match written {
         Ok(written) => written,
         // A model cannot correct this, so it goes to the client.
         Err(error) if error.code() == Code::Unauthenticated && error.typed_error().is_none() => {
             return Err(error.into());
         }
         Err(error) => {
+            // A typed error can be as large as a reply, so it counts like one.
             let counted = state.count_reply(reply.error(tool, &error, has_key));
             counted.unwrap_or_else(|refused| reply.error(tool, &refused.with_executed_of(&error), has_key))
         }
-    });
+    };
+    *response.body_mut() = Body::from(written);
     Ok(response)
 }
 

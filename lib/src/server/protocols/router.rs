@@ -14,14 +14,14 @@ use traitwire_schema::MethodDescriptor;
 
 use super::batch;
 use super::batch::replies::Answer;
-use super::batch::requests::Envelope;
+use super::batch::requests::RequestContext;
 use super::connect::ConnectCall;
 use super::grpc::{self, GrpcRequest};
 use super::input::Input;
 #[cfg(feature = "documents")]
 use super::mcp;
 use super::streams;
-use super::text;
+use super::text::{self, BodyKind};
 use super::websocket;
 use crate::call::{Call, PEER, ReplyHeaders};
 use crate::error::{Code, RpcError};
@@ -30,7 +30,7 @@ use crate::log::Excerpt;
 use crate::server::admission::access;
 use crate::server::admission::content;
 use crate::server::admission::source::RequestSource;
-use crate::server::response::{Rejection, add_headers, error_json, json};
+use crate::server::response::{Rejection, add_headers, add_headers_and_trailers, error_json, json};
 use crate::server::state::ServerState;
 use crate::stream::StreamSlot;
 
@@ -90,6 +90,7 @@ fn is_large(state: &ServerState, response: &Response<Body>) -> bool {
     response.body().size_hint().exact().is_some_and(|bytes| bytes >= state.limits().compressed_reply_bytes as u64)
 }
 
+/// Answers a request that has been admitted and is not for gRPC, by its path and its HTTP method.
 async fn route(
     state: &ServerState,
     source: RequestSource<'_>,
@@ -104,47 +105,79 @@ async fn route(
     if state.is_only_monitoring() {
         return monitor(state, &path, &head).ok_or_else(|| nothing_at(&path));
     }
-    let connect = state.documents().connect_method(&path).map(ConnectCall);
-    // From here on, such a call has the name of the method, by which everything else judges it.
-    let path = connect.as_ref().map_or(path, |call| call.method().name.into());
-    let descriptor = state.method(&path);
-    let name = descriptor.map(|method| method.name).filter(|name| *name == path);
-    let path: Cow<'static, str> = name.map_or_else(|| Cow::Owned(path.into_owned()), Cow::Borrowed);
+    let target = Target::at(state, path);
+    let descriptor = target.descriptor;
     if head.method == Method::GET
         && descriptor.is_some_and(MethodDescriptor::is_read_only)
         && let Some(query) = head.uri.query()
         && let Some(arguments) = content::query_message(query)?
     {
-        return call(state, source, (path, descriptor, connect), (arguments, None), head).await;
+        return call(state, source, target, Payload::Arguments(arguments), head).await;
     }
+    // JSON-RPC is at `/`, over HTTP and over a WebSocket.
+    let is_root = target.name.is_empty();
     match head.method {
         Method::POST => {}
-        Method::GET if path.is_empty() && websocket::is_requested(&head.headers) => {
+        Method::GET if is_root && websocket::is_requested(&head.headers) => {
             return websocket::upgrade(state, source, head);
         }
-        Method::GET | Method::HEAD => return Box::pin(get(state, &path, &head)).await,
+        Method::GET | Method::HEAD => return Box::pin(get(state, &target.name, &head)).await,
         _ => return Err(not_allowed(descriptor)),
     }
-    if let Some(method) = descriptor.filter(|it| state.takes_stream(it) && content::is_lines(&head.headers)) {
-        let items = Input::new(state, source, method, body)?.into_lines();
-        return call(state, source, (path, descriptor, None), (Bytes::new(), Some(StreamSlot::filled(items))), head)
-            .await;
+    if let Some(method) = descriptor
+        && state.takes_stream(method)
+        && content::is_lines(&head.headers)
+    {
+        let input = StreamSlot::filled(Input::new(state, source, method, body)?.into_lines());
+        // Lines are in the method's own JSON, even at a path of Connect.
+        return call(state, source, Target { connect: None, ..target }, Payload::Stream(input), head).await;
     }
     let is_gzip = match content::check(&head.headers, descriptor.is_some_and(MethodDescriptor::is_stream)) {
         Ok(is_gzip) => is_gzip,
         Err(rejection) => return Ok(source.leave_unread(&body, rejection.into_response())),
     };
-    let is_peer = if path.is_empty() {
+    // The methods of JSON-RPC are not known before the body is read, so a header tells whose budget it takes.
+    let is_peer = if is_root {
         state.reserves_for_peers() && head.headers.contains_key(&PEER)
     } else {
-        state.is_for_peers(&path)
+        state.is_for_peers(&target.name)
     };
-    let body = text::receive(state, source, &head.headers, body, (is_gzip, is_peer)).await?;
-    if !path.is_empty() {
-        let arguments = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
-        return call(state, source, (path, descriptor, connect), (arguments, None), head).await;
+    let body = text::receive(state, source, &head.headers, body, BodyKind { is_gzip, is_peer }).await?;
+    if is_root {
+        return Box::pin(json_rpc(state, source, head, body, is_peer)).await;
     }
-    Box::pin(json_rpc(state, source, head, body, is_peer)).await
+    let arguments = if body.is_empty() { Bytes::from_static(b"{}") } else { body };
+    call(state, source, target, Payload::Arguments(arguments), head).await
+}
+
+/// What the path of a request names.
+struct Target {
+    /// The name of the method, or the path itself if no method is known there.
+    name: Cow<'static, str>,
+    descriptor: Option<&'static MethodDescriptor>,
+    /// Set if the path is one of the Connect protocol.
+    connect: Option<ConnectCall>,
+}
+
+impl Target {
+    fn at(state: &ServerState, path: Cow<'_, str>) -> Self {
+        let connect = state.documents().connect_method(&path).map(ConnectCall);
+        // A call at a path of Connect gets the name of its method, by which everything else judges it.
+        let name = connect.as_ref().map_or(path, |call| call.method().name.into());
+        let descriptor = state.method(&name);
+        let name = match descriptor {
+            // Borrowing the name saves an allocation.
+            Some(method) if method.name == name => Cow::Borrowed(method.name),
+            Some(_) | None => Cow::Owned(name.into_owned()),
+        };
+        Self { name, descriptor, connect }
+    }
+}
+
+/// What a caller sends to a method.
+enum Payload {
+    Arguments(Bytes),
+    Stream(StreamSlot),
 }
 
 /// Answers `POST /`.
@@ -160,7 +193,7 @@ async fn json_rpc(
     let extensions = source.extensions(head.extensions);
     // The calls of a batch share one response.
     let reply_headers = (!is_array(&body)).then(ReplyHeaders::default);
-    let envelope = Envelope {
+    let context = RequestContext {
         headers,
         extensions,
         deadline,
@@ -171,7 +204,7 @@ async fn json_rpc(
         busy: state.busy(is_peer),
         input: None,
     };
-    let mut response = match batch::answer(state, body, envelope).await {
+    let mut response = match batch::answer(state, body, context).await {
         Answer::Empty => {
             let mut response = Response::new(Body::empty());
             *response.status_mut() = StatusCode::NO_CONTENT;
@@ -181,7 +214,7 @@ async fn json_rpc(
         Answer::Streamed(body) => json(StatusCode::OK, body),
     };
     if let Some(headers) = &reply_headers {
-        add_headers(&mut response, headers, true);
+        add_headers_and_trailers(&mut response, headers);
     }
     Ok(response)
 }
@@ -190,15 +223,19 @@ async fn json_rpc(
 async fn call(
     state: &ServerState,
     source: RequestSource<'_>,
-    (path, descriptor, connect): (Cow<'static, str>, Option<&'static MethodDescriptor>, Option<ConnectCall>),
-    (arguments, input): (Bytes, Option<StreamSlot>),
+    Target { name, descriptor, connect }: Target,
+    payload: Payload,
     head: Parts,
 ) -> Result<Response<Body>, Rejection> {
     let deadline = content::deadline(&head.headers)?;
     let reply_headers = ReplyHeaders::default();
     let is_event_source = head.method == Method::GET && streams::accepts_events(&head.headers);
+    let (arguments, input) = match payload {
+        Payload::Arguments(arguments) => (arguments, None),
+        Payload::Stream(input) => (Bytes::new(), Some(input)),
+    };
     let call = Call {
-        method: path,
+        method: name,
         descriptor,
         arguments,
         deadline,
@@ -213,14 +250,20 @@ async fn call(
         Some(stream) => Box::pin(streams::answer(state, is_event_source, stream, call, connect)).await,
         None => single_reply(state, call, connect).await,
     };
-    add_headers(&mut response, &reply_headers, !descriptor.is_some_and(MethodDescriptor::is_stream));
+    if descriptor.is_some_and(MethodDescriptor::is_stream) {
+        add_headers(&mut response, &reply_headers);
+    } else {
+        add_headers_and_trailers(&mut response, &reply_headers);
+    }
     Ok(response)
 }
 
+/// Runs a call whose reply is not a stream.
 async fn single_reply(state: &ServerState, mut call: Call, connect: Option<ConnectCall>) -> Response<Body> {
     let descriptor = call.descriptor;
     // A path such as `shop.v1.Shop/Order` belongs to Connect, in which an unknown one is not found.
-    let is_unknown_path = descriptor.is_none() && call.method.split_once('/').is_some_and(|(it, _)| it.contains('.'));
+    let is_unknown_path =
+        descriptor.is_none() && call.method.split_once('/').is_some_and(|(service, _)| service.contains('.'));
     let result = match connect {
         None => state.call(call).await,
         Some(connect) => {
@@ -240,6 +283,7 @@ async fn single_reply(state: &ServerState, mut call: Call, connect: Option<Conne
     }
 }
 
+/// Answers a GET or a HEAD that is not a call.
 async fn get(state: &ServerState, path: &str, head: &Parts) -> Result<Response<Body>, Rejection> {
     if let Some(response) = monitor(state, path, head) {
         return Ok(response);
@@ -257,7 +301,7 @@ async fn get(state: &ServerState, path: &str, head: &Parts) -> Result<Response<B
     Err(nothing_at(path))
 }
 
-/// Answers health checks and `/metrics`.
+/// Answers health checks and `/metrics`. Returns `None` for other paths.
 fn monitor(state: &ServerState, path: &str, head: &Parts) -> Option<Response<Body>> {
     if path == "metrics" { state.metrics(&head.headers) } else { state.health().respond(path, head.uri.query()) }
 }
@@ -274,6 +318,6 @@ fn not_allowed(method: Option<&MethodDescriptor>) -> Rejection {
         }
         Some(_) | None => "this path only accepts POST",
     };
-    // As the documents say, which do not mention GET.
+    // `Allow` agrees with the API descriptions, which do not mention GET.
     Rejection::new(StatusCode::METHOD_NOT_ALLOWED, RpcError::unimplemented(message)).accepts(header::ALLOW, "POST")
 }

@@ -1,5 +1,5 @@
-//! The server's side of a stream over HTTP. Items are made as the caller reads them. So a caller that does not read
-//! costs one chunk here, and what its socket buffers.
+//! The server's side of a stream over HTTP. Items are made as the caller reads them (backpressure). So a caller that
+//! does not read costs one chunk here, and what its socket buffers.
 
 mod encoding;
 
@@ -45,7 +45,7 @@ const ROOM_PAUSE: Duration = Duration::from_millis(50);
 pub(super) trait Framing: Send {
     fn write_item(&mut self, out: &mut Vec<u8>, item: StreamItem) -> RpcResult<()>;
 
-    /// Writes a sign of life, if the protocol has one.
+    /// Writes a heartbeat, if the protocol has one.
     fn write_heartbeat(&self, out: &mut Vec<u8>);
 
     /// Writes the end, or returns it as trailers.
@@ -53,23 +53,26 @@ pub(super) trait Framing: Send {
 }
 
 /// Items in JSON, which are translated if the call is at a path of the Connect protocol.
-struct JsonFraming(Encoding, Option<ConnectCall>);
+struct JsonFraming {
+    encoding: Encoding,
+    connect: Option<ConnectCall>,
+}
 
 impl Framing for JsonFraming {
     fn write_item(&mut self, out: &mut Vec<u8>, mut item: StreamItem) -> RpcResult<()> {
-        if let Some(connect) = &self.1 {
+        if let Some(connect) = &self.connect {
             item.json = item.json.map(|json| connect.write_reply(json));
         }
-        self.0.write_item(out, &item);
+        self.encoding.write_item(out, &item);
         Ok(())
     }
 
     fn write_heartbeat(&self, out: &mut Vec<u8>) {
-        self.0.write_heartbeat(out);
+        self.encoding.write_heartbeat(out);
     }
 
     fn write_end(&mut self, out: &mut Vec<u8>, error: Option<&RpcError>) -> Option<HeaderMap> {
-        self.0.write_end(out, error);
+        self.encoding.write_end(out, error);
         None
     }
 }
@@ -88,7 +91,7 @@ pub(super) async fn answer(
         if let Some(connect) = &connect {
             call.arguments = connect.read_arguments(call.arguments);
         }
-        open(state, stream, call, Box::new(JsonFraming(encoding, connect)), |call| state.call(call)).await
+        open(state, stream, call, Box::new(JsonFraming { encoding, connect }), |call| state.call(call)).await
     };
     let mut response = match opened.await {
         Ok(body) => response(encoding, body),
@@ -121,7 +124,8 @@ pub(super) async fn open(
     framing: Box<dyn Framing>,
     run: impl FnOnce(Call) -> ServerCall,
 ) -> RpcResult<Body> {
-    let (method, deadline) = (call.descriptor, call.deadline);
+    let method = call.descriptor;
+    let deadline = call.deadline;
     let permit = state.stream_permit().map_err(|error| error.for_method(method))?;
     let slot = StreamSlot::default();
     call.stream = Some(slot.clone());
@@ -171,6 +175,7 @@ struct StreamBody {
     /// When the caller stops waiting for the end of the stream.
     deadline: Option<Pin<Box<Sleep>>>,
     heartbeat: Duration,
+    /// Goes off when a heartbeat may be due.
     silence: Pin<Box<Sleep>>,
     /// When something was last written.
     written: Instant,
@@ -179,6 +184,7 @@ struct StreamBody {
     was_full: bool,
     /// What was sent since the last pause.
     turn_bytes: usize,
+    /// A task that ends once the runtime has looked for other work.
     pause: Option<JoinHandle<()>>,
     /// Whether a chunk has counted among the unread replies.
     has_large_items: bool,
@@ -186,32 +192,47 @@ struct StreamBody {
     lacks_room: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
+/// What a stream knows about room for its next chunk among the unread replies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Room {
+    /// There is none yet, so the stream takes no items.
+    Awaited,
+    /// The stream has found some, so the chunk may exceed the budget.
+    Granted,
+    /// A large chunk must get a reservation, or the stream ends.
+    Unchecked,
+}
+
 impl StreamBody {
-    /// Waits for room among the unread replies, at most for the time that a caller has to read. Returns whether the
-    /// next chunk has some.
+    /// Waits for room among the unread replies, at most for the time that a caller has to read.
     ///
     /// A stream that has had large items waits before it makes the next one, so that callers who never read cannot end
     /// it. Any other needs room for its first large item, or ends.
-    fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<bool> {
+    fn poll_room(&mut self, context: &mut Context<'_>) -> Room {
         while self.has_large_items && !self.state.has_room_for_reply() {
             let (since, pause) = self.lacks_room.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(ROOM_PAUSE))));
             if since.elapsed() >= self.state.limits().write_timeout {
-                return Poll::Ready(false);
+                return Room::Unchecked;
             }
-            ready!(pause.as_mut().poll(context));
+            if pause.as_mut().poll(context).is_pending() {
+                return Room::Awaited;
+            }
             pause.as_mut().reset(Instant::now() + ROOM_PAUSE);
         }
         self.lacks_room = None;
-        Poll::Ready(self.has_large_items)
+        if self.has_large_items { Room::Granted } else { Room::Unchecked }
     }
 
     /// Writes what is ready to `out`. Heartbeats and the end need no room.
-    fn poll_write(&mut self, context: &mut Context<'_>, takes_items: bool, out: &mut Vec<u8>) {
-        if !std::mem::replace(&mut self.has_begun, true) {
+    fn poll_write(&mut self, context: &mut Context<'_>, room: Room, out: &mut Vec<u8>) {
+        if !self.has_begun {
+            self.has_begun = true;
             // The first byte leaves at once, so that the caller sees that the stream has begun.
             self.framing.write_heartbeat(out);
         }
-        while let Some((items, _)) = self.open.as_mut().filter(|_| takes_items) {
+        while room != Room::Awaited
+            && let Some((items, _)) = &mut self.open
+        {
             match items.as_mut().poll_next(context) {
                 Poll::Ready(Some(item)) => {
                     if let Err(error) = item.and_then(|item| self.framing.write_item(out, item)) {
@@ -234,6 +255,7 @@ impl StreamBody {
         }
     }
 
+    /// Writes a heartbeat if nothing has been written for the interval of heartbeats.
     fn poll_heartbeat(&mut self, context: &mut Context<'_>, out: &mut Vec<u8>) {
         // The timer is not set again for each item, so it may be early.
         while self.silence.as_mut().poll(context).is_ready() {
@@ -244,6 +266,25 @@ impl StreamBody {
                 return;
             }
             self.silence.as_mut().reset(due);
+        }
+    }
+
+    /// Counts `out` among the unread replies. If there is no room for it, ends the stream and returns that end instead.
+    fn count_chunk(&mut self, out: Vec<u8>, room: Room) -> Bytes {
+        if out.len() <= UNCOUNTED_BYTES {
+            return out.into();
+        }
+        if room == Room::Granted && out.len() <= self.state.limits().reply_bytes {
+            return self.state.reserve_reply_unchecked(out.len()).attach_to(out.into());
+        }
+        self.has_large_items = true;
+        match self.state.reserve_reply(out.len()) {
+            Ok(reservation) => reservation.attach_to(out.into()),
+            Err(error) => {
+                let mut end = Vec::new();
+                self.end(&mut end, Some(&error));
+                end.into()
+            }
         }
     }
 
@@ -265,38 +306,27 @@ impl hyper::body::Body for StreamBody {
             return Poll::Ready(self.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))));
         }
         if let Some(pause) = &mut self.pause {
-            let _shutting_down = ready!(pause.poll_unpin(context));
+            // The task fails only if the runtime shuts down.
+            let _ = ready!(pause.poll_unpin(context));
             self.pause = None;
         }
         let room = self.poll_room(context);
         let mut out = Vec::with_capacity(if self.was_full { FULL_CHUNK_BYTES } else { 0 });
-        self.poll_write(context, room.is_ready(), &mut out);
+        self.poll_write(context, room, &mut out);
         self.was_full = out.len() >= CHUNK_BYTES;
         let out = without_spare_room(out);
         if out.is_empty() {
+            // A stream that has just ended may still have trailers to send.
             return if self.open.is_none() { self.poll_frame(context) } else { Poll::Pending };
         }
         self.written = Instant::now();
         self.turn_bytes += out.len();
         if self.turn_bytes >= TURN_BYTES {
             // On a task of its own: hyper may poll a body again at once, which would end the pause.
-            (self.turn_bytes, self.pause) = (0, Some(tokio::spawn(yield_now())));
+            self.pause = Some(tokio::spawn(yield_now()));
+            self.turn_bytes = 0;
         }
-        let chunk = if out.len() <= UNCOUNTED_BYTES {
-            out.into()
-        } else if room == Poll::Ready(true) && out.len() <= self.state.limits().reply_bytes {
-            self.state.reserve_reply_unchecked(out.len()).attach_to(out.into())
-        } else {
-            self.has_large_items = true;
-            match self.state.reserve_reply(out.len()) {
-                Ok(reservation) => reservation.attach_to(out.into()),
-                Err(error) => {
-                    let mut out = Vec::new();
-                    self.end(&mut out, Some(&error));
-                    out.into()
-                }
-            }
-        };
+        let chunk = self.count_chunk(out, room);
         Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
 

@@ -10,14 +10,25 @@ use crate::server::admission::source::RequestSource;
 use crate::server::response::Rejection;
 use crate::server::state::ServerState;
 
+/// What the head of a request says about its body.
+#[derive(Clone, Copy)]
+pub(super) struct BodyKind {
+    pub(super) is_gzip: bool,
+    /// Whether it counts among the bodies of peers.
+    pub(super) is_peer: bool,
+}
+
 /// The body, decompressed and without a byte order mark.
 pub(super) async fn receive(
     state: &ServerState,
     source: RequestSource<'_>,
     headers: &HeaderMap,
     body: Body,
-    (is_gzip, is_peer): (bool, bool),
+    kind: BodyKind,
 ) -> Result<Bytes, Rejection> {
-    let body = body::receive(state, source, headers, body, is_peer).await?;
-    Ok(content::text(if is_gzip { Box::pin(grpc::decompress_body(state, body)).await? } else { body })?)
+    let mut body = body::receive(state, source, headers, body, kind.is_peer).await?;
+    if kind.is_gzip {
+        body = Box::pin(grpc::decompress_body(state, body)).await?;
+    }
+    Ok(content::text(body)?)
 }

@@ -40,10 +40,10 @@ use tokio_websockets::{CloseCode, Message};
 use self::incoming::Incoming;
 use self::inputs::Inputs;
 use self::socket::Socket;
-use self::subscriptions::{Cancelled, News, Subscriptions};
+use self::subscriptions::{Cancelled, Notification, Subscriptions};
 use super::batch;
 use super::batch::replies::{RESULT_CHUNK_BYTES, Reply, ReplyWriter};
-use super::batch::requests::{BatchItem, Envelope, RunningCall, single_item, start};
+use super::batch::requests::{BatchItem, RequestContext, RunningCall, StreamReplies, single_item, start};
 use super::batch::turns::renew_budget;
 use crate::error::{RpcError, RpcResult};
 use crate::jsonrpc::{self, ErrorObject, Request, RequestId, is_array};
@@ -70,7 +70,7 @@ const CLOSING_MAX: Duration = Duration::from_millis(500);
 /// One connection.
 struct Session {
     state: ServerState,
-    envelope: Envelope,
+    context: RequestContext,
     socket: Socket,
     /// The connection below it. `None` if an application owns that.
     connection: Option<Weak<Connection>>,
@@ -82,12 +82,13 @@ struct Session {
     /// The bytes of the results since the last call was started.
     reply_bytes: usize,
     /// The replies to a stub that have not been sent yet. `None` if the caller is not one.
-    ready: Option<ReplyWriter>,
+    stub_replies: Option<ReplyWriter>,
     /// Whether a stub was asked to close the connection.
     is_closing: bool,
     keep_alive: Interval,
     /// Whether a message has arrived since the last tick of `keep_alive`.
     has_heard: bool,
+    /// Whether the caller has been silent since it got a ping.
     has_pinged: bool,
 }
 
@@ -99,7 +100,7 @@ enum Event {
     Replied(Reply),
     /// All calls of a batch have ended.
     Gathered(Result<ReplyWriter, oneshot::error::RecvError>),
-    News(News),
+    Notification(Notification),
     /// A handler has taken an item that had no room.
     Unblocked,
     KeepAlive,
@@ -124,24 +125,24 @@ impl From<tokio_websockets::Error> for Disconnect {
 /// Serves a connection until it ends.
 async fn serve(
     state: ServerState,
-    envelope: Envelope,
+    context: RequestContext,
     socket: Upgraded,
     connection: Option<Weak<Connection>>,
     is_stub: bool,
 ) {
-    let socket = Incoming::new(socket, state.clone(), state.unfinished_messages(envelope.is_peer).clone());
+    let socket = Incoming::new(socket, state.clone(), state.unfinished_messages(context.is_peer).clone());
     let socket = Socket::new(socket, state.clone(), is_stub);
     let mut keep_alive = interval_at(Instant::now() + KEEP_ALIVE_INTERVAL, KEEP_ALIVE_INTERVAL);
     keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut session = Session {
         subscriptions: Subscriptions::new(state.clone()),
-        ready: is_stub.then(|| ReplyWriter::for_batch(&state)),
+        stub_replies: is_stub.then(|| ReplyWriter::for_batch(&state)),
         inputs: Inputs::default(),
         reply_bytes: 0,
         is_closing: false,
         connection,
         state,
-        envelope,
+        context,
         socket,
         calls: FuturesUnordered::new(),
         batches: FuturesUnordered::new(),
@@ -156,6 +157,7 @@ async fn serve(
 }
 
 impl Session {
+    /// Handles events until the connection ends.
     async fn run(&mut self) -> Disconnect {
         loop {
             // A caller that always has something to do must not delay this.
@@ -166,8 +168,7 @@ impl Session {
                 return ended;
             }
             // Replies are gathered as long as there is something else to do.
-            let replied = self.calls.next().now_or_never().flatten().map(Event::Replied);
-            let event = match replied.or_else(|| self.next_event().now_or_never()) {
+            let event = match self.event_without_waiting() {
                 Some(event) => event,
                 None => match self.before_pause() {
                     Ok(()) => self.next_event().await,
@@ -179,24 +180,38 @@ impl Session {
             }
             // Many large replies may be ready to be made. Others get their turn between them, and so do the small ones
             // behind them, which a pause would delay.
-            if std::mem::take(&mut self.reply_bytes) >= RESULT_CHUNK_BYTES {
+            let reply_bytes = std::mem::take(&mut self.reply_bytes);
+            if reply_bytes >= RESULT_CHUNK_BYTES {
                 tokio::task::yield_now().await;
             }
             renew_budget().await;
         }
     }
 
-    /// Sends what is ready.
+    /// The next event, if there is one already. Replies come first.
+    fn event_without_waiting(&mut self) -> Option<Event> {
+        if let Some(Some(reply)) = self.calls.next().now_or_never() {
+            return Some(Event::Replied(reply));
+        }
+        self.next_event().now_or_never()
+    }
+
+    /// Sends what is ready before the session waits. During a shutdown, closes the connection once its calls have
+    /// ended, unless the caller is a stub, which does that itself.
     fn before_pause(&mut self) -> Result<(), Disconnect> {
         self.send_replies_to_stub()?;
-        if self.is_closing && self.ready.is_none() && self.is_idle() {
+        if self.is_closing && !self.is_stub() && self.is_idle() {
             for ended in self.subscriptions.end_all() {
-                self.socket.send(ended.into_notification())?;
+                self.socket.send(ended.into_json())?;
             }
             return Err(Disconnect::Closed(CloseCode::GOING_AWAY, "the server is shutting down"));
         }
         self.set_quiet(self.is_idle() && self.subscriptions.is_empty());
         Ok(())
+    }
+
+    fn is_stub(&self) -> bool {
+        self.stub_replies.is_some()
     }
 
     /// Whether no calls are under way.
@@ -211,28 +226,36 @@ impl Session {
         }
     }
 
+    /// Waits for the next event. While output waits for the caller, no message is read and no item is made.
     async fn next_event(&mut self) -> Event {
-        let (is_stub, is_idle) = (self.ready.is_some(), self.is_idle());
+        let is_stub = self.is_stub();
+        let is_idle = self.is_idle();
         let Self { socket, calls, batches, subscriptions, inputs, state, .. } = self;
         // However many calls are under way, the next message may cancel one. The server's limit of concurrent calls
         // bounds them, but not what waits in batches.
-        let is_reading = !inputs.is_blocked() && (is_stub || (!self.is_closing && batches.len() < BATCHES_MAX));
+        let takes_requests = is_stub || (!self.is_closing && batches.len() < BATCHES_MAX);
+        let is_reading = takes_requests && !inputs.is_blocked();
         let is_sending = socket.unsent_bytes() > 0;
-        let is_late = self.is_closing && is_idle && !is_sending;
+        let awaits_close = self.is_closing && is_idle && !is_sending;
         tokio::select! {
             biased;
             Some(reply) = calls.next() => Event::Replied(reply),
             Some(gathered) = batches.next() => Event::Gathered(gathered),
-            event = poll_fn(|context| match (is_sending, is_reading) {
-                (true, _) => socket.poll_sent(context).map(Event::Sent),
-                (false, true) => socket.poll_message(context).map(Event::Message),
-                (false, false) => Poll::Pending,
+            event = poll_fn(|task| {
+                if is_sending {
+                    socket.poll_sent(task).map(Event::Sent)
+                } else if is_reading {
+                    socket.poll_message(task).map(Event::Message)
+                } else {
+                    Poll::Pending
+                }
             }) => event,
-            news = subscriptions.next(), if !is_sending => Event::News(news),
+            notification = subscriptions.next(), if !is_sending => Event::Notification(notification),
             () = inputs.unblock() => Event::Unblocked,
             () = state.shutdown_begun(), if !self.is_closing => Event::Shutdown,
-            () = async { sleep(CLOSING_MAX).await }, if is_late => Event::Message(Ok(None)),
-            // Signs of life are only seen by a server that reads.
+            // A stub that does not close in time counts as gone. The block sets the timer only if it is needed.
+            () = async { sleep(CLOSING_MAX).await }, if awaits_close => Event::Message(Ok(None)),
+            // A server that does not read cannot tell whether the caller is silent.
             _ = self.keep_alive.tick(), if is_reading && !is_sending => Event::KeepAlive,
         }
     }
@@ -264,53 +287,61 @@ impl Session {
                 // A batch of notifications has none.
                 if replies.has_any() { self.send(replies) } else { Ok(()) }
             }
-            Event::News(news) => self.socket.send(news.into_notification()),
+            Event::Notification(notification) => self.socket.send(notification.into_json()),
             Event::Unblocked => Ok(()),
-            Event::KeepAlive if std::mem::take(&mut self.has_heard) => {
-                self.has_pinged = false;
-                Ok(())
-            }
-            Event::KeepAlive if self.has_pinged => Err(Disconnect::Gone),
-            Event::KeepAlive => {
-                self.has_pinged = true;
-                self.socket.ping()
-            }
+            Event::KeepAlive => self.check_alive(),
             Event::Shutdown => {
                 self.is_closing = true;
                 self.inputs.cut_off();
                 // A stub ends the connection itself, so that no call of it is lost.
-                if self.ready.is_some() { self.socket.send(Bytes::from_static(CLOSING.as_bytes())) } else { Ok(()) }
+                if self.is_stub() { self.socket.send(Bytes::from_static(CLOSING.as_bytes())) } else { Ok(()) }
             }
         }
     }
 
+    /// Pings a caller that has been silent for one interval, and gives up on one that has been silent for two.
+    fn check_alive(&mut self) -> Result<(), Disconnect> {
+        if self.has_heard {
+            self.has_heard = false;
+            self.has_pinged = false;
+            return Ok(());
+        }
+        if self.has_pinged {
+            return Err(Disconnect::Gone);
+        }
+        self.has_pinged = true;
+        self.socket.ping()
+    }
+
+    /// Starts the calls in a text message.
     async fn receive(&mut self, message: &Message) -> Result<(), Disconnect> {
         // The library has checked that it is UTF-8.
         let text = message.as_text().unwrap_or_default();
         self.state.on_request();
-        self.envelope.arrived = Instant::now();
+        self.context.arrived = Instant::now();
         self.set_quiet(false);
         let body = Bytes::from(message.clone().into_payload());
-        let (body, full) = match self.count(body.clone()) {
+        // A message without room is still parsed, so that each of its calls gets the error under its own id.
+        let (body, refusal) = match self.count(body.clone()) {
             Ok(counted) => (counted, None),
             Err(error) => (body, Some(error)),
         };
         if !is_array(text.as_bytes()) {
             return match single_item(text) {
-                Ok(item) => self.start_alone(&body, item, full),
+                Ok(item) => self.start_alone(&body, item, refusal),
                 Err(error) => self.refuse(error),
             };
         }
-        if self.ready.is_none() {
-            return match batch::gather(&self.state, &body, self.envelope.clone(), full) {
-                Ok(gathered) => {
-                    self.batches.push(gathered);
-                    Ok(())
-                }
-                Err(error) => self.refuse(error),
-            };
+        if self.is_stub() {
+            return self.start_all(&body, text, refusal.as_ref()).await;
         }
-        self.start_all(&body, text, full.as_ref()).await
+        match batch::gather(&self.state, &body, self.context.clone(), refusal) {
+            Ok(gathered) => {
+                self.batches.push(gathered);
+                Ok(())
+            }
+            Err(error) => self.refuse(error),
+        }
     }
 
     /// Counts a message among the request bodies of the server until the last call in it has ended.
@@ -318,29 +349,34 @@ impl Session {
         if text.len() <= UNCOUNTED_BYTES {
             return Ok(text);
         }
-        let bodies = self.state.bodies(self.envelope.is_peer);
+        let bodies = self.state.bodies(self.context.is_peer);
         let reservation = bodies.reserve(text.len()).ok_or_else(|| bodies.no_room())?;
         let counted = reservation.attach_to(text);
-        if self.envelope.is_peer { Ok(counted) } else { self.state.count_body(counted) }
+        if self.context.is_peer { Ok(counted) } else { self.state.count_body(counted) }
     }
 
     /// Handles a request that is not part of a batch. Only such a one can open or continue a stream of the caller.
-    fn start_alone(&mut self, body: &Bytes, item: BatchItem<'_>, mut full: Option<RpcError>) -> Result<(), Disconnect> {
+    fn start_alone(
+        &mut self,
+        body: &Bytes,
+        item: BatchItem<'_>,
+        mut refusal: Option<RpcError>,
+    ) -> Result<(), Disconnect> {
         match &item {
             BatchItem::Parsed(request) if Inputs::is_continued_by(request) => {
-                return match self.inputs.receive(&self.state, body, request, full) {
+                return match self.inputs.receive(&self.state, body, request, refusal) {
                     Ok(is_open) => self.confirm(request, is_open),
                     Err(error) => self.refuse(error.into()),
                 };
             }
             BatchItem::Parsed(request) => match self.inputs.open(&self.state, request) {
-                Ok(input) => self.envelope.input = input,
-                Err(error) => full = Some(error),
+                Ok(input) => self.context.input = input,
+                Err(error) => refusal = Some(error),
             },
             BatchItem::Unparsed(_) => {}
         }
-        let started = self.start(body, item, full.as_ref());
-        self.envelope.input = None;
+        let started = self.start(body, item, refusal.as_ref());
+        self.context.input = None;
         started
     }
 
@@ -351,7 +387,7 @@ impl Session {
     }
 
     /// Starts a call. Most calls end at once.
-    fn start(&mut self, body: &Bytes, item: BatchItem<'_>, full: Option<&RpcError>) -> Result<(), Disconnect> {
+    fn start(&mut self, body: &Bytes, item: BatchItem<'_>, refusal: Option<&RpcError>) -> Result<(), Disconnect> {
         if let BatchItem::Parsed(request) = &item
             && request.method == CANCEL
         {
@@ -362,7 +398,7 @@ impl Session {
             };
             return self.confirm(request, is_open);
         }
-        match start(&self.state, body, item, &self.envelope, true, full) {
+        match start(&self.state, body, item, &self.context, StreamReplies::Accepted, refusal) {
             Err(error) => self.refuse(error),
             Ok(mut call) => match (&mut call).now_or_never() {
                 Some(reply) => self.reply(reply),
@@ -374,21 +410,24 @@ impl Session {
         }
     }
 
+    /// Sends the reply to a call, or adds it to those for a stub. A reply that is a stream becomes a subscription.
     fn reply(&mut self, mut reply: Reply) -> Result<(), Disconnect> {
         self.reply_bytes += reply.result.as_ref().map_or(0, Bytes::len);
         // A notification gets no reply, so its caller could not know the subscription.
-        if let (Some(slot), Ok(_), Some(_)) = (&reply.stream, &reply.result, &reply.id)
+        if let Some(slot) = &reply.stream
+            && reply.result.is_ok()
+            && reply.id.is_some()
             && let Some(items) = slot.take()
         {
             reply.result = self.subscriptions.open(reply.method, items).map(|id| id.to_string().into());
         }
-        let Some(ready) = &mut self.ready else {
+        let Some(stub_replies) = &mut self.stub_replies else {
             let mut replies = ReplyWriter::for_single(&self.state);
             replies.write(reply);
             return self.send(replies);
         };
-        ready.write(reply);
+        stub_replies.write(reply);
         // The stub can read them while the next ones are made.
-        if ready.unread_bytes() >= FLUSH_BYTES { self.send_replies_to_stub() } else { Ok(()) }
+        if stub_replies.unread_bytes() >= FLUSH_BYTES { self.send_replies_to_stub() } else { Ok(()) }
     }
 }

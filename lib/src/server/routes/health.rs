@@ -74,6 +74,7 @@ pub(super) struct Readiness {
 }
 
 impl Readiness {
+    /// Whether the server has this service. The empty name stands for the whole server.
     fn knows(&self, service: &String) -> bool {
         service.is_empty() || self.services.contains(service)
     }
@@ -93,17 +94,20 @@ impl Health for Readiness {
     }
 
     async fn list(&self, _: HealthListRequest) -> RpcResult<HealthListResponse> {
-        let (status, names) = (status(&self.checks), self.services.iter().cloned().chain([String::new()]));
+        let status = status(&self.checks);
+        let names = self.services.iter().cloned().chain([String::new()]);
         Ok(HealthListResponse { statuses: names.map(|name| (name, HealthCheckResponse { status })).collect() })
     }
 
     async fn watch(&self, request: HealthCheckRequest) -> RpcResult<RpcStream<HealthCheckResponse>> {
-        let (is_known, checks) = (self.knows(&request.service), Arc::clone(&self.checks));
+        let is_known = self.knows(&request.service);
+        let checks = Arc::clone(&self.checks);
         Ok(generate(async move |items| {
             let mut last = None;
             loop {
                 let status = if is_known { status(&checks) } else { ServingStatus::ServiceUnknown };
-                if last.replace(status) != Some(status) {
+                if last != Some(status) {
+                    last = Some(status);
                     items.send(HealthCheckResponse { status }).await?;
                 }
                 tokio::time::sleep(WATCH_INTERVAL).await;

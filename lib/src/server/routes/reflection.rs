@@ -118,7 +118,7 @@ struct ErrorResponse {
 
 /// The descriptors of a server.
 pub(super) struct Files {
-    /// Each file, and then the one that it imports.
+    /// For each file, its encoding and then those of the files that it imports.
     encoded: Vec<Vec<Base64>>,
     /// The places of the files by their paths, and by the full names of what they declare.
     by_path: HashMap<String, usize>,
@@ -132,17 +132,23 @@ impl Files {
             Self { encoded: Vec::new(), by_path: HashMap::new(), by_symbol: HashMap::new(), services: Vec::new() };
         files.add(&descriptors::struct_file());
         files.add(&descriptors::error_info_file());
-        packages.for_each(|package| files.add(&descriptors::file(package)));
+        for package in packages {
+            files.add(&descriptors::file(package));
+        }
         files
     }
 
+    /// Adds a file. The files that it imports must have been added before.
     fn add(&mut self, file: &FileDescriptorProto) {
         let place = self.encoded.len();
         let imports = file.dependency.iter().map(|path| self.encoded[self.by_path[path]][0].clone());
         self.encoded.push([file.encode_to_vec().into()].into_iter().chain(imports).collect());
         self.by_path.insert(file.name().to_owned(), place);
         let full = |name: &str| format!("{}.{name}", file.package());
-        let services = file.service.iter().flat_map(|it| scoped(it.name(), it.method.iter().map(|it| it.name())));
+        let services = file.service.iter().flat_map(|service| {
+            let methods = service.method.iter().map(|method| method.name());
+            scoped(service.name(), methods)
+        });
         let symbols = services.chain(type_symbols(&file.message_type, &file.enum_type));
         self.by_symbol.extend(symbols.map(|name| (full(&name), place)));
         self.services.extend(file.service.iter().map(|service| full(service.name())));
@@ -155,19 +161,21 @@ impl Files {
 
     fn answer(&self, request: ServerReflectionRequest) -> ServerReflectionResponse {
         let mut response = ServerReflectionResponse { valid_host: request.host.clone(), ..Default::default() };
-        if let Err((error_code, error_message)) = self.fill(&request, &mut response) {
-            response.error_response = Some(ErrorResponse { error_code, error_message });
+        if let Err(error) = self.fill(&request, &mut response) {
+            response.error_response = Some(error);
         }
         ServerReflectionResponse { original_request: Some(request), ..response }
     }
 
+    /// Sets the field of `response` that answers `request`.
     fn fill(
         &self,
         request: &ServerReflectionRequest,
         response: &mut ServerReflectionResponse,
-    ) -> Result<(), (i32, String)> {
+    ) -> Result<(), ErrorResponse> {
+        let error = |error_code, error_message| ErrorResponse { error_code, error_message };
         let find = |places: &HashMap<String, usize>, name: &str| {
-            let place = places.get(name).ok_or_else(|| (NOT_FOUND, format!("there is no `{}`", Excerpt(name))))?;
+            let place = places.get(name).ok_or_else(|| error(NOT_FOUND, format!("there is no `{}`", Excerpt(name))))?;
             Ok(FileDescriptorResponse { file_descriptor_proto: self.encoded[*place].clone() })
         };
         if let Some(path) = &request.file_by_filename {
@@ -179,12 +187,12 @@ impl Files {
             let none = ExtensionNumberResponse { base_type_name: name.clone(), extension_number: Vec::new() };
             response.all_extension_numbers_response = Some(none);
         } else if request.file_containing_extension.is_some() {
-            return Err((NOT_FOUND, "the messages of this server have no extensions".to_owned()));
+            return Err(error(NOT_FOUND, "the messages of this server have no extensions".to_owned()));
         } else if request.list_services.is_some() {
             let service = self.services().into_iter().map(|name| ServiceResponse { name }).collect();
             response.list_services_response = Some(ListServiceResponse { service });
         } else {
-            return Err((INVALID_ARGUMENT, "the request asks for nothing".to_owned()));
+            return Err(error(INVALID_ARGUMENT, "the request asks for nothing".to_owned()));
         }
         Ok(())
     }
@@ -202,13 +210,15 @@ fn type_symbols(messages: &[DescriptorProto], enums: &[EnumDescriptorProto]) -> 
     let mut symbols = Vec::new();
     for message in messages {
         let nested = type_symbols(&message.nested_type, &message.enum_type);
-        let members = message.field.iter().map(|it| it.name()).chain(message.oneof_decl.iter().map(|it| it.name()));
-        symbols.extend(scoped(message.name(), members.chain(nested.iter().map(String::as_str))));
+        let fields = message.field.iter().map(|field| field.name());
+        let oneofs = message.oneof_decl.iter().map(|oneof| oneof.name());
+        let members = fields.chain(oneofs).chain(nested.iter().map(String::as_str));
+        symbols.extend(scoped(message.name(), members));
     }
-    for it in enums {
+    for enumeration in enums {
         // Protobuf puts the values beside their enum, and some tools look for them inside it.
-        let values = it.value.iter().map(|value| value.name());
-        symbols.extend(scoped(it.name(), values.clone()).chain(values.map(str::to_owned)));
+        let values = enumeration.value.iter().map(|value| value.name());
+        symbols.extend(scoped(enumeration.name(), values.clone()).chain(values.map(str::to_owned)));
     }
     symbols
 }

@@ -44,13 +44,13 @@ impl BusyCalls {
         polled
     }
 
-    /// Whether a recent call was busy, so that the next one needs a task of its own.
-    pub(in crate::server) fn is_apart(&self) -> bool {
+    /// Takes one of the tasks that a busy call has granted to those after it. Returns `false` if none is left.
+    pub(in crate::server) fn claim_own_task(&self) -> bool {
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 
     /// Moves a call to a task of its own.
-    pub(in crate::server) fn place(self: &Arc<Self>, mut call: ServerCall) -> ServerCall {
+    pub(in crate::server) fn spawn(self: &Arc<Self>, mut call: ServerCall) -> ServerCall {
         let busy = Arc::clone(self);
         let mut task = Task(tokio::spawn(std::future::poll_fn(move |context| busy.poll(&mut call, context))));
         let ended = async move { task.end().await };
@@ -62,6 +62,7 @@ impl BusyCalls {
 struct Task(JoinHandle<RpcResult<Bytes>>);
 
 impl Task {
+    /// Waits for the result. A task that ends without one may have run its call.
     async fn end(&mut self) -> RpcResult<Bytes> {
         (&mut self.0).await.unwrap_or_else(|_| Err(shutting_down().maybe_executed()))
     }

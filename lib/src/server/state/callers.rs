@@ -97,7 +97,10 @@ impl ServerState {
 
     /// Counts a body that has arrived among those of its caller, until it is dropped.
     pub(in crate::server) fn count_body(&self, body: Bytes) -> RpcResult<Bytes> {
-        let Some(quota) = self.quota.as_ref().filter(|_| body.len() > UNCOUNTED_BYTES) else { return Ok(body) };
+        let Some(quota) = &self.quota else { return Ok(body) };
+        if body.len() <= UNCOUNTED_BYTES {
+            return Ok(body);
+        }
         let reservation =
             quota.bodies.reserve(body.len()).ok_or_else(|| quota_exceeded("request bodies").not_executed())?;
         Ok(reservation.attach_to(body))
@@ -106,7 +109,7 @@ impl ServerState {
     /// Large messages on WebSockets that are still arriving. They have a budget of their own, since nothing tells which
     /// of them will ever be complete.
     pub(in crate::server) fn unfinished_messages(&self, is_peer: bool) -> &Arc<Budget> {
-        &self.shared.unfinished_messages[usize::from(is_peer)]
+        if is_peer { &self.shared.unfinished_peer_messages } else { &self.shared.unfinished_messages }
     }
 
     /// Makes room for a stream until the permit is dropped.
@@ -127,8 +130,12 @@ impl ServerState {
 }
 
 impl StreamPermit {
+    /// Takes a permit of the caller's quota, if it has one, and one of the server. `limit` and `what` are for errors.
     fn new(own: Option<&Arc<Semaphore>>, all: &Arc<Semaphore>, limit: usize, what: &str) -> RpcResult<Self> {
-        let own = own.map(|own| Arc::clone(own).try_acquire_owned().map_err(|_| quota_exceeded(what))).transpose()?;
+        let own = match own {
+            Some(own) => Some(Arc::clone(own).try_acquire_owned().map_err(|_| quota_exceeded(what))?),
+            None => None,
+        };
         let permit = Arc::clone(all).try_acquire_owned().map_err(|_| {
             RpcError::resource_exhausted(format!("{limit} {what} are open, the limit of this server: try again later"))
         })?;

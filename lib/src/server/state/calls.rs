@@ -1,4 +1,7 @@
 //! Admits calls within the limits of the server, and measures them.
+//!
+//! A runtime with a single thread may also run consensus, so nothing there may take many milliseconds. Such a server
+//! decodes large arguments on other threads.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,16 +12,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::callers::quota_exceeded;
-use super::{ServerState, shutting_down};
+use super::{ServerState, Shared, shutting_down};
 use crate::call::{Call, deadline_after};
 use crate::error::{RpcError, RpcResult};
 use crate::handler::RunningHandler;
 use crate::log::Excerpt;
-use crate::server::admission::limits::Limits;
 use crate::server::pages::metrics::MeasuredCall;
 
 /// Of this many calls that may run at the same time, one is reserved for urgent methods.
@@ -33,6 +36,12 @@ pub(in crate::server) struct ServerCall {
     measured: Option<MeasuredCall>,
     /// Where to note a success, if it would be the first of its connection.
     first_success: Option<Arc<AtomicBool>>,
+}
+
+/// Room for a call, among all and among those of its caller.
+struct CallPermits {
+    _all: OwnedSemaphorePermit,
+    _own: Option<OwnedSemaphorePermit>,
 }
 
 /// A call that does not count in the metrics.
@@ -50,7 +59,9 @@ impl Future for ServerCall {
         if let Some(measured) = self.measured.take() {
             measured.end(&result);
         }
-        if let (Some(has_succeeded), Ok(_)) = (&self.first_success, &result) {
+        if let Some(has_succeeded) = &self.first_success
+            && result.is_ok()
+        {
             has_succeeded.store(true, Ordering::Relaxed);
         }
         Poll::Ready(result)
@@ -61,17 +72,23 @@ impl ServerState {
     /// Runs a call within the limits. `call.descriptor` must be that of its method.
     pub(in crate::server) fn call(&self, call: Call) -> ServerCall {
         let measured = self.shared.metrics.as_ref().map(|metrics| metrics.begin(call.descriptor));
-        let first_success = self.has_succeeded.as_ref().filter(|it| !it.load(Ordering::Relaxed)).cloned();
+        let first_success = self.has_succeeded.as_ref().filter(|flag| !flag.load(Ordering::Relaxed)).cloned();
         ServerCall { handler: self.admit(call), measured, first_success }
     }
 
     /// Whether all layers show the caller of `call` its tool.
     #[cfg(feature = "documents")]
     pub(in crate::server) fn lists_tool(&self, mut call: Call) -> RpcResult<bool> {
-        let mut verdicts = self.shared.handler.layers.iter().map(|layer| layer.lists_tool(&mut call));
-        verdicts.find(|verdict| !matches!(verdict, Ok(true))).unwrap_or(Ok(true))
+        for layer in self.shared.handler.layers.iter() {
+            if !layer.lists_tool(&mut call)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
+    /// Starts the handler of a call, which holds the call's permits until it ends. If the call is refused, the result
+    /// is a handler that has failed already.
     fn admit(&self, mut call: Call) -> RunningHandler {
         let refuse = |error: RpcError| RunningHandler::failed(error.for_method(call.descriptor));
         if call.method.starts_with('_') || call.method.starts_with("rpc.") {
@@ -88,48 +105,66 @@ impl ServerState {
         {
             call.deadline = method.timeout_ms.and_then(|ms| deadline_after(Duration::from_millis(ms)));
         }
-        let Limits { concurrent_calls, concurrent_peer_calls, .. } = self.shared.limits;
-        let (calls, limit, reserved) = if self.is_for_peers(&call.method) {
-            (&self.shared.peer_calls, concurrent_peer_calls, 0)
-        } else if call.descriptor.is_some_and(|method| method.urgent) {
-            (&self.shared.calls, concurrent_calls, 0)
-        } else {
-            (&self.shared.calls, concurrent_calls, concurrent_calls / CALLS_PER_URGENT)
-        };
-        // Peers have their own limits.
-        let quota = self.quota.as_ref().filter(|_| !Arc::ptr_eq(calls, &self.shared.peer_calls));
-        let own = match quota.map(|quota| Arc::clone(&quota.calls).try_acquire_owned()) {
-            Some(Err(_)) if !self.is_shutting_down() => return refuse(quota_exceeded("calls").not_executed()),
-            own => own.and_then(Result::ok),
-        };
-        let has_room = calls.available_permits() > reserved;
-        let permit = has_room.then(|| Arc::clone(calls).try_acquire_owned().ok()).flatten();
-        match permit {
-            Some(permit) if blocks_runtime(&call) => self.begin_on_other_thread(call, (permit, own)),
-            Some(permit) => self.shared.handler.run(call, (permit, own)),
-            // The shutdown itself takes all permits.
-            None if self.is_shutting_down() => refuse(shutting_down()),
-            None => refuse(RpcError::resource_exhausted(format!(
-                "{} calls are under way, the limit of this server: try again later",
-                limit - reserved
-            ))),
+        match self.take_permits(&call) {
+            Ok(permits) if blocks_runtime(&call) => self.begin_on_other_thread(call, permits),
+            Ok(permits) => self.shared.handler.run(call, permits),
+            Err(error) => refuse(error),
         }
+    }
+
+    /// Makes room for a call within the quota of its caller's address, and then within the limit of the server.
+    fn take_permits(&self, call: &Call) -> RpcResult<CallPermits> {
+        let Shared { calls, peer_calls, limits, .. } = &*self.shared;
+        let is_for_peers = self.is_for_peers(&call.method);
+        let calls = if is_for_peers { peer_calls } else { calls };
+        let limit = if is_for_peers { limits.concurrent_peer_calls } else { limits.concurrent_calls };
+        // By default, other calls of clients leave 1,024 of the 16,384 permits to urgent methods.
+        let is_urgent = call.descriptor.is_some_and(|method| method.urgent);
+        let reserved = if is_for_peers || is_urgent { 0 } else { limit / CALLS_PER_URGENT };
+
+        let mut own = None;
+        // Peers have their own limits, so no quota applies to them.
+        if !is_for_peers && let Some(quota) = &self.quota {
+            own = Arc::clone(&quota.calls).try_acquire_owned().ok();
+            if own.is_none() && !self.is_shutting_down() {
+                return Err(quota_exceeded("calls").not_executed());
+            }
+        }
+        if calls.available_permits() > reserved
+            && let Ok(permit) = Arc::clone(calls).try_acquire_owned()
+        {
+            return Ok(CallPermits { _all: permit, _own: own });
+        }
+        // The shutdown itself takes all permits.
+        if self.is_shutting_down() {
+            return Err(shutting_down());
+        }
+        Err(RpcError::resource_exhausted(format!(
+            "{} calls are under way, the limit of this server: try again later",
+            limit - reserved
+        )))
     }
 
     /// Polls a handler on another thread until it waits for the first time. By then it has decoded and checked its
     /// arguments, and so have the layers around it.
     #[cold]
-    fn begin_on_other_thread(&self, call: Call, guard: impl Send + Sync + 'static) -> RunningHandler {
-        let (state, method) = (self.clone(), call.descriptor);
+    fn begin_on_other_thread(&self, call: Call, permits: CallPermits) -> RunningHandler {
+        let state = self.clone();
+        let method = call.descriptor;
         RunningHandler::plain(async move {
             // Peers do not wait behind clients.
-            let threads = &state.shared.decoding_threads[usize::from(state.is_for_peers(&call.method))];
+            let threads = if state.is_for_peers(&call.method) {
+                &state.shared.peer_decoding_threads
+            } else {
+                &state.shared.decoding_threads
+            };
             // If the deadline passes first, the handler refuses to begin.
             let permit = timeout(call.time_left().unwrap_or(Duration::MAX), Arc::clone(threads).acquire_owned()).await;
             let begun = spawn_blocking(move || {
                 let _permit = permit;
-                let mut handler = state.shared.handler.run(call, guard);
-                ((&mut handler).now_or_never(), handler)
+                let mut handler = state.shared.handler.run(call, permits);
+                let result = (&mut handler).now_or_never();
+                (result, handler)
             });
             match begun.await {
                 Ok((Some(result), _)) => result,

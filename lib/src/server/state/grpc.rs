@@ -19,7 +19,9 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) struct Shared {
     routes: Routes,
+    /// The memory of the open requests of HTTP/2.
     requests: Arc<Budget>,
+    /// Allows one search for a connection to close in each [`SEARCH_INTERVAL`].
     searches: LogThrottle,
 }
 
@@ -49,7 +51,12 @@ impl ServerState {
         self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> RpcResult<T> {
-        let permit = Arc::clone(&self.shared.decoding_threads[0]).acquire_owned().await;
-        spawn_blocking(move || (work(), drop(permit)).0).await.map_err(|_| shutting_down())
+        let permit = Arc::clone(&self.shared.decoding_threads).acquire_owned().await;
+        let computed = spawn_blocking(move || {
+            // The thread holds the permit, because the work goes on even if its caller leaves.
+            let _permit = permit;
+            work()
+        });
+        computed.await.map_err(|_| shutting_down())
     }
 }

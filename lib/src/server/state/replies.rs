@@ -25,6 +25,7 @@ pub(in crate::server) fn reply_too_large(limit: usize) -> RpcError {
 impl ServerState {
     /// Notes that a large reply was made.
     pub(in crate::server) fn on_large_reply(&self) {
+        // One is added because 0 stands for no large reply.
         self.shared.large_reply_ms.store(self.now_ms() + 1, Ordering::Relaxed);
     }
 
@@ -34,6 +35,7 @@ impl ServerState {
         last > 0 && u128::from(self.now_ms().saturating_sub(last)) < LARGE_REPLY_MEMORY.as_millis()
     }
 
+    /// The milliseconds since the server started. The upper bound leaves room to add to them.
     fn now_ms(&self) -> u64 {
         u64::try_from(self.shared.since.elapsed().as_millis()).unwrap_or(u64::MAX >> 1)
     }
@@ -52,13 +54,15 @@ impl ServerState {
         if bytes > *reply_bytes {
             return Err(reply_too_large(*reply_bytes));
         }
-        self.unread_replies().reserve(bytes).ok_or_else(|| {
-            self.shared.connections.close_most_stalled();
-            let message = format!(
-                "callers have not read {unread_reply_bytes} bytes of replies, the limit of this server: try again later"
-            );
-            RpcError::resource_exhausted(message).maybe_executed()
-        })
+        if let Some(reservation) = self.unread_replies().reserve(bytes) {
+            return Ok(reservation);
+        }
+        // This reply is lost, but later ones may find room.
+        self.shared.connections.close_most_stalled();
+        let message = format!(
+            "callers have not read {unread_reply_bytes} bytes of replies, the limit of this server: try again later"
+        );
+        Err(RpcError::resource_exhausted(message).maybe_executed())
     }
 
     /// Whether there is room for one more reply, which may then exceed it. If not, begins to make some.
@@ -75,6 +79,7 @@ impl ServerState {
         self.unread_replies().reserve_unchecked(bytes)
     }
 
+    /// The budget for this caller's replies: the share of its address, which is a part of the server's, or all of that.
     fn unread_replies(&self) -> &Arc<Budget> {
         self.quota.as_ref().map_or(&self.shared.unread_replies, |quota| &quota.unread_replies)
     }

@@ -61,10 +61,11 @@ pub(in crate::server) struct ReplyWriter {
     unread: Arc<Unread>,
     /// Whether the next reply needs a comma before it.
     has_any: bool,
+    /// How many results have been written, and their size together.
     results: usize,
     results_bytes: usize,
     /// The error of all further calls, once there is no room for their replies.
-    full: Option<RpcError>,
+    refusal: Option<RpcError>,
 }
 
 /// The bytes of chunks that the caller has not read yet.
@@ -107,7 +108,7 @@ impl ReplyWriter {
             has_any: false,
             results: 0,
             results_bytes: 0,
-            full: None,
+            refusal: None,
         }
     }
 
@@ -124,13 +125,13 @@ impl ReplyWriter {
     }
 
     /// The error of further calls if there is no room for their replies.
-    pub(in crate::server) fn full(&self) -> Option<&RpcError> {
-        self.full.as_ref()
+    pub(in crate::server) fn refusal(&self) -> Option<&RpcError> {
+        self.refusal.as_ref()
     }
 
     /// Makes all further calls fail with this error.
     pub(super) fn refuse_all(&mut self, error: RpcError) {
-        self.full = Some(error);
+        self.refusal = Some(error);
     }
 
     /// The bytes that the caller has not read yet.
@@ -179,6 +180,7 @@ impl ReplyWriter {
         if result.len() < RESULT_CHUNK_BYTES {
             self.out.extend_from_slice(&result);
         } else {
+            // `admit` has flushed `out`, so nearly all of the reservation is for the result.
             let reservation = self.reservation.take();
             let out = std::mem::take(&mut self.out).into();
             self.push(out, None);
@@ -203,6 +205,7 @@ impl ReplyWriter {
                 self.keep(self.state.reserve_reply_unchecked(missing));
             }
         } else {
+            // It was written to learn its size. It is written again if there is room, or else the refusal is.
             self.out.truncate(begin);
             let sent = match self.admit(bytes) {
                 Ok(()) => error,
@@ -218,13 +221,13 @@ impl ReplyWriter {
         }
     }
 
-    /// Makes room for a result of this size.
+    /// Makes room for a result of this size. If there is none, all further calls are refused with the same error.
     fn admit(&mut self, bytes: usize) -> RpcResult<()> {
         let limit = self.state.limits().reply_bytes;
         // Small results are always sent: the call may have changed something, and its caller must learn that.
         if bytes > UNCOUNTED_BYTES && self.results_bytes.saturating_add(bytes) > limit {
             let error = reply_too_large(limit);
-            self.full = Some(error.clone());
+            self.refusal = Some(error.clone());
             return Err(error);
         }
         if bytes >= RESULT_CHUNK_BYTES {
@@ -233,10 +236,13 @@ impl ReplyWriter {
         }
         let missing = self.unreserved(bytes);
         if missing > 0 {
-            let reservation = self.state.reserve_reply(missing.max(RESERVED_BYTES)).inspect_err(|error| {
-                self.full = Some(error.clone());
-            })?;
-            self.keep(reservation);
+            match self.state.reserve_reply(missing.max(RESERVED_BYTES)) {
+                Ok(reservation) => self.keep(reservation),
+                Err(error) => {
+                    self.refusal = Some(error.clone());
+                    return Err(error);
+                }
+            }
         }
         Ok(())
     }
@@ -248,6 +254,7 @@ impl ReplyWriter {
         if bytes <= UNCOUNTED_BYTES { 0 } else { bytes.saturating_sub(reserved) }
     }
 
+    /// Adds to the reservation for `out`.
     fn keep(&mut self, more: Reservation) {
         match &mut self.reservation {
             Some(reservation) => reservation.merge(more),
@@ -258,11 +265,13 @@ impl ReplyWriter {
     /// Turns what has been written into a chunk.
     fn flush(&mut self) {
         if !self.out.is_empty() {
-            let (out, reservation) = (std::mem::take(&mut self.out), self.reservation.take());
+            let out = std::mem::take(&mut self.out);
+            let reservation = self.reservation.take();
             self.push(out.into(), reservation);
         }
     }
 
+    /// Adds a chunk, which holds `reservation` until the caller has read it.
     fn push(&mut self, bytes: Bytes, reservation: Option<Reservation>) {
         self.unread.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
         let chunk = Chunk { bytes, unread: Arc::clone(&self.unread), _reservation: reservation };
@@ -322,8 +331,9 @@ impl ReplyWriter {
 
     /// Writes a comma before every reply but the first.
     fn write_separator(&mut self) {
-        if std::mem::replace(&mut self.has_any, true) {
+        if self.has_any {
             self.out.push(b',');
         }
+        self.has_any = true;
     }
 }

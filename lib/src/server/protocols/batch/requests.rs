@@ -36,7 +36,7 @@ const SINGLE_PASS_CALLS_MAX: usize = 1_024;
 
 /// What the HTTP request says about all calls in it.
 #[derive(Clone)]
-pub(in crate::server) struct Envelope {
+pub(in crate::server) struct RequestContext {
     pub(in crate::server) headers: Arc<HeaderMap>,
     pub(in crate::server) extensions: Arc<Extensions>,
     pub(in crate::server) deadline: Option<Instant>,
@@ -104,8 +104,10 @@ impl BatchItem<'_> {
 /// Reads the elements of a batch.
 pub(in crate::server) fn items(text: &str, max_calls: usize) -> Result<BatchItems<'_>, ErrorObject> {
     let single_pass_max = max_calls.min(SINGLE_PASS_CALLS_MAX);
-    let parsed = jsonrpc::stub_requests(text, single_pass_max);
-    let items = match parsed.or_else(|| elements(text, single_pass_max).ok().flatten()) {
+    // The batches of stubs need no parser. Any other gets one pass of the parser, which fails if it is long or invalid.
+    let parsed =
+        jsonrpc::stub_requests(text, single_pass_max).or_else(|| elements(text, single_pass_max).ok().flatten());
+    let items = match parsed {
         Some(requests) => BatchItems::Parsed(requests.into_iter()),
         None => BatchItems::Unparsed(texts(text, max_calls)?.into_iter()),
     };
@@ -181,28 +183,44 @@ pub(in crate::server) struct RunningCall {
     busy: Option<Arc<BusyCalls>>,
 }
 
+impl RunningCall {
+    /// A call that the server answers itself, without the layers and the handler of a method.
+    fn by_server(id: Option<RequestId>, method: Option<&'static MethodDescriptor>, handler: RunningHandler) -> Self {
+        Self { id, method, call: handler.into(), stream: None, busy: None }
+    }
+}
+
 impl Future for RunningCall {
     type Output = Reply;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
+    fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Reply> {
         let Self { call, busy, .. } = &mut *self;
         let result = ready!(match busy {
-            Some(busy) => busy.poll(call, context),
-            None => call.poll_unpin(context),
+            Some(busy) => busy.poll(call, task),
+            None => call.poll_unpin(task),
         });
         Poll::Ready(Reply { id: self.id.take(), method: self.method, result, stream: self.stream.take() })
     }
 }
 
-/// Starts the call that a request asks for. Its reply can be a stream if `accepts_streams` is set. If `full` is set,
-/// there is no room for its reply, and the call fails with that error instead.
+/// Whether the reply to a request may be a stream.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::server) enum StreamReplies {
+    /// It becomes a subscription on a WebSocket.
+    Accepted,
+    /// The response has room for a single result only.
+    Refused,
+}
+
+/// Starts the call that a request asks for. If `refusal` is set, there is no room for its reply, and the call fails
+/// with that error instead. Fails if the request is not valid JSON-RPC.
 pub(in crate::server) fn start(
     state: &ServerState,
     body: &Bytes,
     item: BatchItem<'_>,
-    envelope: &Envelope,
-    accepts_streams: bool,
-    full: Option<&RpcError>,
+    context: &RequestContext,
+    streams: StreamReplies,
+    refusal: Option<&RpcError>,
 ) -> Result<RunningCall, ErrorObject> {
     let request = match item {
         BatchItem::Parsed(request) => request,
@@ -211,10 +229,8 @@ pub(in crate::server) fn start(
     validate(&request, state.limits().id_bytes)?;
     let id = RequestId::from_request(&request);
     let method = state.method(&request.method);
-    let refuse = |id, error| {
-        Ok(RunningCall { id, method, call: RunningHandler::failed(error).into(), stream: None, busy: None })
-    };
-    if let Some(error) = full {
+    let refuse = |id, error| Ok(RunningCall::by_server(id, method, RunningHandler::failed(error)));
+    if let Some(error) = refusal {
         return refuse(id, error.clone().not_executed().for_method(method));
     }
     if request.method == DISCOVER && cfg!(feature = "documents") {
@@ -223,15 +239,9 @@ pub(in crate::server) fn start(
             let document = state.documents().at("_schema/openrpc.json").await;
             document.map(|document| document.text).ok_or_else(|| RpcError::internal("there is no document"))
         };
-        return Ok(RunningCall {
-            id,
-            method,
-            call: RunningHandler::plain(discovered).into(),
-            stream: None,
-            busy: None,
-        });
+        return Ok(RunningCall::by_server(id, method, RunningHandler::plain(discovered)));
     }
-    if envelope.is_peer && !state.is_for_peers(&request.method) {
+    if context.is_peer && !state.is_for_peers(&request.method) {
         let message = "a request of a peer may only call methods that are reserved for peers";
         return refuse(id, RpcError::new(Code::PermissionDenied, message).not_executed());
     }
@@ -246,25 +256,26 @@ pub(in crate::server) fn start(
         Arguments::Null if state.accepts_null(method) => Bytes::from_static(b"null"),
         Arguments::Null | Arguments::Missing => Bytes::from_static(b"{}"),
     };
-    let mut call = new_call(request, arguments, envelope, method);
-    let stream = (accepts_streams && method.is_some_and(MethodDescriptor::is_stream)).then(StreamSlot::default);
+    let mut call = new_call(request, arguments, context, method);
+    let needs_slot = streams == StreamReplies::Accepted && method.is_some_and(MethodDescriptor::is_stream);
+    let stream = needs_slot.then(StreamSlot::default);
     call.stream = stream.clone();
     let call = if is_positional && !call.sends_stream() { state.call_with_positional(call) } else { state.call(call) };
-    let call = match &envelope.busy {
-        // Many large replies at once would take more memory than a batch may.
-        Some(busy) if busy.is_apart() && !state.expects_large_replies() => busy.place(call),
+    let call = match &context.busy {
+        // Calls with large replies stay on the shared task: many at once would take more memory than a batch may.
+        Some(busy) if busy.claim_own_task() && !state.expects_large_replies() => busy.spawn(call),
         Some(_) | None => call,
     };
-    Ok(RunningCall { id, method, call, stream, busy: envelope.busy.clone() })
+    Ok(RunningCall { id, method, call, stream, busy: context.busy.clone() })
 }
 
 fn new_call(
     request: Request<'_>,
     arguments: Bytes,
-    envelope: &Envelope,
+    context: &RequestContext,
     method: Option<&'static MethodDescriptor>,
 ) -> Call {
-    let own_deadline = request.timeout_ms.and_then(|ms| envelope.arrived.checked_add(Duration::from_millis(ms)));
+    let own_deadline = request.timeout_ms.and_then(|ms| context.arrived.checked_add(Duration::from_millis(ms)));
     let mut call = Call {
         method: match method {
             Some(known) if known.name == request.method => Cow::Borrowed(known.name),
@@ -272,13 +283,13 @@ fn new_call(
         },
         descriptor: method,
         arguments,
-        deadline: earlier(envelope.deadline, own_deadline),
-        headers: Arc::clone(&envelope.headers),
-        extensions: Arc::clone(&envelope.extensions),
-        reply_headers: envelope.reply_headers.clone(),
-        shares_headers: envelope.shares_headers,
+        deadline: earlier(context.deadline, own_deadline),
+        headers: Arc::clone(&context.headers),
+        extensions: Arc::clone(&context.extensions),
+        reply_headers: context.reply_headers.clone(),
+        shares_headers: context.shares_headers,
         stream: None,
-        input: envelope.input.clone(),
+        input: context.input.clone(),
     };
     if let Some(trace) = request.traceparent.and_then(|trace| HeaderValue::from_str(&trace).ok()) {
         call.set_header(TRACEPARENT.clone(), trace);
@@ -302,6 +313,7 @@ fn validate(request: &Request<'_>, max_id_bytes: usize) -> Result<(), ErrorObjec
     if id.len() > max_id_bytes {
         return Err(invalid(&format!("`id` must have at most {max_id_bytes} bytes")));
     }
+    // The id is valid JSON, so its first byte tells its type.
     match id.as_bytes()[0] {
         b'"' | b'0'..=b'9' | b'-' | b'n' => Ok(()),
         _ => Err(invalid("`id` must be a string, a number or null")),

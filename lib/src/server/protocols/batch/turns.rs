@@ -49,7 +49,7 @@ impl Turns {
     }
 
     /// Lets other long batches work while this one waits for something.
-    pub(in crate::server) fn pause(&mut self) {
+    pub(in crate::server) fn release_permit(&mut self) {
         self.permit = None;
     }
 
@@ -62,13 +62,15 @@ impl Turns {
         let worked = std::mem::take(&mut self.turn_work);
         self.earlier_work += worked;
         let requests = self.state.requests();
-        let others_ask = std::mem::replace(&mut self.requests, requests) != requests;
+        let others_ask = requests != self.requests;
+        self.requests = requests;
         let is_long = self.earlier_work >= LONG_WORK_BYTES || self.state.expects_large_replies();
         if is_long && others_ask {
             // The pause needs a permit too. Otherwise other long batches would fill it with their work.
             if self.permit.is_none() {
                 self.permit = self.state.long_batch_permit().await;
             }
+            // 1 ms after a usual turn of 256 KiB, and 16 ms after a reply of 4 MiB.
             tokio::time::sleep(Duration::from_millis((worked / LONG_WORK_BYTES_PER_MS) as u64)).await;
         }
         self.permit = None;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use bytes::Bytes;
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use http::{HeaderValue, Response, header};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Collected};
 
 use super::wire::{Protocol, Wire};
 use crate::error::{Code, RpcError, RpcResult};
@@ -29,18 +29,21 @@ pub(super) async fn request(
     is_compressed: bool,
     mut message: Bytes,
 ) -> RpcResult<Bytes> {
-    // gRPC blames its own machinery for damage. Without envelopes, that code would be a server error of HTTP.
+    // gRPC reports a damaged message as `internal`. In Connect without envelopes, that code would become the HTTP
+    // status 500, although the mistake is the caller's.
     let damaged = if protocol == Protocol::Connect { Code::InvalidArgument } else { Code::Internal };
     if is_compressed {
         message = Box::pin(expand(state, message, INLINE_GZIP_BYTES, damaged, frame::decompress)).await?;
     }
     let method = Arc::clone(method);
     expand(state, message, LARGE_ARGUMENTS_BYTES, damaged, move |message, max_bytes| {
-        let (at, mut binary) = (method.mapped.request, Vec::new());
+        let message_type = method.mapped.request;
+        // Protobuf's JSON differs from the method's own, so it takes the way through the binary form.
+        let mut binary = Vec::new();
         if is_json && !message.is_empty() {
-            method.proto_json().to_binary(at, message, Role::Request, &mut binary)?;
+            method.proto_json().to_binary(message_type, message, Role::Request, &mut binary)?;
         }
-        method.codec().to_json(at, if is_json { &binary } else { message }, Role::Request, max_bytes)
+        method.codec().to_json(message_type, if is_json { &binary } else { message }, Role::Request, max_bytes)
     })
     .await
 }
@@ -60,17 +63,19 @@ async fn expand(
     convert: impl Fn(&[u8], usize) -> Result<Vec<u8>, Mistake> + Send + 'static,
 ) -> RpcResult<Bytes> {
     let limit = state.limits().body_bytes;
-    let converted = match (input.len() < inline_bytes).then(|| convert(&input, limit.min(inline_bytes))) {
-        Some(Err(Mistake::TooLarge)) | None => {
-            let state = state.clone();
-            // The result is counted before the next such work can begin.
-            return Box::pin(state.clone().compute(move || counted(&state, damaged, convert(&input, limit)))).await?;
+    if input.len() < inline_bytes {
+        let converted = convert(&input, limit.min(inline_bytes));
+        // A result that is too large for this thread may still be within the limit.
+        if !matches!(converted, Err(Mistake::TooLarge)) {
+            return counted(state, damaged, converted);
         }
-        Some(converted) => converted,
-    };
-    counted(state, damaged, converted)
+    }
+    let state = state.clone();
+    // The result is counted before the next such work can begin.
+    Box::pin(state.clone().compute(move || counted(&state, damaged, convert(&input, limit)))).await?
 }
 
+/// Counts the result of a conversion among the request bodies, or turns its mistake into an error.
 fn counted(state: &ServerState, damaged: Code, converted: Result<Vec<u8>, Mistake>) -> RpcResult<Bytes> {
     let converted = converted.map_err(|mistake| match mistake {
         Mistake::TooLarge => RpcError::resource_exhausted(format!(
@@ -85,30 +90,38 @@ fn counted(state: &ServerState, damaged: Code, converted: Result<Vec<u8>, Mistak
     if converted.len() <= UNCOUNTED_BYTES {
         return Ok(converted.into());
     }
-    let bodies = state.bodies(false);
-    state.count_body(bodies.reserve(converted.len()).ok_or_else(|| bodies.no_room())?.attach_to(converted.into()))
+    let bodies = state.client_bodies();
+    let reservation = bodies.reserve(converted.len()).ok_or_else(|| bodies.no_room())?;
+    state.count_body(reservation.attach_to(converted.into()))
 }
 
 /// Compresses a response of known size for a caller that accepts gzip, if it is one message.
 pub(in crate::server) async fn compress_reply(state: &ServerState, response: Response<Body>) -> Response<Body> {
-    let is_message = |it: &HeaderValue| {
-        it == "application/json" || it == "application/proto" || it.as_bytes().starts_with(b"application/grpc-web")
+    let is_message = |content_type: &HeaderValue| {
+        content_type == "application/json"
+            || content_type == "application/proto"
+            || content_type.as_bytes().starts_with(b"application/grpc-web")
     };
     if !response.headers().get(header::CONTENT_TYPE).is_some_and(is_message) {
         return response;
     }
     let (mut head, body) = response.into_parts();
-    let Some(Ok(plain)) = body.collect().now_or_never().map(|all| all.map(|all| all.to_bytes())) else {
+    let Some(Ok(plain)) = body.collect().map_ok(Collected::to_bytes).now_or_never() else {
         return Rejection::from(RpcError::internal("a reply of known size is not complete")).into_response();
     };
-    let compressed = match plain.clone() {
-        plain if plain.len() <= INLINE_GZIP_BYTES => Ok(frame::compress(&plain)),
-        plain => state.clone().compute(move || frame::compress(&plain)).await,
+    let compressed = if plain.len() <= INLINE_GZIP_BYTES {
+        Ok(frame::compress(&plain))
+    } else {
+        let plain = plain.clone();
+        state.clone().compute(move || frame::compress(&plain)).await
     };
+    // The reply stays as it is if compressing has failed, or has gained nothing.
     let Some(compressed) = compressed.ok().filter(|compressed| compressed.len() < plain.len()) else {
         return Response::from_parts(head, plain.into());
     };
     head.headers.insert(header::CONTENT_ENCODING, frame::GZIP);
     head.headers.append(header::VARY, HeaderValue::from_static("accept-encoding"));
-    Response::from_parts(head, state.reserve_reply_unchecked(compressed.len()).attach_to(compressed.into()).into())
+    // It replaces a larger reply, so it needs no check.
+    let reservation = state.reserve_reply_unchecked(compressed.len());
+    Response::from_parts(head, reservation.attach_to(compressed.into()).into())
 }

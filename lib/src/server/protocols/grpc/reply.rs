@@ -52,15 +52,22 @@ impl Replies {
         mut call: ServerCall,
         early: Option<EarlyHeaders>,
     ) -> Response<Body> {
-        let ended = poll_fn(|task| match (call.poll_unpin(task), &early) {
-            (Poll::Pending, Some(early)) => early.poll_requested(task).map(|()| None),
-            (polled, _) => polled.map(Some),
+        // The result of the call, or `None` if its handler asks for the headers to leave before that.
+        let ended = poll_fn(|task| {
+            if let Poll::Ready(result) = call.poll_unpin(task) {
+                return Poll::Ready(Some(result));
+            }
+            match &early {
+                Some(early) => early.poll_requested(task).map(|()| None),
+                None => Poll::Pending,
+            }
         });
         let Some(result) = ended.await else {
             let early = early.expect("the handler has asked for them");
             return self.response(Body::empty()).map(|_| self.after_headers(state, source, call, early));
         };
-        drop((call, early));
+        drop(call);
+        drop(early);
         match self.encode(state, result).await {
             Ok((data, None)) => self.response(data.into()),
             Ok((data, Some(trailers))) => self.response(body([Frame::data(data), Frame::trailers(trailers)])),
@@ -76,7 +83,8 @@ impl Replies {
         call: ServerCall,
         early: EarlyHeaders,
     ) -> Body {
-        let (state, connection) = (state.clone(), source.connection.cloned());
+        let state = state.clone();
+        let connection = source.connection.cloned();
         // The headers have been queued when the body is first polled.
         let frames = async move {
             if let Some(connection) = connection {
@@ -94,7 +102,8 @@ impl Replies {
             if self.metadata.has_headers() {
                 response::add_late_headers(&mut trailers, &self.metadata);
             }
-            stream::iter(data.map(Frame::data).into_iter().chain([Frame::trailers(trailers)]).map(Ok::<_, Infallible>))
+            let frames = data.map(Frame::data).into_iter().chain([Frame::trailers(trailers)]);
+            stream::iter(frames.map(Ok::<_, Infallible>))
         };
         Body::new(StreamBody::new(frames.flatten_stream()))
     }
@@ -103,6 +112,7 @@ impl Replies {
     async fn encode(&mut self, state: &ServerState, result: RpcResult<Bytes>) -> RpcResult<(Bytes, Option<HeaderMap>)> {
         let descriptor = self.method.as_ref().map(|method| method.descriptor());
         let encoded = match result {
+            // Transcoding a large reply here would hold up the other calls of this thread.
             Ok(json) if json.len() >= LARGE_ARGUMENTS_BYTES => {
                 let replies = self.clone();
                 let encoded = Box::pin(state.clone().compute(move || replies.message(&json))).await;
@@ -131,7 +141,7 @@ impl Replies {
         if self.wire.protocol == Protocol::Connect {
             let json = status::to_connect(error, self.method.as_deref()).to_string();
             let mut response = response::json(error.http_status(), json);
-            response::add_headers(&mut response, &self.metadata, true);
+            response::add_headers_and_trailers(&mut response, &self.metadata);
             response.headers_mut().insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));
             return response;
         }
@@ -154,7 +164,11 @@ impl Replies {
     pub(super) fn response(&self, body: Body) -> Response<Body> {
         let Wire { protocol, media_type, .. } = self.wire;
         let mut response = Response::new(body);
-        response::add_headers(&mut response, &self.metadata, protocol == Protocol::Connect);
+        if protocol == Protocol::Connect {
+            response::add_headers_and_trailers(&mut response, &self.metadata);
+        } else {
+            response::add_headers(&mut response, &self.metadata);
+        }
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
         if self.compressed_bytes.is_some() {
@@ -172,9 +186,11 @@ impl Replies {
         response
     }
 
+    /// A single reply as it is sent, given the JSON that its handler has returned.
     fn message(&self, json: &[u8]) -> RpcResult<Vec<u8>> {
         let mut out = Vec::with_capacity(json.len() + envelope::HEAD_BYTES);
-        self.write_message(&mut out, json).map(|()| without_spare_room(out))
+        self.write_message(&mut out, json)?;
+        Ok(without_spare_room(out))
     }
 
     /// Appends a reply, or nothing if it fails.
@@ -197,12 +213,14 @@ impl Replies {
         Ok(())
     }
 
+    /// Appends a reply in binary Protobuf, or in Protobuf's JSON, which is made from the binary form.
     fn transcode(&self, out: &mut Vec<u8>, json: &[u8]) -> Result<(), Mistake> {
         let method = self.method.as_deref().expect("only a method has replies");
-        let (at, begin) = (method.mapped.response, out.len());
-        method.codec().to_binary(at, json, Role::Reply, out)?;
+        let message_type = method.mapped.response;
+        let begin = out.len();
+        method.codec().to_binary(message_type, json, Role::Reply, out)?;
         if self.wire.is_json {
-            let json = method.proto_json().to_json(at, &out[begin..], Role::Reply, usize::MAX)?;
+            let json = method.proto_json().to_json(message_type, &out[begin..], Role::Reply, usize::MAX)?;
             out.splice(begin.., json);
         }
         Ok(())
@@ -219,17 +237,22 @@ impl Replies {
 
 impl Framing for Replies {
     fn write_item(&mut self, out: &mut Vec<u8>, item: StreamItem) -> RpcResult<()> {
-        item.json.map_or(Ok(()), |json| self.write_message(out, &json))
+        // An item that only reports progress has no form in these protocols.
+        let Some(json) = item.json else { return Ok(()) };
+        self.write_message(out, &json)
     }
 
     /// These protocols have no empty item. HTTP/2 has pings.
     fn write_heartbeat(&self, _: &mut Vec<u8>) {}
 
+    /// gRPC ends with trailers, gRPC-Web and streams of Connect with a last envelope, and a single reply of Connect
+    /// with nothing.
     fn write_end(&mut self, out: &mut Vec<u8>, error: Option<&RpcError>) -> Option<HeaderMap> {
         if self.wire.protocol == Protocol::Connect {
             return None;
         }
-        let (method, mut trailers) = (self.method.as_deref(), self.metadata.take_trailers());
+        let method = self.method.as_deref();
+        let mut trailers = self.metadata.take_trailers();
         if self.wire.protocol == Protocol::ConnectStream {
             let mut end = json!({});
             for name in trailers.keys() {

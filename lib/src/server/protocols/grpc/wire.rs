@@ -31,6 +31,7 @@ impl Protocol {
     }
 }
 
+/// The form of a request or a response: its protocol, and the encoding of its messages.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wire {
     pub(super) protocol: Protocol,
@@ -58,14 +59,22 @@ impl Wire {
     /// `None` if the content type of the request is not known.
     pub(super) fn new(head: &Parts) -> Option<Self> {
         let known = |name: &str| MEDIA_TYPES.iter().find(|(known, _)| name.eq_ignore_ascii_case(known));
-        let (media_type, protocol) = *if head.method == Method::GET {
+        let &(media_type, protocol) = if head.method == Method::GET {
+            // A GET has no body, so its query names the encoding.
             let encoding = head.uri.query().and_then(|query| content::query_value(query, "encoding"));
-            known(&format!("application/{}", encoding.unwrap_or("json")))
+            known(&format!("application/{}", encoding.unwrap_or("json")))?
         } else {
-            let text = head.headers.get(header::CONTENT_TYPE).map_or(Ok(""), |value| value.to_str()).ok()?;
-            let as_json = || known("application/json").filter(|_| content::is_json(text));
-            known(text.split(';').next()?.trim()).or_else(as_json)
-        }?;
+            let text = match head.headers.get(header::CONTENT_TYPE) {
+                Some(value) => value.to_str().ok()?,
+                None => "",
+            };
+            match known(text.split(';').next()?.trim()) {
+                Some(found) => found,
+                // Many clients describe JSON as something else, or not at all.
+                None if content::is_json(text) => known("application/json")?,
+                None => return None,
+            }
+        };
         Some(Self { protocol, is_json: media_type.ends_with("json"), media_type })
     }
 
@@ -74,7 +83,9 @@ impl Wire {
         let wire =
             request.unwrap_or(Self { protocol: Protocol::Connect, is_json: true, media_type: "application/json" });
         let is_text = |accepted| content::media_type(accepted).starts_with("application/grpc-web-text");
-        if wire.protocol != Protocol::Web || !content::list_items(headers, &header::ACCEPT).any(is_text) {
+        // A caller of gRPC-Web may send binary and ask for base64.
+        let wants_text = wire.protocol == Protocol::Web && content::list_items(headers, &header::ACCEPT).any(is_text);
+        if !wants_text {
             return wire;
         }
         let media_type = if wire.is_json { "application/grpc-web-text+json" } else { "application/grpc-web-text" };
@@ -102,13 +113,15 @@ impl Wire {
             Protocol::ConnectStream => named(&CONNECT_ENCODING),
             Protocol::Grpc | Protocol::Web | Protocol::WebText => named(&frame::ENCODING),
         };
-        match encoding.filter(|encoding| !encoding.is_empty() && !encoding.eq_ignore_ascii_case("identity")) {
-            Some(other) if !other.eq_ignore_ascii_case("gzip") => Err(RpcError::unimplemented(format!(
-                "the compression `{}` is not supported: use `gzip`, or none",
-                Excerpt(other)
-            ))),
-            encoding => Ok(encoding.is_some()),
+        let encoding = encoding.unwrap_or_default();
+        if encoding.is_empty() || encoding.eq_ignore_ascii_case("identity") {
+            return Ok(false);
         }
+        if encoding.eq_ignore_ascii_case("gzip") {
+            return Ok(true);
+        }
+        let message = format!("the compression `{}` is not supported: use `gzip`, or none", Excerpt(encoding));
+        Err(RpcError::unimplemented(message))
     }
 
     /// Whether the caller asks for compressed envelopes. Most gRPC clients accept them whatever their users want, so

@@ -30,6 +30,7 @@ pub(super) fn translate(tool: &Tool, call: &mut Call) -> RpcResult<bool> {
     Ok(true)
 }
 
+/// Splits the arguments of a tool into the message of its method and the idempotency key.
 struct Split<'a> {
     tool: &'a Tool,
     message: Vec<u8>,
@@ -43,41 +44,50 @@ impl<'de> Visitor<'de> for Split<'_> {
     }
 
     fn visit_map<M: MapAccess<'de>>(self, mut members: M) -> Result<Self::Value, M::Error> {
-        let (Self { tool, mut message }, mut key) = (self, None);
+        let Self { tool, mut message } = self;
+        let mut key: Option<String> = None;
         let is_declared = |name: &str| tool.definition["inputSchema"]["properties"].get(name).is_some();
         while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
             if tool.takes_key && name == Tool::KEY {
-                let text = serde_json::from_str(value.get()).ok().filter(|_| key.is_none());
-                key = text.ok_or_else(|| M::Error::custom(format_args!("`{name}` must be one string")))?;
+                let not_one_string = || M::Error::custom(format_args!("`{name}` must be one string"));
+                if key.is_some() {
+                    return Err(not_one_string());
+                }
+                // Null stands for no key.
+                key = serde_json::from_str(value.get()).map_err(|_| not_one_string())?;
                 continue;
             }
-            // The method would ignore it, and a retry would run again.
+            // The method would ignore a misspelled key, and a retry would run again.
             if tool.takes_key && resembles_key(&name) && !is_declared(&name) {
                 return Err(M::Error::custom(format_args!("write `{}` instead of `{}`", Tool::KEY, Excerpt(&name))));
             }
-            if !tool.wraps_arguments {
+            if tool.wraps_arguments {
+                // The value of the only member is the whole message.
+                if name != Tool::VALUE || !message.is_empty() {
+                    let found = Excerpt(&name);
+                    return Err(M::Error::custom(format_args!("expected one `{}`, found `{found}`", Tool::VALUE)));
+                }
+            } else {
                 message.push(if message.is_empty() { b'{' } else { b',' });
                 write_json(&mut message, &name);
                 message.push(b':');
-            } else if name != Tool::VALUE || !message.is_empty() {
-                return Err(M::Error::custom(format_args!(
-                    "expected one `{}`, found `{}`",
-                    Tool::VALUE,
-                    Excerpt(&name)
-                )));
             }
             message.extend_from_slice(value.get().as_bytes());
         }
-        match (tool.wraps_arguments, message.is_empty()) {
-            (true, true) => return Err(M::Error::missing_field(Tool::VALUE)),
-            (true, false) => {}
-            (false, true) => message.extend_from_slice(b"{}"),
-            (false, false) => message.push(b'}'),
+        if tool.wraps_arguments {
+            if message.is_empty() {
+                return Err(M::Error::missing_field(Tool::VALUE));
+            }
+        } else if message.is_empty() {
+            message.extend_from_slice(b"{}");
+        } else {
+            message.push(b'}');
         }
         Ok((message, key))
     }
 }
 
+/// Whether a name looks like an attempt at `idempotency_key`, such as `idempotencyKey`.
 fn resembles_key(name: &str) -> bool {
     const STEM: &str = "idempoten";
     name.get(..STEM.len()).is_some_and(|first| first.eq_ignore_ascii_case(STEM))

@@ -25,19 +25,23 @@ pub(super) struct Reply<'a> {
 }
 
 impl Reply<'_> {
-    /// `result` is an object, and has members in the stateless revision.
+    /// The reply with this `result`, which must be an object. In the stateless revision it must not be empty, because
+    /// its members follow a comma.
     pub(super) fn result(self, result: &Value) -> Bytes {
         let result = result.to_string();
         let mut out = self.begin(result.len());
+        // `begin` has opened the object already.
         append(&mut out, [&result[1..], "}"]);
         out.into()
     }
 
+    /// The reply to a tool call whose method has returned the JSON `value`.
     pub(super) fn success(self, tool: &Tool, value: &[u8], is_replayed: bool) -> Bytes {
         let mut value = String::from_utf8_lossy(value);
         if tool.wraps_reply {
             value = [r#"{"result":"#, &value, "}"].concat().into();
         }
+        // The value is sent twice, as JSON and as text, and a quarter more is left for the escapes in the text.
         let mut out = self.begin(value.len() * 9 / 4);
         append(&mut out, [r#""structuredContent":"#, &value, r#","content":[{"type":"text","text":"#]);
         write_json(&mut out, &value);
@@ -48,7 +52,8 @@ impl Reply<'_> {
         out.into()
     }
 
-    /// It has no `structuredContent`, which clients would check against the output schema.
+    /// The reply to a tool call that has failed, with advice on repeating it. It has no `structuredContent`, which
+    /// clients would check against the output schema.
     pub(super) fn error(self, tool: &Tool, error: &RpcError, has_key: bool) -> Bytes {
         let outcome = match (tool.method.idempotency, error.executed()) {
             (Idempotency::ReadOnly, _) | (_, Executed::No) => "This call had no effect.",

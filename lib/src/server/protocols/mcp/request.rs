@@ -85,9 +85,10 @@ fn object<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer
 type Unreadable<'a> = (Option<&'a str>, Failure);
 
 impl<'a, P> Request<'a, P> {
+    /// Checks all but the parameters.
     fn check_envelope(self) -> Result<Self, Unreadable<'a>> {
         let is_id = |id: &str| id.len() <= ID_BYTES_MAX && (id.starts_with('"') || id.parse::<i128>().is_ok());
-        if !self.id.is_none_or(is_id) {
+        if self.id.is_some_and(|id| !is_id(id)) {
             let message = format!("`id` must be an integer, or a string of at most {ID_BYTES_MAX} bytes");
             return Err((None, malformed(INVALID_REQUEST, message)));
         }
@@ -105,50 +106,66 @@ impl<'a> Request<'a> {
             Ok(Object(request)) => return request.check_envelope(),
             Err(error) => error,
         };
+        // The error's code depends on what is wrong: the JSON, the request around the parameters, or else those.
         let invalid = |code, what, error| malformed(code, format!("invalid {what}: {}", brief(error)));
         serde_json::from_str::<IgnoredAny>(text).map_err(|error| (None, invalid(PARSE_ERROR, "JSON", error)))?;
         let envelope = serde_json::from_str::<Object<Request<'a, IgnoredAny>>>(text);
         let Object(envelope) = envelope.map_err(|error| (None, invalid(INVALID_REQUEST, "request", error)))?;
-        Err((envelope.check_envelope()?.id, invalid(INVALID_PARAMS, "`params`", error)))
+        let id = envelope.check_envelope()?.id;
+        Err((id, invalid(INVALID_PARAMS, "`params`", error)))
     }
 
-    /// Returns whether the request follows the stateless revision.
+    /// Checks that the revision is supported, and that the headers agree with the body. Returns whether the request
+    /// follows the stateless revision.
     pub(super) fn check_revision(&self, headers: &HeaderMap) -> Result<bool, Failure> {
         let Meta { revision: in_body, capabilities, .. } = &self.params.meta;
         if let Some(revision) = in_body {
             check_header(headers, &REVISION, revision, self.id.is_some())?;
         }
-        // The handshake has yet to agree on a revision.
-        let header = headers.get(&REVISION).filter(|_| self.method != "initialize");
-        let revision = in_body.as_deref().or_else(|| Some(header?.to_str().unwrap_or_default()));
+        let revision = match in_body {
+            Some(revision) => Some(revision.as_str()),
+            // The handshake has yet to agree on a revision, so its header is ignored.
+            None if self.method == "initialize" => None,
+            None => headers.get(&REVISION).map(|header| header.to_str().unwrap_or_default()),
+        };
         if let Some(other) = revision.filter(|revision| !REVISIONS.contains(revision)).map(Excerpt) {
             let message = format!("the protocol version `{other}` is not supported: use {}", REVISIONS.join(" or "));
             let data = json!({ "supported": REVISIONS, "requested": other.to_string() });
             let error = json!({ "code": UNSUPPORTED_REVISION, "message": message, "data": data });
             return Err(Failure::Protocol(StatusCode::BAD_REQUEST, error));
         }
-        let is_stateless =
-            self.id.is_some() && revision.map_or(self.method == "server/discover", |it| it == REVISIONS[0]);
-        if is_stateless && (in_body.is_none() || !capabilities.is_some_and(|it| it.get().starts_with('{'))) {
+        let has_stateless_revision = match revision {
+            Some(revision) => revision == REVISIONS[0],
+            // Only the stateless revision has this method.
+            None => self.method == "server/discover",
+        };
+        let is_stateless = self.id.is_some() && has_stateless_revision;
+        let has_capabilities = capabilities.is_some_and(|capabilities| capabilities.get().starts_with('{'));
+        let has_required_meta = in_body.is_some() && has_capabilities;
+        if is_stateless && !has_required_meta {
             let message = "`params._meta` needs `io.modelcontextprotocol/protocolVersion` and the object \
                            `io.modelcontextprotocol/clientCapabilities`";
             return Err(malformed(INVALID_PARAMS, message));
         }
         // A proxy may route or authorize by these, whatever the revision.
         check_header(headers, &METHOD, &self.method, is_stateless)?;
-        if let Some(name) = self.params.name.as_deref().filter(|_| self.method == "tools/call") {
+        if self.method == "tools/call"
+            && let Some(name) = &self.params.name
+        {
             check_header(headers, &NAME, name, is_stateless)?;
         }
         Ok(is_stateless)
     }
 }
 
+/// Checks that each header `name` says what the body says. It may be missing unless it `is_required`.
 fn check_header(headers: &HeaderMap, name: &HeaderName, in_body: &str, is_required: bool) -> Result<(), Failure> {
-    let decoded = |value: &[u8]| STANDARD.decode(value.strip_prefix(b"=?base64?")?.strip_suffix(b"?=")?).ok();
-    let agrees = |value: &HeaderValue| {
-        value == in_body || (name == NAME && decoded(value.as_bytes()).is_some_and(|it| it == in_body.as_bytes()))
-    };
-    if headers.get_all(name).iter().map(agrees).min().unwrap_or(!is_required) {
+    // The name of a tool may also be written as `=?base64?...?=`.
+    let decode = |value: &[u8]| STANDARD.decode(value.strip_prefix(b"=?base64?")?.strip_suffix(b"?=")?).ok();
+    let agrees_in_base64 = |value: &HeaderValue| decode(value.as_bytes()).as_deref() == Some(in_body.as_bytes());
+    let agrees = |value: &HeaderValue| value == in_body || (name == NAME && agrees_in_base64(value));
+    let is_missing = is_required && !headers.contains_key(name);
+    if !is_missing && headers.get_all(name).iter().all(agrees) {
         return Ok(());
     }
     Err(malformed(HEADER_MISMATCH, format!("the header `{name}` must be `{}`, as in the body", Excerpt(in_body))))

@@ -25,8 +25,8 @@ impl Encoding {
     pub(in crate::server) fn from_headers(headers: &HeaderMap) -> Self {
         let is_connect = headers
             .get(header::CONTENT_TYPE)
-            .and_then(|it| it.to_str().ok())
-            .is_some_and(|it| media_type(it) == CONNECT_JSON);
+            .and_then(|value| value.to_str().ok())
+            .is_some_and(|content_type| media_type(content_type) == CONNECT_JSON);
         let wants_lines =
             || list_items(headers, &header::ACCEPT).any(|accepted| JSON_LINES.contains(&media_type_of(accepted)));
         if is_connect {
@@ -59,6 +59,7 @@ impl Encoding {
         }
     }
 
+    /// Writes an item. One without JSON only reports progress, by its id.
     pub(super) fn write_item(self, out: &mut Vec<u8>, StreamItem { id, json }: &StreamItem) {
         match self {
             Self::Events => {
@@ -95,7 +96,7 @@ impl Encoding {
         }
     }
 
-    /// Writes a sign of life, which readers skip. The Connect protocol has none.
+    /// Writes a heartbeat, which readers skip. The Connect protocol has none.
     pub(super) fn write_heartbeat(self, out: &mut Vec<u8>) {
         match self {
             Self::Events => out.extend_from_slice(b":\n\n"),
@@ -126,7 +127,9 @@ fn media_type_of(accepted: &str) -> &str {
 }
 
 fn write_all<const N: usize>(out: &mut Vec<u8>, parts: [&[u8]; N]) {
-    parts.iter().for_each(|part| out.extend_from_slice(part));
+    for part in parts {
+        out.extend_from_slice(part);
+    }
 }
 
 fn write_json(out: &mut Vec<u8>, value: &impl Serialize) {

@@ -15,7 +15,7 @@ use crate::call::PEER;
 use crate::error::RpcError;
 use crate::server::admission::content::list_items;
 use crate::server::admission::source::RequestSource;
-use crate::server::protocols::batch::requests::Envelope;
+use crate::server::protocols::batch::requests::RequestContext;
 use crate::server::response::Rejection;
 use crate::server::state::ServerState;
 use crate::websocket::{STUB_PROTOCOL, accept_key};
@@ -54,10 +54,10 @@ pub(in crate::server) fn upgrade(
     let upgraded = hyper::upgrade::on(Request::from_parts(head.clone(), ()));
     let extensions = source.extensions(std::mem::take(&mut head.extensions));
     let is_peer = state.reserves_for_peers() && head.headers.contains_key(&PEER);
-    if let Some(connection) = source.connection.filter(|_| is_peer) {
+    if is_peer && let Some(connection) = source.connection {
         connection.set_peer();
     }
-    let envelope = Envelope {
+    let context = RequestContext {
         headers: Arc::new(head.headers),
         extensions,
         deadline: None,
@@ -72,14 +72,15 @@ pub(in crate::server) fn upgrade(
     let connection = source.connection.map(Arc::downgrade);
     let session: BoxFuture<'static, ()> = Box::pin(async move {
         match upgraded.await {
-            Ok(socket) => serve(state, envelope, socket, connection, is_stub).await,
+            Ok(socket) => serve(state, context, socket, connection, is_stub).await,
             Err(error) => tracing::debug!(%error, "a connection did not become a WebSocket"),
         }
     });
-    match source.connection {
-        Some(connection) => connection.continue_with(session),
+    if let Some(connection) = source.connection {
+        connection.continue_with(session);
+    } else {
         // An application owns the connection.
-        None => drop(tokio::spawn(session)),
+        tokio::spawn(session);
     }
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;

@@ -57,6 +57,7 @@ impl Incoming {
         }
     }
 
+    /// Counts bytes that have arrived. A large message needs room in the budget, and has the time limit of a body.
     fn count(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
         if self.bytes <= SMALL_MESSAGE_BYTES {
@@ -76,7 +77,8 @@ impl Incoming {
         };
         large.end.as_mut().reset(large.since + time);
         let missing = self.bytes.saturating_sub(large.reservation.bytes());
-        if large.reservation.grow(missing) { Ok(()) } else { Err(no_room()) }
+        let has_room = large.reservation.grow(missing);
+        if has_room { Ok(()) } else { Err(no_room()) }
     }
 }
 

@@ -37,6 +37,12 @@ const WAITING_ITEMS_MAX: usize = 16;
 /// An item, or `None` for the end.
 type Sent = RpcResult<Option<Bytes>>;
 
+/// Whether `sent` ends its stream, normally or with an error.
+fn is_last(sent: &Sent) -> bool {
+    matches!(sent, Ok(None) | Err(_))
+}
+
+/// The open streams from the caller of one connection.
 #[derive(Default)]
 pub(super) struct Inputs {
     /// By the ids of their calls.
@@ -64,9 +70,14 @@ impl Inputs {
 
     /// The stream that a request opens, if it does.
     pub(super) fn open(&mut self, state: &ServerState, request: &Request<'_>) -> RpcResult<Option<StreamSlot>> {
-        let has_none = request.params.is_none_or(|params| params == "[]" || params == "null");
-        let opens = has_none && state.method(&request.method).is_some_and(|method| state.takes_stream(method));
-        let Some(id) = request.id.filter(|id| opens && id.len() <= state.limits().id_bytes) else { return Ok(None) };
+        let lacks_params = request.params.is_none_or(|params| params == "[]" || params == "null");
+        let opens = lacks_params && state.method(&request.method).is_some_and(|method| state.takes_stream(method));
+        if !opens {
+            return Ok(None);
+        }
+        // The items name their stream by this id. A request whose id is too long is refused when it starts.
+        let Some(id) = request.id.filter(|id| id.len() <= state.limits().id_bytes) else { return Ok(None) };
+        // `None` once the stream has ended.
         let mut permit = Some(state.client_stream_permit()?);
         let (sender, mut receiver) = mpsc::channel::<Sent>(WAITING_ITEMS_MAX);
         self.open.retain(|_, sender| !sender.is_closed());
@@ -75,48 +86,66 @@ impl Inputs {
             if permit.is_none() {
                 return Poll::Ready(None);
             }
+            // A channel that closes before the end was sent has been cut off.
             let sent = std::task::ready!(receiver.poll_recv(context)).unwrap_or_else(|| Err(cut_off()));
-            permit.take_if(|_| !matches!(sent, Ok(Some(_))));
-            Poll::Ready(sent.transpose().map(|json| Ok(StreamItem { id: None, json: Some(json?) })))
+            if is_last(&sent) {
+                permit = None;
+            }
+            Poll::Ready(match sent {
+                Ok(Some(json)) => Some(Ok(StreamItem { id: None, json: Some(json) })),
+                Ok(None) => None,
+                Err(error) => Some(Err(error)),
+            })
         });
         Ok(Some(StreamSlot::filled(Box::pin(items))))
     }
 
-    /// Passes on an item or the end. `full` says why there is no room for `body`. Returns whether the stream was open.
+    /// Passes on an item or the end. `refusal` says why there is no room for `body`. Returns whether the stream was
+    /// open.
     pub(super) fn receive(
         &mut self,
         state: &ServerState,
         body: &Bytes,
         request: &Request<'_>,
-        full: Option<RpcError>,
+        refusal: Option<RpcError>,
     ) -> RpcResult<bool> {
         let invalid = |why: String| {
             RpcError::invalid_argument(format!("`{ITEM}` takes `call` and `item`, and `{END}` takes `call`: {why}"))
         };
         let Params { call, item, cancel } =
             serde_json::from_str(request.params.unwrap_or_default()).map_err(|error| invalid(brief(error)))?;
-        let sent = match (request.method == ITEM, item) {
-            (true, Some(item)) => full.map_or_else(|| Ok(Some(body.slice_ref(item.as_bytes()))), Err),
-            (false, None) if cancel => Err(cut_off()),
-            (false, None) => Ok(None),
-            _ => return Err(invalid("`item` is missing or misplaced".to_owned())),
+        let is_item = request.method == ITEM;
+        let sent = match item {
+            Some(item) if is_item => match refusal {
+                Some(error) => Err(error),
+                None => Ok(Some(body.slice_ref(item.as_bytes()))),
+            },
+            None if !is_item && cancel => Err(cut_off()),
+            None if !is_item => Ok(None),
+            Some(_) | None => return Err(invalid("`item` is missing or misplaced".to_owned())),
         };
         let Some(sender) = self.open.get(call.get()).cloned() else { return Ok(false) };
-        if !matches!(sent, Ok(Some(_))) {
+        if is_last(&sent) {
             self.open.remove(call.get());
         }
         match sender.try_send(sent.map_err(RpcError::maybe_executed)) {
             Ok(()) => {}
             Err(TrySendError::Closed(_)) => return Ok(false),
             Err(TrySendError::Full(sent)) => {
-                let (id, timeout) = (call.get().to_owned(), state.limits().write_timeout);
-                self.blocked =
-                    Some(Box::pin(async move { sender.send_timeout(sent, timeout).await.err().map(|_| id) }));
+                let id = call.get().to_owned();
+                let timeout = state.limits().write_timeout;
+                self.blocked = Some(Box::pin(async move {
+                    match sender.send_timeout(sent, timeout).await {
+                        Ok(()) => None,
+                        Err(_) => Some(id),
+                    }
+                }));
             }
         }
         Ok(true)
     }
 
+    /// Whether an item waits for room, so that no further message may be read.
     pub(super) fn is_blocked(&self) -> bool {
         self.blocked.is_some()
     }

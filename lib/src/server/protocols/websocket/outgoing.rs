@@ -11,8 +11,8 @@ impl Session {
     pub(super) fn refuse(&mut self, error: ErrorObject) -> Result<(), Disconnect> {
         // It may have been an item, and a stream with a gap must not pass for complete.
         self.inputs.cut_off();
-        if let Some(ready) = &mut self.ready {
-            ready.write_error(&RequestId::null(), error);
+        if let Some(stub_replies) = &mut self.stub_replies {
+            stub_replies.write_error(&RequestId::null(), error);
             return Ok(());
         }
         let mut replies = ReplyWriter::for_single(&self.state);
@@ -23,16 +23,16 @@ impl Session {
     /// Sends replies as one message. Notifications have none.
     pub(super) fn send(&mut self, mut replies: ReplyWriter) -> Result<(), Disconnect> {
         let mut chunks = replies.take_chunks();
-        match (chunks.next(), chunks.len()) {
-            (None, _) => Ok(()),
-            (Some(only), 0) => self.socket.send_counted(only),
-            (Some(first), _) => {
-                let bytes = first.len() + chunks.as_slice().iter().map(Bytes::len).sum::<usize>();
-                let mut text = Vec::with_capacity(bytes);
-                // Each chunk is freed once it has been copied, so that the message is never there twice.
-                std::iter::once(first).chain(chunks).for_each(|chunk| text.extend_from_slice(&chunk));
-                self.socket.send(text.into())
-            }
+        let Some(first) = chunks.next() else { return Ok(()) };
+        if chunks.as_slice().is_empty() {
+            return self.socket.send_counted(first);
         }
+        let bytes = first.len() + chunks.as_slice().iter().map(Bytes::len).sum::<usize>();
+        let mut text = Vec::with_capacity(bytes);
+        // Each chunk is freed once it has been copied, so that the message is never there twice.
+        for chunk in std::iter::once(first).chain(chunks) {
+            text.extend_from_slice(&chunk);
+        }
+        self.socket.send(text.into())
     }
 }

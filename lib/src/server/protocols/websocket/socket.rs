@@ -57,6 +57,7 @@ impl Socket {
     }
 
     pub(super) fn ping(&mut self) -> Result<(), Disconnect> {
+        // A ping has no payload, but only a count above 0 causes a flush.
         self.unsent_bytes += 1;
         Ok(self.inner.start_send_unpin(Message::ping(""))?)
     }
@@ -81,7 +82,9 @@ impl Socket {
             Some(message) => {
                 self.inner.get_mut().end_control_message(message.as_payload().len());
                 // The library has prepared the answer, which must leave before more is read.
-                self.unsent_bytes += usize::from(message.is_ping());
+                if message.is_ping() {
+                    self.unsent_bytes += 1;
+                }
             }
             None => {}
         }
@@ -91,13 +94,13 @@ impl Socket {
     /// Answers the caller who has closed the connection, or tells it what was wrong.
     pub(super) async fn finish(&mut self) {
         // The caller may be gone already.
-        let _gone = timeout(CLOSE_MAX, self.inner.close()).await;
+        let _ = timeout(CLOSE_MAX, self.inner.close()).await;
     }
 
     /// Flushes all output and closes the connection.
     pub(super) async fn close(&mut self, code: CloseCode, reason: &str) {
         // The caller may be gone already.
-        let _gone = self.inner.send(Message::close(Some(code), reason)).await;
+        let _ = self.inner.send(Message::close(Some(code), reason)).await;
         self.finish().await;
     }
 }

@@ -24,21 +24,22 @@ impl Session {
         &mut self,
         body: &Bytes,
         text: &str,
-        full: Option<&RpcError>,
+        refusal: Option<&RpcError>,
     ) -> Result<(), Disconnect> {
         let items = match items(text, self.state.limits().batch_calls.max(STUB_CALLS_MAX)) {
             Ok(items) => items,
             Err(error) => return self.refuse(error),
         };
-        let (is_wave, was_idle) = (items.left() >= WAVE_CALLS_MIN, self.calls.is_empty());
+        let is_wave = items.left() >= WAVE_CALLS_MIN;
+        let was_idle = self.calls.is_empty();
         let mut turns = Turns::new(&self.state);
         for item in items {
             turns.add(item.bytes());
-            self.start(body, item, full)?;
+            self.start(body, item, refusal)?;
             turns.add(std::mem::take(&mut self.reply_bytes));
             turns.end_if_due().await;
             if self.socket.unsent_bytes() >= UNREAD_BYTES_MAX {
-                turns.pause();
+                turns.release_permit();
                 self.until_sent().await?;
             }
         }
@@ -47,7 +48,7 @@ impl Session {
             if was_idle && !self.calls.is_empty() {
                 // The tasks that these calls wait for begin their work before the next wave is read. If they are
                 // at work already, one large round costs less than two small ones.
-                turns.pause();
+                turns.release_permit();
                 tokio::task::yield_now().await;
             }
         }
@@ -68,9 +69,9 @@ impl Session {
     }
 
     /// Gives up calls whose callers no longer want a reply. Handlers that may change state run to their end anyway. As
-    /// every request has a reply, these get an error.
+    /// every request has a reply, these get an error. Returns whether any of them was under way.
     pub(super) fn cancel_calls(&mut self, ids: &HashSet<u64>) -> Result<bool, Disconnect> {
-        let is_meant = |it: &RunningCall| matches!(it.id, Some(RequestId::Measured(id)) if ids.contains(&id));
+        let is_meant = |call: &RunningCall| matches!(call.id, Some(RequestId::Measured(id)) if ids.contains(&id));
         if !self.calls.iter().any(is_meant) {
             return Ok(false);
         }
@@ -90,8 +91,11 @@ impl Session {
 
     /// Sends the replies that are ready as one message.
     pub(super) fn send_replies_to_stub(&mut self) -> Result<(), Disconnect> {
-        let Some(ready) = self.ready.as_mut().filter(|ready| ready.has_any()) else { return Ok(()) };
-        let mut replies = std::mem::replace(ready, ReplyWriter::for_batch(&self.state));
+        let Some(stub_replies) = &mut self.stub_replies else { return Ok(()) };
+        if !stub_replies.has_any() {
+            return Ok(());
+        }
+        let mut replies = std::mem::replace(stub_replies, ReplyWriter::for_batch(&self.state));
         replies.close();
         self.send(replies)
     }

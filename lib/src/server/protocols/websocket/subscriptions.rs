@@ -15,14 +15,15 @@ use crate::jsonrpc::ErrorObject;
 use crate::server::state::{ServerState, StreamPermit, shutting_down};
 use crate::stream::{Items, StreamItem};
 
-type NewsStream = std::pin::Pin<Box<dyn Stream<Item = News> + Send>>;
+type Notifications = std::pin::Pin<Box<dyn Stream<Item = Notification> + Send>>;
 
 /// The open subscriptions of a connection.
 pub(super) struct Subscriptions {
     state: ServerState,
+    /// How many have been opened, which is also the id of the newest.
     begun: u64,
     open: HashMap<u64, Open>,
-    news: SelectAll<NewsStream>,
+    notifications: SelectAll<Notifications>,
 }
 
 /// An open subscription. Its place is free for another one as soon as this is dropped, which is before the client can
@@ -33,21 +34,21 @@ struct Open {
     _permit: StreamPermit,
 }
 
-/// What there is to say about a subscription.
-pub(super) struct News {
+/// An item or the end of a subscription, on its way to the caller.
+pub(super) struct Notification {
     method: &'static str,
     subscription: u64,
-    what: What,
+    content: Content,
 }
 
-enum What {
+enum Content {
     Item(StreamItem),
     End(Option<RpcError>),
 }
 
 impl Subscriptions {
     pub(super) fn new(state: ServerState) -> Self {
-        Self { state, begun: 0, open: HashMap::new(), news: SelectAll::new() }
+        Self { state, begun: 0, open: HashMap::new(), notifications: SelectAll::new() }
     }
 
     /// Adds a stream, and returns its id.
@@ -56,9 +57,9 @@ impl Subscriptions {
         self.begun += 1;
         let subscription = self.begun;
         let method = method.map_or("", |method| method.name);
-        let news = until_the_end(items).map(move |what| News { method, subscription, what });
-        let (news, handle) = abortable(news);
-        self.news.push(Box::pin(news));
+        let notifications = until_the_end(items).map(move |content| Notification { method, subscription, content });
+        let (notifications, handle) = abortable(notifications);
+        self.notifications.push(Box::pin(notifications));
         self.open.insert(subscription, Open { method, handle, _permit: permit });
         Ok(subscription)
     }
@@ -69,51 +70,53 @@ impl Subscriptions {
 
     /// Ends a subscription. Returns whether it was open.
     pub(super) fn cancel(&mut self, subscription: u64) -> bool {
-        self.open.remove(&subscription).map(|open| open.handle.abort()).is_some()
+        let Some(open) = self.open.remove(&subscription) else { return false };
+        open.handle.abort();
+        true
     }
 
-    /// The next item or end of a subscription.
-    pub(super) async fn next(&mut self) -> News {
-        let Some(news) = self.news.next().await else { return pending().await };
-        if let What::End(_) = news.what {
-            self.open.remove(&news.subscription);
+    /// The next item or end of a subscription. Without subscriptions, it never completes.
+    pub(super) async fn next(&mut self) -> Notification {
+        let Some(notification) = self.notifications.next().await else { return pending().await };
+        if let Content::End(_) = notification.content {
+            self.open.remove(&notification.subscription);
         }
-        news
+        notification
     }
 
     /// Ends all subscriptions, because the server is shutting down.
-    pub(super) fn end_all(&mut self) -> Vec<News> {
-        self.news.clear();
+    pub(super) fn end_all(&mut self) -> Vec<Notification> {
+        self.notifications.clear();
         let open = self.open.drain();
-        open.map(|(subscription, Open { method, .. })| News {
+        open.map(|(subscription, Open { method, .. })| Notification {
             method,
             subscription,
-            what: What::End(Some(shutting_down())),
+            content: Content::End(Some(shutting_down())),
         })
         .collect()
     }
 }
 
 /// The items, and then how they have ended.
-fn until_the_end(items: Items) -> impl Stream<Item = What> + Send {
+fn until_the_end(items: Items) -> impl Stream<Item = Content> + Send {
     unfold(Some(items), async |items| {
         let mut items = items?;
         Some(match items.next().await {
-            Some(Ok(item)) => (What::Item(item), Some(items)),
-            Some(Err(error)) => (What::End(Some(error)), None),
-            None => (What::End(None), None),
+            Some(Ok(item)) => (Content::Item(item), Some(items)),
+            Some(Err(error)) => (Content::End(Some(error)), None),
+            None => (Content::End(None), None),
         })
     })
 }
 
-impl News {
-    /// The JSON-RPC notification.
-    pub(super) fn into_notification(self) -> Bytes {
-        let Self { method, subscription, what } = self;
+impl Notification {
+    /// The text of the JSON-RPC notification.
+    pub(super) fn into_json(self) -> Bytes {
+        let Self { method, subscription, content } = self;
         let head = format!(r#"{{"jsonrpc":"2.0","method":"{method}","params":{{"subscription":{subscription}"#);
         let mut text = head.into_bytes();
-        match what {
-            What::Item(StreamItem { id, json }) => {
+        match content {
+            Content::Item(StreamItem { id, json }) => {
                 if let Some(id) = id {
                     text.extend_from_slice(format!(r#","id":{}"#, Value::from(id)).as_bytes());
                 }
@@ -122,7 +125,7 @@ impl News {
                     text.extend_from_slice(&json);
                 }
             }
-            What::End(error) => {
+            Content::End(error) => {
                 let error = json!(error.map(ErrorObject::from));
                 text.extend_from_slice(format!(r#","error":{error}"#).as_bytes());
             }
