@@ -1,4 +1,4 @@
-//! TLS for servers and clients, with certificates from files that can be replaced while the program runs.
+//! TLS for servers and clients, with certificates from files that can be replaced while the application runs.
 
 #[cfg(feature = "client")]
 mod client;

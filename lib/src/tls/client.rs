@@ -17,13 +17,13 @@ use crate::transport::http_client::http_settings;
 use crate::transport::{HttpClientSource, ServerCheck};
 
 impl Tls {
-    /// An HTTP client that presents the program's certificate and accepts servers by their authorities, for
+    /// An HTTP client that presents the application's certificate and accepts servers by their CAs, for
     /// [`RpcClientBuilder::http_client`](crate::RpcClientBuilder::http_client).
     pub fn http_client(&self) -> reqwest::Client {
         self.checking_client(None)
     }
 
-    /// A transport for gRPC that presents the program's certificate and accepts servers by their authorities.
+    /// A transport for gRPC that presents the application's certificate and accepts servers by their CAs.
     #[cfg(feature = "grpc")]
     pub fn grpc_transport(&self, url: &str, services: &[&'static crate::ServiceDescriptor]) -> crate::GrpcTransport {
         crate::GrpcTransport::with_tls(url, services, config(Servers { tls: Some(self.clone()), check: None }))
@@ -34,36 +34,44 @@ impl Tls {
         client.build().expect("the settings of the client are constant")
     }
 
-    /// The same for programs that run for long: when the files change, later calls use new connections. So they present
-    /// a renewed certificate before the old one is refused, and no longer reach a server whose certificate is revoked.
+    /// The same for long-running applications: when the files change, later calls use new connections. So they
+    /// present a renewed certificate before the old one is refused, and no longer reach a server whose certificate is
+    /// revoked.
     pub fn renewing_http_client(&self) -> HttpClientSource {
         let tls = self.clone();
         self.renewing(None).with_checks(move |check| tls.renewing(Some(check)))
     }
 
+    /// A source that makes a new HTTP client whenever the files have changed.
     fn renewing(&self, check: Option<ServerCheck>) -> HttpClientSource {
         let reopen = {
-            let (tls, check) = (self.clone(), check.clone());
+            let tls = self.clone();
+            let check = check.clone();
             move || tls.renewing(check.clone())
         };
-        let (tls, in_use) = (self.clone(), Mutex::new((self.current(), Arc::new(self.checking_client(check.clone())))));
+        let tls = self.clone();
+        // The version of the files, and the client that was made for it.
+        let in_use = Mutex::new((self.current(), Arc::new(self.checking_client(check.clone()))));
         HttpClientSource::renewing(move || {
             let (certificates, client) = &mut *in_use.lock();
             let current = tls.current();
             if !Arc::ptr_eq(certificates, &current) {
-                (*certificates, *client) = (current, Arc::new(tls.checking_client(check.clone())));
+                *client = Arc::new(tls.checking_client(check.clone()));
+                *certificates = current;
             }
             Arc::clone(client)
         })
         .with_reopen(reopen)
     }
 
-    /// Whether the program's certificate has this host name or IP address, so that clients accept it there.
+    /// Whether the application's certificate has this host name or IP address, so that clients accept it there.
     pub fn is_valid_for(&self, host: &str) -> bool {
         let current = self.current();
-        let own = current.own.as_ref().and_then(|own| EndEntityCert::try_from(own.cert.first()?).ok());
-        let name = ServerName::try_from(host.trim_matches(['[', ']'])).ok();
-        own.zip(name).is_some_and(|(own, name)| own.verify_is_valid_for_subject_name(&name).is_ok())
+        let Some(certificate) = current.own.as_ref().and_then(|own| own.cert.first()) else { return false };
+        let Ok(certificate) = EndEntityCert::try_from(certificate) else { return false };
+        // A URL has an IPv6 address in brackets.
+        let Ok(name) = ServerName::try_from(host.trim_matches(['[', ']'])) else { return false };
+        certificate.verify_is_valid_for_subject_name(&name).is_ok()
     }
 }
 
@@ -81,12 +89,12 @@ fn config(servers: Servers) -> ClientConfig {
         Some(tls) => builder.with_client_cert_resolver(Arc::new(Own(tls))),
         None => builder.with_no_client_auth(),
     };
-    // A resumed session would not be checked again after the authorities have changed.
+    // A resumed session would not be checked again after the CAs have changed.
     config.resumption = Resumption::disabled();
     config
 }
 
-/// Finds the certificate of this program.
+/// Finds the certificate of this application.
 #[derive(Debug)]
 struct Own(Tls);
 
@@ -100,7 +108,7 @@ impl ResolvesClientCert for Own {
     }
 }
 
-/// Checks the certificates of servers, by the authorities of the program or else by those of the system.
+/// Checks the certificates of servers, by the CAs of the application or else by those of the system.
 struct Servers {
     tls: Option<Tls>,
     check: Option<ServerCheck>,
@@ -114,7 +122,7 @@ impl fmt::Debug for Servers {
 
 impl Servers {
     fn verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, Error> {
-        // What the system trusts takes a while to read, and most programs never need it.
+        // What the system trusts takes a while to read, and most applications never need it.
         static SYSTEM: OnceLock<Result<Arc<Verifier>, Error>> = OnceLock::new();
         if let Some(own) = self.tls.as_ref().and_then(|tls| tls.current().verifier.clone()) {
             return Ok(own);
@@ -134,7 +142,9 @@ impl ServerCertVerifier for Servers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let verified = self.verifier()?.verify_server_cert(certificate, intermediates, name, ocsp, now)?;
-        self.check.iter().try_for_each(|check| check(&uris(certificate))).map_err(Error::General)?;
+        if let Some(check) = &self.check {
+            check(&uris(certificate)).map_err(Error::General)?;
+        }
         Ok(verified)
     }
 

@@ -50,13 +50,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsConnection<S> {
             && let Some([certificate, intermediates @ ..]) = self.stream.get_ref().1.peer_certificates()
         {
             let checked = verifier.verify_client_cert(certificate, intermediates, UnixTime::now());
-            checked.map_err(|error| {
+            if let Err(error) = checked {
                 let message = format!("the certificate of the caller is no longer accepted: {error}");
                 if let Some(suppressed) = ENDED_LOG.permit() {
                     tracing::warn!(suppressed, "closed a connection: {message}");
                 }
-                Error::new(ErrorKind::PermissionDenied, message)
-            })?;
+                return Err(Error::new(ErrorKind::PermissionDenied, message));
+            }
         }
         self.accepted_by = current;
         Ok(())

@@ -1,4 +1,4 @@
-//! The PEM files of a program, and what TLS needs of them.
+//! The PEM files of an application, and what TLS needs of them.
 
 mod authorities;
 mod reload;
@@ -24,23 +24,24 @@ use self::authorities::{Authorities, authorities, is_for_servers, problem};
 use super::pem;
 use crate::sync::RwLock;
 
-/// The PEM files that a program uses for TLS.
+/// The PEM files that an application uses for TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The program's certificate, followed by those of intermediate authorities. A server needs one.
+    /// The application's certificate, followed by those of intermediate certificate authorities (CAs).
+    /// A server needs one.
     pub certificate: Option<PathBuf>,
     /// The private key of that certificate.
     pub key: Option<PathBuf>,
-    /// The authorities whose certificates are accepted, and their lists of revoked ones. Without this file, a client
-    /// accepts the authorities that the system trusts, and a server asks its callers for no certificate.
+    /// The CAs whose certificates are accepted, and their lists of revoked ones. Without this file, a client
+    /// accepts the CAs that the system trusts, and a server asks its callers for no certificate.
     pub authorities: Option<PathBuf>,
     /// Whether a server refuses callers without a certificate.
     pub requires_certificates: bool,
 }
 
-/// The certificates of a program, for its servers and its clients.
+/// The certificates of an application, for its servers and its clients.
 ///
-/// The files are read again when they change, so certificates, keys and authorities can be renewed without a restart.
+/// The files are read again when they change, so certificates, keys and CAs can be renewed without a restart.
 /// If the new files cannot be used, the old certificates stay in use, and the log says why. Open connections stay open,
 /// except those of callers whose certificates are no longer accepted.
 ///
@@ -66,8 +67,12 @@ pub struct TlsFiles {
 ///
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let [certificate, key, authorities] = ["node.pem", "node.key", "ca.pem"].map(|name| Some(PathBuf::from(name)));
-/// let tls = Tls::open(TlsFiles { certificate, key, authorities, requires_certificates: true })?;
+/// let tls = Tls::open(TlsFiles {
+///     certificate: Some(PathBuf::from("node.pem")),
+///     key: Some(PathBuf::from("node.key")),
+///     authorities: Some(PathBuf::from("ca.pem")),
+///     requires_certificates: true,
+/// })?;
 ///
 /// let listener = tls.listener(tokio::net::TcpListener::bind("0.0.0.0:7101").await?)?;
 /// tokio::spawn(HttpServer::new(ClockServer::new(Fixed)).serve(listener, std::future::pending()));
@@ -141,16 +146,20 @@ pub(super) struct Certificates {
     pub(super) own: Option<Arc<CertifiedKey>>,
     /// Checks the certificates of servers. `None` if the system decides about them.
     pub(super) verifier: Option<Arc<WebPkiServerVerifier>>,
-    /// The settings of a server, if there is a certificate for one, and what checks the certificates of its callers.
+    /// The settings of a server. `None` without a certificate.
     pub(super) server: Option<Arc<ServerConfig>>,
+    /// Checks the certificates of that server's callers.
     pub(super) callers: Option<Arc<dyn ClientCertVerifier>>,
+    /// When the first certificate of the application's chain expires.
     expires: Option<UnixTime>,
-    /// When the first of the authorities expires.
+    /// When the first of the CAs expires, or has expired.
     authorities_expire: Option<UnixTime>,
     /// When the first of those that are still trusted expires.
     trusted_until: Option<UnixTime>,
-    /// The numbers of trusted authorities and of revoked certificates.
-    counts: (usize, usize),
+    /// How many CAs are trusted.
+    authority_count: usize,
+    /// How many certificates they have revoked.
+    revoked_count: usize,
 }
 
 /// The URIs of the subject of a certificate.
@@ -159,7 +168,7 @@ pub(super) fn uris(certificate: &CertificateDer<'_>) -> Vec<String> {
     parsed.map(|parsed| parsed.valid_uri_names().map(str::to_owned).collect()).unwrap_or_default()
 }
 
-/// The implementation of all cryptography. It is named everywhere, because a program may contain several.
+/// The implementation of all cryptography. It is named everywhere, because an application may contain several.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
     Arc::clone(&PROVIDER)
@@ -174,11 +183,11 @@ impl Tls {
         Self::open_for(Purpose::Any, files)
     }
 
-    /// Reads the files of a program whose peers have the same authorities, such as a node of a cluster. A certificate
+    /// Reads the files of an application whose peers have the same CAs, such as a node of a cluster. A certificate
     /// that the peers would refuse is not taken into use, neither now nor when the files change.
     ///
     /// # Errors
-    /// As for [`Tls::open`], and if the authorities do not accept the certificate.
+    /// As for [`Tls::open`], and if the CAs do not accept the certificate.
     pub fn open_peer(files: TlsFiles) -> Result<Self, TlsError> {
         Self::open_for(Purpose::Peer, files)
     }
@@ -197,29 +206,29 @@ impl Tls {
         Ok(Self(shared))
     }
 
-    /// The URIs with which the certificate names this program.
+    /// The URIs with which the certificate names this application.
     pub fn uris(&self) -> Vec<String> {
         self.current().uris()
     }
 
-    /// When the certificate of this program expires, or one of its intermediate authorities if that is sooner.
+    /// When the certificate of this application expires, or one of its intermediate CAs if that is sooner.
     pub fn expires(&self) -> Option<SystemTime> {
         self.current().expires.map(system_time)
     }
 
-    /// When the first of the accepted authorities expires.
+    /// When the first of the accepted CAs expires.
     pub fn authorities_expire(&self) -> Option<SystemTime> {
         self.current().authorities_expire.map(system_time)
     }
 
-    /// How many authorities are trusted.
+    /// How many CAs are trusted.
     pub fn authority_count(&self) -> usize {
-        self.current().counts.0
+        self.current().authority_count
     }
 
-    /// How many certificates the lists of the authorities revoke.
+    /// How many certificates the lists of the CAs revoke.
     pub fn revoked_count(&self) -> usize {
-        self.current().counts.1
+        self.current().revoked_count
     }
 
     /// What the files contain now, or the last version that could be used.
@@ -241,9 +250,11 @@ impl fmt::Debug for Tls {
 impl Contents {
     fn read(files: &TlsFiles) -> Result<Self, TlsError> {
         let read = |path: &Option<PathBuf>| {
-            let path = path.as_ref();
-            path.map(|path| std::fs::read(path).map_err(|error| TlsError::Read { path: path.clone(), error }))
-                .transpose()
+            let Some(path) = path else { return Ok(None) };
+            match std::fs::read(path) {
+                Ok(content) => Ok(Some(content)),
+                Err(error) => Err(TlsError::Read { path: path.clone(), error }),
+            }
         };
         let TlsFiles { certificate, key, authorities, requires_certificates: _ } = files;
         Ok(Self { certificate: read(certificate)?, key: read(key)?, authorities: read(authorities)? })
@@ -252,43 +263,33 @@ impl Contents {
 
 impl Certificates {
     fn new(files: &TlsFiles, contents: &Contents) -> Result<Self, TlsError> {
-        let (mut own, mut first_end) = (None, None);
-        match (part(&files.certificate, &contents.certificate), part(&files.key, &contents.key)) {
-            (Some(certificate), Some(key)) => {
-                let chain = certificates(certificate)?;
-                check_validity(certificate.0, &chain[0])?;
-                first_end = chain.iter().filter_map(expires).min();
-                own = Some(Arc::new(certified_key(chain, key)?));
-            }
-            (None, None) => {}
-            _ => return Err(TlsError::Incomplete("a certificate and its key are needed together")),
-        }
-        let roots = part(&files.authorities, &contents.authorities).map(authorities).transpose()?;
-        let authorities_expire = roots.as_ref().and_then(|roots| roots.expire);
-        let trusted_until = roots.as_ref().and_then(|roots| roots.trusted_until);
-        let counts = roots.as_ref().map_or((0, 0), |roots| (roots.roots.len(), roots.revoked_count));
-        let verifier = roots.as_ref().map(|Authorities { path, roots, revoked, .. }| {
-            let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), provider())
-                .with_crls(revoked.iter().cloned())
-                .allow_unknown_revocation_status();
-            verifier.build().map_err(|error| unusable(path, &error))
-        });
-        let (mut server, mut callers) = (None, None);
-        if let Some(own) = own.clone() {
-            let verifier = caller_verifier(roots, files.requires_certificates)?;
-            server = Some(server_config(own, Arc::clone(&verifier)));
-            callers = Some(verifier);
-        }
-        Ok(Self {
+        let own = own_certificate(files, contents)?;
+        let chain_expires = own.as_ref().and_then(|own| own.cert.iter().filter_map(expires).min());
+        let mut new = Self {
             own,
-            verifier: verifier.transpose()?,
-            server,
-            callers,
-            expires: first_end,
-            authorities_expire,
-            trusted_until,
-            counts,
-        })
+            verifier: None,
+            server: None,
+            callers: None,
+            expires: chain_expires,
+            authorities_expire: None,
+            trusted_until: None,
+            authority_count: 0,
+            revoked_count: 0,
+        };
+        let authorities = File::given(&files.authorities, &contents.authorities).map(authorities).transpose()?;
+        if let Some(own) = &new.own {
+            let callers = caller_verifier(authorities.as_ref(), files)?;
+            new.server = Some(server_config(Arc::clone(own), Arc::clone(&callers)));
+            new.callers = Some(callers);
+        }
+        if let Some(authorities) = &authorities {
+            new.verifier = Some(server_verifier(authorities)?);
+            new.authorities_expire = authorities.expire;
+            new.trusted_until = authorities.trusted_until;
+            new.authority_count = authorities.roots.len();
+            new.revoked_count = authorities.revoked_count;
+        }
+        Ok(new)
     }
 
     fn uris(&self) -> Vec<String> {
@@ -299,13 +300,13 @@ impl Certificates {
         self.own.as_ref().map_or(&[], |own| &own.cert)
     }
 
-    /// Checks the program's certificate as that of a caller.
+    /// Checks that peers with the same CAs would accept this certificate, both from a caller and from a server.
     fn check_own(&self, files: &TlsFiles) -> Result<(), TlsError> {
-        let (Some(path), Some(authorities), Some(verifier), [own, intermediates @ ..]) =
-            (&files.certificate, &files.authorities, &self.callers, self.chain())
-        else {
-            return Err(TlsError::Incomplete("a peer needs a certificate, its key and a CA"));
-        };
+        let incomplete = || TlsError::Incomplete("a peer needs a certificate, its key and a CA");
+        let path = files.certificate.as_ref().ok_or_else(incomplete)?;
+        let authorities = files.authorities.as_ref().ok_or_else(incomplete)?;
+        let verifier = self.callers.as_ref().ok_or_else(incomplete)?;
+        let (own, intermediates) = self.chain().split_first().ok_or_else(incomplete)?;
         let refused = |error| unusable(path, &format!("{} does not accept it ({error})", authorities.display()));
         verifier.verify_client_cert(own, intermediates, UnixTime::now()).map_err(refused)?;
         if is_for_servers(own) {
@@ -317,10 +318,32 @@ impl Certificates {
 }
 
 /// A file with its content.
-type File<'a> = (&'a Path, &'a [u8]);
+#[derive(Clone, Copy)]
+struct File<'a> {
+    path: &'a Path,
+    content: &'a [u8],
+}
 
-fn part<'a>(path: &'a Option<PathBuf>, content: &'a Option<Vec<u8>>) -> Option<File<'a>> {
-    path.as_deref().zip(content.as_deref())
+impl<'a> File<'a> {
+    /// `None` if the file was not given.
+    fn given(path: &'a Option<PathBuf>, content: &'a Option<Vec<u8>>) -> Option<Self> {
+        Some(Self { path: path.as_deref()?, content: content.as_deref()? })
+    }
+}
+
+/// The application's chain of certificates with its key. `None` if neither file was given.
+fn own_certificate(files: &TlsFiles, contents: &Contents) -> Result<Option<Arc<CertifiedKey>>, TlsError> {
+    let certificate = File::given(&files.certificate, &contents.certificate);
+    let key = File::given(&files.key, &contents.key);
+    match (certificate, key) {
+        (Some(certificate), Some(key)) => {
+            let chain = certificates(certificate)?;
+            check_validity(certificate.path, &chain[0])?;
+            Ok(Some(Arc::new(certified_key(chain, key)?)))
+        }
+        (None, None) => Ok(None),
+        _ => Err(TlsError::Incomplete("a certificate and its key are needed together")),
+    }
 }
 
 fn unusable(path: &Path, reason: &dyn fmt::Display) -> TlsError {
@@ -328,7 +351,7 @@ fn unusable(path: &Path, reason: &dyn fmt::Display) -> TlsError {
 }
 
 /// All blocks of one kind in a file.
-fn all<T: PemObject>((path, content): File<'_>) -> Result<Vec<T>, TlsError> {
+fn all<T: PemObject>(File { path, content }: File<'_>) -> Result<Vec<T>, TlsError> {
     let blocks = pem::blocks(content).map_err(|error| unusable(path, &error))?;
     Ok(blocks.iter().filter_map(pem::Block::parse).collect())
 }
@@ -337,17 +360,20 @@ fn all<T: PemObject>((path, content): File<'_>) -> Result<Vec<T>, TlsError> {
 fn certificates(file: File<'_>) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found = all(file)?;
     if found.is_empty() {
-        return Err(TlsError::Missing { path: file.0.to_owned(), what: "certificate" });
+        return Err(TlsError::Missing { path: file.path.to_owned(), what: "certificate" });
     }
     Ok(found)
 }
 
+/// Joins a chain with the first private key in `file`.
 fn certified_key(chain: Vec<CertificateDer<'static>>, file: File<'_>) -> Result<CertifiedKey, TlsError> {
-    let (path, key) = (file.0, all::<PrivateKeyDer<'static>>(file)?.into_iter().next());
-    let key = key.ok_or_else(|| match String::from_utf8_lossy(file.1).contains("BEGIN ENCRYPTED") {
-        true => unusable(path, &"the key is encrypted: write it without a password, with `openssl pkey`"),
-        false => TlsError::Missing { path: path.to_owned(), what: "private key" },
-    })?;
+    let path = file.path;
+    let Some(key) = all::<PrivateKeyDer<'static>>(file)?.into_iter().next() else {
+        if String::from_utf8_lossy(file.content).contains("BEGIN ENCRYPTED") {
+            return Err(unusable(path, &"the key is encrypted: write it without a password, with `openssl pkey`"));
+        }
+        return Err(TlsError::Missing { path: path.to_owned(), what: "private key" });
+    };
     CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => unusable(path, &"it is not the key of the certificate"),
         error => unusable(path, &error),
@@ -357,33 +383,38 @@ fn certified_key(chain: Vec<CertificateDer<'static>>, file: File<'_>) -> Result<
 /// Fails if a certificate has expired, or is not valid yet.
 fn check_validity(path: &Path, certificate: &CertificateDer<'_>) -> Result<(), TlsError> {
     let parsed = EndEntityCert::try_from(certificate).map_err(|error| unusable(path, &error))?;
-    match problem(&parsed, UnixTime::now()) {
-        Some(webpki::Error::CertExpired { .. }) => return Err(unusable(path, &"the certificate has expired")),
-        Some(webpki::Error::InvalidCertValidity) => {
-            return Err(unusable(path, &"the certificate expires before it becomes valid"));
-        }
-        Some(webpki::Error::CertNotValidYet { .. }) => {
-            return Err(unusable(path, &"the certificate is not valid yet: check the clock"));
-        }
-        _ => {}
-    }
-    Ok(())
+    let reason = match problem(&parsed, UnixTime::now()) {
+        Some(webpki::Error::CertExpired { .. }) => "the certificate has expired",
+        Some(webpki::Error::InvalidCertValidity) => "the certificate expires before it becomes valid",
+        Some(webpki::Error::CertNotValidYet { .. }) => "the certificate is not valid yet: check the clock",
+        _ => return Ok(()),
+    };
+    Err(unusable(path, &reason))
+}
+
+/// What checks the certificates of servers.
+fn server_verifier(authorities: &Authorities<'_>) -> Result<Arc<WebPkiServerVerifier>, TlsError> {
+    let Authorities { path, roots, revoked, .. } = authorities;
+    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), provider())
+        .with_crls(revoked.iter().cloned())
+        .allow_unknown_revocation_status();
+    verifier.build().map_err(|error| unusable(path, &error))
 }
 
 /// What checks the certificates of a server's callers.
 fn caller_verifier(
-    authorities: Option<Authorities<'_>>,
-    requires_certificates: bool,
+    authorities: Option<&Authorities<'_>>,
+    files: &TlsFiles,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     match authorities {
         Some(Authorities { path, roots, revoked, .. }) => {
-            let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
-                .with_crls(revoked)
+            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider())
+                .with_crls(revoked.iter().cloned())
                 .allow_unknown_revocation_status();
-            let verifier = if requires_certificates { verifier } else { verifier.allow_unauthenticated() };
+            let verifier = if files.requires_certificates { verifier } else { verifier.allow_unauthenticated() };
             verifier.build().map_err(|error| unusable(path, &error))
         }
-        None if requires_certificates => {
+        None if files.requires_certificates => {
             Err(TlsError::Incomplete("to check the certificates of callers, a server needs a CA"))
         }
         None => Ok(WebPkiClientVerifier::no_client_auth()),
@@ -394,7 +425,10 @@ fn server_config(own: Arc<CertifiedKey>, callers: Arc<dyn ClientCertVerifier>) -
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider has cipher suites for all versions").with_client_cert_verifier(callers);
     let mut config = builder.with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(own)));
-    let http2 = cfg!(feature = "grpc").then(|| b"h2".to_vec());
-    config.alpn_protocols = http2.into_iter().chain([b"http/1.1".to_vec()]).collect();
+    // The protocols are listed in order of preference.
+    if cfg!(feature = "grpc") {
+        config.alpn_protocols.push(b"h2".to_vec());
+    }
+    config.alpn_protocols.push(b"http/1.1".to_vec());
     Arc::new(config)
 }

@@ -26,7 +26,8 @@ const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
 const HANDSHAKES_MAX: usize = 512;
 const STALLED_AFTER: Duration = Duration::from_millis(250);
 
-/// The limit on open files, divided by this, also limits the number of handshakes.
+/// The limit on open files, divided by this, also limits the number of handshakes. They have file descriptors of their
+/// own, and never take those of clients or of a node's log.
 const DESCRIPTORS_PER_HANDSHAKE: usize = 4;
 
 /// How often failed handshakes are logged.
@@ -146,9 +147,15 @@ impl<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static> H
     /// When the oldest handshake is given up to make room; `None` if there is room.
     fn full_until(&mut self, max: usize) -> Option<Instant> {
         self.oldest.retain(|(_, handshake)| !handshake.is_finished());
-        // A handshake that has ended or was given up may hold its socket until it is joined.
-        let stalled_at = self.oldest.front().filter(|_| self.oldest.len() >= max).map(|(stalled_at, _)| *stalled_at);
-        (self.running.len() >= max).then(|| stalled_at.unwrap_or_else(|| Instant::now() + STALLED_AFTER))
+        // A handshake that has ended or was given up may hold its socket until it is joined, so it still counts.
+        if self.running.len() < max {
+            return None;
+        }
+        match self.oldest.front() {
+            Some((stalled_at, _)) if self.oldest.len() >= max => Some(*stalled_at),
+            // Joining the handshakes that have ended will make room, so none needs to be given up yet.
+            _ => Some(Instant::now() + STALLED_AFTER),
+        }
     }
 
     fn give_up_oldest(&mut self) {
@@ -158,13 +165,13 @@ impl<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static> H
     }
 
     fn begin(&mut self, tls: Tls, socket: S, info: ConnectionInfo) {
-        let handshake = self.running.spawn_on(shake_hands(tls, socket, info), &self.thread.runtime);
-        self.oldest.push_back((Instant::now() + STALLED_AFTER, handshake));
+        let task = self.running.spawn_on(handshake(tls, socket, info), &self.thread.runtime);
+        self.oldest.push_back((Instant::now() + STALLED_AFTER, task));
     }
 }
 
 /// Completes a handshake. The error names the caller, if it has an IP address.
-async fn shake_hands<S>(tls: Tls, socket: S, mut info: ConnectionInfo) -> io::Result<Accepted<S>>
+async fn handshake<S>(tls: Tls, socket: S, mut info: ConnectionInfo) -> io::Result<Accepted<S>>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {

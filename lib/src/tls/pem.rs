@@ -11,6 +11,7 @@ use rustls::pki_types::pem::{PemObject, SectionKind};
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
+const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Blocks that OpenSSL writes beside keys and certificates. They grant and revoke nothing.
 const HARMLESS: [&str; 4] = ["EC PARAMETERS", "DH PARAMETERS", "ENCRYPTED PRIVATE KEY", "NEW CERTIFICATE REQUEST"];
@@ -88,7 +89,8 @@ impl<'a> Open<'a> {
 /// If the file holds a block, or a part of one, that cannot be read.
 pub fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
     let text = String::from_utf8_lossy(file).trim_end_matches('\0').replace("\r\n", "\n");
-    let (mut blocks, mut open) = (Vec::<Block>::new(), None::<Open<'_>>);
+    let mut blocks: Vec<Block> = Vec::new();
+    let mut open: Option<Open<'_>> = None;
     for (line, mut rest) in (1..).zip(text.split(['\n', '\r'])) {
         let error = |problem: &str| Err(PemError { line, problem: problem.to_owned() });
         if rest.contains('\0') {
@@ -96,35 +98,47 @@ pub fn blocks(file: &[u8]) -> Result<Vec<Block>, PemError> {
         }
         // Files that are joined without a line end have the end of a block and the next beginning on one line.
         loop {
-            rest = rest.trim_start_matches(|it: char| it.is_whitespace() || it == '\u{feff}');
-            match (open.take(), marker(rest, BEGIN), marker(rest, END)) {
-                (None, Some((label, after)), _) => (open, rest) = (Some(Open::new(line, label)?), after),
-                (None, None, _) if is_damaged_marker(rest) => {
-                    return error("this part of a block cannot be read: a block begins its line with `-----BEGIN`");
+            rest = rest.trim_start_matches(|character: char| character.is_whitespace() || character == BYTE_ORDER_MARK);
+            if let Some(mut block) = open.take() {
+                if marker(rest, BEGIN).is_some() {
+                    return Err(block.error("has no end"));
                 }
-                (None, None, _) => {
-                    if let Some(last) = blocks.last_mut().filter(|_| !rest.is_empty()) {
-                        last.comments.extend([rest, "\n"]);
+                if let Some((label, after)) = marker(rest, END) {
+                    if label != block.label {
+                        return Err(block.error("has no end"));
                     }
-                    break;
-                }
-                (Some(block), None, Some((label, after))) if label == block.label => {
                     blocks.push(block.close()?);
                     rest = after;
+                    continue;
                 }
-                (Some(block), None, None) if rest.starts_with("Proc-Type:") => {
+                if rest.starts_with("Proc-Type:") {
                     return Err(block.error("is encrypted: write it without a password, with `openssl pkey`"));
                 }
-                (Some(mut block), None, None) => {
-                    block.base64.extend(rest.split_whitespace());
-                    open = Some(block);
-                    break;
-                }
-                (Some(block), ..) => return Err(block.error("has no end")),
+                block.base64.extend(rest.split_whitespace());
+                open = Some(block);
+                break;
             }
+            if let Some((label, after)) = marker(rest, BEGIN) {
+                open = Some(Open::new(line, label)?);
+                rest = after;
+                continue;
+            }
+            if is_damaged_marker(rest) {
+                return error("this part of a block cannot be read: a block begins its line with `-----BEGIN`");
+            }
+            // Any other text is a comment on the block before it.
+            if !rest.is_empty()
+                && let Some(last) = blocks.last_mut()
+            {
+                last.comments.extend([rest, "\n"]);
+            }
+            break;
         }
     }
-    open.map_or(Ok(blocks), |block| Err(block.error("has no end")))
+    match open {
+        Some(block) => Err(block.error("has no end")),
+        None => Ok(blocks),
+    }
 }
 
 /// Whether a line outside a block was meant to begin or end one. Editors replace dashes, and people type in lower case.

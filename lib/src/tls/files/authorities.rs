@@ -1,4 +1,4 @@
-//! The authorities that a program accepts, with their lists of revoked certificates, and how long certificates last.
+//! The trusted certificate authorities (CAs) with their revocation lists (CRLs), and how long certificates last.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,7 +12,7 @@ use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 use super::{File, TlsError, all, certificates, provider, unusable};
 
-/// The authorities in a file.
+/// The CAs in a file.
 pub(super) struct Authorities<'a> {
     pub(super) path: &'a Path,
     pub(super) roots: Arc<RootCertStore>,
@@ -26,15 +26,18 @@ pub(super) struct Authorities<'a> {
     pub(super) trusted_until: Option<UnixTime>,
 }
 
+/// Reads a file of CAs and CRLs. Expired CAs are left out, and at least one CA must remain.
 pub(super) fn authorities(file: File<'_>) -> Result<Authorities<'_>, TlsError> {
-    let path = file.0;
-    let (mut roots, mut expire, mut trusted_until) = (RootCertStore::empty(), None, None);
+    let path = file.path;
+    let mut roots = RootCertStore::empty();
+    let mut expire = None;
+    let mut trusted_until = None;
     for authority in certificates(file)? {
         let expires = expires(&authority);
-        expire = expire.into_iter().chain(expires).min();
+        expire = earlier(expire, expires);
         // webpki does not look at the dates of a root.
         if expires.is_none_or(|expires| expires >= UnixTime::now()) {
-            trusted_until = trusted_until.into_iter().chain(expires).min();
+            trusted_until = earlier(trusted_until, expires);
             roots.add(authority).map_err(|error| unusable(path, &error))?;
         }
     }
@@ -45,25 +48,43 @@ pub(super) fn authorities(file: File<'_>) -> Result<Authorities<'_>, TlsError> {
     Ok(Authorities { path, roots: Arc::new(roots), revoked, revoked_count, expire, trusted_until })
 }
 
+/// The earlier of two times; `None` if there is neither.
+fn earlier(one: Option<UnixTime>, other: Option<UnixTime>) -> Option<UnixTime> {
+    one.into_iter().chain(other).min()
+}
+
+/// A certificate revocation list (CRL).
+struct RevocationList {
+    der: CertificateRevocationListDer<'static>,
+    issuer: Vec<u8>,
+    revoked_count: usize,
+}
+
 /// The lists of revoked certificates, and how many those in force revoke. The newest comes first, because webpki
-/// consults only the first list of an authority.
+/// consults only the first list of a CA.
 fn newest_lists(file: File<'_>) -> Result<(Vec<CertificateRevocationListDer<'static>>, usize), TlsError> {
-    let mut lists = Vec::new();
+    let mut oldest_first = BTreeMap::new();
     for (place, der) in all::<CertificateRevocationListDer<'static>>(file)?.into_iter().enumerate() {
         let refused =
-            |why: &str| unusable(file.0, &format!("its list of revoked certificates no. {} {why}", place + 1));
+            |why: &str| unusable(file.path, &format!("its list of revoked certificates no. {} {why}", place + 1));
         let (_, list) = parse_x509_crl(&der).map_err(|_| refused("is damaged"))?;
         if list.extensions().is_empty() {
             return Err(refused("has no number: issue it as version 2, in OpenSSL with `crlnumber`"));
         }
-        let age = (list.crl_number().cloned(), list.last_update().timestamp(), place);
-        let (issuer, count) = (list.issuer().as_raw().to_vec(), list.iter_revoked_certificates().count());
-        lists.push((age, issuer, count, der));
+        // The newer list has the higher number, or else the later date, or else the later place in the file.
+        let order = (list.crl_number().cloned(), list.last_update().timestamp(), place);
+        let issuer = list.issuer().as_raw().to_vec();
+        let revoked_count = list.iter_revoked_certificates().count();
+        oldest_first.insert(order, RevocationList { der, issuer, revoked_count });
     }
-    lists.sort_by(|one, other| one.0.cmp(&other.0));
-    let counts: BTreeMap<_, _> = lists.iter().map(|(_, issuer, count, _)| (issuer, *count)).collect();
-    let count = counts.values().sum();
-    Ok((lists.into_iter().rev().map(|(.., der)| der).collect(), count))
+    // Only the newest list of each CA is in force, so its count replaces those of the older ones.
+    let mut count_by_issuer = BTreeMap::new();
+    for list in oldest_first.values() {
+        count_by_issuer.insert(&list.issuer, list.revoked_count);
+    }
+    let revoked_count = count_by_issuer.values().sum();
+    let newest_first = oldest_first.into_values().rev().map(|list| list.der).collect();
+    Ok((newest_first, revoked_count))
 }
 
 /// When a certificate expires.
@@ -76,11 +97,13 @@ pub(in crate::tls) fn expires(certificate: &CertificateDer<'_>) -> Option<UnixTi
 /// Whether a certificate may be that of a server.
 pub(super) fn is_for_servers(certificate: &CertificateDer<'_>) -> bool {
     let Ok((_, parsed)) = parse_x509_certificate(certificate) else { return true };
-    parsed.extended_key_usage().ok().flatten().is_none_or(|usage| usage.value.server_auth)
+    // A certificate that names no usages may be used for anything.
+    let Ok(Some(usage)) = parsed.extended_key_usage() else { return true };
+    usage.value.server_auth
 }
 
 /// What webpki finds wrong with a certificate at a time. It checks the dates before anything else, and without
-/// authorities it always finds something.
+/// CAs it always finds something.
 pub(super) fn problem(certificate: &EndEntityCert<'_>, at: UnixTime) -> Option<webpki::Error> {
     let algorithms = provider().signature_verification_algorithms.all;
     certificate.verify_for_usage(algorithms, &[], &[], at, KeyUsage::server_auth(), None, None).err()

@@ -18,7 +18,7 @@ const EXPIRY_LOG_INTERVAL: Duration = Duration::from_secs(DAY_SECS);
 const UNREADABLE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const DAY_SECS: u64 = 24 * 60 * 60;
 
-/// Whether two certificates name the same program. One that several nodes share gains URIs as their cluster grows.
+/// Whether two certificates name the same identity. One that several nodes share gains URIs as their cluster grows.
 fn has_same_owner(old: &[String], new: &[String]) -> bool {
     old.first() == new.first() && old.iter().all(|uri| new.contains(uri))
 }
@@ -26,35 +26,29 @@ fn has_same_owner(old: &[String], new: &[String]) -> bool {
 /// Reads the files again and again, as long as somebody uses them. `seen` is what they contained last, whether or not
 /// it could be used.
 pub(super) fn watch(shared: &Weak<Shared>, mut seen: Contents) {
-    let [own_log, authority_log] = [EXPIRY_LOG_INTERVAL; 2].map(LogThrottle::new);
+    let own_log = LogThrottle::new(EXPIRY_LOG_INTERVAL);
+    let authority_log = LogThrottle::new(EXPIRY_LOG_INTERVAL);
     let unreadable_log = LogThrottle::new(UNREADABLE_LOG_INTERVAL);
-    let (mut is_readable, mut last_ended) = (true, None);
+    let mut was_readable = true;
+    let mut handled_expiry = None;
     loop {
         std::thread::sleep(CHECK_INTERVAL);
         let Some(shared) = shared.upgrade() else { return };
-        let ended = shared.current.read().trusted_until.filter(|end| *end < UnixTime::now());
-        // The files are loaded once more for each authority that expires.
-        let has_expired = ended.is_some() && std::mem::replace(&mut last_ended, ended) != ended;
+        // The files are loaded once more for each CA that expires, so that it is no longer trusted.
+        let passed_expiry = shared.current.read().trusted_until.filter(|end| *end < UnixTime::now());
+        let has_ca_just_expired = passed_expiry.is_some() && passed_expiry != handled_expiry;
+        if has_ca_just_expired {
+            handled_expiry = passed_expiry;
+        }
         match Contents::read(&shared.files) {
-            Ok(contents) if contents == seen && !has_expired => is_readable = true,
+            Ok(contents) if contents == seen && !has_ca_just_expired => was_readable = true,
             Ok(contents) => {
-                match load(&shared, &contents) {
-                    Ok(new) if !has_same_owner(&shared.current.read().uris(), &new.uris()) => {
-                        tracing::error!("the new certificate names another identity, so the old one stays in use");
-                    }
-                    Ok(new) => {
-                        let (authorities, revoked) = new.counts;
-                        *shared.current.write() = Arc::new(new);
-                        tracing::info!(authorities, revoked, "the files for TLS have changed, and are in use");
-                    }
-                    Err(error) => {
-                        tracing::error!("the files for TLS have changed, but the old ones stay in use: {error}");
-                    }
-                }
+                reload(&shared, &contents);
                 seen = contents;
             }
-            // They may be about to be replaced.
-            Err(error) if std::mem::take(&mut is_readable) => {
+            // The first failure is not reported as an error: the files may be about to be replaced.
+            Err(error) if was_readable => {
+                was_readable = false;
                 tracing::debug!("the old certificates stay in use: {error}");
             }
             Err(error) => {
@@ -77,15 +71,33 @@ pub(super) fn watch(shared: &Weak<Shared>, mut seen: Contents) {
     }
 }
 
+/// Takes new contents into use, or logs why the old ones stay.
+fn reload(shared: &Shared, contents: &Contents) {
+    match load(shared, contents) {
+        Ok(new) if !has_same_owner(&shared.current.read().uris(), &new.uris()) => {
+            tracing::error!("the new certificate names another identity, so the old one stays in use");
+        }
+        Ok(new) => {
+            let authorities = new.authority_count;
+            let revoked = new.revoked_count;
+            *shared.current.write() = Arc::new(new);
+            tracing::info!(authorities, revoked, "the files for TLS have changed, and are in use");
+        }
+        Err(error) => {
+            tracing::error!("the files for TLS have changed, but the old ones stay in use: {error}");
+        }
+    }
+}
+
 /// How many days are left, if that is worth a warning.
 fn days_left(expires: Option<UnixTime>) -> Option<u64> {
     let left = expires?.as_secs().saturating_sub(UnixTime::now().as_secs());
-    (left < EXPIRES_SOON.as_secs()).then_some(left / DAY_SECS)
+    if left < EXPIRES_SOON.as_secs() { Some(left / DAY_SECS) } else { None }
 }
 
 fn load(shared: &Shared, contents: &Contents) -> Result<Certificates, TlsError> {
     let new = Certificates::new(&shared.files, contents)?;
-    // New authorities count even if they refuse the certificate in use: their lists may revoke others too.
+    // New CAs count even if they refuse the certificate in use: their lists may revoke others too.
     if shared.purpose == Purpose::Peer && new.chain() != shared.current.read().chain() {
         new.check_own(&shared.files)?;
     }
