@@ -1,4 +1,14 @@
 //! How a call reaches a server: the trait [`Transport`], and its implementations.
+//!
+//! A call travels alone as `POST /{method}`, with other calls as a JSON-RPC batch at `POST /` (`coalesce`), over a
+//! WebSocket that carries the same JSON-RPC (`websocket`), or as gRPC (`grpc`). Batches and WebSockets keep the calls
+//! that wait for replies in a `table`.
+//!
+//! These transports keep three rules:
+//!
+//! - `executed: no` is a promise that the request never takes effect. A transport that is not certain says `unknown`.
+//! - A slow call in a batch delays neither its neighbours nor later calls.
+//! - A stream that is cut off ends with an error, in both directions.
 
 #[cfg(feature = "client")]
 mod coalesce;
@@ -45,6 +55,6 @@ pub use renewing::HttpClientSource;
 #[cfg(all(feature = "client", feature = "tls"))]
 pub(crate) use renewing::ServerCheck;
 #[cfg(feature = "client")]
-pub(crate) use several::Several;
+pub(crate) use several::RoundRobinTransport;
 #[cfg(feature = "client")]
 pub(crate) use websocket::WebSocketTransport;

@@ -13,7 +13,7 @@ use crate::layer::Layer;
 use crate::retry::Retry;
 use crate::transport::Transport;
 #[cfg(feature = "client")]
-use crate::transport::{CoalesceLimits, HttpClientSource, HttpTransport, Several, WebSocketTransport};
+use crate::transport::{CoalesceLimits, HttpClientSource, HttpTransport, RoundRobinTransport, WebSocketTransport};
 
 /// The default timeout of a call.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -116,9 +116,9 @@ impl RpcClientBuilder {
 
     /// Sends calls over up to `count` WebSockets, which costs less than HTTP. 0 by default.
     ///
-    /// One is enough for most programs. More of them let a server with several cores work on more calls at once. Calls
-    /// go over HTTP as long as no WebSocket is open, such as behind a proxy that accepts none, and if they have headers
-    /// of their own or want a stream. The limits are those of [`RpcClientBuilder::coalesce`].
+    /// One is enough for most applications. More of them let a server with several cores work on more calls at once.
+    /// Calls go over HTTP as long as no WebSocket is open, such as behind a proxy that accepts none, and if they have
+    /// headers of their own or want a stream. The limits are those of [`RpcClientBuilder::coalesce`].
     ///
     /// ```
     /// # fn connect() -> traitwire::RpcClient {
@@ -158,20 +158,10 @@ impl RpcClientBuilder {
             Target::Transport(transport) => transport,
             #[cfg(feature = "client")]
             Target::Http { urls, client, limits, websockets } => {
-                let connect = |url: &String| match client.clone() {
-                    None => with_websockets(HttpTransport::new(url, limits.clone()), Arc::clone(&headers), websockets),
-                    Some(source) => {
-                        let (url, limits) = (url.clone(), limits.clone());
-                        let connect = move |client, headers| {
-                            let http = HttpTransport::with_client(&url, client, limits.clone());
-                            with_websockets(http, headers, websockets)
-                        };
-                        source.transport(Arc::clone(&headers), Arc::new(connect))
-                    }
-                };
+                let connect = |url: &String| http_transport(url, client.clone(), &limits, &headers, websockets);
                 match &urls[..] {
                     [url] => connect(url),
-                    urls => Arc::new(Several::new(urls.iter().map(connect))),
+                    urls => Arc::new(RoundRobinTransport::new(urls.iter().map(connect))),
                 }
             }
         };
@@ -188,6 +178,27 @@ impl RpcClientBuilder {
             }),
         }
     }
+}
+
+/// The transport to one server. Without a `source`, it has an HTTP client with the default settings.
+#[cfg(feature = "client")]
+fn http_transport(
+    url: &str,
+    source: Option<HttpClientSource>,
+    limits: &CoalesceLimits,
+    headers: &Arc<HeaderMap>,
+    websockets: usize,
+) -> Arc<dyn Transport> {
+    let limits = limits.clone();
+    let Some(source) = source else {
+        return with_websockets(HttpTransport::new(url, limits), Arc::clone(headers), websockets);
+    };
+    let url = url.to_owned();
+    let connect = move |client, headers| {
+        let http = HttpTransport::with_client(&url, client, limits.clone());
+        with_websockets(http, headers, websockets)
+    };
+    source.transport(Arc::clone(headers), Arc::new(connect))
 }
 
 #[cfg(feature = "client")]

@@ -43,7 +43,8 @@ use crate::sync::Mutex;
 /// its own calls wait less.
 const FEW_CALLS: usize = 32;
 
-/// So few calls are spread over no more batches than keep both sides busy. A request costs as much as many calls in it.
+/// Up to [`FEW_CALLS`] calls are spread over this many batches. Two keep both the client and the server busy, and each
+/// further request would cost as much as many calls.
 const FEW_CALLS_BATCHES: usize = 2;
 
 /// Whether the path of a URL can end with `name` unchanged, so that the server reads the same name. Any other name is
@@ -129,6 +130,7 @@ impl Batcher {
         self.client.open(call, self.limits.max_reply_bytes).await
     }
 
+    /// Decides whether a new call is sent at once or queued. Fails if the queue is full.
     fn admit(self: &Arc<Self>, call: Call) -> RpcResult<Admission> {
         let mut state = self.state();
         let has_room = self.has_room(&state);
@@ -142,11 +144,18 @@ impl Batcher {
                  `CoalesceLimits::max_queued_calls`"
             )));
         }
-        let (now, runtime) = (Instant::now(), Handle::current().id());
+        let now = Instant::now();
+        let runtime = Handle::current().id();
         let needs_flush_task = state.flush_task.is_none();
-        // A batch has one timer for all its calls. But the queue has none, and another runtime may stand still.
-        let is_elsewhere = *state.flush_task.get_or_insert(runtime) != runtime;
-        let deadline = call.deadline.filter(|end| is_elsewhere || end.duration_since(now) <= self.limits.linger);
+        if needs_flush_task {
+            state.flush_task = Some(runtime);
+        }
+        // A batch has one timer for all its calls. A call needs its own only if its deadline may pass in the queue,
+        // which has no timer, or if its batch is sent by another runtime, which may stand still.
+        let is_sent_by_other_runtime = state.flush_task != Some(runtime);
+        let may_expire_in_queue = |deadline: Instant| deadline.duration_since(now) <= self.limits.linger;
+        let needs_own_timer = is_sent_by_other_runtime || call.deadline.is_some_and(may_expire_in_queue);
+        let own_timer = if needs_own_timer { call.deadline } else { None };
         let id = state.table.open(call.deadline, ());
         state.queue.push_back(QueuedCall { call, id, since: now });
         drop(state);
@@ -154,14 +163,16 @@ impl Batcher {
             let task = FlushTask { batcher: Arc::clone(self), is_finished: false };
             tokio::spawn(task.run(has_room));
         }
-        Ok(Admission::Queued(PendingReply::new(self, id), deadline))
+        Ok(Admission::Queued(PendingReply::new(self, id), own_timer))
     }
 
     /// Waits until a batch gets its first reply, but no longer than `time`.
     async fn room_within(&self, time: Duration) {
-        let _either = tokio::time::timeout(time, self.batch_done.notified()).await;
+        // After a timeout, too, the caller looks at the queue again.
+        let _ = tokio::time::timeout(time, self.batch_done.notified()).await;
     }
 
+    /// Counts a batch as in flight until the result is dropped.
     fn start_batch(self: &Arc<Self>, state: &mut State, calls: usize) -> InflightBatch {
         state.inflight_batches += 1;
         state.inflight_calls += calls;
@@ -178,29 +189,37 @@ impl Batcher {
         state.inflight_batches < self.max_inflight_batches(state)
     }
 
-    /// Takes the next batch from the queue, if there is room for it or if the oldest call has waited long enough.
+    /// How many calls the next batch takes at most.
     ///
-    /// A batch gets an equal share of all calls that are under way. If everything went into one batch, the client would
-    /// idle while the server works, and the server while the client prepares the next one.
+    /// A batch gets an equal share of all calls that are under way: 100 of 300 if three batches may be in flight. If
+    /// everything went into one batch, the client would idle while the server works, and the server while the client
+    /// prepares the next one.
+    fn next_batch_calls_max(&self, state: &State) -> usize {
+        let calls = state.waiting_calls();
+        let batches = if calls <= FEW_CALLS { FEW_CALLS_BATCHES } else { self.max_inflight_batches(state) };
+        let share = calls.div_ceil(batches);
+        share.max(self.limits.min_batch_calls).min(self.limits.max_batch_calls)
+    }
+
+    /// Takes the next batch from the queue, if there is room for it or if the oldest call has waited long enough.
     fn next_batch(self: &Arc<Self>) -> Option<(Vec<QueuedCall>, InflightBatch)> {
         let mut state = self.state();
         let is_due = state.queue.front()?.since.elapsed() >= self.limits.linger;
         if !is_due && !self.has_room(&state) {
             return None;
         }
-        let calls = state.waiting_calls();
-        let batches = if calls <= FEW_CALLS { FEW_CALLS_BATCHES } else { self.max_inflight_batches(&state) };
-        let share = calls.div_ceil(batches);
-        let max_calls = share.max(self.limits.min_batch_calls).min(self.limits.max_batch_calls);
+        let max_calls = self.next_batch_calls_max(&state);
         let mut batch = Vec::with_capacity(max_calls.min(state.queue.len()));
         let mut bytes = 0;
         while let Some(next) = state.queue.front() {
             let fits = batch.len() < max_calls && bytes + next.call.arguments.len() <= self.limits.max_batch_bytes;
             let is_compatible =
                 batch.first().is_none_or(|first: &QueuedCall| can_share_request(&first.call, &next.call));
-            // A key stands for one call. Compatible calls have equal headers, so one look for each batch is enough.
+            // An idempotency key belongs to one call, so such a call travels alone. Compatible calls have equal
+            // headers, so it is enough to check the second call of a batch.
             let has_key = batch.len() == 1 && next.call.headers.contains_key(&IDEMPOTENCY_KEY);
-            if !batch.is_empty() && (!fits || !is_compatible || has_key) {
+            let can_join = fits && is_compatible && !has_key;
+            if !batch.is_empty() && !can_join {
                 break;
             }
             let queued = state.queue.pop_front().expect("the queue has a front");
@@ -225,6 +244,7 @@ impl Batcher {
         if is_path_segment(&call.method) {
             return self.client.call(call, self.limits.max_reply_bytes).await;
         }
+        // The name does not fit into a URL, so the call travels as a batch of one.
         let id = self.state().table.open(call.deadline, ());
         let reply = PendingReply::new(self, id);
         let batch = vec![QueuedCall { call, id, since: Instant::now() }];
@@ -361,12 +381,15 @@ impl FlushTask {
         }
     }
 
-    /// How long the oldest queued call has waited. If the queue is empty, the task is finished.
+    /// How long the oldest queued call has waited. `None` if the queue is empty, which finishes the task.
     fn oldest_wait(&mut self) -> Option<Duration> {
         let mut state = self.batcher.state();
         let waited = state.queue.front().map(|oldest| oldest.since.elapsed());
-        self.is_finished = waited.is_none();
-        state.flush_task.take_if(|_| self.is_finished);
+        if waited.is_none() {
+            // This happens under the lock, so the next call that is queued starts a new task.
+            self.is_finished = true;
+            state.flush_task = None;
+        }
         waited
     }
 }

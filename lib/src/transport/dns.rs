@@ -74,15 +74,17 @@ impl Host {
         host
     }
 
+    /// The one host of this name in the process. It is created if nobody holds it.
     fn named(name: &str) -> Arc<Self> {
         static HOSTS: Mutex<BTreeMap<String, Weak<Host>>> = Mutex::new(BTreeMap::new());
         let mut hosts = HOSTS.lock();
-        hosts.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let host = Self::new(name, Box::new(|name| Ok((name, 0).to_socket_addrs()?.collect())));
-            hosts.retain(|_, host| host.strong_count() > 0);
-            hosts.insert(name.to_owned(), Arc::downgrade(&host));
-            host
-        })
+        if let Some(host) = hosts.get(name).and_then(Weak::upgrade) {
+            return host;
+        }
+        let host = Self::new(name, Box::new(|name| Ok((name, 0).to_socket_addrs()?.collect())));
+        hosts.retain(|_, host| host.strong_count() > 0);
+        hosts.insert(name.to_owned(), Arc::downgrade(&host));
+        host
     }
 
     fn new(name: &str, lookup: Lookup) -> Arc<Self> {
@@ -110,19 +112,26 @@ impl Host {
         };
         tokio::time::timeout(WAIT_MAX, finished).await.map_err(|_| "the DNS server has not answered in time")?;
         let state = self.state.lock();
-        state.error.clone().map_or_else(|| Ok(state.addresses.clone()), Err)
+        match &state.error {
+            Some(error) => Err(error.clone()),
+            None => Ok(state.addresses.clone()),
+        }
     }
 
     /// Starts a lookup, unless one is running or has finished less than `age` ago.
     fn refresh(self: &Arc<Self>, state: &mut State, age: Duration) {
-        match state.running_since {
-            Some(since) if since.elapsed() >= SLOW_AFTER => self.warn(state, "is slow"),
-            Some(_) => {}
-            None if state.finished_at.is_some_and(|at| at.elapsed() < age) => {}
-            None => match self.spawn_lookup() {
-                Ok(()) => state.running_since = Some(Instant::now()),
-                Err(error) => self.finish(state, Err(error)),
-            },
+        if let Some(since) = state.running_since {
+            if since.elapsed() >= SLOW_AFTER {
+                self.warn(state, "is slow");
+            }
+            return;
+        }
+        if state.finished_at.is_some_and(|at| at.elapsed() < age) {
+            return;
+        }
+        match self.spawn_lookup() {
+            Ok(()) => state.running_since = Some(Instant::now()),
+            Err(error) => self.finish(state, Err(error)),
         }
     }
 
@@ -130,17 +139,21 @@ impl Host {
     fn spawn_lookup(self: &Arc<Self>) -> io::Result<()> {
         static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
         let too_many = |_| io::Error::other(format!("{LOOKUPS_MAX} DNS lookups are running already"));
-        let (host, permit) = (Arc::clone(self), LOOKUPS.try_acquire().map_err(too_many)?);
+        let permit = LOOKUPS.try_acquire().map_err(too_many)?;
+        let host = Arc::clone(self);
         let look_up = move || {
             let found = (host.lookup)(&host.name);
             host.finish(&mut host.state.lock(), found);
             drop(permit);
         };
-        std::thread::Builder::new().name("dns".to_owned()).spawn(look_up).map(drop)
+        std::thread::Builder::new().name("dns".to_owned()).spawn(look_up)?;
+        Ok(())
     }
 
+    /// Records the result of a lookup, and wakes the connections that wait for it.
     fn finish(&self, state: &mut State, found: io::Result<Vec<SocketAddr>>) {
-        let is_slow = state.running_since.take().is_some_and(|since| since.elapsed() >= SLOW_AFTER);
+        let is_slow = state.running_since.is_some_and(|since| since.elapsed() >= SLOW_AFTER);
+        state.running_since = None;
         state.finished_at = Some(Instant::now());
         state.error = found.as_ref().err().map(ToString::to_string);
         match found {
@@ -160,16 +173,19 @@ impl Host {
         self.finished.notify_waiters();
     }
 
-    /// Logs trouble with a kept name, of which no caller may hear.
+    /// Logs trouble with a kept name. Its callers go on with the last good addresses, so they may never see an error.
     fn warn(&self, state: &mut State, trouble: &str) {
         if state.is_kept && state.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
             state.warned_at = Some(Instant::now());
-            let (host, error, using) = (Excerpt(&self.name), state.error.as_deref(), list(&state.addresses));
+            let host = Excerpt(&self.name);
+            let error = state.error.as_deref();
+            let using = list(&state.addresses);
             tracing::warn!(%host, error, using, "DNS lookup {trouble}");
         }
     }
 }
 
+/// The IP addresses, separated by commas, for the log.
 fn list(addresses: &[SocketAddr]) -> String {
     addresses.iter().map(|address| address.ip().to_string()).collect::<Vec<_>>().join(",")
 }

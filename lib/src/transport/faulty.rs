@@ -66,19 +66,28 @@ impl FaultyTransport {
     pub fn new(inner: Arc<dyn Transport>, faults: Faults, seed: u64) -> Self {
         Self { inner, faults, random: Mutex::new(fastrand::Rng::with_seed(seed)) }
     }
+
+    fn draw_faults(&self) -> CallFaults {
+        let mut random = self.random.lock();
+        CallFaults {
+            request_lost: random.f64() < self.faults.request_loss,
+            reply_lost: random.f64() < self.faults.reply_loss,
+            delay: self.faults.max_delay.mul_f64(random.f64()),
+        }
+    }
+}
+
+/// The faults that hit one call.
+struct CallFaults {
+    request_lost: bool,
+    reply_lost: bool,
+    delay: Duration,
 }
 
 #[async_trait]
 impl Transport for FaultyTransport {
     async fn send(&self, call: Call) -> RpcResult<Bytes> {
-        let (request_lost, reply_lost, delay) = {
-            let mut random = self.random.lock();
-            (
-                random.f64() < self.faults.request_loss,
-                random.f64() < self.faults.reply_loss,
-                self.faults.max_delay.mul_f64(random.f64()),
-            )
-        };
+        let CallFaults { request_lost, reply_lost, delay } = self.draw_faults();
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }

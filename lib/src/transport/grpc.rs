@@ -22,13 +22,13 @@ use crate::call::Call;
 use crate::envelope;
 use crate::error::{RpcError, RpcResult};
 use crate::grpc::method::{self, GrpcMethod};
-use crate::grpc::{ReplyMetadata, Role, frame};
+use crate::grpc::{Mistake, ReplyMetadata, Role, frame};
 use crate::log::{Excerpt, brief};
 
 /// Sends calls by gRPC over one connection, which is opened again when it has ended. Clones share it.
 ///
 /// A stub whose trait has the option `grpc` has the shortcut `connect_grpc`. For a server with a certificate of a
-/// private authority, see `Tls::grpc_transport`.
+/// private certificate authority (CA), see `Tls::grpc_transport`.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -59,6 +59,18 @@ struct Target {
     methods: HashMap<&'static str, (Uri, Arc<GrpcMethod>)>,
 }
 
+impl Target {
+    fn new(connector: Connector, services: &[&'static ServiceDescriptor]) -> RpcResult<Self> {
+        let packages = method::packages(services).map_err(|error| RpcError::invalid_argument(error.to_string()))?;
+        let mut methods = HashMap::new();
+        for method in GrpcMethod::all(&packages) {
+            let uri = connector.uri(&method.paths().next().unwrap_or_default())?;
+            methods.insert(method.descriptor().name, (uri, method));
+        }
+        Ok(Self { connector: Arc::new(connector), methods })
+    }
+}
+
 impl GrpcTransport {
     /// A transport for calls of `services` at `url`, such as `http://127.0.0.1:50051`. A mistake in either is reported
     /// by the first call.
@@ -72,14 +84,7 @@ impl GrpcTransport {
     }
 
     fn with_connector(connector: RpcResult<Connector>, services: &[&'static ServiceDescriptor]) -> Self {
-        let target = connector.and_then(|connector| {
-            let packages = method::packages(services).map_err(|error| RpcError::invalid_argument(error.to_string()))?;
-            let methods = GrpcMethod::all(&packages).map(|method| {
-                let uri = connector.uri(&method.paths().next().unwrap_or_default())?;
-                Ok((method.descriptor().name, (uri, method)))
-            });
-            Ok(Arc::new(Target { methods: methods.collect::<RpcResult<_>>()?, connector: Arc::new(connector) }))
-        });
+        let target = connector.and_then(|connector| Target::new(connector, services)).map(Arc::new);
         Self { target, compresses: false, max_reply_bytes: CoalesceLimits::default().max_reply_bytes }
     }
 
@@ -98,7 +103,8 @@ impl GrpcTransport {
     /// The head of the request for a call.
     fn head(&self, uri: &Uri, call: &Call) -> Request<()> {
         let mut request = Request::new(());
-        (*request.method_mut(), *request.uri_mut()) = (Method::POST, uri.clone());
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = uri.clone();
         let headers = request.headers_mut();
         headers.clone_from(&call.headers);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -108,7 +114,9 @@ impl GrpcTransport {
             headers.insert(frame::ENCODING.clone(), frame::GZIP);
         }
         // The deadline of a stream only covers opening it, but a server would apply it to the whole stream.
-        if let Some(left) = call.time_left().filter(|_| !call.wants_stream()) {
+        if let Some(left) = call.time_left()
+            && !call.wants_stream()
+        {
             headers.insert(frame::TIMEOUT.clone(), frame::write_timeout(left));
         }
         request
@@ -126,8 +134,9 @@ impl Transport for GrpcTransport {
             ))
         })?;
         let write = {
-            let (method, compresses) = (Arc::clone(method), self.compresses);
-            move |out: &mut Vec<u8>, json: &[u8]| write_message(&method, compresses, out, json)
+            let method = Arc::clone(method);
+            let write_message = if self.compresses { write_compressed } else { write_plain };
+            move |out: &mut Vec<u8>, json: &[u8]| write_message(&method, out, json).map_err(unsendable)
         };
         let (body, cancel) = match &call.input {
             Some(slot) => RequestBody::items(ItemsBody::new(slot.clone(), Box::new(write))),
@@ -141,14 +150,10 @@ impl Transport for GrpcTransport {
         let metadata = call.extensions.get::<ReplyMetadata>().cloned();
         let opening = Replies::open(response, Arc::clone(method), self.max_reply_bytes, metadata, cancel);
         let Some(slot) = &call.stream else { return opening.await?.only().await };
-        // A server may hold back its headers until its first item, which may wait for one of the caller.
-        let descriptor = method.descriptor();
-        let needs_refusal = descriptor.error.is_some()
-            || descriptor.stream.is_some_and(|stream| stream.resume.is_some())
-            || method.table().service.is_replicated;
-        let items = match needs_refusal {
-            true => opening.await?.into_items(),
-            false => stream::once(opening).map_ok(Replies::into_items).try_flatten().boxed(),
+        let items = if waits_for_headers(method) {
+            opening.await?.into_items()
+        } else {
+            stream::once(opening).map_ok(Replies::into_items).try_flatten().boxed()
         };
         let timeout = call.headers.get(&frame::TIMEOUT).and_then(frame::read_timeout);
         slot.put(replies::within(timeout, items));
@@ -156,16 +161,34 @@ impl Transport for GrpcTransport {
     }
 }
 
-fn write_message(method: &GrpcMethod, compresses: bool, out: &mut Vec<u8>, json: &[u8]) -> RpcResult<()> {
-    let transcode = |out: &mut Vec<u8>| method.codec().to_binary(method.mapped.request, json, Role::Request, out);
-    let written = if compresses {
-        let mut binary = Vec::new();
-        transcode(&mut binary)
-            .map(|()| envelope::write(out, envelope::COMPRESSED, |it| it.extend(frame::compress(&binary))))
-    } else {
-        envelope::write(out, envelope::MESSAGE, transcode)
-    };
-    written.map_err(|it| RpcError::invalid_argument(format!("the request cannot be sent in Protobuf: {}", brief(it))))
+/// Whether a call with a stream of replies waits for the headers of the response before it returns the stream.
+///
+/// Most calls do not: a server may hold back its headers until its first item, which may wait for an item of the
+/// caller. A refusal is then the first item. But if the method has a typed error, can resume or is replicated, a
+/// refusal must be the error of the call itself.
+fn waits_for_headers(method: &GrpcMethod) -> bool {
+    let descriptor = method.descriptor();
+    let can_resume = descriptor.stream.is_some_and(|stream| stream.resume.is_some());
+    descriptor.error.is_some() || can_resume || method.table().service.is_replicated
+}
+
+/// Appends a request, which is given as JSON, as a gRPC message.
+fn write_plain(method: &GrpcMethod, out: &mut Vec<u8>, json: &[u8]) -> Result<(), Mistake> {
+    envelope::write(out, envelope::MESSAGE, |body| {
+        method.codec().to_binary(method.mapped.request, json, Role::Request, body)
+    })
+}
+
+/// Does the same, and compresses the message with gzip.
+fn write_compressed(method: &GrpcMethod, out: &mut Vec<u8>, json: &[u8]) -> Result<(), Mistake> {
+    let mut binary = Vec::new();
+    method.codec().to_binary(method.mapped.request, json, Role::Request, &mut binary)?;
+    envelope::write(out, envelope::COMPRESSED, |body| body.extend(frame::compress(&binary)));
+    Ok(())
+}
+
+fn unsendable(mistake: Mistake) -> RpcError {
+    RpcError::invalid_argument(format!("the request cannot be sent in Protobuf: {}", brief(mistake)))
 }
 
 impl fmt::Debug for GrpcTransport {

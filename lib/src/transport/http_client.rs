@@ -67,20 +67,21 @@ impl Connector {
 
 impl HttpClient {
     pub(super) fn new(url: &str) -> Self {
-        Self::to(connect(url))
+        Self::with_target(connect(url))
     }
 
     /// A client that sends its requests with `client`.
     pub(super) fn with_client(url: &str, client: Client) -> Self {
-        Self::to(parse(url).and_then(|address| match address.socket {
+        let target = parse(url).and_then(|address| match address.socket {
             None => Ok((Connector::Sockets(client), address.base)),
             Some(_) => Err(RpcError::invalid_argument(
                 "set the Unix socket in your own HTTP client, and use the URL http://localhost",
             )),
-        }))
+        });
+        Self::with_target(target)
     }
 
-    fn to(target: Result<(Connector, Url), RpcError>) -> Self {
+    fn with_target(target: Result<(Connector, Url), RpcError>) -> Self {
         Self { target: target.map_err(RpcError::not_executed), urls: Mutex::default() }
     }
 
@@ -97,7 +98,7 @@ impl HttpClient {
         if !response.status().is_success() {
             return Err(error_from_response(response, max_reply_bytes).await);
         }
-        if response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == lines::EVENT_STREAM) {
+        if response.headers().get(header::CONTENT_TYPE).is_some_and(|value| value == lines::EVENT_STREAM) {
             return Err(RpcError::invalid_argument("the reply is a stream: call the method with `RpcClient::stream`"));
         }
         read_body(response, max_reply_bytes).await
@@ -107,7 +108,7 @@ impl HttpClient {
     pub(super) async fn open(&self, mut call: Call, max_item_bytes: usize) -> RpcResult<Bytes> {
         call.set_header(header::ACCEPT, HeaderValue::from_static(lines::JSON_LINES));
         // The deadline only covers opening a stream of replies, but a server would apply it to the whole stream.
-        let deadline = call.deadline.filter(|_| !call.wants_stream());
+        let deadline = if call.wants_stream() { None } else { call.deadline };
         let body = match call.input {
             Some(slot) => (lines::JSON_LINES, Body::wrap(ItemsBody::new(slot, Box::new(lines::write_line)))),
             None => (JSON, call.arguments.into()),
@@ -134,6 +135,7 @@ impl HttpClient {
         self.post_as(path, (JSON, body.into()), headers, deadline).await
     }
 
+    /// Like [`Self::post`], for a body of any content type.
     async fn post_as(
         &self,
         path: &str,
@@ -145,6 +147,7 @@ impl HttpClient {
         let mut request = Request::new(Method::POST, self.url(base, path));
         *request.headers_mut() = headers.clone();
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+        // Asks the server for a last response before it closes the connection.
         request.headers_mut().entry(header::CONNECTION).or_insert_with(|| FAREWELL.clone());
         if let Some(deadline) = deadline {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -221,7 +224,7 @@ pub(crate) fn http_settings() -> ClientBuilder {
         .redirect(redirect_policy())
 }
 
-/// The settings of a client that trusts the authorities of the system.
+/// The settings of a client that trusts the CAs of the system.
 pub(crate) fn http_client_builder() -> ClientBuilder {
     let client = http_settings();
     #[cfg(feature = "tls")]
@@ -229,6 +232,7 @@ pub(crate) fn http_client_builder() -> ClientBuilder {
     client
 }
 
+/// Sets up the HTTP client for a URL, and returns it with the base URL of its requests. No connection is opened yet.
 fn connect(url: &str) -> RpcResult<(Connector, Url)> {
     let Address { base, socket } = parse(url)?;
     let client = match socket {

@@ -17,11 +17,11 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// Appends an item in the form of its protocol.
 pub(super) type WriteItem = Box<dyn Fn(&mut Vec<u8>, &[u8]) -> RpcResult<()> + Send + Sync>;
 
-/// It fails if the stream does, so that a server never takes a part of a stream for the whole.
+/// A request body of items. It fails if the stream does, so that a server never takes a part of a stream for the whole.
 pub(super) struct ItemsBody {
     /// It keeps the items until the request is under way. So a call that finds no server can go to another one.
     slot: StreamSlot,
-    /// Only `Sync` needs the lock.
+    /// The items, once they are taken from the slot. The lock is only there to make the body `Sync`.
     items: Mutex<Option<Items>>,
     write: WriteItem,
     has_ended: bool,
@@ -32,6 +32,7 @@ impl ItemsBody {
         Self { slot, items: Mutex::new(None), write, has_ended: false }
     }
 
+    /// The items that are ready, as one chunk; `None` at the end of the stream.
     pub(super) fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Option<Bytes>>> {
         let mut items = self.items.lock();
         if items.is_none() {
@@ -41,13 +42,20 @@ impl ItemsBody {
         let mut chunk = Vec::new();
         while !self.has_ended && chunk.len() < CHUNK_BYTES {
             match items.as_mut().poll_next(context) {
-                Poll::Ready(Some(item)) => item?.json.map_or(Ok(()), |json| (self.write)(&mut chunk, &json))?,
+                Poll::Ready(Some(item)) => {
+                    if let Some(json) = item?.json {
+                        (self.write)(&mut chunk, &json)?;
+                    }
+                }
                 Poll::Ready(None) => self.has_ended = true,
                 Poll::Pending if chunk.is_empty() => return Poll::Pending,
                 Poll::Pending => break,
             }
         }
-        Poll::Ready(Ok((!chunk.is_empty()).then(|| chunk.into())))
+        if chunk.is_empty() {
+            return Poll::Ready(Ok(None));
+        }
+        Poll::Ready(Ok(Some(chunk.into())))
     }
 }
 
@@ -59,6 +67,7 @@ impl http_body::Body for ItemsBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        Poll::Ready(ready!(self.poll_chunk(context))?.map(|chunk| Ok(Frame::data(chunk))))
+        let chunk = ready!(self.poll_chunk(context))?;
+        Poll::Ready(chunk.map(|chunk| Ok(Frame::data(chunk))))
     }
 }

@@ -1,7 +1,6 @@
 //! The client's side of a stream over HTTP: a response of JSON lines that arrives bit by bit.
 
 use std::mem::take;
-use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -24,7 +23,7 @@ pub(super) const JSON_LINES: &str = "application/jsonl";
 /// The media type of a stream if the caller has not asked for JSON lines.
 pub(super) const EVENT_STREAM: &str = "text/event-stream";
 
-/// After this many missing signs of life, the connection counts as broken.
+/// After this many missed heartbeats, the connection counts as broken.
 const MISSED_HEARTBEATS_MAX: u32 = 3;
 
 /// Reads a stream whose server is never silent for longer than `heartbeat`.
@@ -44,7 +43,8 @@ pub(super) fn items(response: Response, heartbeat: Duration, max_item_bytes: usi
 
 /// Appends an item of the caller. Line breaks can only occur between its tokens, where a space means the same.
 pub(super) fn write_line(out: &mut Vec<u8>, json: &[u8]) -> RpcResult<()> {
-    out.extend(json.iter().map(|byte| if *byte == b'\n' { b' ' } else { *byte }).chain([b'\n']));
+    let on_one_line = json.iter().map(|&byte| if byte == b'\n' { b' ' } else { byte });
+    out.extend(on_one_line.chain([b'\n']));
     Ok(())
 }
 
@@ -73,7 +73,8 @@ impl Lines {
                 check_reply_bytes(self.begun.len(), self.max_item_bytes)?;
                 // A stream ends with a closing line, so a body without one was truncated.
                 let truncated = || RpcError::unavailable("the connection has ended before the stream");
-                self.chunk = ready!(chunks.poll_next_unpin(context)).ok_or_else(truncated)??;
+                let next = ready!(chunks.poll_next_unpin(context)).ok_or_else(truncated)?;
+                self.chunk = next?;
                 continue;
             };
             let read = if self.begun.is_empty() {
@@ -85,27 +86,38 @@ impl Lines {
             };
             self.chunk.advance(length);
             match read? {
-                ControlFlow::Break(item) => return Poll::Ready(Ok(item)),
-                ControlFlow::Continue(()) => {}
+                LineContent::Item(item) => return Poll::Ready(Ok(Some(item))),
+                LineContent::End => return Poll::Ready(Ok(None)),
+                LineContent::Heartbeat => {}
             }
         }
         Poll::Ready(Ok(None))
     }
 }
 
-/// Reads the line with which `bytes` begin: an item, the end, or a sign of life after which reading continues.
-fn read_line(bytes: &Bytes, length: usize) -> RpcResult<ControlFlow<Option<StreamItem>>> {
+enum LineContent {
+    Item(StreamItem),
+    Heartbeat,
+    /// The stream is complete.
+    End,
+}
+
+/// Reads the line in the first `length` bytes. A closing line with an error yields that error.
+fn read_line(bytes: &Bytes, length: usize) -> RpcResult<LineContent> {
     let Line { id, item, end } = Line::read(&bytes[..length]).map_err(|error| {
         RpcError::internal(format!("the server has sent an invalid line in a stream: {}", brief(error)))
     })?;
-    match end {
-        Some(end) => end.error.map_or(Ok(ControlFlow::Break(None)), Err),
-        None if id.is_none() && item.is_none() => Ok(ControlFlow::Continue(())),
-        None => {
-            let json = item.map(|item| bytes.slice_ref(item));
-            Ok(ControlFlow::Break(Some(StreamItem { id: id.map(Into::into), json })))
-        }
+    if let Some(end) = end {
+        return match end.error {
+            Some(error) => Err(error),
+            None => Ok(LineContent::End),
+        };
     }
+    if id.is_none() && item.is_none() {
+        return Ok(LineContent::Heartbeat);
+    }
+    let json = item.map(|item| bytes.slice_ref(item));
+    Ok(LineContent::Item(StreamItem { id: id.map(Into::into), json }))
 }
 
 impl Stream for Lines {

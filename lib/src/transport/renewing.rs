@@ -1,4 +1,7 @@
-//! HTTP clients that are replaced while a program runs, and the transport that follows them.
+//! HTTP clients that are replaced while the process runs, and the transport that follows them.
+//!
+//! This is how a revoked certificate or a changed address reaches a client with open connections: later calls use a new
+//! HTTP client, and so new connections.
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,13 +35,19 @@ pub struct HttpClientSource {
     reopen: Option<Arc<dyn Fn() -> HttpClientSource + Send + Sync>>,
 }
 
-/// Judges the URIs in the certificate of a server. The error says why it is refused.
+/// Checks the URIs in the certificate of a server. The error says why it is refused.
 pub(crate) type ServerCheck = Arc<dyn Fn(&[String]) -> Result<(), String> + Send + Sync>;
 
 #[derive(Clone)]
 enum Source {
     Fixed(Client),
     Renewing(Latest),
+}
+
+/// The clients that were opened after the address of a host had changed `moves` times.
+struct Opened {
+    moves: u64,
+    latest: Latest,
 }
 
 impl HttpClientSource {
@@ -52,7 +61,10 @@ impl HttpClientSource {
     /// fails. Only a source from `Tls::renewing_http_client` can do that; any other is returned as it is.
     #[must_use]
     pub fn checking_servers(&self, check: impl Fn(&[String]) -> Result<(), String> + Send + Sync + 'static) -> Self {
-        self.checked.as_ref().map_or_else(|| self.clone(), |checked| checked(Arc::new(check)))
+        match &self.checked {
+            Some(checked) => checked(Arc::new(check)),
+            None => self.clone(),
+        }
     }
 
     #[cfg(feature = "tls")]
@@ -74,25 +86,26 @@ impl HttpClientSource {
             Some(source) => source.reopen.clone()?,
             None => Arc::new(|| http_client_builder().build().expect("the settings are constant").into()),
         };
-        let open = move || -> Latest {
-            match reopen().source {
-                Source::Renewing(latest) => latest,
-                Source::Fixed(client) => {
-                    let client = Arc::new(client);
-                    Arc::new(move || Arc::clone(&client))
-                }
-            }
-        };
         let host = Host::keep(Url::parse(url).ok()?.domain()?);
-        let in_use = Mutex::new((host.note_call(), open()));
+        let opened = Mutex::new(Opened { moves: host.note_call(), latest: reopen().into_latest() });
         Some(Self::renewing(move || {
-            let (known_moves, latest) = &mut *in_use.lock();
+            let mut opened = opened.lock();
             let moves = host.note_call();
-            if moves != *known_moves {
-                (*known_moves, *latest) = (moves, open());
+            if moves != opened.moves {
+                *opened = Opened { moves, latest: reopen().into_latest() };
             }
-            latest()
+            (opened.latest)()
         }))
+    }
+
+    fn into_latest(self) -> Latest {
+        match self.source {
+            Source::Renewing(latest) => latest,
+            Source::Fixed(client) => {
+                let client = Arc::new(client);
+                Arc::new(move || Arc::clone(&client))
+            }
+        }
     }
 
     /// A transport over the clients of this source.
@@ -132,6 +145,7 @@ impl RenewingTransport {
         Self { latest, connect, headers, in_use: Mutex::new((client, transport)) }
     }
 
+    /// The transport over the latest client. It is replaced if that client has changed since the last call.
     fn current(&self) -> Arc<dyn Transport> {
         let (client, transport) = &mut *self.in_use.lock();
         let latest = (self.latest)();

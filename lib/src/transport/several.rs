@@ -18,61 +18,81 @@ use crate::sync::Mutex;
 const AVOIDED: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// Sends each call to one of several servers.
-pub(crate) struct Several {
+pub(crate) struct RoundRobinTransport {
     servers: Vec<Server>,
     turn: AtomicUsize,
 }
 
 struct Server {
     transport: Arc<dyn Transport>,
-    /// The number of failures in a row, and until when the server is left out.
-    trouble: Mutex<Option<(u32, Instant)>>,
+    /// `None` while the server answers.
+    outage: Mutex<Option<Outage>>,
+}
+
+struct Outage {
+    /// The number of failures in a row.
+    failures: u32,
+    avoided_until: Instant,
 }
 
 impl Server {
-    /// Whether a call may go there. After the time of a failure, a single call finds out whether it is back.
-    fn takes_call(&self) -> bool {
-        let Some((failures, until)) = &mut *self.trouble.lock() else { return true };
+    /// Whether a call may go to this server. Once it has been left out long enough, a single call finds out whether it
+    /// is back.
+    fn admit_call(&self) -> bool {
+        let Some(outage) = &mut *self.outage.lock() else { return true };
         let now = Instant::now();
-        let is_due = *until <= now;
-        if is_due {
-            (*failures, *until) = (failures.saturating_add(1), now + AVOIDED.delay(*failures));
+        if now < outage.avoided_until {
+            return false;
         }
-        is_due
+        // This call counts as a failure in advance, so that other calls stay away until it has an answer.
+        outage.avoided_until = now + AVOIDED.delay(outage.failures);
+        outage.failures = outage.failures.saturating_add(1);
+        true
     }
 
+    /// Sends a call, and notes whether the server has answered.
     async fn send(&self, call: Call) -> RpcResult<Bytes> {
         let result = with_timer(call.deadline, self.transport.send(call)).await;
-        let mut trouble = self.trouble.lock();
+        let mut outage = self.outage.lock();
         match &result {
             Err(error) if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded) => {
-                trouble.get_or_insert_with(|| (1, Instant::now() + AVOIDED.delay(0)));
+                // `admit_call` counts the later failures.
+                if outage.is_none() {
+                    *outage = Some(Outage { failures: 1, avoided_until: Instant::now() + AVOIDED.delay(0) });
+                }
             }
-            Ok(_) | Err(_) => *trouble = None,
+            Ok(_) | Err(_) => *outage = None,
         }
         result
     }
 }
 
-impl Several {
+impl RoundRobinTransport {
     pub(crate) fn new(transports: impl Iterator<Item = Arc<dyn Transport>>) -> Self {
-        let servers = transports.map(|transport| Server { transport, trouble: Mutex::default() }).collect();
+        let servers = transports.map(|transport| Server { transport, outage: Mutex::default() }).collect();
         // Clients that start together begin with different servers.
         Self { servers, turn: AtomicUsize::new(fastrand::u16(..).into()) }
     }
 }
 
+/// Whether a failed call may go to the next server. One that may have been executed must not, or it could run twice.
+fn may_try_elsewhere(error: &RpcError) -> bool {
+    error.code() == Code::Unavailable && error.executed() == Executed::No
+}
+
 #[async_trait]
-impl Transport for Several {
+impl Transport for RoundRobinTransport {
     async fn send(&self, call: Call) -> RpcResult<Bytes> {
+        // The list of servers may be empty, hence `checked_rem`.
         let first = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(self.servers.len()).unwrap_or(0);
         let mut untried: Vec<_> = self.servers[first..].iter().chain(&self.servers[..first]).collect();
         let mut result = Err(RpcError::invalid_argument("a client needs at least one URL"));
         while !untried.is_empty() {
-            // One that is left out is better than none.
-            let server = untried.remove(untried.iter().position(|server| server.takes_call()).unwrap_or(0));
+            // If all are left out, the first is tried anyway.
+            let index = untried.iter().position(|server| server.admit_call()).unwrap_or(0);
+            let server = untried.remove(index);
             result = server.send(call.clone()).await;
-            if !result.as_ref().is_err_and(|it| it.code() == Code::Unavailable && it.executed() == Executed::No) {
+            if !result.as_ref().is_err_and(may_try_elsewhere) {
                 break;
             }
         }

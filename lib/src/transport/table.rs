@@ -1,6 +1,7 @@
 //! The calls that wait for their replies, in HTTP batches and on WebSockets alike.
 //!
 //! A call has a slot in a table instead of a channel and a timer of its own, which would cost more than its JSON.
+//! The table does no I/O.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -40,7 +40,7 @@ const REFUSED_TIME: Duration = Duration::from_secs(60);
 pub(crate) struct WebSocketTransport {
     http: HttpTransport,
     /// A call with the headers of the client. Only calls with the same headers can share a connection with it.
-    usual: Call,
+    template: Call,
     links: Box<[Arc<Mutex<SocketState>>]>,
     /// The number of calls so far, which take turns on the connections.
     turn: AtomicUsize,
@@ -58,20 +58,19 @@ enum SocketState {
 impl WebSocketTransport {
     /// A transport with `connections` to the server of `http`, for calls with these headers.
     pub(crate) fn new(http: HttpTransport, headers: Arc<HeaderMap>, connections: usize) -> Self {
-        // A key stands for one call, and the headers of a WebSocket cover all.
+        // An idempotency key belongs to one call, but the headers of a WebSocket apply to all its calls.
         let connections = if headers.contains_key(&IDEMPOTENCY_KEY) { 0 } else { connections };
         let links = (0..connections).map(|_| Arc::new(Mutex::new(SocketState::Down(None)))).collect();
-        Self { http, usual: Call { headers, ..Call::new("", "") }, links, turn: AtomicUsize::new(0) }
+        let template = Call { headers, ..Call::new("", "") };
+        Self { http, template, links, turn: AtomicUsize::new(0) }
     }
 
     /// Sends a call over a WebSocket. `None` if it must go over HTTP.
     fn send_over_socket<'call>(&self, call: &Call) -> Option<BoxFuture<'call, RpcResult<Bytes>>> {
         let limits = &self.http.batcher.limits;
-        if call.wants_stream()
-            || call.sends_stream()
-            || call.arguments.len() >= limits.max_batch_bytes.min(limits.max_websocket_call_bytes)
-            || !can_share_request(&self.usual, call)
-        {
+        let has_stream = call.wants_stream() || call.sends_stream();
+        let is_large = call.arguments.len() >= limits.max_batch_bytes.min(limits.max_websocket_call_bytes);
+        if has_stream || is_large || !can_share_request(&self.template, call) {
             return None;
         }
         Some(match self.begin(call)? {
@@ -81,10 +80,12 @@ impl WebSocketTransport {
     }
 
     /// Begins a call on the connection whose turn it is. If that is not open, it is opened for later calls.
+    /// `None` if the call must go over HTTP.
     fn begin(&self, call: &Call) -> Option<RpcResult<PendingReply<Calls>>> {
         let turn = match self.links.len() {
             1 => 0,
-            several => self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(several)?,
+            // There may be no connections at all, hence `checked_rem`.
+            count => self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(count)?,
         };
         let shared = self.links.get(turn)?;
         let mut link = shared.lock();
@@ -92,6 +93,7 @@ impl WebSocketTransport {
             // The other runtime may stand still, and would then neither send the call nor end it at its deadline.
             SocketState::Up(calls, runtime) if *runtime != Handle::current().id() && !calls.is_closed() => return None,
             SocketState::Up(calls, _) => match calls.begin(call, textual_trace(call)) {
+                // A closed connection is replaced below.
                 None if calls.is_closed() => {}
                 begun => return begun,
             },
@@ -102,7 +104,7 @@ impl WebSocketTransport {
         *link = SocketState::Opening;
         drop(link);
         let opening = Opening { link: Arc::downgrade(shared), retry_after: None };
-        tokio::spawn(opening.run(self.http.clone(), HeaderMap::clone(&self.usual.headers)));
+        tokio::spawn(opening.run(self.http.clone(), HeaderMap::clone(&self.template.headers)));
         None
     }
 }
@@ -114,6 +116,7 @@ struct Opening {
 }
 
 impl Opening {
+    /// Opens the connection, and then serves it until it ends.
     async fn run(mut self, http: HttpTransport, headers: HeaderMap) {
         let socket = match connection::open(&http.batcher.client, headers).await {
             Ok(socket) => socket,

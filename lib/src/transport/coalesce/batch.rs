@@ -32,9 +32,9 @@ pub(in crate::transport) fn can_share_request(first: &Call, next: &Call) -> bool
     }
     let traces_may_differ = has_textual_trace(first) && has_textual_trace(next);
     let is_shared = |name: &&HeaderName| !(traces_may_differ && **name == TRACEPARENT);
-    let names = |call: &Call| call.headers.keys().filter(is_shared).count();
+    let shared_count = |call: &Call| call.headers.keys().filter(is_shared).count();
     let is_same = |name: &HeaderName| first.headers.get_all(name).iter().eq(next.headers.get_all(name).iter());
-    names(first) == names(next) && first.headers.keys().filter(is_shared).all(is_same)
+    shared_count(first) == shared_count(next) && first.headers.keys().filter(is_shared).all(is_same)
 }
 
 /// The headers of a batch that begins with the call `first`, without those that each call carries itself.
@@ -48,38 +48,54 @@ pub(super) fn shared_headers(first: &Call) -> Arc<HeaderMap> {
 
 /// The deadline of the whole request, so that no call ends early because of the others. `None` if any call has none.
 pub(super) fn latest_deadline(batch: &[QueuedCall]) -> Option<Instant> {
-    batch.iter().map(|queued| queued.call.deadline).reduce(|a, b| Some(a?.max(b?))).flatten()
+    let mut latest = batch.first()?.call.deadline?;
+    for queued in &batch[1..] {
+        latest = latest.max(queued.call.deadline?);
+    }
+    Some(latest)
 }
 
 /// The trace of a call, if it fits into JSON: a single value that is text.
 pub(in crate::transport) fn textual_trace(call: &Call) -> Option<&str> {
-    call.headers.get(&TRACEPARENT).filter(|_| has_textual_trace(call)).and_then(|trace| trace.to_str().ok())
+    let trace = call.headers.get(&TRACEPARENT)?;
+    if has_textual_trace(call) { trace.to_str().ok() } else { None }
 }
 
 /// Whether the call has either no trace or one that fits into JSON.
 fn has_textual_trace(call: &Call) -> bool {
     let mut values = call.headers.get_all(&TRACEPARENT).iter();
-    values.next().is_none_or(|trace| trace.to_str().is_ok()) && values.next().is_none()
+    let Some(trace) = values.next() else { return true };
+    let is_only_value = values.next().is_none();
+    is_only_value && trace.to_str().is_ok()
 }
 
 /// Encodes calls as a JSON-RPC batch. The id of each call is its index.
 pub(super) fn encode(batch: &[QueuedCall], deadline: Option<Instant>) -> Bytes {
-    let bytes =
+    let estimated_bytes =
         |QueuedCall { call, .. }: &QueuedCall| call.method.len() + call.arguments.len() + REQUEST_OVERHEAD_BYTES;
-    let mut out = Vec::with_capacity(batch.iter().map(bytes).sum());
+    let mut out = Vec::with_capacity(batch.iter().map(estimated_bytes).sum());
     let now = Instant::now();
     out.push(b'[');
     for (id, QueuedCall { call, .. }) in batch.iter().enumerate() {
         if id > 0 {
             out.push(b',');
         }
-        // A header carries the latest deadline, which is good enough for most calls.
-        let own_ms = call
-            .deadline
-            .filter(|own| deadline.is_none_or(|all| all.saturating_duration_since(*own) > DEADLINE_SLACK))
-            .map(|own| u64::try_from(own.saturating_duration_since(now).as_millis()).unwrap_or(u64::MAX));
-        jsonrpc::write_request(&mut out, id, &call.method, &call.arguments, own_ms, textual_trace(call));
+        let timeout_ms = own_timeout_ms(call, deadline, now);
+        jsonrpc::write_request(&mut out, id, &call.method, &call.arguments, timeout_ms, textual_trace(call));
     }
     out.push(b']');
     out.into()
+}
+
+/// The timeout that a call carries in its JSON. `None` if it has no deadline, or if that of the batch, which is in a
+/// header, is close enough.
+fn own_timeout_ms(call: &Call, batch_deadline: Option<Instant>, now: Instant) -> Option<u64> {
+    let deadline = call.deadline?;
+    if let Some(batch_deadline) = batch_deadline
+        && batch_deadline.saturating_duration_since(deadline) <= DEADLINE_SLACK
+    {
+        return None;
+    }
+    let left = deadline.saturating_duration_since(now);
+    Some(u64::try_from(left.as_millis()).unwrap_or(u64::MAX))
 }

@@ -34,7 +34,7 @@ settings! {
         /// processed by the server, one is on its way back, and one is on its way there.
         max_inflight_batches: usize = 3,
         /// The smallest batch that is worth a request of its own: calls are not spread over more batches than this
-        /// allows. 4 by default. A larger number saves processor time, a smaller one waiting time.
+        /// allows. 4 by default. A larger number saves CPU time, a smaller one waiting time.
         min_batch_calls: usize = 4,
         /// How long a call waits at most for others to share a request with. 1 ms by default.
         linger: Duration = Duration::from_millis(1),

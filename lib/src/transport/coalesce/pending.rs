@@ -20,9 +20,9 @@ pub(super) struct PendingReplies {
     ids: Vec<Option<usize>>,
     /// How many calls have no reply.
     open: usize,
-    /// No caller before this one still waits.
-    checked: usize,
-    /// No deadline is earlier.
+    /// No caller before this index of `ids` still waits, so the search for one starts here.
+    first_waiting: usize,
+    /// When to look for expired calls next. No call that waits has an earlier deadline.
     next_deadline: Option<Instant>,
 }
 
@@ -32,7 +32,7 @@ impl PendingReplies {
             batcher: Arc::clone(batcher),
             ids: batch.iter().map(|queued| Some(queued.id)).collect(),
             open: batch.len(),
-            checked: 0,
+            first_waiting: 0,
             next_deadline: batch.iter().filter_map(|queued| queued.call.deadline).min(),
         }
     }
@@ -54,31 +54,41 @@ impl PendingReplies {
     async fn unwanted(&mut self) {
         let batcher = Arc::clone(&self.batcher);
         loop {
+            // This comes before the check, or a wake-up could be lost.
             let abandoned = batcher.abandoned.notified();
             if self.open > 0 && !self.has_caller() {
                 return;
             }
             match self.next_deadline {
-                Some(deadline) => drop(timeout_at(deadline, abandoned).await),
+                Some(deadline) => {
+                    // `expire` finds out whether the deadline has passed.
+                    let _ = timeout_at(deadline, abandoned).await;
+                }
                 None => abandoned.await,
             }
             self.expire();
         }
     }
 
+    /// Whether any caller still waits for a reply.
     fn has_caller(&mut self) -> bool {
         let table = &self.batcher.state().table;
-        let has_gone = |id: &&Option<usize>| id.is_none_or(|id| !table.is_waiting(id));
-        self.checked += self.ids[self.checked..].iter().take_while(has_gone).count();
-        self.checked < self.ids.len()
+        while let Some(id) = self.ids.get(self.first_waiting) {
+            if id.is_some_and(|id| table.is_waiting(id)) {
+                return true;
+            }
+            self.first_waiting += 1;
+        }
+        false
     }
 
     /// Ends the calls whose deadlines have passed.
     fn expire(&mut self) {
         let now = Instant::now();
-        if self.next_deadline.take_if(|next| *next <= now).is_none() {
+        if self.next_deadline.is_none_or(|next| next > now) {
             return;
         }
+        self.next_deadline = None;
         let table = &mut self.batcher.state().table;
         for &id in self.ids.iter().flatten() {
             match table.deadline(id) {
@@ -114,7 +124,10 @@ impl PendingReplies {
                 reply.into_result(text)?;
                 continue;
             };
-            if let Some(id) = usize::try_from(index).ok().and_then(|index| self.ids.get_mut(index)?.take()) {
+            // A reply to a call that is not in the batch, or that has its reply already, is ignored.
+            let Ok(index) = usize::try_from(index) else { continue };
+            let Some(slot) = self.ids.get_mut(index) else { continue };
+            if let Some(id) = slot.take() {
                 self.open -= 1;
                 table.finish(id, reply.into_result(text));
             }
@@ -125,8 +138,10 @@ impl PendingReplies {
     /// Gives this result to all calls that have no reply yet.
     pub(super) fn finish(&mut self, result: &RpcResult<Bytes>) {
         let table = &mut self.batcher.state().table;
-        for id in self.ids.iter_mut().filter_map(Option::take) {
-            table.finish(id, result.clone());
+        for slot in &mut self.ids {
+            if let Some(id) = slot.take() {
+                table.finish(id, result.clone());
+            }
         }
         self.open = 0;
     }

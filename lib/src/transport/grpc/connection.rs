@@ -74,7 +74,8 @@ impl Connector {
     #[cfg(feature = "tls")]
     pub(super) fn with_tls(self, mut config: rustls::ClientConfig) -> Self {
         config.alpn_protocols = vec![b"h2".to_vec()];
-        Self { tls: self.is_secure().then(|| Arc::new(config).into()), ..self }
+        let tls = if self.is_secure() { Some(Arc::new(config).into()) } else { None };
+        Self { tls, ..self }
     }
 
     fn is_secure(&self) -> bool {
@@ -87,13 +88,15 @@ impl Connector {
         uri.map_err(|error| RpcError::invalid_argument(format!("`{path}` cannot be part of a URL: {error}")))
     }
 
-    /// Puts a request on the connection. If the server is just closing that, a single message goes on a new one.
+    /// Puts a request on the connection. If the request is certainly not executed, as when the server is just closing
+    /// the connection, it is sent once more. A stream of items cannot be sent twice.
     pub(super) async fn send(self: &Arc<Self>, head: Request<()>, body: RequestBody) -> RpcResult<Responding> {
         let again = match &body {
             RequestBody::Message(message) => Some((head.clone(), RequestBody::Message(message.clone()))),
             RequestBody::Items(..) => None,
         };
-        let (first, connector) = (self.send_once(head, body).await?, self.clone());
+        let first = self.send_once(head, body).await?;
+        let connector = Arc::clone(self);
         Ok(Box::pin(async move {
             match (first.await, again) {
                 (Err(error), Some((head, body))) if error.executed() == Executed::No => {
@@ -104,9 +107,11 @@ impl Connector {
         }))
     }
 
+    /// Puts a request on the current connection, or on a new one if that is closed.
     async fn send_once(&self, head: Request<()>, body: RequestBody) -> RpcResult<Responding> {
         let mut current = self.current.lock().await;
-        let sender = match current.take().filter(|sender| !sender.is_closed()) {
+        let open_sender = current.take().filter(|sender| !sender.is_closed());
+        let sender = match open_sender {
             Some(sender) => sender,
             None => {
                 let connected = tokio::time::timeout(CONNECT_TIMEOUT, Box::pin(self.connect())).await;
@@ -120,7 +125,9 @@ impl Connector {
         let responding = current.insert(sender).try_send_request(head.map(|()| body));
         Ok(Box::pin(responding.map(|responded| {
             responded.map_err(|mut failed| {
-                let (is_unsent, error) = (failed.take_message().is_some(), stream_error(&failed.into_error()));
+                // hyper gives a request back only if it has not begun to send it.
+                let is_unsent = failed.take_message().is_some();
+                let error = stream_error(&failed.into_error());
                 if is_unsent { error.not_executed() } else { error }
             })
         })))
@@ -133,13 +140,14 @@ impl Connector {
         socket.set_nodelay(true)?;
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            return Ok(shake_hands(tls.connect(host.to_owned().try_into()?, socket).await?).await?);
+            return Ok(handshake(tls.connect(host.to_owned().try_into()?, socket).await?).await?);
         }
-        Ok(shake_hands(socket).await?)
+        Ok(handshake(socket).await?)
     }
 }
 
-async fn shake_hands(
+/// Starts HTTP/2 on a socket, and spawns the task of the connection.
+async fn handshake(
     socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
 ) -> hyper::Result<SendRequest<RequestBody>> {
     let mut settings = http2::Builder::new(TokioExecutor::new());
@@ -159,23 +167,26 @@ async fn shake_hands(
 /// The error of a call whose stream or connection has ended without a status.
 pub(super) fn stream_error(error: &hyper::Error) -> RpcError {
     let cause = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
-    let remote = cause.filter(|cause| cause.is_remote());
     let text = advised(with_causes(error));
-    match remote.and_then(|cause| Some((cause.is_go_away(), cause.reason()?))) {
-        // Only streams that a server has not looked at end like this (RFC 9113, 8.7).
-        Some((true, h2::Reason::NO_ERROR) | (false, h2::Reason::REFUSED_STREAM)) => {
-            RpcError::unavailable(text).not_executed()
-        }
-        Some((false, h2::Reason::CANCEL)) => RpcError::new(Code::Canceled, text),
-        Some((false, h2::Reason::ENHANCE_YOUR_CALM)) => RpcError::new(Code::ResourceExhausted, text),
-        Some((false, h2::Reason::INADEQUATE_SECURITY)) => RpcError::new(Code::PermissionDenied, text),
-        Some((false, _)) => RpcError::internal(text),
-        _ => RpcError::unavailable(text),
+    let Some(remote) = cause.filter(|cause| cause.is_remote()) else { return RpcError::unavailable(text) };
+    let Some(reason) = remote.reason() else { return RpcError::unavailable(text) };
+    // Only streams that a server has not looked at end with a graceful GOAWAY or with REFUSED_STREAM (RFC 9113, 8.7).
+    if remote.is_go_away() {
+        let error = RpcError::unavailable(text);
+        return if reason == h2::Reason::NO_ERROR { error.not_executed() } else { error };
+    }
+    match reason {
+        h2::Reason::REFUSED_STREAM => RpcError::unavailable(text).not_executed(),
+        h2::Reason::CANCEL => RpcError::new(Code::Canceled, text),
+        h2::Reason::ENHANCE_YOUR_CALM => RpcError::new(Code::ResourceExhausted, text),
+        h2::Reason::INADEQUATE_SECURITY => RpcError::new(Code::PermissionDenied, text),
+        _ => RpcError::internal(text),
     }
 }
 
 /// What a call sends.
 pub(super) enum RequestBody {
+    /// A single message; `None` once it is sent.
     Message(Option<Bytes>),
     /// The receiver completes when the caller no longer wants the replies.
     Items(ItemsBody, oneshot::Receiver<()>),
@@ -197,7 +208,7 @@ impl hyper::body::Body for RequestBody {
         let chunk = match self.get_mut() {
             Self::Message(message) => message.take(),
             Self::Items(items, cancelled) => match cancelled.poll_unpin(context) {
-                Poll::Ready(_) => Err(h2::Error::from(h2::Reason::CANCEL))?,
+                Poll::Ready(_) => return Poll::Ready(Some(Err(h2::Reason::CANCEL.into()))),
                 Poll::Pending => ready!(items.poll_chunk(context)).map_err(|_| h2::Reason::CANCEL)?,
             },
         };

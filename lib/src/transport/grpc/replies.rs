@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream;
 use http::{HeaderMap, StatusCode, header};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Frame, Incoming};
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
@@ -44,12 +44,15 @@ impl Replies {
         cancel: Option<oneshot::Sender<()>>,
     ) -> RpcResult<Self> {
         let (head, body) = response.await?.into_parts();
-        metadata.iter().for_each(|metadata| metadata.set_headers(&head.headers));
+        if let Some(metadata) = &metadata {
+            metadata.set_headers(&head.headers);
+        }
         let mut replies =
             Self { body: Some(body), received: BytesMut::new(), method, max_bytes, metadata, _cancel: cancel };
-        let is_grpc =
-            head.headers.get(header::CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
+        let content_type = head.headers.get(header::CONTENT_TYPE);
+        let is_grpc = content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
         if head.headers.contains_key(&status::STATUS) {
+            // A response without messages may have its status among the headers ("Trailers-Only").
             replies.end(&head.headers)?;
         } else if head.status != StatusCode::OK || !is_grpc {
             let message = format!("the server answered HTTP {}, and not in gRPC", head.status);
@@ -69,7 +72,9 @@ impl Replies {
 
     pub(super) fn into_items(self) -> Items {
         Box::pin(stream::try_unfold(Box::new(self), async |mut replies| {
-            Ok(replies.next().await?.map(|json| (StreamItem { id: None, json: Some(json) }, replies)))
+            let Some(json) = replies.next().await? else { return Ok(None) };
+            let item = StreamItem { id: None, json: Some(json) };
+            Ok(Some((item, replies)))
         }))
     }
 
@@ -87,17 +92,25 @@ impl Replies {
                 }
             }
             let Some(body) = &mut self.body else { return Ok(None) };
-            match body.frame().await.transpose().map_err(|error| stream_error(&error))?.map(|it| it.into_data()) {
+            let frame = body.frame().await.transpose().map_err(|error| stream_error(&error))?;
+            match frame.map(Frame::into_data) {
                 Some(Ok(chunk)) => self.received.extend_from_slice(&chunk),
-                other => self.end(&other.and_then(|it| it.err()?.into_trailers().ok()).unwrap_or_default())?,
+                Some(Err(not_data)) => self.end(&not_data.into_trailers().unwrap_or_default())?,
+                // Without trailers there is no status, which `end` reports.
+                None => self.end(&HeaderMap::new())?,
             }
         }
     }
 
+    /// A message as JSON. `flags` say whether it is compressed.
     fn transcode(&self, flags: u8, message: &[u8]) -> Result<Vec<u8>, Mistake> {
-        let plain = (flags != envelope::MESSAGE).then(|| frame::decompress(message, self.max_bytes)).transpose()?;
-        let (codec, at) = (self.method.codec(), self.method.mapped.response);
-        codec.to_json(at, plain.as_deref().unwrap_or(message), Role::Reply, self.max_bytes)
+        let to_json = |binary: &[u8]| {
+            self.method.codec().to_json(self.method.mapped.response, binary, Role::Reply, self.max_bytes)
+        };
+        if flags == envelope::MESSAGE {
+            return to_json(message);
+        }
+        to_json(&frame::decompress(message, self.max_bytes)?)
     }
 
     fn unreadable(&self, mistake: Mistake) -> RpcError {
@@ -110,11 +123,18 @@ impl Replies {
         RpcError::new(Code::ResourceExhausted, message)
     }
 
+    /// Ends the response. Fails if its status is an error or is missing, or if its last message is incomplete.
     fn end(&mut self, trailers: &HeaderMap) -> RpcResult<()> {
         self.body = None;
-        self.metadata.iter().for_each(|metadata| metadata.set_trailers(trailers));
-        status::read(trailers, &self.method).ok_or_else(|| RpcError::unavailable("the response has no status"))??;
-        if self.received.is_empty() { Ok(()) } else { Err(RpcError::internal("the response ends inside a message")) }
+        if let Some(metadata) = &self.metadata {
+            metadata.set_trailers(trailers);
+        }
+        match status::read(trailers, &self.method) {
+            None => Err(RpcError::unavailable("the response has no status")),
+            Some(Err(error)) => Err(error),
+            Some(Ok(())) if self.received.is_empty() => Ok(()),
+            Some(Ok(())) => Err(RpcError::internal("the response ends inside a message")),
+        }
     }
 }
 
@@ -126,7 +146,11 @@ pub(super) fn within(timeout: Option<Duration>, items: Items) -> Items {
         let next = timeout_at(deadline, futures_util::StreamExt::next(&mut items)).await.map_err(|_| late())?;
         // Some servers reset the stream when its time is over.
         let is_late = |error: &RpcError| error.code() == Code::Canceled && deadline <= tokio::time::Instant::now();
-        let next = next.transpose().map_err(|error| if is_late(&error) { late() } else { error })?;
-        Ok(next.map(|item| (item, items)))
+        match next {
+            Some(Ok(item)) => Ok(Some((item, items))),
+            Some(Err(error)) if is_late(&error) => Err(late()),
+            Some(Err(error)) => Err(error),
+            None => Ok(None),
+        }
     }))
 }

@@ -51,7 +51,7 @@ struct State {
     cancelled: Vec<usize>,
     /// Since when the server has owed replies and sent nothing.
     silent_since: Option<Instant>,
-    /// No deadline is earlier.
+    /// When to look for expired calls next. No call that waits has an earlier deadline.
     next_deadline: Option<Instant>,
     /// Whether further calls must go elsewhere.
     is_closed: bool,
@@ -92,7 +92,9 @@ impl Calls {
         if state.queue.back().is_none_or(|last| last.is_full(self.wave_calls(state))) {
             state.queue.push_back(Message::default());
         }
-        let id = state.table.open(call.deadline, state.sent + state.queue.len() as u64 - 1);
+        // Messages are numbered from 0. After 5 were sent, the last of 2 in the queue has the number 6.
+        let message_number = state.sent + state.queue.len() as u64 - 1;
+        let id = state.table.open(call.deadline, message_number);
         state.queued_bytes += state.queue.back_mut()?.push(id, call, trace);
         state.next_deadline = earlier(state.next_deadline, call.deadline);
         wake_connection(guard);
@@ -144,9 +146,9 @@ impl Calls {
         state.next_deadline
     }
 
-    /// Passes replies to their callers.
+    /// Passes the replies in a message to their callers. An error ends the connection.
     ///
-    /// `bytes` are those of the text.
+    /// `bytes` must be the buffer that `text` lies in, so that the replies can share it without a copy.
     pub(super) fn deliver(&self, text: &str, bytes: &Bytes) -> RpcResult<()> {
         let invalid = || RpcError::internal("the server has sent a message that is not an array of replies");
         let replies = jsonrpc::replies(text).ok_or_else(invalid)?;
@@ -158,7 +160,10 @@ impl Calls {
                 check_reply_bytes(result.len(), self.limits.max_reply_bytes)?;
                 Ok(result)
             });
-            let Some(id) = id else { return result.and(Err(invalid())) };
+            let Some(id) = id else {
+                // An error without an id rejects a whole message. A result without an id belongs to no call.
+                return Err(result.err().unwrap_or_else(invalid));
+            };
             let id = usize::try_from(id).unwrap_or(usize::MAX);
             if !state.table.is_open(id) {
                 return Err(invalid());
@@ -204,7 +209,9 @@ impl Calls {
     /// Refuses further calls if there are none at the moment.
     pub(super) fn close_if_idle(&self) {
         let mut state = self.state();
-        state.is_closed |= state.table.len() == 0;
+        if state.table.len() == 0 {
+            state.is_closed = true;
+        }
     }
 
     /// How many messages have been sent.
@@ -243,16 +250,27 @@ fn wake_connection(mut state: MutexGuard<'_, State>) {
 impl State {
     /// Notes that nobody waits for a call any more. Returns whether the server has got it.
     fn withdraw(&mut self, id: usize) -> bool {
-        let in_queue = self.table.note(id).checked_sub(self.sent).and_then(|index| usize::try_from(index).ok());
-        match in_queue.and_then(|index| self.queue.get_mut(index)) {
-            Some(message) => message.has_withdrawn = true,
-            None if self.table.is_open(id) => {
-                self.cancelled.push(id);
-                self.is_closed |= self.silent_since.is_some_and(|since| since.elapsed() >= SILENCE_MAX);
-            }
-            None => {}
+        let Some(queue_index) = self.table.note(id).checked_sub(self.sent) else {
+            self.cancel_sent_call(id);
+            return true;
+        };
+        let queued = usize::try_from(queue_index).ok().and_then(|index| self.queue.get_mut(index));
+        if let Some(message) = queued {
+            message.has_withdrawn = true;
         }
-        in_queue.is_none()
+        false
+    }
+
+    /// Queues the cancellation of a call that the server has not answered yet.
+    fn cancel_sent_call(&mut self, id: usize) {
+        if !self.table.is_open(id) {
+            return;
+        }
+        self.cancelled.push(id);
+        let may_be_dead = self.silent_since.is_some_and(|since| since.elapsed() >= SILENCE_MAX);
+        if may_be_dead {
+            self.is_closed = true;
+        }
     }
 
     /// A message without the calls for which nobody waits, whose ids are free again.

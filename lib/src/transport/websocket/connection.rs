@@ -70,9 +70,10 @@ pub(super) struct Connection {
     read_ahead: usize,
     /// Goes off at the next deadline, and at `idle_check_at`.
     timer: Pin<Box<Sleep>>,
-    /// When to see whether the connection is idle, and how many messages had been sent the last time.
+    /// When to see whether the connection is idle.
     idle_check_at: Instant,
-    sent: u64,
+    /// How many messages had been sent at the last such check.
+    sent_at_last_check: u64,
 }
 
 enum Event {
@@ -93,15 +94,17 @@ impl Connection {
             read_ahead: 0,
             timer: Box::pin(sleep_until(idle_check_at)),
             idle_check_at,
-            sent: 0,
+            sent_at_last_check: 0,
         }
     }
 
     /// Serves the calls until the connection ends.
     pub(super) async fn run(mut self) {
         match self.serve().await {
-            // The server may be gone already.
-            Ok(()) => drop(timeout(CLOSE_MAX, self.socket.close()).await),
+            Ok(()) => {
+                // The server may be gone already.
+                let _ = timeout(CLOSE_MAX, self.socket.close()).await;
+            }
             Err(error) => {
                 tracing::debug!(%error, "a WebSocket ended");
                 self.calls.fail(&error);
@@ -128,6 +131,7 @@ impl Connection {
         }
     }
 
+    /// Sends what is queued and ends expired calls, until a message arrives or the connection has nothing left to do.
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Event>> {
         // The callers of replies that have arrived already may fill the next message.
         if self.read_ahead < READ_AHEAD_MAX
@@ -151,7 +155,9 @@ impl Connection {
                 Task::Wait(deadline) => break deadline,
             }
         };
-        if let Some(deadline) = deadline.filter(|deadline| *deadline < self.timer.deadline()) {
+        if let Some(deadline) = deadline
+            && deadline < self.timer.deadline()
+        {
             self.timer.as_mut().reset(deadline);
         }
         while self.timer.as_mut().poll(context).is_ready() {
@@ -162,6 +168,7 @@ impl Connection {
         self.poll_message(context)
     }
 
+    /// The next text message. Other messages, such as pings, are skipped.
     fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<Event>> {
         loop {
             let message = match self.socket.poll_next_unpin(context) {
@@ -177,7 +184,8 @@ impl Connection {
         }
     }
 
-    /// Whether all output is flushed. The replies are read meanwhile: otherwise neither side might read.
+    /// Flushes the output. While this is pending, the caller must go on reading replies: otherwise each side might wait
+    /// for the other to read.
     fn poll_sent(&mut self, context: &mut Context<'_>) -> Poll<RpcResult<()>> {
         if self.is_sending {
             std::task::ready!(self.socket.poll_flush_unpin(context)).map_err(broken)?;
@@ -186,17 +194,23 @@ impl Connection {
         Poll::Ready(Ok(()))
     }
 
+    /// Ends expired calls, closes the connection if it is idle, and sets the timer again.
     fn on_timer(&mut self) {
         let deadline = self.calls.expire();
         let now = Instant::now();
         if self.idle_check_at <= now {
             let sent = self.calls.sent();
-            if std::mem::replace(&mut self.sent, sent) == sent {
+            if sent == self.sent_at_last_check {
                 self.calls.close_if_idle();
             }
+            self.sent_at_last_check = sent;
             self.idle_check_at = now + IDLE_TIME;
         }
-        self.timer.as_mut().reset(deadline.map_or(self.idle_check_at, |deadline| deadline.min(self.idle_check_at)));
+        let wake_at = match deadline {
+            Some(deadline) => deadline.min(self.idle_check_at),
+            None => self.idle_check_at,
+        };
+        self.timer.as_mut().reset(wake_at);
     }
 }
 

@@ -13,10 +13,16 @@ const REQUEST_BYTES: usize = 128;
 pub(super) struct Message {
     /// A JSON array without its end.
     text: Vec<u8>,
-    /// The ids of the calls, and where each ends in the text.
-    calls: Vec<(usize, usize)>,
-    /// Whether a caller has given up since.
+    calls: Vec<WrittenCall>,
+    /// Whether one of its callers has given up while the message was queued.
     pub(super) has_withdrawn: bool,
+}
+
+#[derive(Debug)]
+struct WrittenCall {
+    id: usize,
+    /// Where its request ends in the text.
+    end: usize,
 }
 
 impl Message {
@@ -35,7 +41,7 @@ impl Message {
         self.push_separator();
         let left_ms = call.time_left().map(|left| u64::try_from(left.as_millis()).unwrap_or(u64::MAX));
         jsonrpc::write_request(&mut self.text, id, &call.method, &call.arguments, left_ms, trace);
-        self.calls.push((id, self.text.len()));
+        self.calls.push(WrittenCall { id, end: self.text.len() });
         self.text.len() - before
     }
 
@@ -43,13 +49,13 @@ impl Message {
     pub(super) fn push_request(&mut self, id: usize, request: &[u8]) {
         self.push_separator();
         self.text.extend_from_slice(request);
-        self.calls.push((id, self.text.len()));
+        self.calls.push(WrittenCall { id, end: self.text.len() });
     }
 
     /// The ids of the calls with their requests.
     pub(super) fn requests(&self) -> impl Iterator<Item = (usize, &[u8])> {
         let mut begin = 0;
-        self.calls.iter().map(move |(id, end)| {
+        self.calls.iter().map(move |WrittenCall { id, end }| {
             // Without the separator.
             let request = &self.text[begin + 1..*end];
             begin = *end;
