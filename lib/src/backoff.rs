@@ -46,7 +46,10 @@ impl Backoff {
     /// The delay before a retry. The first retry has the number 0.
     pub fn delay(&self, retry: u32) -> Duration {
         let bound = self.initial.saturating_mul(1 << retry.min(DOUBLINGS_MAX)).min(self.max);
-        bound.mul_f64((1.0 - self.jitter) + self.jitter * fastrand::f64())
+        // With a jitter of 0.25, the delay is between 75 % and 100 % of the bound.
+        let fixed_share = 1.0 - self.jitter;
+        let random_share = self.jitter * fastrand::f64();
+        bound.mul_f64(fixed_share + random_share)
     }
 }
 

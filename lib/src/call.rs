@@ -245,7 +245,7 @@ pub struct CallContext {
     pub(crate) shares_headers: bool,
     pub(crate) stream: Option<StreamSlot>,
     pub(crate) input: Option<StreamSlot>,
-    /// The layers for calls inside this one. Their type depends on this module.
+    /// The `WrappedLayers` for calls inside this one. They are held as `Any`, because their module uses this one.
     pub(crate) wrapped: Option<Arc<dyn Any + Send + Sync>>,
 }
 
@@ -271,6 +271,7 @@ impl CallContext {
         CURRENT.try_with(|context| read(&context.headers)).ok()
     }
 
+    /// The layers for calls inside the one that this task serves.
     pub(crate) fn current_layers() -> Option<Arc<dyn Any + Send + Sync>> {
         CURRENT.try_with(|context| context.wrapped.clone()).ok().flatten()
     }
@@ -358,7 +359,7 @@ impl CallContext {
     /// Lets an outgoing call inherit the deadline, if that is earlier than its own, and the trace, if it has none.
     pub(crate) fn inherit(call: &mut Call) {
         // Outside a handler there is nothing to inherit.
-        let _outside_a_handler = CURRENT.try_with(|context| {
+        let _ = CURRENT.try_with(|context| {
             call.deadline = earlier(call.deadline, context.deadline);
             if let Some(trace) = context.headers.get(&TRACEPARENT)
                 && !call.headers.contains_key(&TRACEPARENT)

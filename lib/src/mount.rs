@@ -107,14 +107,13 @@ impl Services {
     }
 
     fn find(&self, name: &str) -> RpcResult<&dyn Server> {
-        let by_prefix = || self.prefixes.iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, server)| server);
-        self.methods
-            .get(name)
-            .map(|(server, _)| server)
-            .or_else(by_prefix)
-            .or(self.fallback.as_ref())
-            .map(|server| &**server)
-            .ok_or_else(|| unknown_method(&self.services, name))
+        if let Some((server, _)) = self.methods.get(name) {
+            return Ok(server.as_ref());
+        }
+        if let Some((_, server)) = self.prefixes.iter().find(|(prefix, _)| name.starts_with(prefix)) {
+            return Ok(server.as_ref());
+        }
+        self.fallback.as_deref().ok_or_else(|| unknown_method(&self.services, name))
     }
 }
 

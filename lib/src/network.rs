@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{TryStreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use reqwest::{Body, Request, Response};
@@ -66,8 +66,11 @@ pub trait Network: Send + Sync {
 
 /// Sends a request of the HTTP client through `network`.
 pub(crate) async fn execute(network: &dyn Network, request: Request) -> RpcResult<Response> {
-    let body = request.body().map_or(Some(&[][..]), Body::as_bytes);
-    let body = body.ok_or_else(|| RpcError::unimplemented("this network does not carry streams from callers"))?;
+    let is_stream = || RpcError::unimplemented("this network does not carry streams from callers");
+    let body = match request.body() {
+        Some(body) => body.as_bytes().ok_or_else(is_stream)?,
+        None => &[],
+    };
     let mut sent = http::Request::new(Bytes::copy_from_slice(body));
     *sent.method_mut() = request.method().clone();
     *sent.uri_mut() = request.url().path().parse().map_err(|error: http::uri::InvalidUri| {
@@ -79,9 +82,7 @@ pub(crate) async fn execute(network: &dyn Network, request: Request) -> RpcResul
 }
 
 fn into_body(mut chunks: BodyChunks) -> Body {
-    let frames = stream::poll_fn(move |context| {
-        chunks.poll_recv(context).map(|chunk| chunk.map(|chunk| chunk.map(Frame::data)))
-    });
+    let frames = stream::poll_fn(move |context| chunks.poll_recv(context)).map_ok(Frame::data);
     Body::wrap(StreamBody::new(frames))
 }
 

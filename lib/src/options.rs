@@ -102,8 +102,13 @@ impl CallOptions {
     /// let once = CallOptions::new().idempotency_key("invoice-204").idempotency_lifetime(Duration::from_secs(600));
     /// ```
     pub fn idempotency_key(mut self, key: impl AsRef<str>) -> Self {
-        let value = idempotency::header_value(key.as_ref());
-        self.invalid_key = value.map(|value| self.headers.insert(IDEMPOTENCY_KEY.clone(), value)).err();
+        match idempotency::header_value(key.as_ref()) {
+            Ok(value) => {
+                self.headers.insert(IDEMPOTENCY_KEY.clone(), value);
+                self.invalid_key = None;
+            }
+            Err(error) => self.invalid_key = Some(error),
+        }
         self
     }
 

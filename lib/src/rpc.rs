@@ -122,9 +122,12 @@ impl RpcClient {
         Self { shared: Arc::new(shared) }
     }
 
+    /// The settings of this client, overridden by `options`.
     fn adapted(&self, options: CallOptions) -> Shared {
         let Shared { client_id, default_timeout, pipeline, .. } = &*self.shared;
-        let inherited = self.shared.invalid_key.clone().filter(|_| !options.headers.contains_key(&IDEMPOTENCY_KEY));
+        // A valid key in the options replaces an invalid one of this client.
+        let has_new_key = options.headers.contains_key(&IDEMPOTENCY_KEY);
+        let inherited_invalid_key = if has_new_key { None } else { self.shared.invalid_key.clone() };
         let mut headers = Arc::clone(&self.shared.headers);
         if !options.headers.is_empty() {
             Arc::make_mut(&mut headers).extend(options.headers);
@@ -140,7 +143,7 @@ impl RpcClient {
             default_timeout: *default_timeout,
             timeout: options.timeout.or(self.shared.timeout),
             retry: options.retry.or_else(|| self.shared.retry.clone()),
-            invalid_key: options.invalid_key.or(inherited),
+            invalid_key: options.invalid_key.or(inherited_invalid_key),
             pipeline: Arc::clone(pipeline),
         }
     }
@@ -222,6 +225,8 @@ impl RpcClient {
         reply.await
     }
 
+    /// Begins a call, and returns the future of its decoded reply. This is not an `async fn`, whose future would keep
+    /// room for the arguments and the call.
     fn invoke_encoded<R: DeserializeOwned>(
         &self,
         method: &'static MethodDescriptor,
@@ -241,6 +246,8 @@ impl RpcClient {
         self.shared.pipeline.send(call).await
     }
 
+    /// A call with the headers and the deadline of this client. Fails if the arguments or the idempotency key cannot be
+    /// sent.
     fn new_call(
         &self,
         method: Cow<'static, str>,

@@ -19,6 +19,8 @@ struct Added {
     headers: HeaderMap,
     trailers: HeaderMap,
     early: Early,
+    /// Whether the caller may retry. The headers then do not leave early, because gRPC clients do not retry a call
+    /// whose headers have arrived.
     allows_retries: bool,
 }
 
@@ -81,11 +83,13 @@ impl ReplyHeaders {
         let Added { early, allows_retries, .. } = &mut *self.0.lock();
         match early {
             Early::Offered(sender) if !*allows_retries => {
-                sender.take().into_iter().for_each(Waker::wake);
+                if let Some(sender) = sender.take() {
+                    sender.wake();
+                }
                 *early = Early::Requested(vec![task.waker().clone()]);
             }
             Early::Settled | Early::Offered(_) => return Poll::Ready(()),
-            Early::Requested(waiting) if waiting.iter().any(|it| it.will_wake(task.waker())) => {}
+            Early::Requested(waiting) if waiting.iter().any(|waker| waker.will_wake(task.waker())) => {}
             Early::Requested(waiting) => waiting.push(task.waker().clone()),
         }
         Poll::Pending
@@ -110,7 +114,9 @@ impl Drop for EarlyHeaders {
     fn drop(&mut self) {
         let early = std::mem::take(&mut self.0.0.lock().early);
         if let Early::Requested(waiting) = early {
-            waiting.into_iter().for_each(Waker::wake);
+            for waker in waiting {
+                waker.wake();
+            }
         }
     }
 }

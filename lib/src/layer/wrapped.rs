@@ -52,12 +52,16 @@ impl WrappedLayers {
     ) -> RpcResult<Bytes> {
         let CallContext { deadline, extensions, reply_headers, shares_headers, .. } =
             CallContext::current().unwrap_or_default();
-        (call.deadline, call.extensions, call.reply_headers) = (deadline, extensions, reply_headers);
-        (call.headers, call.shares_headers) = (Arc::clone(&self.headers), shares_headers);
+        call.deadline = deadline;
+        call.extensions = extensions;
+        call.reply_headers = reply_headers;
+        call.headers = Arc::clone(&self.headers);
+        call.shares_headers = shares_headers;
         Next::new(&self.layers, &Inner { describe, finish }).run(call).await
     }
 }
 
+/// What the layers surround for a wrapped call.
 struct Inner<F> {
     describe: Describe,
     finish: F,

@@ -52,18 +52,22 @@ impl RpcClient {
         method: &'static MethodDescriptor,
         items: RpcStream<A>,
     ) -> RpcResult<(Call, impl Fn(RpcError) -> RpcError + Send + Sync + use<A>)> {
-        let failed: Arc<OnceLock<RpcError>> = Arc::default();
-        let noted = Arc::clone(&failed);
+        let own_error: Arc<OnceLock<RpcError>> = Arc::default();
+        let error_slot = Arc::clone(&own_error);
         let items = items.map(move |item| {
             let unencodable = |error| RpcError::invalid_argument(format!("an item cannot be sent: {}", brief(error)));
-            let json = item.and_then(|item| encode::typed(&item).map_err(unencodable)).map_err(|error| {
-                noted.get_or_init(|| error.maybe_executed());
-                cut_off()
-            })?;
-            Ok(StreamItem { id: None, json: Some(json.into()) })
+            match item.and_then(|item| encode::typed(&item).map_err(unencodable)) {
+                Ok(json) => Ok(StreamItem { id: None, json: Some(json.into()) }),
+                Err(error) => {
+                    // The server may have acted on earlier items.
+                    error_slot.get_or_init(|| error.maybe_executed());
+                    Err(cut_off())
+                }
+            }
         });
         let mut call = self.new_call(Cow::Borrowed(method.name), Some(method), Ok(Bytes::new()))?;
         call.input = Some(StreamSlot::filled(Box::pin(items)));
-        Ok((call, move |error| failed.get().cloned().unwrap_or(error).for_method(Some(method))))
+        let explain = move |error| own_error.get().cloned().unwrap_or(error).for_method(Some(method));
+        Ok((call, explain))
     }
 }

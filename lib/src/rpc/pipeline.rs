@@ -1,4 +1,7 @@
 //! What a client does with a call: retries and hedging, then the layers, then the transport, all within the deadline.
+//!
+//! Only `read_only` and `idempotent` methods are retried, and only within the retry budget. The error of a call covers
+//! all its attempts.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -63,7 +66,12 @@ impl Pipeline {
     /// Sends a call, and retries or hedges it if its method allows that. `retry` takes precedence over what the client
     /// and the method say.
     pub(super) fn run(&self, call: Call, retry: Option<&Retry>) -> SentCall<'_> {
-        let Some(method) = call.descriptor.filter(|_| !call.sends_stream()) else { return self.send(call) };
+        // Without a descriptor, nothing says that a second attempt is safe.
+        let Some(method) = call.descriptor else { return self.send(call) };
+        // The items of a stream are gone once they were sent.
+        if call.sends_stream() {
+            return self.send(call);
+        }
         let retries = retry.map(|retry| retry.max_retries).or(method.retries).unwrap_or(self.retry.max_retries);
         let max_attempts = max_attempts(method, retries);
         if max_attempts == 1 && method.hedge_ms.is_none() {
@@ -98,7 +106,11 @@ impl Pipeline {
             maybe_executed |= error.executed() == Executed::Unknown;
             let error = if maybe_executed { error.maybe_executed() } else { error };
             attempts += 1;
-            if attempts >= max_attempts || !Retry::is_retryable(&error) || !self.budget.try_spend() {
+            if attempts >= max_attempts || !Retry::is_retryable(&error) {
+                return Err(error);
+            }
+            let is_within_budget = self.budget.try_spend();
+            if !is_within_budget {
                 return Err(error);
             }
             let delay = backoff.delay(attempts - 1);
@@ -136,6 +148,7 @@ impl Pipeline {
         let Self { layers, endpoint, .. } = self;
         let sent =
             if layers.is_empty() { endpoint.0.send(call) } else { Box::pin(Next::new(layers, endpoint).run(call)) };
+        // A layer may wait for anything, so a transport can keep the deadline only if there is none.
         let keeps_deadline = layers.is_empty() && endpoint.0.keeps_deadlines();
         SentCall { reply: if keeps_deadline { sent } else { with_timer(deadline, sent) }, method }
     }

@@ -53,8 +53,8 @@ impl RpcClient {
         A: Serialize + DeserializeOwned + Send + Sync + 'static,
         R: DeserializeOwned + Send + 'static,
     {
-        let call = Box::new(Continued { client: self.clone(), method, arguments, set_position, attempts: 0 });
-        let mut state = Progress::Reading(call.open().await?, call);
+        let call = Box::new(ResumableCall { client: self.clone(), method, arguments, set_position, attempts: 0 });
+        let mut state = ResumableStream::Reading(call.open().await?, call);
         Ok(Box::pin(stream::poll_fn(move |context| state.poll_item(context))))
     }
 
@@ -74,7 +74,7 @@ impl RpcClient {
     }
 }
 
-/// The items as their type.
+/// Decodes the items of a stream, and skips those that only carry a position.
 pub(super) fn decoded<R: DeserializeOwned + Send + 'static>(items: Items) -> RpcStream<R> {
     let decoded = items.filter_map(async |item| match item {
         Ok(StreamItem { json, .. }) => json.map(|json| decode_reply::<R>(&json)),
@@ -84,22 +84,22 @@ pub(super) fn decoded<R: DeserializeOwned + Send + 'static>(items: Items) -> Rpc
     Box::pin(stream::unfold(Some(decoded.boxed()), async |items| {
         let mut items = items?;
         let item = items.next().await?;
-        let rest = item.is_ok().then_some(items);
+        let rest = if item.is_ok() { Some(items) } else { None };
         Some((item, rest))
     }))
 }
 
 /// A stream that outlives its connections.
-enum Progress<A> {
-    Reading(Items, Box<Continued<A>>),
+enum ResumableStream<A> {
+    Reading(Items, Box<ResumableCall<A>>),
     Reopening(BoxFuture<'static, RpcResult<Self>>),
     Ended,
 }
 
-impl<A: Serialize + DeserializeOwned + Send + Sync + 'static> Progress<A> {
+impl<A: Serialize + DeserializeOwned + Send + Sync + 'static> ResumableStream<A> {
     /// The next item. An error is the last one.
     fn poll_item<R: DeserializeOwned>(&mut self, context: &mut Context<'_>) -> Poll<Option<RpcResult<R>>> {
-        let last = loop {
+        let final_error = loop {
             let (items, call) = match self {
                 Self::Reading(items, call) => (items, call),
                 Self::Reopening(reopened) => match ready!(reopened.as_mut().poll(context)) {
@@ -113,11 +113,12 @@ impl<A: Serialize + DeserializeOwned + Send + Sync + 'static> Progress<A> {
             };
             match ready!(items.as_mut().poll_next(context)) {
                 None => break None,
-                Some(Ok(item)) => match call.take(item) {
+                Some(Ok(item)) => match call.receive(item) {
                     None => {}
                     Some(Ok(item)) => return Poll::Ready(Some(Ok(item))),
                     Some(Err(error)) => break Some(error.for_method(Some(call.method))),
                 },
+                // The connection has broken, and the method says how to resume.
                 Some(Err(error)) if call.set_position.is_some() && error.code() == Code::Unavailable => {
                     if let Self::Reading(_, call) = std::mem::replace(self, Self::Ended) {
                         *self = Self::Reopening(Box::pin(call.reopen()));
@@ -127,12 +128,12 @@ impl<A: Serialize + DeserializeOwned + Send + Sync + 'static> Progress<A> {
             }
         };
         *self = Self::Ended;
-        Poll::Ready(last.map(Err))
+        Poll::Ready(final_error.map(Err))
     }
 }
 
 /// The call of such a stream.
-struct Continued<A> {
+struct ResumableCall<A> {
     client: RpcClient,
     method: &'static MethodDescriptor,
     /// The arguments of the next call, which include the position of the last item.
@@ -142,40 +143,41 @@ struct Continued<A> {
     attempts: u32,
 }
 
-impl<A: Serialize + DeserializeOwned> Continued<A> {
+impl<A: Serialize + DeserializeOwned> ResumableCall<A> {
     async fn open(&self) -> RpcResult<Items> {
         let name = Cow::Borrowed(self.method.name);
         self.client.open(self.client.new_call(name, Some(self.method), encode::typed(&self.arguments))?).await
     }
 
-    /// Notes the position of an item, and decodes it.
-    fn take<R: DeserializeOwned>(&mut self, StreamItem { id, json }: StreamItem) -> Option<RpcResult<R>> {
+    /// Notes the position of an item, and decodes it. `None` if the item only carries a position.
+    fn receive<R: DeserializeOwned>(&mut self, StreamItem { id, json }: StreamItem) -> Option<RpcResult<R>> {
         self.attempts = 0;
-        let noted = match (self.set_position, id) {
-            (Some(set), Some(id)) => set(&mut self.arguments, &id),
-            _ => Ok(()),
-        };
-        match noted {
-            Ok(()) => json.map(|json| decode_reply(&json)),
-            Err(error) => Some(Err(error)),
+        if let Some(set_position) = self.set_position
+            && let Some(position) = id
+        {
+            let noted = set_position(&mut self.arguments, &position);
+            if let Err(error) = noted {
+                return Some(Err(error));
+            }
         }
+        json.map(|json| decode_reply(&json))
     }
 
     /// Makes the call again, from the position of the last item.
-    async fn reopen(mut self: Box<Self>) -> RpcResult<Progress<A>> {
-        let end = Instant::now() + RESUME_TIME;
+    async fn reopen(mut self: Box<Self>) -> RpcResult<ResumableStream<A>> {
+        let give_up_at = Instant::now() + RESUME_TIME;
         loop {
             tokio::time::sleep(RESUME_BACKOFF.delay(self.attempts)).await;
             self.attempts += 1;
-            match self.open().await {
-                Err(error)
-                    if matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded) && Instant::now() < end =>
-                {
-                    tracing::debug!(method = self.method.name, %error, "a stream cannot continue yet");
-                }
-                Err(error) => return Err(error.for_method(Some(self.method))),
-                Ok(items) => return Ok(Progress::Reading(items, self)),
+            let error = match self.open().await {
+                Ok(items) => return Ok(ResumableStream::Reading(items, self)),
+                Err(error) => error,
+            };
+            let is_unreachable = matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded);
+            if !is_unreachable || Instant::now() >= give_up_at {
+                return Err(error.for_method(Some(self.method)));
             }
+            tracing::debug!(method = self.method.name, %error, "a stream cannot continue yet");
         }
     }
 }

@@ -78,10 +78,13 @@ impl<T> Stream for Generated<T> {
                     self.producer = None;
                     self.failed = result.err();
                 }
-                // It may wait because it has just sent an item. `poll_recv` hides that item once the task has used up
-                // its turn.
+                // The producer may wait because it has just sent an item. `poll_recv` would hide that item once the
+                // task has used up its budget with Tokio's scheduler, but `try_recv` does not.
                 Poll::Pending => {
-                    return self.items.try_recv().map_or(Poll::Pending, |item| Poll::Ready(Some(Ok(item))));
+                    return match self.items.try_recv() {
+                        Ok(item) => Poll::Ready(Some(Ok(item))),
+                        Err(_) => Poll::Pending,
+                    };
                 }
             }
         }

@@ -27,7 +27,8 @@ use crate::json::encode;
 /// }
 ///
 /// let prices = Shared::new(vec![1.5, 2.25]);
-/// let [one, two] = [1, 2].map(|report| Quotes { report, prices: prices.clone() });
+/// let one = Quotes { report: 1, prices: prices.clone() };
+/// let two = Quotes { report: 2, prices };
 /// assert_eq!(serde_json::to_string(&one)?, r#"{"report":1,"prices":[1.5,2.25]}"#);
 /// assert_eq!(two.prices.iter().sum::<f64>(), 3.75);
 /// # Ok::<(), serde_json::Error>(())
@@ -51,7 +52,10 @@ impl<T> Shared<T> {
     where
         T: Clone,
     {
-        Arc::try_unwrap(self.0).map_or_else(|inner| inner.value.clone(), |inner| inner.value)
+        match Arc::try_unwrap(self.0) {
+            Ok(inner) => inner.value,
+            Err(still_shared) => still_shared.value.clone(),
+        }
     }
 }
 

@@ -1,4 +1,7 @@
 //! Streams on their way through the runtime: items as JSON, whatever their type.
+//!
+//! A call that wants a stream has a [`StreamSlot`], in which the handler leaves its items. A stream from the caller is
+//! in a second slot. So layers and transports carry streams like other calls.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -54,7 +57,7 @@ impl fmt::Debug for StreamSlot {
     }
 }
 
-/// A line of a stream that is sent as JSON lines: an item, a sign of life, or the end.
+/// A line of a stream that is sent as JSON lines: an item, a heartbeat, or the end.
 #[derive(Deserialize)]
 pub(crate) struct Line<'a> {
     #[serde(borrow, default)]
@@ -69,20 +72,27 @@ pub(crate) struct Line<'a> {
 impl<'a> Line<'a> {
     /// Reads a line. An item is the last member of its line, so that only its own decoder needs to read it.
     pub(crate) fn read(line: &'a [u8]) -> serde_json::Result<Self> {
-        Self::recognize_item(line).map_or_else(|| serde_json::from_slice(line), Ok)
+        match Self::recognize_item(line) {
+            Some(item) => Ok(item),
+            None => serde_json::from_slice(line),
+        }
     }
 
+    /// Splits `{"item":..}` and `{"id":"7","item":..}` without a parser. `None` for a line of any other form.
     fn recognize_item(line: &'a [u8]) -> Option<Self> {
         let members = line.strip_prefix(b"{")?.strip_suffix(b"}\n")?;
         let (id, rest) = match members.strip_prefix(br#""id":""#) {
             Some(rest) => {
                 // An id with escapes needs the parser.
-                let (id, rest) = rest.split_at(rest.iter().position(|byte| matches!(byte, b'"' | b'\\'))?);
-                (Some(std::str::from_utf8(id).ok()?.into()), rest.strip_prefix(b"\",")?)
+                let id_end = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'))?;
+                let id = std::str::from_utf8(&rest[..id_end]).ok()?;
+                let after_id = rest[id_end..].strip_prefix(b"\",")?;
+                (Some(id.into()), after_id)
             }
             None => (None, members),
         };
-        Some(Self { id, item: Some(rest.strip_prefix(br#""item":"#)?), end: None })
+        let item = rest.strip_prefix(br#""item":"#)?;
+        Some(Self { id, item: Some(item), end: None })
     }
 }
 
